@@ -192,7 +192,7 @@ func TestSeal(t *testing.T) {
 	cmd.Args[0] = "sh"
 	cmd.ExtraFiles = []*os.File{f}
 	if out, err := cmd.Output(); err != nil || string(out) != "sealed\n" {
-		t.Errorf("ran: %s, %v", out, err)
+		t.Errorf("running the sealed program returned %q, %v; want \"sealed\"", out, err)
 	}
 }
 

@@ -34,8 +34,8 @@ func (d *Driver) Reboot() {
 	}
 }
 
-// Starts returns how many times a container was actually started. More than once indicates a bug in
-// the caller or in this Driver.
+// Starts returns how many times a container was actually started. A count above one indicates a bug
+// in the caller or in this Driver.
 func (d *Driver) Starts(id container.ID) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -86,7 +86,7 @@ func (d *Driver) Exec(ctx context.Context, id container.ID, spec container.ExecS
 	return code, nil
 }
 
-// Logs calls each for every line of the container's output.
+// Logs calls the function each for every line of the container's output.
 func (d *Driver) Logs(ctx context.Context, id container.ID, opt container.LogOptions, each func(container.LogLine) error) error {
 	d.mu.Lock()
 	b := d.instances[id]

@@ -24,19 +24,20 @@ const Forever time.Duration = 1<<63 - 1
 type Process struct {
 	Err            error         // returned by Start
 	StartTime      time.Duration // how long Start takes
-	Runs           time.Duration // time until it exits on its own; may be 0 or Forever
+	Runs           time.Duration // time until the process exits on its own; may be 0 or Forever
 	Code           int           // exit code after Runs; 128+n means signal n
 	OOMKilled      bool
 	IgnoresSIGTERM bool          // ignores SIGTERM
-	TermTime       time.Duration // time from SIGTERM until it exits with TermCode
+	TermTime       time.Duration // time from SIGTERM until the process exits with TermCode
 	TermCode       int
 	Output         []container.LogLine // written at start; the Driver sets Time
 	Message        string              // termination message, used if the Spec has a MessagePath
 	Usage          container.Usage
-	// Dial handles connections to the container's Pod and is responsible for serving its end of the
-	// connection. Nil means that the container does not listen.
+	// Dial handles connections to the container's Pod. It returns the client's end, and must serve
+	// the other end itself. If Dial is nil, the container does not listen.
 	Dial func(network, address string) (net.Conn, error)
-	// WaitIdle waits until the process has answered all pending connections. Nil means always idle.
+	// WaitIdle waits until the process has answered all pending connections. If WaitIdle is nil,
+	// the process is always idle.
 	WaitIdle func(ctx context.Context) error
 	Echo     bool // echoes each line of stdin and exits at EOF
 	// Exec runs a command in the container. If nil, every command exits immediately with code 0.

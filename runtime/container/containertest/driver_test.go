@@ -37,13 +37,13 @@ func TestVirtualTime(t *testing.T) {
 			}
 		}
 		if took := time.Since(start); took != 10*time.Second {
-			t.Errorf("started after %v", took)
+			t.Errorf("started after %v, want 10s", took)
 		}
 		if err := d.Stop(ctx, slow, time.Minute); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(start); took != 30*time.Second {
-			t.Errorf("stopped after %v", took)
+			t.Errorf("stopped after %v, want 30s", took)
 		}
 		<-d.Changed()
 		if took := time.Since(start); took != time.Hour {
@@ -51,7 +51,7 @@ func TestVirtualTime(t *testing.T) {
 		}
 		list, err := d.List(ctx)
 		if err != nil || len(list) != 2 || list[0].ExitCode != 3 || !list[0].OOMKilled || list[1].ExitCode != 143 || list[1].Signal != 15 {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("List = %+v, %v; want an OOM kill with exit code 3, and exit code 143", list, err)
 		}
 	})
 }
@@ -69,10 +69,10 @@ func TestExitAndReboot(t *testing.T) {
 		d.Reboot()
 		list, err := d.List(ctx)
 		if err != nil || len(list) != 2 || list[0].ExitCode != 1 || list[1].ExitCode != -1 {
-			t.Errorf("%+v, %v", list, err)
+			t.Errorf("List = %+v, %v; want exit codes 1 and -1", list, err)
 		}
 		if d.Starts(a) != 1 {
-			t.Errorf("started %d times", d.Starts(a))
+			t.Errorf("Starts = %d, want 1", d.Starts(a))
 		}
 	})
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Freeze marks the Pods as frozen while work runs; see Frozen. Fake processes have no activity to
-// pause.
+// Freeze marks the Pods as frozen while work runs; see Frozen. Nothing is actually paused, because
+// fake processes do no work.
 func (d *Driver) Freeze(ctx context.Context, pods []string, timeout time.Duration, work func(context.Context) error) error {
 	select {
 	case d.freezing <- struct{}{}:
@@ -63,7 +63,7 @@ func testFreeze(p *harness) {
 	if !errors.Is(err, container.ErrThawed) {
 		p.t.Errorf("Freeze with a killed Pod: got %v, want ErrThawed", err)
 	}
-	p.must(p.Driver.Stop(p.ctx, second, time.Minute)) // it has resumed, so it handles SIGTERM
+	p.must(p.Driver.Stop(p.ctx, second, time.Minute)) // the Pod has resumed, so the container handles SIGTERM
 	if s := p.exited(second); s.Signal == 9 {
 		p.t.Errorf("after thaw: got %+v, want a graceful exit", s)
 	}

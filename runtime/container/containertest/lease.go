@@ -22,7 +22,8 @@ type lease struct {
 // SinceBoot reads the clock used for leases.
 func (d *Driver) SinceBoot() time.Duration { return time.Since(boot) }
 
-// Lease sets a Pod's deadlines. Fake processes have no activity to pause; see Frozen.
+// Lease sets a Pod's deadlines. The freeze deadline only affects the result of Frozen, because fake
+// processes do no work.
 func (d *Driver) Lease(ctx context.Context, pod string, freeze, kill time.Duration) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -21,7 +21,7 @@ import (
 type Fixture struct {
 	Driver  container.Driver
 	RootFS  func(id container.ID) []container.Mount // returns a container's root file system
-	Program string                                  // path in the root of a binary that implements [Script]
+	Program string                                  // path, inside the root file system, of a binary that implements [Script]
 	Users   bool                                    // run every Pod in a user namespace
 }
 
@@ -159,10 +159,10 @@ func testExitCode(p *harness) {
 		id := p.start("pod", fmt.Sprintf("exits-%d", code), "exit", fmt.Sprint(code))
 		s := p.exited(id)
 		if s.ExitCode != code || s.Signal != 0 || s.OOMKilled || s.PID != 0 {
-			p.t.Errorf("exit %d: %+v", code, s)
+			p.t.Errorf("got %+v, want exit code %d", s, code)
 		}
 		if s.StartedAt.Before(start) || s.FinishedAt.Before(s.StartedAt.Add(-100*time.Millisecond)) || time.Since(s.FinishedAt) > time.Minute {
-			p.t.Errorf("started %v, finished %v", s.StartedAt, s.FinishedAt)
+			p.t.Errorf("got StartedAt %v and FinishedAt %v, want recent times in that order", s.StartedAt, s.FinishedAt)
 		}
 		if got, want := s.Labels["words"], fmt.Sprintf("[exit %d]", code); got != want {
 			p.t.Errorf("label %q, want %q", got, want)
@@ -244,7 +244,7 @@ func testParallel(p *harness) {
 		for n := range 3 {
 			id := container.ID{Pod: fmt.Sprintf("pod%d", pod), Name: fmt.Sprintf("c%d", n)}
 			if s := p.exited(id); s.ExitCode != 10*pod+n {
-				p.t.Errorf("%s: exit code %d", id, s.ExitCode)
+				p.t.Errorf("%s: got exit code %d, want %d", id, s.ExitCode, 10*pod+n)
 			}
 		}
 	}
@@ -365,7 +365,7 @@ func testReleaseSandbox(p *harness) {
 		p.t.Errorf("containers (-before +after):\n%s", diff)
 	}
 	if got := p.logs(exited, container.LogOptions{Tail: -1}); !slices.Contains(got, "farewell") {
-		p.t.Errorf("output: %q", got)
+		p.t.Errorf("output after release = %q, want it to contain farewell", got)
 	}
 	if pods, err := p.Driver.Sandboxes(p.ctx); err != nil || len(pods) != 1 || pods[0].Pod != "a" {
 		p.t.Errorf("Sandboxes = %+v, %v, want Pod a until it is removed", pods, err)

@@ -69,7 +69,7 @@ func testAttach(p *harness) {
 	wg.Go(func() {
 		code, err := p.Driver.Attach(p.ctx, id, container.AttachSpec{Stdout: second, Stderr: stderr, Replay: true})
 		if err != nil || code == 0 {
-			p.t.Errorf("Attach until exit: got exit code %d, error %v", code, err)
+			p.t.Errorf("Attach until exit = %d, %v; want a nonzero exit code", code, err)
 		}
 	})
 	_, _ = io.WriteString(stdinW, "one\n")
@@ -97,7 +97,7 @@ func testAttachOnce(p *harness) {
 	out := &matchWriter{}
 	code, err := p.Driver.Attach(p.ctx, id, container.AttachSpec{Stdin: strings.NewReader("one\n"), Stdout: out, Replay: true})
 	if err != nil || code != 0 || out.String() != "got one\n" {
-		p.t.Errorf("exit code %d, %v, wrote %q", code, err, out)
+		p.t.Errorf("Attach = %d, %v with output %q; want exit code 0 and the echoed line", code, err, out)
 	}
 	noStdin := p.start("pod2", "c", "sleep")
 	if _, err := p.Driver.Attach(p.ctx, noStdin, container.AttachSpec{Stdin: strings.NewReader("x"), Stdout: out}); !errors.Is(err, container.ErrNoInput) {

@@ -45,7 +45,7 @@ func testNotAllowed(p *harness) {
 			p.t.Errorf("%s: got %v, want ErrNotAllowed", name, err)
 		}
 		if _, running := p.status(spec.ID); running == tt.refused {
-			p.t.Errorf("%s: running = %v", name, running)
+			p.t.Errorf("%s: running = %v, want %v", name, running, !tt.refused)
 		}
 	}
 }
@@ -67,14 +67,14 @@ func testVolumes(p *harness) {
 // testSharePIDs restarts one of two containers that share a PID namespace.
 func testSharePIDs(p *harness) {
 	sandbox := p.sandbox("pod")
-	sandbox.SharePIDs, sandbox.Users = true, false // the two are mutually exclusive
+	sandbox.SharePIDs, sandbox.Users = true, false // a shared PID namespace and a user namespace are mutually exclusive
 	p.must(p.Driver.Prepare(p.ctx, sandbox))
 	longLived, shortLived := container.ID{Pod: "pod", Name: "stays"}, container.ID{Pod: "pod", Name: "ends"}
 	p.must(p.Driver.Start(p.ctx, p.spec(longLived, "sleep")))
 	for shortLived.Attempt < 2 {
 		p.must(p.Driver.Start(p.ctx, p.spec(shortLived, "exit", "3")))
 		if s := p.exited(shortLived); s.ExitCode != 3 {
-			p.t.Errorf("unexpected exit status %+v", s)
+			p.t.Errorf("got %+v, want exit code 3", s)
 		}
 		shortLived.Attempt++
 	}
@@ -82,7 +82,7 @@ func testSharePIDs(p *harness) {
 		p.t.Errorf("other container: got %+v, want running", s)
 	}
 	if list, err := p.Driver.List(p.ctx); err != nil || len(list) != 3 {
-		p.t.Errorf("containers: %+v, %v", list, err)
+		p.t.Errorf("List = %+v, %v; want 3 containers", list, err)
 	}
 	p.must(p.Driver.Stop(p.ctx, longLived, 0))
 	p.must(p.Driver.RemoveSandbox(p.ctx, "pod"))

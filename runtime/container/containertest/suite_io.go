@@ -95,7 +95,7 @@ func testExec(p *harness) {
 		return code
 	}
 	if code := run(nil, "say", "out", ";", "shout", "err", ";", "exit", "7"); code != 7 || stdout.String() != "out\n" || stderr.String() != "err\n" {
-		p.t.Errorf("exit code %d, stdout %q, stderr %q", code, &stdout, &stderr)
+		p.t.Errorf("got exit code %d, stdout %q and stderr %q; want 7, out and err", code, &stdout, &stderr)
 	}
 	text := strings.Repeat("there and back\n", 10000)
 	if code := run(strings.NewReader(text), "cat"); code != 0 || stdout.String() != text {
@@ -139,7 +139,7 @@ func testDial(p *harness) {
 	p.must(err)
 	defer conn.Close()
 	if got, err := io.ReadAll(conn); err != nil || string(got) != "hello" {
-		p.t.Errorf("read %q, %v", got, err)
+		p.t.Errorf("ReadAll = %q, %v; want hello", got, err)
 	}
 	if _, err := p.Driver.Dial(p.ctx, "pod", "tcp", "127.0.0.1:7001"); !errors.Is(err, syscall.ECONNREFUSED) {
 		p.t.Errorf("Dial to a closed port: got %v, want ECONNREFUSED", err)

@@ -73,9 +73,10 @@ func (s *server) exec(r *request) (*libcontainer.Process, error) {
 	return p, r.start(c, p, spec.Terminal)
 }
 
-// statusOnceThawed waits while the container's cgroup v2 is frozen. libcontainer does not notice a
-// frozen parent cgroup. A child that is cloned into one stops before execve and blocks the thread
-// that cloned it; the next garbage collection would wait for that thread and stop all requests.
+// statusOnceThawed waits while the container's cgroup v2 is frozen, and then returns the
+// container's status. libcontainer does not notice a frozen parent cgroup. A child that is cloned
+// into a frozen cgroup stops before execve and blocks the thread that cloned it. The next garbage
+// collection would wait for that thread, and would thereby block all requests.
 func statusOnceThawed(c *libcontainer.Container) (libcontainer.Status, error) {
 	state, err := c.State()
 	if err != nil {
@@ -93,7 +94,7 @@ func statusOnceThawed(c *libcontainer.Container) (libcontainer.Status, error) {
 	return c.Status()
 }
 
-// start runs p in c and writes the PID file. If it fails, p does not run.
+// start runs p in c and writes the PID file. If start returns an error, p is not running.
 func (r *request) start(c *libcontainer.Container, p *libcontainer.Process, terminal bool) error {
 	if terminal {
 		console, err := dial(r.console)

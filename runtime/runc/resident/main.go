@@ -1,32 +1,33 @@
 //go:build cgo
 
 // Command resident starts containers, and processes in them, as "runc run --detach" and "runc exec"
-// do. One process serves many containers, which saves the start of a runc for each. It uses runc's
-// libcontainer as a library; package server is its client.
+// do. One resident process serves many containers, which avoids starting runc for each container.
+// The command uses runc's libcontainer as a library. Package server is its client.
 //
 //	runc --root DIR serve
 //
-// It has runc's name and argument order so that an agent of any version recognises and kills one
-// that its predecessor left behind. It must be built with the tag seccomp.
+// The process uses runc's name and argument order, so that an agent of any version recognizes and
+// kills a resident process that the previous agent left behind. The command must be built with the
+// seccomp build tag.
 //
 // # Protocol
 //
-// Descriptor 3 is a SOCK_SEQPACKET socket. Each message is one request: runc's arguments, separated
-// by NUL, and four descriptors: standard input, output and error, and a socket for the replies.
-// The first byte of a reply gives its type:
+// Descriptor 3 is a SOCK_SEQPACKET socket. Each message is one request, and consists of runc's
+// arguments, separated by NUL, and four descriptors: standard input, output and error, and a socket
+// for the replies. The first byte of a reply gives its type:
 //
 //	"+"                 the process has started
 //	"-TEXT"             the request failed; TEXT is the error that runc would print
 //	"=PID STATUS TIME"  the process has exited: its wait status, and Unix time in nanoseconds
 //
-// The process stays a zombie until the client sends a byte back, so that the client can store the
-// exit status first. If either side dies before that, the shim reaps the process.
+// An exited process stays a zombie until the client sends a byte back, so that the client can store
+// the exit status first. If either side dies before that, the shim reaps the process.
 //
 // # Isolation between requests
 //
 // libcontainer assumes one container per process, and changes process-wide state in three places:
 // the default devices (see convert), RLIMIT_MEMLOCK (see newProcess) and a thread's mount namespace
-// (see init). Check for new ones when upgrading runc.
+// (see init). When upgrading runc, check whether it changes any other process-wide state.
 package main
 
 import (
@@ -52,8 +53,9 @@ const (
 	requestFiles  = 4
 )
 
-// For each container libcontainer moves a thread into the container's mount namespace and lets it
-// exit. The main thread cannot exit, and /proc/self refers to it, so it is reserved for main.
+// For each container, libcontainer moves a thread into the container's mount namespace and then
+// lets the thread exit. The main thread cannot exit, and /proc/self refers to it, so the main
+// thread is reserved for the main function.
 func init() { runtime.LockOSThread() }
 
 func main() {
@@ -72,7 +74,7 @@ func main() {
 
 var errNoSeccomp = errors.New("built without seccomp support")
 
-// A server holds what all requests share. It does not change.
+// A server holds the state that all requests share. The state is not modified after startup.
 type server struct {
 	root    string      // runc's state directory
 	memlock unix.Rlimit // RLIMIT_MEMLOCK at startup
@@ -84,7 +86,7 @@ func serve(root string) error {
 		return errNoSeccomp
 	}
 	logrus.SetOutput(io.Discard)         // errors go to the client
-	runtime.GOMAXPROCS(runtime.NumCPU()) // the environment's value is meant for "init"
+	runtime.GOMAXPROCS(runtime.NumCPU()) // GOMAXPROCS in the environment is meant for "init"
 	s := &server{root: root}
 	if err := unix.Getrlimit(unix.RLIMIT_MEMLOCK, &s.memlock); err != nil {
 		return os.NewSyscallError("getrlimit", err)

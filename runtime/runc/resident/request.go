@@ -81,7 +81,8 @@ func (s *server) handle(r *request) {
 	if _, err = r.conn.Write([]byte("+")); err == nil {
 		err = r.reportExit(p)
 	}
-	// The client has abandoned the request. A container stays for the next agent to adopt.
+	// The client has abandoned the request. Kill an exec command, but leave a container running for
+	// the next agent to adopt.
 	if err != nil && r.args[0] == "exec" {
 		kill(p)
 	}
@@ -97,7 +98,7 @@ func (s *server) dispatch(r *request) (p *libcontainer.Process, err error) {
 	if err := r.parse(); err != nil {
 		return nil, err
 	}
-	// The driver parses errors, so the prefixes must be runc's.
+	// The driver parses error messages, so these prefixes must match the prefixes that runc uses.
 	switch command := r.args[0]; command {
 	case "run":
 		if p, err = s.run(r); err != nil {
@@ -133,7 +134,7 @@ func (r *request) reportExit(p *libcontainer.Process) error {
 	return nil
 }
 
-// kill kills and reaps p, unless it has not started or is reaped already.
+// kill kills and reaps p, unless p has not started or has already been reaped.
 func kill(p *libcontainer.Process) {
 	_ = p.Signal(unix.SIGKILL)
 	_, _ = p.Wait()

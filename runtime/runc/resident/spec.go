@@ -27,7 +27,8 @@ var allowedDevicesMu sync.Mutex
 // convert returns libcontainer's configuration for a spec whose paths are all absolute.
 func convert(id, bundle string, spec *specs.Spec) (*configs.Config, error) {
 	// specconv puts pointers to the elements of AllowedDevices into the configuration, and changes
-	// their owner for a container with a user namespace. So each container gets a copy.
+	// the devices' owner for a container with a user namespace. Each container therefore gets its
+	// own copy of the devices.
 	allowedDevicesMu.Lock()
 	defer allowedDevicesMu.Unlock()
 	defaults := specconv.AllowedDevices
@@ -46,7 +47,7 @@ func convert(id, bundle string, spec *specs.Spec) (*configs.Config, error) {
 		return nil, err
 	}
 	for i, label := range config.Labels {
-		if strings.HasPrefix(label, "bundle=") { // specconv assumes the working directory
+		if strings.HasPrefix(label, "bundle=") { // specconv assumes that the bundle is the working directory
 			config.Labels[i] = "bundle=" + bundle
 		}
 	}
@@ -62,11 +63,12 @@ var rlimits = map[string]int{
 	"RLIMIT_SIGPENDING": unix.RLIMIT_SIGPENDING, "RLIMIT_STACK": unix.RLIMIT_STACK,
 }
 
-// newProcess converts a process spec. It rejects settings that the driver never uses, so that none
-// is ignored silently.
+// newProcess converts a process spec. It rejects settings that the driver never uses, so that no
+// setting is ignored silently.
 //
-// memlock is the limit for a process whose spec has none. It cannot be left to inheritance: on
-// cgroup v2 libcontainer lifts this process's own limit when it loads a device filter.
+// memlock is the RLIMIT_MEMLOCK for a process whose spec does not set one. The limit cannot simply
+// be inherited, because on cgroup v2 libcontainer raises this process's own limit when it loads a
+// device filter.
 func newProcess(spec *specs.Process, memlock unix.Rlimit) (*libcontainer.Process, error) {
 	switch {
 	case spec == nil || len(spec.Args) == 0:

@@ -63,7 +63,7 @@ func TestNewProcessRejectsUnsupportedSettings(t *testing.T) {
 		spec := valid()
 		change(spec)
 		if _, err := newProcess(spec, unix.Rlimit{}); err == nil {
-			t.Errorf("%s: accepted", name)
+			t.Errorf("%s: newProcess succeeded, want an error", name)
 		}
 	}
 }

@@ -1,5 +1,6 @@
-// Package server is the client of the resident process, which starts containers and processes in
-// them without a new runc for each. The command runtime/runc/resident documents the protocol.
+// Package server is the client of the resident process. The resident process starts containers and
+// exec commands, so that runc does not have to be started for each one. The command
+// runtime/runc/resident documents the protocol.
 package server
 
 import (
@@ -33,16 +34,16 @@ type Config struct {
 // A Client manages at most one resident process. It starts the process on demand and stops it after
 // an idle timeout.
 //
-// Processes started by the resident process are its children. As with the shim, they remain zombies
-// until their exit status has been recorded. If the resident process exits, they are reparented to
-// the shim.
+// The processes that the resident process starts are its children. Like the shim's children, they
+// remain zombies until their exit status has been recorded. If the resident process exits, they are
+// reparented to the shim.
 type Client struct {
 	cfg Config
 	log *slog.Logger
 
 	mu        sync.Mutex
 	current   *process  // nil if none is running
-	notBefore time.Time // do not start one before this time
+	notBefore time.Time // do not start a process before this time
 }
 
 // New returns a Client. It does not start a process yet.
@@ -59,16 +60,17 @@ type process struct {
 const (
 	idleTimeout  = 5 * time.Minute         // stops an idle process
 	retryAfter   = time.Minute             // backoff after a process has failed
-	abortTimeout = 2500 * time.Millisecond // how long a canceled call is aborted before giving up
+	abortTimeout = 2500 * time.Millisecond // how long to keep trying to abort a canceled call
 	maxReply     = 8 << 10                 // longer error messages are truncated
-	maxExitReply = 64                      // buffer for an exit reply; one is held per container
+	maxExitReply = 64                      // size of the buffer for an exit reply; each container has one
 	maxStderr    = 4 << 10                 // stderr kept from a process that crashes
 )
 
 // ErrUnavailable indicates that no resident process is available. The request was not sent.
 var ErrUnavailable = errors.New("no resident runc process is available")
 
-// ErrExited indicates that the resident process exited during a request, whose outcome is unknown.
+// ErrExited indicates that the resident process exited during a request. The outcome of the request
+// is unknown.
 var ErrExited = errors.New("runc exited before completing the request")
 
 // Call sends a request with the arguments of a runc command. It returns ErrUnavailable if there is
@@ -204,7 +206,8 @@ func (c *Client) SetProgram(path string) {
 	c.cfg.Program = path
 }
 
-// handleExit is called when a resident process exits. If it was not asked to stop, it has crashed.
+// handleExit is called when a resident process exits. If the process was not asked to stop, it has
+// crashed.
 func (c *Client) handleExit(proc *process, err error, stderr *prefixBuffer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -249,7 +252,7 @@ type Call struct {
 	isExec  bool // the request is an exec in a running container
 }
 
-// finish marks the call as answered. The process that it started may still be running.
+// finish marks the call as answered. The process that the call started may still be running.
 func (c *Call) finish() {
 	c.client.mu.Lock()
 	defer c.client.mu.Unlock()
@@ -259,9 +262,9 @@ func (c *Call) finish() {
 }
 
 // Wait waits for the reply to the request. It may return a [RefusedError] or ErrExited. If ctx is
-// done first, abort is called repeatedly to kill whatever is being started. If that does not end
-// the call, the call is abandoned. For a container start, that kills the resident process and fails
-// all of its other calls.
+// done first, abort is called repeatedly to kill the process that is being started. If the call
+// still does not end, it is abandoned. Abandoning a container start kills the resident process and
+// fails all other calls in progress.
 func (c *Call) Wait(ctx context.Context, abort func()) error {
 	defer c.finish()
 	replied := make(chan struct{})
@@ -281,8 +284,8 @@ func (c *Call) Wait(ctx context.Context, abort func()) error {
 	return &RefusedError{Text: text[1:]}
 }
 
-// giveUp abandons a call that abort could not end. For an exec it only closes the connection, and
-// the resident process kills the command: the delay may just be a busy host.
+// giveUp abandons a call that abort could not end. For an exec, the delay may just be caused by a
+// busy host, so giveUp only closes the connection. The resident process then kills the command.
 func (c *Call) giveUp() {
 	if c.isExec {
 		_ = c.conn.Close()
@@ -329,7 +332,8 @@ func (c *Call) read(size int) (string, error) {
 }
 
 // AwaitExit waits for the started process to exit, records its status with write, and then lets the
-// resident process reap it. If either side dies first, the shim does both.
+// resident process reap it. If the agent or the resident process dies first, the shim records the
+// status and reaps the process.
 func (c *Call) AwaitExit(write func(shim.Exit) error) (shim.Exit, error) {
 	e := shim.Exit{}
 	text, err := c.read(maxExitReply)
@@ -379,11 +383,11 @@ func (w *prefixBuffer) Write(text []byte) (int, error) {
 // from the agent.
 func ConfigureCommand(cmd *exec.Cmd) {
 	cmd.Args[0] = "runc"
-	// runc passes GOMAXPROCS to the process that becomes the container, where more threads only add
-	// cost.
+	// runc passes GOMAXPROCS to the process that becomes the container. More threads would only add
+	// overhead there.
 	cmd.Env = []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "GOMAXPROCS=1"}
 	cmd.Dir = "/"
-	// Kill runc with the agent, so that no half-finished operation continues unseen by the next
-	// agent.
+	// Kill runc when the agent dies, so that no unfinished operation keeps running without the next
+	// agent's knowledge.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }

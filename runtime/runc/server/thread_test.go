@@ -11,7 +11,7 @@ import (
 )
 
 func TestChildrenHaveDefaultPriorityAndTimerSlack(t *testing.T) {
-	runtime.LockOSThread() // the thread exits with the test, and its priority with it
+	runtime.LockOSThread() // the thread exits with the test, so the priority need not be restored
 	if err := unix.Setpriority(unix.PRIO_PROCESS, 0, -10); err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,8 @@
 // Package transfer implements the process that copies files into and out of a container. The
 // process enters the container's mount namespace before it opens any path, so symlinks resolve only
-// to the container's own files, even if the container swaps them concurrently. It needs no program
-// in the image. Authorization and transport between nodes are the caller's concern.
+// to the container's own files, even if the container swaps them concurrently. No program is
+// required in the image. The caller is responsible for authorization and for transport between
+// nodes.
 package transfer
 
 import (
@@ -17,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/internal/tarcopy"
 )
 
-// maxBytes limits the size of one copy. A container can present an endless file.
+// maxBytes limits the size of one copy, because a container can present an endless file.
 const maxBytes = 1 << 40
 
 // A Request is passed as JSON in the process's last argument.
@@ -154,8 +155,8 @@ func dropPrivileges(req Request) error {
 	for i, g := range req.Groups {
 		gids[i] = uint32(g) //nolint:gosec // IDs come from the kernel
 	}
-	// Use raw system calls. Package syscall would change all threads, including the runtime's,
-	// which are still in the host's namespace.
+	// Use raw system calls. Package syscall would change the credentials of all threads, including
+	// the Go runtime's threads, which are still in the host's mount namespace.
 	if err := setgroups(gids); err != nil {
 		return fmt.Errorf("setgroups: %w", err)
 	}

@@ -128,8 +128,8 @@ func (c *copier) addDir(out *tar.Writer, h *tar.Header, dir int, name string, de
 	return nil
 }
 
-// skip records a notice for an unreadable file. It returns an error instead if fatal is set, as it
-// is for the requested path itself, or if the file does not exist.
+// skip records a notice for an unreadable file. It returns an error instead if the file does not
+// exist or if fatal is true. Callers set fatal for the requested path itself.
 func (c *copier) skip(entryName string, err error, fatal bool) error {
 	if fatal || errors.Is(err, fs.ErrNotExist) {
 		return &fs.PathError{Op: "open", Path: entryName, Err: err}
@@ -138,8 +138,8 @@ func (c *copier) skip(entryName string, err error, fatal bool) error {
 	return nil
 }
 
-// addFile archives a regular file with the size that it had when it was opened. This bounds a file
-// that keeps growing. A file that shrinks is padded with zeros.
+// addFile archives a regular file with the size that the file had when it was opened, so that the
+// copy of a growing file ends. A file that shrinks is padded with zeros.
 func (c *copier) addFile(out *tar.Writer, h *tar.Header, dir int, name string, st *unix.Stat_t) error {
 	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -177,7 +177,7 @@ func (c *copier) addFile(out *tar.Writer, h *tar.Header, dir int, name string, s
 	if n == h.Size {
 		return nil
 	}
-	var pathErr *fs.PathError // an error of the file; errors from out go to the caller
+	var pathErr *fs.PathError // an error reading the file; errors writing to out go to the caller
 	if err != nil && !errors.Is(err, io.EOF) && !errors.As(err, &pathErr) {
 		return err
 	}

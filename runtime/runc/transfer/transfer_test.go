@@ -98,7 +98,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// No archive changes anything outside the destination directory.
+// Extracting an archive must never change anything outside the destination directory.
 func FuzzUnpack(f *testing.F) {
 	seed := func(headers ...tar.Header) {
 		var b bytes.Buffer
@@ -127,7 +127,7 @@ func FuzzUnpack(f *testing.F) {
 		entries, _ := os.ReadDir(dir)
 		info, _ := os.Stat(dir)
 		if err != nil || string(text) != "alive" || len(entries) != 2 || info.Mode().Perm() != 0o755 {
-			t.Fatalf("outside: %q, %v, %v, %s", text, err, entries, info.Mode())
+			t.Fatalf("files outside the destination changed: canary %q (error %v), entries %v, directory mode %s", text, err, entries, info.Mode())
 		}
 	})
 }
@@ -149,7 +149,7 @@ func TestLimits(t *testing.T) {
 		c.notice("x")
 	}
 	if len(c.notices) != maxNotices+1 || !strings.Contains(c.notices[maxNotices], "40 more") {
-		t.Errorf("got %d notices, the last is %q", len(c.notices), c.notices[len(c.notices)-1])
+		t.Errorf("got %d notices ending with %q, want maxNotices and a summary of 40 more", len(c.notices), c.notices[len(c.notices)-1])
 	}
 }
 
@@ -186,18 +186,18 @@ func TestSparseFilesAndHardLinks(t *testing.T) {
 		links[h.Name] = h.PAXRecords[tarcopy.RecordLink]
 	}
 	if links["from/a"] != "" || links["from/b"] != "from/a" {
-		t.Errorf("link records = %q", links)
+		t.Errorf("link records = %q, want from/b to link to from/a", links)
 	}
 	if err := (&copier{}).unpack(&packed, to, false); err != nil {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(filepath.Join(to, "a"))
 	if err != nil || len(text) != size || string(text[16<<20:16<<20+4]) != "word" || len(bytes.Trim(text, "\x00")) != 4 {
-		t.Errorf("extracted %d bytes, %v", len(text), err)
+		t.Errorf("extracted %d bytes (error %v), want the original content", len(text), err)
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(filepath.Join(to, "a"), &st); err != nil || st.Blocks*512 > 1<<20 {
-		t.Errorf("the sparse file takes %d bytes on disk (%v)", st.Blocks*512, err)
+		t.Errorf("the sparse file uses %d bytes on disk (error %v), want at most 1 MiB", st.Blocks*512, err)
 	}
 }
 

@@ -18,9 +18,9 @@ import (
 
 func toTime(t unix.Timespec) time.Time { return time.Unix(t.Unix()) }
 
-// unpack extracts a tar archive to dst. With archive, all entries go into the directory dst.
-// Otherwise the single file or directory goes into dst if that is a directory, and becomes dst if
-// not.
+// unpack extracts a tar archive to dst. If archive is true, all entries are extracted into the
+// directory dst. Otherwise the archive holds a single file or directory. That entry is placed
+// inside dst if dst is a directory, and is named dst otherwise.
 func (c *copier) unpack(r io.Reader, dst string, archive bool) error {
 	dst = path.Clean("/" + dst)
 	dir, first := dst, ""
@@ -120,8 +120,8 @@ func (u *unpacker) destination(name string) (string, error) {
 	return tarcopy.Rename(clean, u.first), nil
 }
 
-// file writes a temporary file and renames it into place, so that hard links to the old file and
-// its open descriptors are unaffected.
+// file writes a temporary file and renames it into place, so that hard links and open descriptors
+// that refer to the old file are unaffected.
 func (u *unpacker) file(h *tar.Header, name string) error {
 	tmp := path.Join(path.Dir(name), fmt.Sprintf(".skein-cp-%d-%d", os.Getpid(), u.entries))
 	f, err := u.root.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
@@ -141,7 +141,8 @@ func (u *unpacker) file(h *tar.Header, name string) error {
 	return nil
 }
 
-// link creates a link with create, replacing any existing file that is not a non-empty directory.
+// link calls create to create a link. An existing file of that name is replaced, unless it is a
+// non-empty directory.
 func (u *unpacker) link(name string, create func() error) error {
 	err := create()
 	if !errors.Is(err, fs.ErrExist) {

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	pipeSize = 1 << 20 // output that a container can buffer while no shim is reading
+	pipeSize = 1 << 20 // bytes of output that a container can buffer while no shim is reading
 	minLimit = 4 << 10
 )
 

@@ -12,8 +12,8 @@ import (
 )
 
 // A fence freezes and kills Pods whose lease has expired. All of its state is in files, so a
-// re-executed shim continues where the previous one stopped. On-disk leases, written by older
-// agents, get a separate fence because reading them blocks while the disk hangs.
+// re-executed shim continues where the previous one stopped. Older agents write leases to disk.
+// Those leases get a separate fence, because reading them blocks while the disk hangs.
 type fence struct {
 	dir    shim.Dir
 	leases string // lease directory
@@ -23,13 +23,14 @@ type fence struct {
 }
 
 const (
-	// sweepInterval is how often a Pod with an expired lease is checked again, because a hung start
-	// may still add a process to it.
+	// sweepInterval is how often a Pod with an expired lease is checked again. The check is
+	// repeated because a hung container start may still add a process to the Pod.
 	sweepInterval = 50 * time.Millisecond
-	// resyncInterval limits the effect of a missed inotify event.
+	// resyncInterval is the maximum time between syncs. It limits the delay after a missed inotify
+	// event.
 	resyncInterval = time.Second
 	// coalesceDelay batches lease changes while no Pod is frozen. The agent renews all of a node's
-	// leases at once, and each sync reads all of them.
+	// leases at once, and each sync reads every lease.
 	coalesceDelay = 20 * time.Millisecond
 )
 
@@ -37,8 +38,8 @@ func newFence(dir shim.Dir, leases, boot string) *fence {
 	return &fence{dir: dir, leases: leases, boot: boot, now: shim.SinceBoot, frozen: map[string]shim.Lease{}}
 }
 
-// run enforces leases forever. It wakes when a lease is due or is written, so a timely renewal
-// costs one scan of a small directory.
+// run enforces leases forever. It wakes when a lease is due or is written, so a renewal that
+// arrives on time costs only one scan of a small directory.
 func (f *fence) run() {
 	changed := make(chan struct{}, 1)
 	go watchLeases(f.leases, changed)
@@ -90,8 +91,9 @@ func (f *fence) sync(thawAll bool) time.Duration {
 	return next
 }
 
-// enforce applies one lease and returns the delay until it needs attention again. thaw resumes a
-// Pod with a valid lease even if this shim did not freeze it, because a previous shim may have.
+// enforce applies one lease and returns the delay until the lease must be checked again. If thaw is
+// true, a Pod with a valid lease is resumed even if this shim did not freeze it, because a previous
+// shim may have.
 func (f *fence) enforce(pod string, l shim.Lease, thaw bool) time.Duration {
 	_, frozen := f.frozen[pod]
 	switch now := f.now(); {
@@ -139,7 +141,7 @@ func (f *fence) expired(pod string) bool {
 }
 
 // freeze stops or resumes all processes of a Pod. byKernel reports whether the cgroup freezer was
-// used, which also covers processes added later.
+// used. Unlike signals, the freezer also stops processes that are added later.
 func freeze(groups []string, stop bool) (byKernel bool) {
 	v2, v1, sig := "0", "THAWED", syscall.SIGCONT
 	if stop {
@@ -156,8 +158,8 @@ func freeze(groups []string, stop bool) (byKernel bool) {
 
 // killAll kills a Pod's processes, including any that they fork in the meantime. A process frozen
 // by cgroup v1 dies when it is thawed, before it runs another instruction. killAll stops as soon as
-// the lease is renewed. It lists processes before it checks the lease, so it never kills one that
-// was started under the new lease.
+// the lease is renewed. It lists the processes before it checks the lease, so it never kills a
+// process that was started under the new lease.
 func killAll(groups []string, expired func() bool) {
 	for range 50 {
 		freeze(groups, true)

@@ -17,7 +17,8 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// A testPod is a counting process in its own cgroup.
+// A testPod is a process in its own cgroup. The process appends to a file, so the file's size
+// counts its progress.
 type testPod struct {
 	t      *testing.T
 	dir    shim.Dir
@@ -122,8 +123,8 @@ func (p *testPod) expectRunning(when string) {
 	}
 }
 
-// expectStopped waits until the cgroup is frozen or empty, verifies that the count stays the same
-// for a while, and returns it.
+// expectStopped waits until the cgroup is frozen or empty. It then verifies that the count stays
+// the same for a while, and returns the count.
 func (p *testPod) expectStopped(when string) (frozenCount int64) {
 	p.t.Helper()
 	for deadline := time.Now().Add(10 * time.Second); !p.frozen() && len(pidsIn([]string{p.group})) > 0; time.Sleep(time.Millisecond) {
@@ -232,7 +233,8 @@ func TestLeaseFromPreviousBootIsIgnored(t *testing.T) {
 }
 
 // After a downgrade, an older agent writes its leases to disk. A stale lease that a newer agent
-// left in memory must not kill the Pod, and vice versa.
+// left in memory must not kill the Pod. Neither must a stale lease on disk if the lease in memory
+// is current.
 func TestLaterLeaseWins(t *testing.T) {
 	t.Parallel()
 	p := newTestPod(t)

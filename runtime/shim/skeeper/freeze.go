@@ -59,11 +59,12 @@ func (f *freezer) sync() time.Duration {
 		if want.active {
 			next = min(next, req.Until-now)
 		}
-		// A Pod with an expired lease stays frozen. The fence thaws it when the lease is renewed.
+		// A Pod with an expired lease stays frozen. The fence thaws the Pod when the lease is
+		// renewed.
 		if f.applied[pod] != want && (want.active || !f.leaseExpired(pod, now)) {
 			freeze(req.Groups, want.active)
 			if want.active && !freezeActive(f.dir, pod, f.boot, f.now()) {
-				freeze(req.Groups, false) // the agent withdrew the request in the meantime and may not thaw again
+				freeze(req.Groups, false) // the agent has withdrawn the request in the meantime, and might not thaw the Pod again
 			}
 		}
 		found[pod] = want
@@ -77,8 +78,8 @@ func (f *freezer) leaseExpired(pod string, now time.Duration) bool {
 	return err == nil && l.Boot == f.boot && now >= l.Freeze
 }
 
-// freezeActive reports whether a Pod has an active freeze request, in which case the freezer will
-// thaw it.
+// freezeActive reports whether a Pod has an active freeze request. If it does, the freezer is
+// responsible for thawing the Pod.
 func freezeActive(dir shim.Dir, pod, boot string, now time.Duration) bool {
 	req, err := dir.ReadFreeze(pod)
 	return err == nil && req.Boot == boot && now < req.Until

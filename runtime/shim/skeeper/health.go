@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// heartbeatTimeout is how long an agent that has sent a heartbeat may stay silent before it is
-	// killed and restarted. Its containers keep running.
+	// heartbeatTimeout is how long an agent may go without sending a heartbeat before it is killed
+	// and restarted. The timeout applies only after the first heartbeat. Containers keep running.
 	heartbeatTimeout = 20 * time.Second
 	// stopTimeout is how long an agent may take to stop.
 	stopTimeout = 15 * time.Second
@@ -21,8 +21,8 @@ const (
 	checkInterval = 5 * time.Second
 )
 
-// heartbeatFDEnv passes the heartbeat descriptor to a re-executed shim. reloadedEnv tells it to
-// restart the agent too, with the new build.
+// heartbeatFDEnv passes the heartbeat descriptor to a re-executed shim. reloadedEnv instructs the
+// new shim to restart the agent too, so that the agent runs the new build.
 const (
 	heartbeatFDEnv = "SKEEPER_BEAT"
 	reloadedEnv    = "SKEEPER_RELOADED"
@@ -86,7 +86,7 @@ func (s *supervisor) handleHeartbeat() {
 }
 
 // checkHealth kills an agent that is hung or does not stop. If the check itself is late, for
-// example after a suspend, the agent's silence proves nothing and is ignored.
+// example after a suspend, missing heartbeats do not indicate a hung agent and are ignored.
 func (s *supervisor) checkHealth() {
 	h, now := s.health, time.Now()
 	late := !h.lastCheck.IsZero() && now.Sub(h.lastCheck) > 2*checkInterval
@@ -124,9 +124,9 @@ func (s *supervisor) stopAgent() {
 	}
 }
 
-// agentEnv returns the agent's environment. Its heartbeat is descriptor 3. The service manager's
-// variables are meant only for the shim and are removed. So is GOTRACEBACK: unlike the shim, the
-// agent must not dump core, because its memory holds keys.
+// agentEnv returns the agent's environment. The agent sends heartbeats on descriptor 3. The service
+// manager's variables are removed, because they are meant only for the shim. GOTRACEBACK is removed
+// too: unlike the shim, the agent must not dump core, because its memory holds keys.
 func agentEnv() []string {
 	env := []string{shim.HeartbeatEnv + "=3"}
 	for _, v := range os.Environ() {

@@ -95,7 +95,7 @@ func TestAgentEnvOmitsServiceManager(t *testing.T) {
 	t.Setenv("KEPT", "1")
 	env := strings.Join(agentEnv(), "\n")
 	if strings.Contains(env, notifySocket) || strings.Contains(env, "WATCHDOG") || !strings.Contains(env, "KEPT=1") {
-		t.Errorf("agent environment:\n%s", env)
+		t.Errorf("got agent environment:\n%s\nwant KEPT and no service manager variables", env)
 	}
 }
 
@@ -114,7 +114,7 @@ func TestReplaceChangesShimAndAgent(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := s.dir.ReloadArgs(); err != nil || !slices.Equal(got, argv) {
-		t.Errorf("ReloadArgs = %q, %v", got, err)
+		t.Errorf("ReloadArgs = %q, %v; want %q", got, err, argv)
 	}
 	ctx, stop := context.WithTimeout(t.Context(), 30*time.Second)
 	defer stop()
@@ -155,7 +155,7 @@ func TestReplaceWithoutShim(t *testing.T) {
 	t.Parallel()
 	dir := shim.Dir(t.TempDir())
 	if err := dir.Replace(t.Context()); err == nil || !strings.Contains(err.Error(), "no shim") {
-		t.Errorf("Replace = %v", err)
+		t.Errorf("Replace = %v, want an error that no shim is running", err)
 	}
 }
 

@@ -140,7 +140,8 @@ func (s *fixture) expect(word string) int {
 	if _, err := fmt.Sscanf(s.reports.Text(), word+" %d", &n); err != nil {
 		s.t.Fatalf("the agent reported %q, want %q", s.reports.Text(), word)
 	}
-	// The shim writes the PID file after it has started the agent. These two roles exit at once.
+	// The shim writes the PID file after it has started the agent, so wait for the file. Agents
+	// with the roles misconfigured and removed exit immediately, so the file may already be gone.
 	if word == "agent" && s.role != "misconfigured" && s.role != "removed" {
 		s.await(string(s.dir), func() bool { pid, _ := shim.ReadPID(s.dir.AgentPID()); return pid == n })
 	}
@@ -299,7 +300,7 @@ func TestOrphanExitsAreRecorded(t *testing.T) {
 			t.Errorf("orphan %d: code %d, signal %d; want %d, %d", i, got.Code(), got.Signal(), want.code, want.signal)
 		}
 		if time.Since(got.Time) > time.Minute {
-			t.Errorf("orphan %d has exit time %v", i, got.Time)
+			t.Errorf("orphan %d has exit time %v, want a time within the last minute", i, got.Time)
 		}
 	}
 	if got, err := shim.ReadPID(s.dir.AgentPID()); err != nil || got != agent {

@@ -59,7 +59,7 @@ func TestOutputIsWrittenToDisk(t *testing.T) {
 	_, _ = stdout.WriteString("hello\n")
 	_, _ = stderr.WriteString("oops\n")
 	if got := s.text("c"); got != "1hello\n2oops\n" && got != "2oops\n1hello\n" {
-		t.Errorf("log = %q", got)
+		t.Errorf("log = %q, want one line on each stream", got)
 	}
 	for _, name := range []string{shim.PipeOut, shim.PipeErr} {
 		if exists(filepath.Join(s.dir.LogDir("c"), name)) {
@@ -138,7 +138,7 @@ func TestFIFOsAreInMemory(t *testing.T) {
 	s.expect("agent")
 	for _, id := range []string{"before", "old", "c"} {
 		if got := s.text(id); got != "1hello\n" {
-			t.Errorf("log of %s = %q", id, got)
+			t.Errorf("log of %s = %q, want one line on stdout", id, got)
 		}
 	}
 	if !exists(filepath.Join(s.dir.LogDir("boot"), shim.ClosedFile)) {
@@ -168,7 +168,7 @@ func TestOutputIsBounded(t *testing.T) {
 	}
 	text := s.text("c")
 	if !strings.HasSuffix(text, "139998\n139999\n") {
-		t.Errorf("the last lines are %q", text[max(0, len(text)-40):])
+		t.Errorf("the log ends with %q, want the last lines that were written", text[max(0, len(text)-40):])
 	}
 	var size int64
 	for _, name := range []string{shim.CurrentLog, shim.RotatedLog} {
@@ -183,8 +183,8 @@ func TestOutputIsBounded(t *testing.T) {
 	}
 }
 
-// A follower that is slower than the container misses rotated output. It gets a notice with the
-// number of missed lines in their place, and never a line that was not written.
+// A follower that is slower than the container misses rotated output. The follower gets a notice
+// with the number of missed lines instead, and never gets a line that was not written.
 func TestSlowFollowerGetsRotationNotice(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, "agent")

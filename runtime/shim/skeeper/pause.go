@@ -6,9 +6,9 @@ import (
 )
 
 // pause is the init process of a PID namespace that a Pod's containers share. It keeps the
-// namespace alive when containers exit. Orphans are reparented to it, and the kernel reaps them. No
-// signal from inside the namespace can kill it, because the kernel discards signals for which an
-// init process has no handler. It never returns.
+// namespace alive when containers exit. Orphans are reparented to this process, and the kernel
+// reaps them. No signal from inside the namespace can kill the process, because the kernel discards
+// signals for which an init process has no handler. pause never returns.
 func pause() {
 	const (
 		signals   = 64

@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// An agent that dies is restarted immediately. The delay then doubles each time it dies within
-// backoffReset of starting.
+// An agent that dies is restarted immediately. The delay then doubles each time the agent dies
+// within backoffReset of starting.
 const (
 	minRestartDelay      = 100 * time.Millisecond
 	maxRestartDelay      = 3 * time.Second
@@ -104,7 +104,7 @@ func stopMessage(containers int) string {
 }
 
 // start starts the agent, unless the hold file exists. The agent gets SIGTERM if this shim dies,
-// because the next shim starts its own.
+// because the next shim starts a new agent.
 func (s *supervisor) start() {
 	s.restart = nil
 	if exists(s.dir.Hold()) {
@@ -150,7 +150,7 @@ func (s *supervisor) scheduleRestart() {
 }
 
 // reap reaps all children that have exited. An orphan's exit status is written to disk first. If
-// that fails, a process that holds a pidfd can still get the status from the kernel.
+// the write fails, a process that holds a pidfd can still get the status from the kernel.
 func (s *supervisor) reap() {
 	for {
 		pid, status := peekExited()
@@ -207,8 +207,8 @@ func describeStatus(status syscall.WaitStatus) string {
 	return "exit code " + strconv.Itoa(status.ExitStatus())
 }
 
-// adopt looks for the agent of a previous shim. If that shim was this process before a SIGHUP, the
-// agent is kept. Otherwise it is stopped.
+// adopt looks for the agent of a previous shim. If the previous shim re-executed itself in this
+// process after a SIGHUP, the agent is adopted. Otherwise the agent is stopped.
 func (s *supervisor) adopt() error {
 	text, err := os.ReadFile(s.dir.AgentState())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -225,7 +225,7 @@ func (s *supervisor) adopt() error {
 	}
 	stat, err := p.Stat()
 	if err != nil {
-		return nil //nolint:nilerr // it has exited
+		return nil //nolint:nilerr // the agent has exited
 	}
 	if stat.Parent == os.Getpid() {
 		s.agent, s.startedAt = p.PID, time.Now()
@@ -244,7 +244,7 @@ func stopOrphanedAgent(p shim.Process) error {
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		stat, err := p.Stat()
 		if err != nil || stat.State == 'Z' {
-			return nil //nolint:nilerr // it has exited
+			return nil //nolint:nilerr // the agent has exited
 		}
 		if time.Since(start) > orphanedAgentTimeout {
 			sig = syscall.SIGKILL

@@ -19,9 +19,9 @@ const (
 	setPipeSize         = 1031
 )
 
-// heldFDsEnv lists the descriptors that a re-executed shim inherits. FIFOs stay open so that their
-// content is not lost if a container exits during the exec. Terminals are listed as FD:ID, because
-// they cannot be reopened.
+// heldFDsEnv is the environment variable that lists the descriptors that a re-executed shim
+// inherits. FIFOs stay open so that their content is not lost if a container exits during the exec.
+// Terminals are listed as FD:ID, because they cannot be reopened.
 const heldFDsEnv = "SKEEPER_HELD"
 
 func takeInherited() (fds []int, terminals map[string]int) {

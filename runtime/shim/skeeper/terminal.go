@@ -10,10 +10,11 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// The shim holds the master side of a container's terminal. The container's output is read from it,
-// and the terminal hangs up when the master is closed. The shim listens on a socket in the log
-// directory. The first client, the runtime, sends the terminal. Later clients, agents that need to
-// write input or set the window size, receive it. Only descriptors are exchanged.
+// The shim holds the master side of a container's terminal. It reads the container's output from
+// the master, and the terminal hangs up when the master is closed. The shim listens on a socket in
+// the log directory. The first client is the container runtime, which sends the master to the shim.
+// Later clients are agents that need to write input or set the window size, and they receive the
+// master from the shim. Only descriptors are exchanged over the socket.
 
 // openInput opens a container's stdin FIFO and its console socket, if it has them.
 func (c *collector) openInput(s *sink, id string) error {
@@ -42,7 +43,7 @@ func (c *collector) openInput(s *sink, id string) error {
 	return nil
 }
 
-// listenIn listens on a socket in dir. It goes through a descriptor, because a socket path is
+// listenIn listens on a socket in dir. It refers to dir by descriptor, because a socket path is
 // limited to 107 bytes.
 func listenIn(dir, name string) (int, error) {
 	dirFile, err := os.Open(dir)
@@ -81,7 +82,7 @@ func (c *collector) handleConsole(s *sink, fd int) {
 		case err != nil:
 			logLine("receive terminal: " + err.Error())
 		case s.pipes[0] >= 0:
-			_ = syscall.Close(terminal) // already have one
+			_ = syscall.Close(terminal) // the container already has a terminal
 		default:
 			if err := c.addTerminal(s, terminal); err != nil {
 				logLine("receive terminal: " + err.Error())
