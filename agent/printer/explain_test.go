@@ -83,7 +83,7 @@ func TestExplainPod(t *testing.T) {
 		"placement": {pod: explainedPod(scores), want: `
 pod/web-1 is running on n1 and has been ready since 11:01:00 UTC (59m ago)
 
-Why n1: it had the fewest Pods of the same workload
+The Pod was scheduled to n1: it had the fewest Pods of the same workload
   NODE  SIBLINGS  IN ITS ZONE  FULL  BUSY  TO FETCH
   n1    0         0            12%   0%    nothing
   n2    1         0            6%    28%   64 MiB
@@ -106,7 +106,7 @@ Startup time: container web took 2.0s to become ready
   80ms   starting the process
   260ms  waiting for probes to pass
 
-Why it moved here from n4: that node was lost
+The Pod moved here from n4: that node was lost
   It replaces pod/web-0.
   n4 was declared lost at 11:00:00 UTC (60m ago):
     the host did not answer probes from n2 or n1; n1, n3 missed its heartbeats;
@@ -124,8 +124,8 @@ Why it moved here from n4: that node was lost
 			want: `
 pod/web-1 is on n1 but is not running normally: CrashLoopBackOff
 
-Why it restarted: container web terminated 3 times, most recently with exit code
-  1 (Error)
+Container web restarted: it terminated 3 times, most recently with exit code 1
+  (Error)
   Next restart at 12:00:12 UTC, in 12s. Backing off after 3 early exits in a
     row; the delay grows up to 5m.
   11:59:12 UTC (48s ago): after 2.0s it terminated with exit code 1 (Error)
@@ -151,8 +151,8 @@ Startup time: container web took 30ms to start
 			want: `
 pod/web-1 is running on n1 and has been ready since 11:01:00 UTC (59m ago)
 
-Why it restarted: container web terminated 7 times, most recently with exit code
-  2 (Error)
+Container web restarted: it terminated 7 times, most recently with exit code 2
+  (Error)
   11:30:00 UTC (30m ago): after 30m it terminated with exit code 2 (Error)
     | out of
     | ideas
@@ -167,7 +167,7 @@ Could not get its history from n1: node n1 is unreachable.
 no leader since 11:59:50 UTC (10s ago); last known state: pod/web-1 is running
   on n1 and has been ready since 11:01:00 UTC (59m ago)
 
-Why it may be down: node n1 is unreachable from n3
+The Pod may be down: node n1 is unreachable from n3
   Without a leader, the node cannot be declared lost and its Pods are not
     replaced.
 `,
@@ -180,7 +180,7 @@ Why it may be down: node n1 is unreachable from n3
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
 
-Why it is pending: 0 of 3 nodes can run it
+The Pod is pending: 0 of 3 nodes can run it
   2 nodes  with insufficient memory: needs 4Gi, most free 1.2Gi on n2
   1 node   cordoned
   Smallest fix: uncordon n3 to make it fit
@@ -194,10 +194,10 @@ Why it is pending: 0 of 3 nodes can run it
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
 
-Why it is pending: 0 of 1 node can run it
+The Pod is pending: 0 of 1 node can run it
   1 node  at the Pod limit
 
-It will preempt these Pods on n1, because its priority is 9:
+The Pod will preempt these Pods on n1, because its priority is 9:
   pod/batch-1  priority 0
   pod/other/x  priority 3
 `,
@@ -210,11 +210,11 @@ It will preempt these Pods on n1, because its priority is 9:
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
 
-Why it is pending: 0 of 1 node can run it
+The Pod is pending: 0 of 1 node can run it
   1 node  at the Pod limit
 
-Resources are reserved for it on n1 (nominatedNodeName) until these Pods have
-  stopped:
+Resources are reserved for the Pod on n1 (nominatedNodeName) until these Pods
+  have stopped:
   pod/batch-1  priority 0
 `,
 		},
@@ -223,7 +223,7 @@ Resources are reserved for it on n1 (nominatedNodeName) until these Pods have
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
 
-Resources are reserved for it on n1 (nominatedNodeName)
+Resources are reserved for the Pod on n1 (nominatedNodeName)
 `,
 		},
 		"preemption would not help": {
@@ -234,11 +234,11 @@ Resources are reserved for it on n1 (nominatedNodeName)
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
 
-Why it is pending: 0 of 3 nodes can run it
+The Pod is pending: 0 of 3 nodes can run it
   2 nodes  with insufficient cpu: needs 5
   1 node   cordoned
 
-Why no Pod is preempted for it: it would not fit even without all Pods of
+The Pod cannot preempt others: it would not fit even without all Pods of
   priority below 9
   3 nodes  with insufficient cpu: needs 5, most free 4 on n1
   preemption: 0/3 nodes are available: 1 No preemption victims found for
@@ -253,10 +253,10 @@ Why no Pod is preempted for it: it would not fit even without all Pods of
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
 
-Why it is pending: 0 of 3 nodes can run it
+The Pod is pending: 0 of 3 nodes can run it
   3 nodes  at the Pod limit
 
-Why no Pod is preempted for it: no Pod has a priority below 0
+The Pod cannot preempt others: no Pod has a priority below 0
   preemption: 0/3 nodes are available: 3 No preemption victims found for
     incoming pod.
 `,
@@ -269,10 +269,10 @@ Why no Pod is preempted for it: no Pod has a priority below 0
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
 
-Why it is pending: 0 of 3 nodes can run it
+The Pod is pending: 0 of 3 nodes can run it
   3 nodes  at the Pod limit
 
-Why no Pod is preempted for it: its priority class patient only affects the
+The Pod cannot preempt others: its priority class patient only affects the
   scheduling order
   preemption: not eligible due to preemptionPolicy=Never.
 `,
@@ -285,10 +285,10 @@ Why no Pod is preempted for it: its priority class patient only affects the
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
 
-Why it is pending: 0 of 3 nodes can run it
+The Pod is pending: 0 of 3 nodes can run it
   3 nodes  at the Pod limit
 
-Why no Pod is preempted for it: preempting these Pods would make room on n2, but
+The Pod cannot preempt others: preempting these Pods would make room on n2, but
   PodDisruptionBudget default/db prevents it
   pod/db-0  priority 0
 `,
@@ -300,8 +300,8 @@ Why no Pod is preempted for it: preempting these Pods would make room on n2, but
 			want: `
 pod/web-1 is running on n1 but is not ready
 
-Why it is not ready: container web is not ready: GET http://10.64.0.2:8080/: 503
-  Service Unavailable
+The Pod is not ready: container web is not ready: GET http://10.64.0.2:8080/:
+  503 Service Unavailable
 `,
 		},
 		"evicted": {
@@ -313,7 +313,7 @@ Why it is not ready: container web is not ready: GET http://10.64.0.2:8080/: 503
 			want: `
 pod/web-1 is running on n1 and has been ready since 11:01:00 UTC (59m ago)
 
-Why it will be replaced: node n1 is being drained by ann
+The Pod will be replaced: node n1 is being drained by ann
 `,
 		},
 		"replaces an evicted Pod": {
@@ -323,7 +323,7 @@ Why it will be replaced: node n1 is being drained by ann
 			want: `
 pod/web-1 is running on n1 and has been ready since 11:01:00 UTC (59m ago)
 
-Why it moved here from n2: node n2 is being drained by ann
+The Pod moved here from n2: node n2 is being drained by ann
   It replaces pod/web-0.
 `,
 		},
@@ -335,7 +335,7 @@ Why it moved here from n2: node n2 is being drained by ann
 			want: `
 pod/web-1 is running on n1 and has been ready since 11:01:00 UTC (59m ago)
 
-Why it was created: revision 3 of deploy/web was rolled out
+The Pod was created because revision 3 of deploy/web was rolled out
 `,
 		},
 	}
@@ -371,8 +371,8 @@ func TestExplainDeploymentRollback(t *testing.T) {
 	got := ExplainDeployment(d, DeploymentFacts{Revisions: []*object.Revision{rev("web-aaa", 2), bad}}, noon).String()
 	want := `deploy/web has 3 of 3 replicas ready
 
-Why revision 3 was rolled back: container web has exited twice, most recently
-  with exit code 1 (Error)
+Revision 3 was rolled back: container web has exited twice, most recently with
+  exit code 1 (Error)
   Revision 2 runs instead until the template changes. Run
     "skein restart deploy/web" to retry this template.
   The failure was detected in pod/web-bbb-x on n2 at 09:00:00 UTC (3h ago).
@@ -389,16 +389,16 @@ Why revision 3 was rolled back: container web has exited twice, most recently
 func TestExplainWaitingDeployment(t *testing.T) {
 	for reason, want := range map[string]string{
 		object.ReasonCanary: `
-Why the rollout is waiting: 1 of 3 replicas are waiting for promotion
+The rollout is waiting: 1 of 3 replicas are waiting for promotion
   Run "skein rollout promote deploy/web -n shop" to continue or
     "skein rollout abort deploy/web -n shop" to roll back.
 `,
 		object.ReasonPaused: `
-Why the rollout is waiting: a user paused it
+The rollout is waiting: a user paused it
   Run "skein rollout resume deploy/web -n shop" to continue.
 `,
 		object.ReasonProgressDeadline: `
-Why the rollout is stuck: 1 of 3 replicas are waiting for promotion
+The rollout is stuck: 1 of 3 replicas are waiting for promotion
 `,
 	} {
 		d := &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "shop"}}
@@ -459,7 +459,7 @@ func TestExplainNodeAfterShutdownDrain(t *testing.T) {
 	}
 	want := `node/n2 has been ready since 11:59:00 UTC (60s ago)
 
-Why it accepts no new Pods: it is shutting down
+The node accepts no new Pods: it is shutting down
   it was drained for a host shutdown
   it accepts Pods again once it is back, or at 12:01:10 UTC at the latest
 `
@@ -482,16 +482,16 @@ func TestExplainNode(t *testing.T) {
 	held := []kind.Held{{Why: "node n2 is flapping", Since: beforeNoon(30 * time.Second), Until: noon.Add(time.Minute)}}
 	want := `node/n2 is not ready: Lost since 11:59:00 UTC (60s ago)
 
-Why it accepts no new Pods: it is cordoned
+The node accepts no new Pods: it is cordoned
   Run "skein node uncordon n2" to allow new Pods.
 
 Delayed by the leader until 12:01:00 UTC
   node n2 is flapping
 
-Why it was declared lost
+The node was declared lost
   the host did not answer probes from n3 or n1; verified 2 times
 
-Why it was unavailable for 12s: its agent was down
+The node was unavailable for 12s: its agent was down
   From Apr 30 06:00:00 UTC (30h ago) until Apr 30 06:00:12 UTC (29h ago)
   the host is up but the agent is not running
 `
@@ -508,10 +508,11 @@ func TestExplainNodeWithoutLeader(t *testing.T) {
 	want := `last known state: node/n2 has been ready since 11:59:00 UTC (60s ago); no leader
   since 11:59:50 UTC (10s ago)
 
-Why it may be down: it is unreachable from n1
-  Without a leader, it cannot be declared lost and its Pods are not replaced.
+The node may be down: it is unreachable from n1
+  Without a leader, the node cannot be declared lost and its Pods are not
+    replaced.
 
-Why its Pods restarted: the host rebooted
+The node's Pods restarted: the host rebooted
   11:59:00 UTC (60s ago)
 `
 	if diff := cmp.Diff(want, ExplainNode(n, nil, &kind.Leaderless{Since: noon.Add(-10 * time.Second), Silent: "n1"}, noon).String()); diff != "" {
@@ -524,7 +525,7 @@ func TestExplainAutoscaledDeployment(t *testing.T) {
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: metav1.ObjectMeta{Name: "busy"}}
 	autoscaling.RecordDecision(a, autoscaling.Decision{At: noon.Add(-time.Minute), From: 2, To: 1, Why: "cpu: 3%/50%"})
 	got := ExplainDeployment(d, DeploymentFacts{Autoscaler: a}, noon).String()
-	for _, want := range []string{"Why the replica count is 1: hpa/busy sets it", "from 2 to 1: cpu: 3%/50%"} {
+	for _, want := range []string{"The replica count is 1: hpa/busy sets it", "from 2 to 1: cpu: 3%/50%"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q is missing in\n%s", want, got)
 		}

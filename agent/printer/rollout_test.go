@@ -120,10 +120,10 @@ func TestMissingConfigOverridesOlderRollback(t *testing.T) {
 		t.Fatal(err)
 	}
 	explanation := ExplainDeployment(d, DeploymentFacts{Revisions: rollout.Revisions}, objecttest.Now)
-	if first := explanation.Findings[0].Title; first != "Why the rollout is stuck: "+why {
+	if first := explanation.Findings[0].Title; first != "The rollout is stuck: "+why {
 		t.Errorf("unexpected first title %q", first)
 	}
-	if text := explanation.String(); strings.Contains(text, "rolled back") || !strings.Contains(text, "Why revision 2 failed: ") {
+	if text := explanation.String(); strings.Contains(text, "rolled back") || !strings.Contains(text, "Revision 2 failed: ") {
 		t.Errorf("want revision 2 reported as an earlier failure:\n%s", text)
 	}
 	d.Status.UpdatedReplicas = kind.Deref(d.Spec.Replicas)

@@ -77,7 +77,7 @@ func TestExplainUnschedulablePod(t *testing.T) {
 	w.Server.Cfg.Refusal = func(state.Key) (*scheduling.Refusal, bool) {
 		return &scheduling.Refusal{Reasons: []scheduling.Reason{{Filter: scheduling.OverQuota, Detail: "its quota is used up"}}, Change: "raise it"}, true
 	}
-	wantExplanation(w, "pod", "web", "Why it is pending: its quota is used up", "Smallest fix: raise it")
+	wantExplanation(w, "pod", "web", "The Pod is pending: its quota is used up", "Smallest fix: raise it")
 }
 
 func TestExplainDeletedPodShowsReplacement(t *testing.T) {
@@ -106,7 +106,7 @@ func TestExplainDeploymentPicksFailingPod(t *testing.T) {
 		owned(p)
 		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "c", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ErrImagePull", Message: "no such image"}}}}
 	})
-	wantExplanation(w, "deploy", "web", "pod/ill is on n1", "container c is not running: ErrImagePull", "no such image")
+	wantExplanation(w, "deploy", "web", "pod/ill is on n1", "Container c is not running: ErrImagePull", "no such image")
 }
 
 func TestExplainNodeShowsThrottles(t *testing.T) {

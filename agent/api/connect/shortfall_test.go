@@ -60,7 +60,7 @@ func TestExplainAutoscalerShortfall(t *testing.T) {
 	w.Put(a)
 	text, _ := w.Explain("hpa", "w")
 	wantText(w, text, "at 6 replicas (range 1 to 10); 2 of 6 ready pod/waits-0 has been waiting for a node")
-	wantText(w, text, "Why it is pending: the quota is full 3 Pods are pending")
+	wantText(w, text, "The Pod is pending: the quota is full 3 Pods are pending")
 
 	out, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "hpa", Name: "w"}})
 	if err != nil {

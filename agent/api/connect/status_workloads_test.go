@@ -82,7 +82,7 @@ func TestPodRemainingOnTaintedNodeIsReported(t *testing.T) {
 			wantText(w, statusText(w), "pod default/rs-0 remains on n1 despite a taint that it does not tolerate: "+reason)
 			for kind, name := range map[string]string{"rs": "rs", "node": "n1"} {
 				text, _ := w.Explain(kind, name)
-				wantText(w, text, "Why pod/rs-0 remains on n1 despite a taint that it does not tolerate "+reason)
+				wantText(w, text, "pod/rs-0 remains on n1 despite a taint that it does not tolerate "+reason)
 			}
 			w.Server.Cfg.Records = fakeRecords{}
 			text, err := w.Explain("pod", "rs-0")

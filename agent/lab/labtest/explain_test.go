@@ -62,14 +62,14 @@ func TestExplainMovedPodAcrossLeaderChange(t *testing.T) {
 		}
 		return ""
 	})
-	moved := []string{"Why it moved here from " + victim, "It replaces pod/" + old, victim + " was declared lost at", "missed its heartbeats", "verified ", "This Pod became ready"}
+	moved := []string{"The Pod moved here from " + victim, "It replaces pod/" + old, victim + " was declared lost at", "missed its heartbeats", "verified ", "This Pod became ready"}
 	text := l.awaitExplain("pod/"+old, moved...)
 	t.Logf("skein explain pod/%s\n%s", old, text)
-	l.awaitExplain("deploy/web", "Why 1 Pod moved: node "+victim+" was lost")
-	l.awaitExplain("node/"+victim, "Why it was declared lost", leader)
+	l.awaitExplain("deploy/web", "1 Pod moved: node "+victim+" was lost")
+	l.awaitExplain("node/"+victim, "The node was declared lost", leader)
 	l.lab("heal")
 	l.awaitNode(recoveryTimeout, victim, "True AgentReady")
-	l.awaitExplain("node/"+victim, "Why it was unavailable for", "it was lost", "missed its heartbeats")
+	l.awaitExplain("node/"+victim, "The node was unavailable for", "it was lost", "missed its heartbeats")
 
 	l.lab("stop", leader) // only the agent: its Pods keep running, and a new leader is elected
 	l.await(20*time.Second, "a new leader", func() string {

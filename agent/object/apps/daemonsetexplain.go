@@ -110,9 +110,9 @@ func explainNoNodes(e *kind.Explanation, spec *corev1.PodSpec, facts kind.Facts)
 		labels = append(labels, n.GetLabels())
 	}
 	if hints := podspec.MisspelledLabels(spec, slices.Values(labels)); len(hints) > 0 {
-		e.Add("nodes", e.Now, "Why it has no Pods: "+hints[0], hints[1:]...)
+		e.Add("nodes", e.Now, "The DaemonSet has no Pods: "+hints[0], hints[1:]...)
 	} else if len(spec.NodeSelector) > 0 {
-		e.Add("nodes", e.Now, "Why it has no Pods: no node has the labels "+metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: spec.NodeSelector}),
+		e.Add("nodes", e.Now, "The DaemonSet has no Pods: no node has the labels "+metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: spec.NodeSelector}),
 			`Label a node with "skein label node/NAME KEY=VALUE".`)
 	}
 }
@@ -127,15 +127,15 @@ func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, facts kind.Facts
 		name += " -n " + d.Namespace
 	}
 	if rollback := daemonCondition(d, DaemonSetProgressing); rollback != "" {
-		e.Add("rollback", e.Now, "Why it was rolled back: "+rollback,
-			fmt.Sprintf(`It stays rolled back until the template changes. Run "skein restart %s" to retry this template.`, name))
+		e.Add("rollback", e.Now, "The update was rolled back: "+rollback,
+			fmt.Sprintf(`The rollback stays in effect until the template changes. Run "skein restart %s" to retry this template.`, name))
 	}
 	if held := daemonCondition(d, DaemonSetHeld); held != "" {
-		e.Add("rollout", e.Now, "Why the update is stuck: "+held,
+		e.Add("rollout", e.Now, "The update is stuck: "+held,
 			fmt.Sprintf(`Run "skein rollout undo %s" to return to the last healthy revision.`, name))
 	}
 	if away := daemonCondition(d, DaemonSetNodesAway); away != "" {
-		e.Add("away", e.Now, "Why some nodes are not counted: "+away)
+		e.Add("away", e.Now, "Some nodes are not counted: "+away)
 	}
 	if d.Status.DesiredNumberScheduled == 0 {
 		explainNoNodes(e, &d.Spec.Template.Spec, facts)
@@ -162,9 +162,10 @@ func explainTaint(e *kind.Explanation, d *appsv1.DaemonSet, n *corev1.Node, pods
 		return p.Spec.NodeName == n.Name && p.DeletionTimestamp == nil && !core.PodFinished(p)
 	})
 	if i < 0 || t.Effect != corev1.TaintEffectNoSchedule {
-		e.Add("taint", e.Now, fmt.Sprintf("Why it is not on %s: taint %s", n.Name, core.TaintText(t)), "Add a toleration to the template to run it there.")
+		e.Add("taint", e.Now, fmt.Sprintf("The DaemonSet does not run on %s: taint %s is not tolerated", n.Name, core.TaintText(t)), "Add a toleration to the template to run a Pod on that node.")
 		return
 	}
-	e.Add("taint", e.Now, fmt.Sprintf("Why pod/%s on %s is not updated: taint %s", pods[i].Name, n.Name, core.TaintText(t)),
-		"The Pod predates the taint and keeps running. If it is deleted, it will not be replaced.", "Add a toleration to the template to include it in updates.")
+	e.Add("taint", e.Now, fmt.Sprintf("pod/%s on %s is not updated: taint %s is not tolerated", pods[i].Name, n.Name, core.TaintText(t)),
+		"The Pod was created before the taint was added and keeps running. If the Pod is deleted, "+
+			"it will not be replaced.", "Add a toleration to the template to include this node in updates.")
 }

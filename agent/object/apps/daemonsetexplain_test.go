@@ -29,7 +29,7 @@ func TestExplainDaemonSetReportsTaint(t *testing.T) {
 		d.Spec.Template.Spec, d.Status.DesiredNumberScheduled = tt.spec, 2
 		e := &kind.Explanation{Object: "daemonset/agent", Now: time.Unix(100, 0)}
 		explainDaemonSet(e, d, fakeFacts{nodes: []*corev1.Node{node}})
-		if text := flatten(e); strings.Contains(text, "not on n3: taint dedicated=x:NoSchedule") != tt.reported {
+		if text := flatten(e); strings.Contains(text, "does not run on n3: taint dedicated=x:NoSchedule") != tt.reported {
 			t.Errorf("%s: want taint reported = %v, got: %s", name, tt.reported, text)
 		}
 	}
@@ -41,8 +41,8 @@ func TestExplainDaemonSetPodOnTaintedNode(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "agent-b"}, Spec: corev1.PodSpec{NodeName: "n2"}}
 	e := &kind.Explanation{}
 	explainTaint(e, &appsv1.DaemonSet{}, node, []*corev1.Pod{pod})
-	if text := flatten(e); !strings.Contains(text, "Why pod/agent-b on n2 is not updated: taint team=x:NoSchedule") {
-		t.Errorf("got: %s", text)
+	if text := flatten(e); !strings.Contains(text, "pod/agent-b on n2 is not updated: taint team=x:NoSchedule") {
+		t.Errorf("explanation does not report the Pod on the tainted node: %s", text)
 	}
 }
 

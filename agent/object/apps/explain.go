@@ -41,12 +41,12 @@ func explainDeployment(e *kind.Explanation, d *appsv1.Deployment, facts kind.Fac
 		}
 	}
 	if target != nil && target.By == ByUndo {
-		e.Add("undo", e.Now, fmt.Sprintf("Why %s is running instead of the current template: a user rolled back to it", revisionLabel(target.Revision, revisions)))
+		e.Add("undo", e.Now, fmt.Sprintf("A user rolled back to %s, which runs instead of the current template", revisionLabel(target.Revision, revisions)))
 	}
 	if a, ok := facts.Scaler(d).(*autoscalingv2.HorizontalPodAutoscaler); ok {
 		if all := autoscaling.Decisions(a); len(all) > 0 {
 			last := all[len(all)-1]
-			e.Add("scaled", last.At, fmt.Sprintf("Why the replica count is %d: hpa/%s sets it", kind.Deref(d.Spec.Replicas), a.Name),
+			e.Add("scaled", last.At, fmt.Sprintf("The replica count is %d: hpa/%s sets it", kind.Deref(d.Spec.Replicas), a.Name),
 				e.When(last.At), fmt.Sprintf("scaled from %d to %d: %s", last.From, last.To, last.Why))
 		}
 	}
@@ -55,7 +55,7 @@ func explainDeployment(e *kind.Explanation, d *appsv1.Deployment, facts kind.Fac
 	e.Sort()
 	if missing != "" {
 		e.Findings = append([]kind.Finding{{
-			About: "config", At: e.Now, Title: "Why the rollout is stuck: " + missing, Lines: []string{"It continues automatically once the missing objects exist."},
+			About: "config", At: e.Now, Title: "The rollout is stuck: " + missing, Lines: []string{"The rollout continues automatically once the missing objects exist."},
 		}}, e.Findings...)
 	}
 	core.ExplainWorstPod(e, explainSelfBlocking(e, d, pods), facts)
@@ -75,12 +75,12 @@ func explainProgress(e *kind.Explanation, d *appsv1.Deployment) {
 	switch c.Reason {
 	case ReasonRolledBack, ReasonRollingBack, ReasonRevFailed: // covered by explainFailure
 	case ReasonCanary:
-		e.Add("progress", at, "Why the rollout is waiting: "+msg, fmt.Sprintf(`Run "skein rollout promote %s" to continue or "skein rollout abort %s" to roll back.`, name, name))
+		e.Add("progress", at, "The rollout is waiting: "+msg, fmt.Sprintf(`Run "skein rollout promote %s" to continue or "skein rollout abort %s" to roll back.`, name, name))
 	case ReasonPaused:
-		e.Add("progress", at, "Why the rollout is waiting: a user paused it", fmt.Sprintf(`Run "skein rollout resume %s" to continue.`, name))
+		e.Add("progress", at, "The rollout is waiting: a user paused it", fmt.Sprintf(`Run "skein rollout resume %s" to continue.`, name))
 	default:
 		if c.Status == corev1.ConditionFalse && MissingConfig(d) == "" {
-			e.Add("progress", at, "Why the rollout is stuck: "+msg)
+			e.Add("progress", at, "The rollout is stuck: "+msg)
 		}
 	}
 }
@@ -97,10 +97,10 @@ func revisionLabel(name string, revisions []*Revision) string {
 // explainFailure explains why a revision failed, using what was recorded about the failed Pod.
 func explainFailure(e *kind.Explanation, d *appsv1.Deployment, rev *Revision, all []*Revision, target *RollbackTarget) {
 	f := rev.Status.Failure
-	title := fmt.Sprintf("Why revision %d failed: %s", rev.Spec.Number, kind.OneLine(f.Message))
+	title := fmt.Sprintf("Revision %d failed: %s", rev.Spec.Number, kind.OneLine(f.Message))
 	var lines []string
 	if target != nil && target.By == ByRollback && d.Name+"-"+target.Wanted == rev.Name {
-		title = fmt.Sprintf("Why revision %d was rolled back: %s", rev.Spec.Number, kind.OneLine(f.Message))
+		title = fmt.Sprintf("Revision %d was rolled back: %s", rev.Spec.Number, kind.OneLine(f.Message))
 		lines = append(lines, fmt.Sprintf(`%s runs instead until the template changes. Run "skein restart deploy/%s" to retry this template.`,
 			strings.ToUpper(revisionLabel(target.Revision, all)[:1])+revisionLabel(target.Revision, all)[1:], d.Name))
 	}
@@ -144,7 +144,7 @@ func explainMovedPods(e *kind.Explanation, pods []*corev1.Pod) {
 		if more := len(l.pods) - 10; more > 0 {
 			lines = append(lines, fmt.Sprintf("and %d more", more))
 		}
-		e.Add("moved", l.At, fmt.Sprintf("Why %s moved: node %s was lost", kind.Count(len(l.pods), "Pod"), l.Node), lines...)
+		e.Add("moved", l.At, fmt.Sprintf("%s moved: node %s was lost", kind.Count(len(l.pods), "Pod"), l.Node), lines...)
 	}
 }
 

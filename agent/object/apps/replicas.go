@@ -119,7 +119,7 @@ func replicasHealth(r Replicas, pods func() []*corev1.Pod) kind.Health {
 func explainReplicas(e *kind.Explanation, r Replicas, facts kind.Facts) {
 	e.State = e.Object + " has " + r.summary()
 	if old := r.conditionMessage(ReplicasOutdated); old != "" {
-		e.Add("template", e.Now, "Why some Pods do not match the template: "+old,
+		e.Add("template", e.Now, "Some Pods do not match the template: "+old,
 			"A template change only affects new Pods. Delete the old Pods, or use a Deployment to roll out changes.")
 	}
 	if clash := r.conditionMessage(ReplicasClash); clash != "" {

@@ -222,25 +222,25 @@ func explainStatefulSet(e *kind.Explanation, s *appsv1.StatefulSet, facts kind.F
 	pods := facts.Pods(s)
 	switch rollback := RolledBack(s); {
 	case rollback != "":
-		e.Add("rollback", e.Now, "Why it was rolled back: "+rollback,
-			fmt.Sprintf(`It stays rolled back until the template changes. Run "skein restart %s" to retry this template.`, name))
+		e.Add("rollback", e.Now, "The update was rolled back: "+rollback,
+			fmt.Sprintf(`The rollback stays in effect until the template changes. Run "skein restart %s" to retry this template.`, name))
 	case HeldUpdate(s) != "":
 		lines := []string{"The Pod will be replaced once its replacement fits on a node. Free up resources or lower the requests."}
 		if claims := s.Spec.VolumeClaimTemplates; len(claims) > 0 {
 			lines = append(lines, fmt.Sprintf(`To move its data to another node, run "skein volume move %s-%s-N%s", where N is the Pod's ordinal.`, claims[0].Name, s.Name, strings.TrimPrefix(name, "sts/"+s.Name)))
 		}
-		e.Add("rollout", e.Now, "Why the update is stuck: "+HeldUpdate(s), lines...)
+		e.Add("rollout", e.Now, "The update is stuck: "+HeldUpdate(s), lines...)
 	case ForbiddenClaim(s) != "":
-		e.Add("claim", e.Now, "Why a Pod is missing: "+ForbiddenClaim(s), "The Pod will be created once the claim is allowed.")
+		e.Add("claim", e.Now, "A Pod is missing: "+ForbiddenClaim(s), "The Pod will be created once the claim is allowed.")
 	case s.Status.UpdatedReplicas < desiredUpdated(s) && s.Status.AvailableReplicas < kind.Deref(s.Spec.Replicas):
 		e.State += "; the next Pod will be replaced once all others are available"
 		if failed := failedUpdate(s, pods); failed != nil {
-			rollbackNote := "It will not be rolled back automatically, because a container of the new revision has run " +
-				"and may have changed the data."
+			rollbackNote := "The update will not be rolled back automatically, because a container of the new revision " +
+				"has run and may have changed the data."
 			if !core.Started(failed) {
-				rollbackNote = "It will be rolled back automatically if no container of the new revision starts within ten minutes."
+				rollbackNote = "The update will be rolled back automatically if no container of the new revision starts within ten minutes."
 			}
-			e.Add("rollout", e.Now, fmt.Sprintf("Why the update is stuck: the first updated Pod, pod/%s, is not ready", failed.Name),
+			e.Add("rollout", e.Now, fmt.Sprintf("The update is stuck: the first updated Pod, pod/%s, is not ready", failed.Name),
 				fmt.Sprintf(`Apply a fix to continue the update, or run "skein rollout undo %s" to return to the last healthy revision.`, name), rollbackNote)
 		}
 	}

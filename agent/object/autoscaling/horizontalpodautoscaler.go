@@ -54,7 +54,7 @@ func explainHorizontalPodAutoscaler(e *kind.Explanation, a *autoscalingv2.Horizo
 		kind.Count(int(a.Status.CurrentReplicas), "replica"), kind.Deref(a.Spec.MinReplicas), a.Spec.MaxReplicas)
 	if len(a.Status.Conditions) == 0 && a.Status.CurrentReplicas == 0 {
 		e.State = fmt.Sprintf("hpa/%s is not scaling %s/%s yet", a.Name, strings.ToLower(a.Spec.ScaleTargetRef.Kind), a.Spec.ScaleTargetRef.Name)
-		e.Add("inactive", e.Now, "Why it is not scaling: the leader has not processed it yet")
+		e.Add("inactive", e.Now, "The autoscaler is not scaling: the leader has not processed it yet")
 	}
 	for _, c := range a.Status.Conditions {
 		if c.Type != autoscalingv2.ScalingLimited && c.Status == corev1.ConditionFalse && (c.Reason == "FailedGetScale" || c.Reason == "ScalingDisabled") {
@@ -64,21 +64,21 @@ func explainHorizontalPodAutoscaler(e *kind.Explanation, a *autoscalingv2.Horizo
 		c.Message = cmp.Or(c.Message, c.Reason)
 		switch {
 		case c.Type == autoscalingv2.ScalingActive && c.Status == corev1.ConditionUnknown:
-			e.Add("unknown", e.Now, "Why it has no metrics yet: "+kind.OneLine(c.Message), "It starts scaling as soon as metrics arrive.")
+			e.Add("unknown", e.Now, "The autoscaler has no metrics yet: "+kind.OneLine(c.Message), "Scaling starts as soon as metrics arrive.")
 		case c.Type == autoscalingv2.ScalingActive && partial:
-			e.Add("unknown", e.Now, "Why some metrics are unknown: "+kind.OneLine(c.Message))
+			e.Add("unknown", e.Now, "Some metrics are unknown: "+kind.OneLine(c.Message))
 		case c.Type == autoscalingv2.ScalingLimited && c.Status == corev1.ConditionTrue:
-			e.Add("limited", c.LastTransitionTime.Time, "Why scaling is limited: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
+			e.Add("limited", c.LastTransitionTime.Time, "Scaling is limited: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
 		case c.Type == autoscalingv2.AbleToScale && c.Reason == "MetricsIncomplete":
-			e.Add("held", c.LastTransitionTime.Time, "Why it is not scaling down: "+kind.OneLine(c.Message), "Metrics have been missing since "+e.When(c.LastTransitionTime.Time)+".")
+			e.Add("held", c.LastTransitionTime.Time, "The autoscaler is not scaling down: "+kind.OneLine(c.Message), "Metrics have been missing since "+e.When(c.LastTransitionTime.Time)+".")
 		case c.Type == autoscalingv2.AbleToScale && c.Reason == "ScaleDownStabilized":
-			e.Add("held", e.Now, "Why it is not scaling down yet: "+kind.OneLine(c.Message))
+			e.Add("held", e.Now, "The autoscaler is not scaling down yet: "+kind.OneLine(c.Message))
 		case c.Type != autoscalingv2.ScalingLimited && c.Status == corev1.ConditionFalse:
-			e.Add("inactive", c.LastTransitionTime.Time, "Why it is not scaling: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
+			e.Add("inactive", c.LastTransitionTime.Time, "The autoscaler is not scaling: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
 		}
 	}
 	for _, s := range Decisions(a) {
-		e.Add("scaled", s.At, fmt.Sprintf("Why it scaled from %d to %d replicas: %s", s.From, s.To, s.Why), e.When(s.At))
+		e.Add("scaled", s.At, fmt.Sprintf("Scaled from %d to %d replicas: %s", s.From, s.To, s.Why), e.When(s.At))
 	}
 	e.Sort()
 	explainShortfall(e, a, facts)

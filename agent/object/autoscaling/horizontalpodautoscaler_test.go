@@ -30,14 +30,14 @@ func TestAutoscalerHealthAndExplain(t *testing.T) {
 		{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionFalse, Reason: "FailedGetMetrics", Message: "no Pod reports metrics"},
 	}
 	if health := k.Health(a, nil); len(health.Problems) != 1 || !strings.Contains(health.Problems[0], "default/web is not scaling: no Pod reports metrics (FailedGetMetrics)") {
-		t.Errorf("got %q", health.Problems)
+		t.Errorf("problems = %q, want one about the missing metrics", health.Problems)
 	}
 	var e kind.Explanation
 	k.Explain(&e, a, noTarget{})
-	state, matters := e.State, e.Findings
-	if state != "hpa/web keeps deployment/web at 4 replicas (range 1 to 10)" || len(matters) != 2 ||
-		matters[1].Title != "Why it is not scaling: no Pod reports metrics" || matters[0].Title != "Why it scaled from 2 to 4 replicas: cpu: 96%/50%" {
-		t.Errorf("%s: %+v", state, matters)
+	state, findings := e.State, e.Findings
+	if state != "hpa/web keeps deployment/web at 4 replicas (range 1 to 10)" || len(findings) != 2 ||
+		findings[1].Title != "The autoscaler is not scaling: no Pod reports metrics" || findings[0].Title != "Scaled from 2 to 4 replicas: cpu: 96%/50%" {
+		t.Errorf("Explain = %q, %+v; want 4 replicas, the last decision and the missing metrics", state, findings)
 	}
 }
 
@@ -50,17 +50,17 @@ func TestExplainAutoscalerWithoutTarget(t *testing.T) {
 	}
 	var e kind.Explanation
 	HorizontalPodAutoscalerKind().Explain(&e, a, noTarget{})
-	want := "hpa/web is not scaling deployment/web\n\nWhy it is not scaling: there is no deployment web\n"
-	if got := e.String(); !strings.HasPrefix(got, want) || !strings.Contains(got, "Why scaling is limited: TooManyReplicas\n") {
-		t.Errorf("got %q", got)
+	want := "hpa/web is not scaling deployment/web\n\nThe autoscaler is not scaling: there is no deployment web\n"
+	if got := e.String(); !strings.HasPrefix(got, want) || !strings.Contains(got, "Scaling is limited: TooManyReplicas\n") {
+		t.Errorf("Explain = %q, want the prefix %q and the scaling limit", got, want)
 	}
 }
 
 func TestExplainBlockedScaleDown(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	for reason, want := range map[string]string{
-		"MetricsIncomplete":   "Why it is not scaling down: the cause\n  Metrics have been missing since 02:59:05 UTC (5m ago).\n",
-		"ScaleDownStabilized": "Why it is not scaling down yet: the cause\n",
+		"MetricsIncomplete":   "The autoscaler is not scaling down: the cause\n  Metrics have been missing since 02:59:05 UTC (5m ago).\n",
+		"ScaleDownStabilized": "The autoscaler is not scaling down yet: the cause\n",
 		"ReadyForNewScale":    "No problems found.\n",
 	} {
 		a := &autoscalingv2.HorizontalPodAutoscaler{}
@@ -77,10 +77,10 @@ func TestExplainBlockedScaleDown(t *testing.T) {
 
 func TestExplainUnknownMetrics(t *testing.T) {
 	for want, conditions := range map[string][]autoscalingv2.HorizontalPodAutoscalerCondition{
-		"the leader has not processed it yet":     nil,
-		"Why it has no metrics yet: the cause":    {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionUnknown, Reason: "AwaitingMetrics", Message: "the cause"}},
-		"Why some metrics are unknown: the cause": {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound", Message: "the cause"}},
-		"No problems found":                       {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound"}},
+		"the leader has not processed it yet":          nil,
+		"The autoscaler has no metrics yet: the cause": {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionUnknown, Reason: "AwaitingMetrics", Message: "the cause"}},
+		"Some metrics are unknown: the cause":          {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound", Message: "the cause"}},
+		"No problems found":                            {{Type: autoscalingv2.ScalingActive, Status: corev1.ConditionTrue, Reason: "ValidMetricFound"}},
 	} {
 		a := &autoscalingv2.HorizontalPodAutoscaler{}
 		a.Status.Conditions = conditions

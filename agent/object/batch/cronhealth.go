@@ -3,6 +3,7 @@ package batch
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
@@ -139,34 +140,35 @@ func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, facts kind.Facts) {
 		e.State = e.Object + " is suspended and starts no Jobs"
 	case s.Never():
 		e.State = e.Object + " is never due"
-		e.Add("schedule", e.Now, fmt.Sprintf("Why it never runs: the schedule %q names a day that does not exist", c.Spec.Schedule))
+		e.Add("schedule", e.Now, fmt.Sprintf("The CronJob never runs: the schedule %q names a day that does not exist", c.Spec.Schedule))
 	default:
 		e.State = e.Object + " is next due on " + NextText(s.Upcoming(e.Now, 1))
 	}
 	pods := facts.Pods(c)
 	held, waiting := stalled(pods, e.Now)
 	if held != "" {
-		e.Add("held", e.Now, "Why a run does not finish: "+held, sidecarAdvice)
+		e.Add("held", e.Now, "A run cannot finish: "+held, sidecarAdvice)
 	}
 	if waiting != "" {
 		var lines []string
 		if advice := blockedRunAdvice(c, pods); advice != "" {
 			lines = append(lines, "The "+advice+".")
 		}
-		e.Add("waiting", e.Now, "Why a run is stuck: "+waiting, lines...)
+		e.Add("waiting", e.Now, "A run is stuck: "+waiting, lines...)
 	}
 	explainLost(e, pods)
 	core.ExplainNodes(e, pods, facts)
 	for _, run := range CronRuns(c, e.Now) {
 		switch {
 		case run.waiting:
-			e.Add("put-off", run.At, "Why the run for "+formatTime(c, run.At)+" is waiting: concurrencyPolicy is Forbid, so "+run.Why)
+			e.Add("put-off", run.At, "The run for "+formatTime(c, run.At)+" is waiting: concurrencyPolicy is Forbid, so "+run.Why)
 		case run.Missed > 0:
 			at := run.At
 			if run.Missed > 1 {
 				at = run.To
 			}
-			e.Add("missed", at, "Why "+run.missedText())
+			text := run.missedText()
+			e.Add("missed", at, strings.ToUpper(text[:1])+text[1:])
 		case run.State == string(batchv1.JobFailed):
 			explainFailedRun(e, &run, facts.Owned(c, "Job"))
 		}
@@ -179,7 +181,7 @@ func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, facts kind.Facts) {
 // explainFailedRun explains why a run failed. It refers the user to the run's Job if that Job is
 // still in jobs.
 func explainFailedRun(e *kind.Explanation, run *CronRun, jobs []kind.Object) {
-	title := "Why " + run.Job + " failed"
+	title := "Job " + run.Job + " failed"
 	if run.hasExit() {
 		title += fmt.Sprintf(" with exit code %d", run.Exit)
 	}

@@ -35,7 +35,7 @@ func TestRunsStatusAndExplainAgree(t *testing.T) {
 		},
 		"never started, Job deleted": {
 			record: CronRecord{Runs: []CronRun{missed, failed}},
-			row:    "b-1 Failed 0s - no such image", status: "b-1 failed: no such image", explains: "Why b-1 failed: no such image", never: "for details",
+			row:    "b-1 Failed 0s - no such image", status: "b-1 failed: no such image", explains: "Job b-1 failed: no such image", never: "for details",
 		},
 		"failed, Job exists": {
 			record: CronRecord{Runs: []CronRun{exited}}, facts: fakeFacts{jobs: []kind.Object{&batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "b-1"}}}},
@@ -43,7 +43,7 @@ func TestRunsStatusAndExplainAgree(t *testing.T) {
 		},
 		"blocks the next run": {
 			record: CronRecord{Waits: next, Runs: []CronRun{missed, running}},
-			row:    "- Waiting - - it starts once b-1 has finished", explains: "Why the run for 2026-12-21 12:01 UTC is waiting", never: "missed",
+			row:    "- Waiting - - it starts once b-1 has finished", explains: "The run for 2026-12-21 12:01 UTC is waiting", never: "missed",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

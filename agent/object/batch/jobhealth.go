@@ -106,26 +106,26 @@ func explainJob(e *kind.Explanation, j *batchv1.Job, facts kind.Facts) {
 	pods, r := facts.Pods(j), RecordOf(j)
 	e.State = e.Object + ": " + JobText(j)
 	if c := JobCondition(j, batchv1.JobFailed); c.Status == corev1.ConditionTrue {
-		e.Add("failed", c.LastTransitionTime.Time, "Why it failed: "+c.Reason, kind.OneLine(c.Message))
+		e.Add("failed", c.LastTransitionTime.Time, "The Job failed: "+c.Reason, kind.OneLine(c.Message))
 	}
 	if FinishedCondition(j).Type == "" {
 		for _, p := range pods {
 			if held := lingeringContainer(p, e.Now); held != "" {
-				e.Add("held", e.Now, "Why it does not finish: "+held, sidecarAdvice)
+				e.Add("held", e.Now, "The Job cannot finish: "+held, sidecarAdvice)
 			}
 		}
 		explainLost(e, pods)
 		if problem := jobProblem(j, pods, e.Now); problem != "" && len(e.Findings) == 0 {
-			e.Add("waiting", e.Now, "Why it is stuck: "+problem)
+			e.Add("waiting", e.Now, "The Job is stuck: "+problem)
 		}
 		explainStopping(e, j, pods)
 	}
 	core.ExplainNodes(e, pods, facts)
 	if r.LastWhy != "" {
-		e.Add("pod-failed", r.Run.Last.Time, "Why pod/"+r.LastFailed+" failed: "+kind.OneLine(r.LastWhy), `To see its output, run "skein logs `+r.LastFailed+"\".")
+		e.Add("pod-failed", r.Run.Last.Time, "pod/"+r.LastFailed+" failed: "+kind.OneLine(r.LastWhy), `To see its output, run "skein logs `+r.LastFailed+"\".")
 	}
 	if r.Moved > 0 {
-		e.Add("moved", e.Now, fmt.Sprintf("Its Pods were %s: %s", movedText(r), kind.OneLine(r.LastMoved)), "Moves do not count as failures.")
+		e.Add("moved", e.Now, fmt.Sprintf("The Job's Pods were %s: %s", movedText(r), kind.OneLine(r.LastMoved)), "Moves do not count as failures.")
 	}
 	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
@@ -143,7 +143,7 @@ func explainStopping(e *kind.Explanation, j *batchv1.Job, pods []*corev1.Pod) {
 	}
 	for _, p := range pods {
 		if p.DeletionTimestamp != nil && !core.PodFinished(p) && p.Status.Reason != core.ReasonLeaseHeld {
-			e.Add("stopping", e.Now, fmt.Sprintf("Why it is waiting: pod/%s is still stopping on %s", p.Name, p.Spec.NodeName), next)
+			e.Add("stopping", e.Now, fmt.Sprintf("The Job is waiting: pod/%s is still stopping on %s", p.Name, p.Spec.NodeName), next)
 		}
 	}
 }
@@ -152,7 +152,7 @@ func explainStopping(e *kind.Explanation, j *batchv1.Job, pods []*corev1.Pod) {
 func explainLost(e *kind.Explanation, pods []*corev1.Pod) {
 	for _, p := range pods {
 		if p.DeletionTimestamp != nil && p.Status.Reason == core.ReasonLeaseHeld {
-			e.Add("lost", e.Now, fmt.Sprintf("Why it is waiting: pod/%s was on %s, which is lost", p.Name, p.Spec.NodeName), core.FirstLine(p.Status.Message))
+			e.Add("lost", e.Now, fmt.Sprintf("The next Pod cannot start yet: pod/%s was on %s, which is lost", p.Name, p.Spec.NodeName), core.FirstLine(p.Status.Message))
 		}
 	}
 }

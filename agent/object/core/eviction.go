@@ -161,7 +161,7 @@ func explainStays(e *kind.Explanation, pods []*corev1.Pod, n *corev1.Node, facts
 			continue // the Pod's own explanation covers it
 		}
 		if why := WhyStays(p, n, facts); why != "" {
-			e.Add("stays", e.Now, fmt.Sprintf("Why pod/%s remains on %s despite a taint that it does not tolerate", p.Name, n.Name), why)
+			e.Add("stays", e.Now, fmt.Sprintf("pod/%s remains on %s despite a taint that it does not tolerate", p.Name, n.Name), why)
 		}
 	}
 }

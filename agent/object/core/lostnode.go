@@ -49,12 +49,12 @@ func HowToReplace(p *corev1.Pod) string {
 // StoppingOnLostNode explains why a deleted Pod on a lost node still exists, and how that is
 // resolved.
 func StoppingOnLostNode(p *corev1.Pod) string {
-	text := "its node " + p.Spec.NodeName + " is lost and may still be running it. It will be removed when the node returns; "
+	text := "its node " + p.Spec.NodeName + " is lost and may still be running it. The Pod will be removed when the node returns; "
 	switch {
 	case StaysWithNode(p):
 		return text + HowToReplace(p)
 	case Exclusive(p.Annotations):
-		return text + "otherwise, when its lease expires"
+		return text + "if the node stays down, the Pod will be removed when its lease expires"
 	}
 	return text + fmt.Sprintf(`run "skein delete pod %s -n %s --force" to remove it now`, p.Name, p.Namespace)
 }
@@ -64,7 +64,7 @@ func ExplainStaying(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	if !StaysWithNode(p) || PodFinished(p) || !OnLostNode(p, facts) {
 		return
 	}
-	e.Add("lost", e.Now, fmt.Sprintf("Why pod/%s is not replaced: %s is lost and may still be running it", p.Name, p.Spec.NodeName),
+	e.Add("lost", e.Now, fmt.Sprintf("pod/%s is not replaced: %s is lost and may still be running it", p.Name, p.Spec.NodeName),
 		"Wait for the node to return; "+HowToReplace(p)+".")
 }
 
@@ -94,7 +94,7 @@ func ExplainNodes(e *kind.Explanation, pods []*corev1.Pod, facts kind.Facts) {
 		}
 		if leaderless := facts.Leaderless(n.Name); leaderless != nil {
 			if leaderless.Silent != "" {
-				add(e.Now, "it is unreachable from "+leaderless.Silent, "Without a leader, it cannot be declared lost and its Pods are not replaced.")
+				add(e.Now, "it is unreachable from "+leaderless.Silent, "Without a leader, the node cannot be declared lost and its Pods are not replaced.")
 			}
 			continue
 		}

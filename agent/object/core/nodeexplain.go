@@ -21,22 +21,22 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 			e.State = fmt.Sprintf("%s has been ready since %s", e.Object, e.When(since))
 		case c.Type == corev1.NodeReady:
 			e.State = fmt.Sprintf("%s is not ready: %s since %s", e.Object, NodeStatus(n), e.When(since))
-			title := "Why it is not ready: " + c.Reason
+			title := "The node is not ready: " + c.Reason
 			switch c.Reason {
 			case ReasonNodeLost:
-				title = "Why it was declared lost"
+				title = "The node was declared lost"
 			case ReasonAgentGone:
-				title = "Why it is not ready: its agent is down"
+				title = "The node is not ready: its agent is down"
 			}
 			e.Add("unready", since, title, kind.OneLine(c.Message))
 		case c.Type == NodeRouterReady:
 			if why := RouterProblem(n); why != "" {
-				e.Add("router", since, "Why it does not serve Ingresses: "+c.Reason, why)
+				e.Add("router", since, "The node does not serve Ingresses: "+c.Reason, why)
 			}
 		case c.Reason == ReasonPrerequisiteMissing:
 			e.Add("prerequisite", since, "Missing host prerequisite: "+string(c.Type), c.Message)
 		case c.Status == corev1.ConditionTrue:
-			title := "Why it accepts no new Pods: " + string(c.Type)
+			title := "The node accepts no new Pods: " + string(c.Type)
 			if !BlocksNewPods(c.Type) {
 				title = "Problem: " + string(c.Type)
 			}
@@ -49,18 +49,18 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 			e.State += " since " + e.When(leaderless.Since)
 		}
 		if leaderless.Silent != "" {
-			e.Add("silent", e.Now, "Why it may be down: it is unreachable from "+leaderless.Silent, "Without a leader, it cannot be declared lost and its Pods are not replaced.")
+			e.Add("silent", e.Now, "The node may be down: it is unreachable from "+leaderless.Silent, "Without a leader, the node cannot be declared lost and its Pods are not replaced.")
 		}
 	}
 	if at, err := time.Parse(time.RFC3339, n.Annotations[kind.AnnotationRebooted]); err == nil {
-		e.Add("rebooted", at, "Why its Pods restarted: the host rebooted", e.When(at))
+		e.Add("rebooted", at, "The node's Pods restarted: the host rebooted", e.When(at))
 	}
 	if n.Spec.Unschedulable {
-		e.Add("cordoned", e.Now, "Why it accepts no new Pods: it is cordoned", fmt.Sprintf(`Run "skein node uncordon %s" to allow new Pods.`, n.Name))
+		e.Add("cordoned", e.Now, "The node accepts no new Pods: it is cordoned", fmt.Sprintf(`Run "skein node uncordon %s" to allow new Pods.`, n.Name))
 	}
 	for i := range n.Spec.Taints {
 		if t := &n.Spec.Taints[i]; t.Effect == corev1.TaintEffectNoExecute {
-			e.Add("taint", e.Now, "Why Pods are evicted from it: taint "+TaintText(t), "Pods that do not tolerate the taint are evicted as soon as possible and are not scheduled here.",
+			e.Add("taint", e.Now, "The node evicts Pods: it has the taint "+TaintText(t), "Pods that do not tolerate the taint are evicted as soon as possible and are not scheduled here.",
 				fmt.Sprintf(`Run "skein taint nodes %s %s:%s-" to remove it.`, n.Name, t.Key, t.Effect))
 		}
 	}
@@ -68,7 +68,7 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 		explainStays(e, facts.Pods(n), n, facts)
 	}
 	if why := ShutdownDrainReason(n); why != "" && NodeStatus(n) == "Ready" {
-		e.Add("leaving", e.Now, "Why it accepts no new Pods: it is shutting down", strings.Split(why, "; ")...)
+		e.Add("leaving", e.Now, "The node accepts no new Pods: it is shutting down", strings.Split(why, "; ")...)
 	}
 	for _, h := range facts.Held(n.Name) {
 		until := "until " + h.Until.UTC().Format("15:04:05") + " UTC"
@@ -78,9 +78,9 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 		e.Add("held", h.Since, "Delayed by the leader "+until, h.Why)
 	}
 	if l := kind.JSONAnnotation[kind.NodeLoss](n, kind.AnnotationWasLost); l != nil {
-		title := "Why it was unavailable for " + kind.FormatDuration(l.To.Sub(l.From)) + ": it was lost"
+		title := "The node was unavailable for " + kind.FormatDuration(l.To.Sub(l.From)) + ": it was lost"
 		if l.Reason == ReasonAgentGone {
-			title = "Why it was unavailable for " + kind.FormatDuration(l.To.Sub(l.From)) + ": its agent was down"
+			title = "The node was unavailable for " + kind.FormatDuration(l.To.Sub(l.From)) + ": its agent was down"
 		}
 		lines := []string{"From " + e.When(l.From) + " until " + e.When(l.To)}
 		e.Add("was-lost", l.From, title, append(lines, l.Why)...)

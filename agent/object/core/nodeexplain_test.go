@@ -24,7 +24,7 @@ func TestExplainNodeReportsNoExecuteTaint(t *testing.T) {
 		n.Spec.Taints = []corev1.Taint{{Key: "dedicated", Value: "x", Effect: effect}}
 		e := &kind.Explanation{Object: "node/n2", Now: time.Unix(100, 0)}
 		explainNode(e, n, emptyFacts{})
-		if text := e.String(); strings.Contains(text, "Why Pods are evicted from it: taint dedicated=x:NoExecute") != reported {
+		if text := e.String(); strings.Contains(text, "The node evicts Pods: it has the taint dedicated=x:NoExecute") != reported {
 			t.Errorf("%s: want taint reported = %v, got:\n%s", effect, reported, text)
 		}
 	}

@@ -57,7 +57,7 @@ func explainLeaderless(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	}
 	e.State = prefix + e.State
 	if info.Silent != "" {
-		e.Add("silent", e.Now, fmt.Sprintf("Why it may be down: node %s is unreachable from %s", p.Spec.NodeName, info.Silent),
+		e.Add("silent", e.Now, fmt.Sprintf("The Pod may be down: node %s is unreachable from %s", p.Spec.NodeName, info.Silent),
 			"Without a leader, the node cannot be declared lost and its Pods are not replaced.")
 	}
 }
@@ -100,21 +100,21 @@ func explainTermination(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 		stopping = facts.LastEvent(p, "Killing")
 	}
 	if p.DeletionTimestamp != nil && OnLostNode(p, facts) {
-		e.Add("lost", e.Now, "Why it still exists: "+StoppingOnLostNode(p))
+		e.Add("lost", e.Now, "The Pod still exists: "+StoppingOnLostNode(p))
 	}
 	disruption := PodCondition(p, corev1.DisruptionTarget)
 	switch {
 	case PodFinished(p) && p.Status.Message != "":
-		e.Add("ended", e.Now, "Why it finished: "+kind.OrNone(p.Status.Reason), kind.OneLine(p.Status.Message))
+		e.Add("ended", e.Now, "The Pod has finished: "+kind.OrNone(p.Status.Reason), kind.OneLine(p.Status.Message))
 	case stopping != "":
-		e.Add("stopping", e.Now, "Why it is stopping", kind.OneLine(stopping))
+		e.Add("stopping", e.Now, "The Pod is stopping", kind.OneLine(stopping))
 	case disruption.Status == corev1.ConditionTrue:
 		why, block, _ := EvictionOf(p)
 		var lines []string
 		if block.Message != "" {
 			lines = append(lines, "The eviction is blocked: "+kind.OneLine(block.Message))
 		}
-		e.Add("evicted", disruption.LastTransitionTime.Time, "Why it will be replaced: "+kind.OneLine(cmp.Or(why, disruption.Reason)), lines...)
+		e.Add("evicted", disruption.LastTransitionTime.Time, "The Pod will be replaced: "+kind.OneLine(cmp.Or(why, disruption.Reason)), lines...)
 	}
 }
 
@@ -123,19 +123,19 @@ func explainPending(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	recorded := PodCondition(p, corev1.PodScheduled).Message
 	switch r := refused; {
 	case r != nil && r.Nodes == 0:
-		e.Add("waiting", e.Now, "Why it is pending: "+r.String(), smallestChange(r)...)
+		e.Add("waiting", e.Now, "The Pod is pending: "+r.String(), smallestChange(r)...)
 	case r != nil:
-		e.Add("waiting", e.Now, fmt.Sprintf("Why it is pending: 0 of %s can run it", kind.Count(r.Nodes, "node")), refusals(r)...)
+		e.Add("waiting", e.Now, fmt.Sprintf("The Pod is pending: 0 of %s can run it", kind.Count(r.Nodes, "node")), refusals(r)...)
 	case known:
-		e.Add("waiting", e.Now, "It will be scheduled shortly: a node that can run it is now available")
+		e.Add("waiting", e.Now, "The Pod will be scheduled shortly: a node that can run it is now available")
 	case recorded != "":
-		e.Add("waiting", e.Now, "Why it is pending, according to the last leader", kind.OneLine(recorded))
+		e.Add("waiting", e.Now, "The Pod is pending, according to the last leader", kind.OneLine(recorded))
 	}
 	switch node := p.Status.NominatedNodeName; {
 	case refused != nil && refused.Outlook != nil:
 		explainPreemption(e, p, refused.Outlook)
 	case node != "":
-		e.Add("preemption", e.Now, "Resources are reserved for it on "+node+" (nominatedNodeName)")
+		e.Add("preemption", e.Now, "Resources are reserved for the Pod on "+node+" (nominatedNodeName)")
 	}
 }
 
@@ -156,21 +156,21 @@ func explainPreemption(e *kind.Explanation, p *corev1.Pod, o *placement.Outlook)
 		none += strings.Repeat(", ", min(o.Victimless, 1)) + fmt.Sprintf("%d Preemption is not helpful for scheduling", unhelpful)
 	}
 	none += "."
-	const noPreemption = "Why no Pod is preempted for it: "
+	const noPreemption = "The Pod cannot preempt others: "
 	switch {
 	case o.Kept && len(victims) == 0:
-		add("Resources are reserved for it on " + o.Node + " (nominatedNodeName)")
+		add("Resources are reserved for the Pod on " + o.Node + " (nominatedNodeName)")
 	case o.Kept:
-		add(fmt.Sprintf("Resources are reserved for it on %s (nominatedNodeName) until these Pods have stopped:", o.Node))
-	case o.Ending && len(victims) == 0: // it will be scheduled in the next pass
+		add(fmt.Sprintf("Resources are reserved for the Pod on %s (nominatedNodeName) until these Pods have stopped:", o.Node))
+	case o.Ending && len(victims) == 0: // the Pod will be scheduled in the next pass
 	case o.Ending:
-		add(fmt.Sprintf("It will fit on %s once these terminating Pods have stopped:", o.Node))
+		add(fmt.Sprintf("The Pod will fit on %s once these terminating Pods have stopped:", o.Node))
 	case o.Never:
 		add(noPreemption+"its priority class "+p.Spec.PriorityClassName+" only affects the scheduling order", "preemption: not eligible due to preemptionPolicy=Never.")
 	case len(o.Budgets) > 0:
 		add(fmt.Sprintf("%spreempting these Pods would make room on %s, but PodDisruptionBudget %s prevents it", noPreemption, o.Node, strings.Join(o.Budgets, ", ")))
 	case o.Node != "":
-		add(fmt.Sprintf("It will preempt these Pods on %s, because its priority is %d:", o.Node, o.Priority))
+		add(fmt.Sprintf("The Pod will preempt these Pods on %s, because its priority is %d:", o.Node, o.Priority))
 	case o.Without == nil:
 		add(fmt.Sprintf("%sno Pod has a priority below %d", noPreemption, o.Priority), none)
 	default:
@@ -209,12 +209,12 @@ func explainStuck(e *kind.Explanation, p *corev1.Pod) {
 		w := s.State.Waiting
 		running = running || s.State.Running != nil && !s.Ready
 		if w != nil && w.Message != "" && w.Reason != "CrashLoopBackOff" {
-			e.Add("start-failed", e.Now, fmt.Sprintf("Why container %s is not running: %s", s.Name, w.Reason), kind.OneLine(w.Message))
+			e.Add("start-failed", e.Now, fmt.Sprintf("Container %s is not running: %s", s.Name, w.Reason), kind.OneLine(w.Message))
 		}
 	}
 	if c := PodCondition(p, corev1.PodReady); running && c.Status == corev1.ConditionFalse && c.Message != "" {
 		first, rest, _ := strings.Cut(c.Message, "\n") // a probe's response can span several lines
-		e.Add("unready", e.Now, "Why it is not ready: "+kind.OneLine(first), kind.Quote("", strings.FieldsFunc(rest, func(r rune) bool { return r == '\n' }))...)
+		e.Add("unready", e.Now, "The Pod is not ready: "+kind.OneLine(first), kind.Quote("", strings.FieldsFunc(rest, func(r rune) bool { return r == '\n' }))...)
 	}
 }
 
@@ -223,16 +223,16 @@ func explainCreation(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	i, at := e.InsteadOf, p.CreationTimestamp.Time
 	switch {
 	case i != nil && i.Reason == ReasonNodeLost:
-		e.Add("moved", at, fmt.Sprintf("Why it moved here from %s: that node was lost", i.Node),
+		e.Add("moved", at, fmt.Sprintf("The Pod moved here from %s: that node was lost", i.Node),
 			append([]string{"It replaces pod/" + i.Pod + "."}, e.Verdict(i.Node, i.Why, i.At, readyAt(e, p))...)...)
 	case i != nil && i.Node != p.Spec.NodeName && i.Reason != string(corev1.PodFailed) && i.Reason != string(corev1.PodSucceeded):
-		e.Add("moved", at, fmt.Sprintf("Why it moved here from %s: %s", i.Node, i.Why), "It replaces pod/"+i.Pod+".")
+		e.Add("moved", at, fmt.Sprintf("The Pod moved here from %s: %s", i.Node, i.Why), "It replaces pod/"+i.Pod+".")
 	case i != nil:
-		e.Add("moved", at, fmt.Sprintf("Why it was created: pod/%s on %s had finished", i.Pod, i.Node), i.Why)
+		e.Add("moved", at, fmt.Sprintf("The Pod was created because pod/%s on %s had finished", i.Pod, i.Node), i.Why)
 	default:
 		if owner, ok := facts.Owner(p).(creationExplainer); ok {
 			if why := owner.CreationReason(at); why != "" {
-				e.Add("moved", at, "Why it was created: "+why)
+				e.Add("moved", at, "The Pod was created because "+why)
 			}
 		}
 	}
@@ -298,5 +298,5 @@ func explainPlacement(e *kind.Explanation, p *corev1.Pod) {
 	if len(refused) > 0 {
 		lines = append(lines, fmt.Sprintf("%d of %s could not run it: %s", sum, kind.Count(e.Placed.Nodes, "node"), strings.Join(refused, ", ")))
 	}
-	e.Add("placed", PodCondition(p, corev1.PodScheduled).LastTransitionTime.Time, "Why "+best[0].Node+": "+e.Placed.Short(), lines...)
+	e.Add("placed", PodCondition(p, corev1.PodScheduled).LastTransitionTime.Time, "The Pod was scheduled to "+best[0].Node+": "+e.Placed.Short(), lines...)
 }

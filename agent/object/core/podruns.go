@@ -67,11 +67,11 @@ func explainExits(e *kind.Explanation, s *corev1.ContainerStatus, exits []kind.R
 	if n = max(n, len(exits)); n > 1 {
 		verb = fmt.Sprintf("terminated %d times, most recently", n)
 	}
-	question := "Why it restarted"
+	state := "restarted"
 	if s.State.Terminated != nil {
-		question = "Why it is not running"
+		state = "is not running"
 	}
-	title := fmt.Sprintf("%s: container %s %s %s", question, s.Name, verb, exits[0].How())
+	title := fmt.Sprintf("Container %s %s: it %s %s", s.Name, state, verb, exits[0].How())
 	var lines []string
 	switch w := s.State.Waiting; {
 	case next != nil:

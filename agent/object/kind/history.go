@@ -100,7 +100,7 @@ type ImagePull struct {
 // Short returns a one-line reason why the node was chosen.
 func (p *Placement) Short() string {
 	if len(p.Best) == 1 {
-		return "it was the only node that could run it"
+		return "it was the only node that could run the Pod"
 	}
 	return cmp.Or(p.By, "it was first among equally suitable nodes")
 }

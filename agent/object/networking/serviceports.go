@@ -110,7 +110,7 @@ func explainService(e *kind.Explanation, s *corev1.Service, facts kind.Facts) {
 	if len(s.Spec.Selector) == 0 {
 		e.State = e.Object + " uses manually defined endpoints"
 		if why := noEndpointsReason(s, facts); why != "" {
-			e.Add("empty", e.Now, "Why traffic is not delivered: "+why)
+			e.Add("empty", e.Now, "Traffic is not delivered: "+why)
 		} else {
 			e.Add("fine", e.Now, "No problems found.")
 		}
@@ -130,16 +130,16 @@ func explainService(e *kind.Explanation, s *corev1.Service, facts kind.Facts) {
 		e.State += "; it is reachable externally at " + externalText(s)
 	}
 	if why := UnreachableReason(s); why != "" {
-		e.Add("outside", e.Now, "Why it is not reachable externally: "+why)
+		e.Add("outside", e.Now, "The Service is not reachable externally: "+why)
 	}
 	for _, why := range MissingTargetPorts(s, specs) {
-		e.Add("port", e.Now, "Why connections fail: "+why)
+		e.Add("port", e.Now, "Connections fail: "+why)
 	}
 	switch worst := core.WorstPod(pods); {
 	case len(pods) == 0:
-		e.Add("empty", e.Now, "Why traffic is not delivered: no Pod matches its selector")
+		e.Add("empty", e.Now, "The Service delivers no traffic: no Pod matches its selector")
 	case worst != nil:
-		e.Add("pod", e.Now, fmt.Sprintf("Why pod/%s receives no traffic: %s", worst.Name, core.WhyNotReady(worst)))
+		e.Add("pod", e.Now, fmt.Sprintf("pod/%s receives no traffic: %s", worst.Name, core.WhyNotReady(worst)))
 	}
 	for _, obj := range facts.All("NetworkPolicy") {
 		policy, ok := obj.(*networkingv1.NetworkPolicy)
@@ -150,7 +150,7 @@ func explainService(e *kind.Explanation, s *corev1.Service, facts kind.Facts) {
 		if len(policy.Spec.Ingress) == 0 {
 			format = "none, because of networkpolicy/%s"
 		}
-		e.Add("policy", e.Now, "Clients allowed to reach its Pods: "+fmt.Sprintf(format, policy.Name))
+		e.Add("policy", e.Now, "Clients allowed to reach the Service's Pods: "+fmt.Sprintf(format, policy.Name))
 	}
 	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")

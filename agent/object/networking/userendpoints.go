@@ -80,14 +80,14 @@ func explainEndpoints(e *kind.Explanation, obj kind.Object, facts kind.Facts) {
 	all := facts.All("Service")
 	i := slices.IndexFunc(all, func(o kind.Object) bool { return o.GetNamespace() == obj.GetNamespace() && o.GetName() == name })
 	if i < 0 {
-		e.Add("service", e.Now, "Why it receives no traffic: there is no service "+name)
+		e.Add("service", e.Now, "The endpoints receive no traffic: there is no service "+name)
 	} else if svc, ok := all[i].(*corev1.Service); ok && len(svc.Spec.Selector) > 0 {
-		e.Add("service", e.Now, "Why it receives no traffic: service "+name+" has a selector")
+		e.Add("service", e.Now, "The endpoints receive no traffic: service "+name+" has a selector")
 	}
 	pods := PodAddresses(obj.GetAnnotations())
 	for _, text := range addresses {
 		if a, err := netip.ParseAddr(text); err == nil && PodRange.Contains(a) && !slices.Contains(pods, text) {
-			e.Add("address", e.Now, "Why "+text+" receives no traffic: it is in the Pod range, but no Pod in the namespace has it")
+			e.Add("address", e.Now, text+" receives no traffic: it is in the Pod range, but no Pod in the namespace has that address")
 		}
 	}
 	if len(e.Findings) == 0 {

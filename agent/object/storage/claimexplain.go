@@ -30,7 +30,7 @@ func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, facts ki
 	switch {
 	case c.DeletionTimestamp != nil:
 		e.State = e.Object + " will be deleted once no Pod uses it"
-		e.Add("stopping", e.Now, "Why it still exists: "+"its data is in use by "+kind.Count(len(users), "Pod"), podLines(users)...)
+		e.Add("stopping", e.Now, "The claim still exists: its data is in use by "+kind.Count(len(users), "Pod"), podLines(users)...)
 		return
 	case v != nil && !Unbound(c, v):
 		e.State = fmt.Sprintf("%s is bound to persistentvolume %s (%s)", e.Object, v.Name, v.Spec.Capacity.Storage())
@@ -48,20 +48,20 @@ func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, facts ki
 	if len(users) > 0 {
 		e.Add("users", e.Now, "Used by "+kind.Count(len(users), "Pod"), podLines(users)...)
 	} else if v != nil {
-		e.Add("users", e.Now, "No Pod uses it.")
+		e.Add("users", e.Now, "No Pod uses the claim.")
 	}
 }
 
 func explainWaiting(e *kind.Explanation, c *corev1.PersistentVolumeClaim, offer Offer, users int) {
 	switch {
 	case c.Status.Phase == corev1.ClaimLost:
-		e.Add("waiting", e.Now, "Why it is pending: the node with its data was removed", RestoreCommand(c.Namespace, c.Name)+". To start empty, delete the claim and apply it again.")
+		e.Add("waiting", e.Now, "The claim is lost: the node with its data was removed", RestoreCommand(c.Namespace, c.Name)+". To start empty, delete the claim and apply it again.")
 	case offer.WaitReason != "":
-		e.Add("waiting", e.Now, "Why it is pending: it "+offer.WaitReason, offer.Remedy)
+		e.Add("waiting", e.Now, "The claim is pending: it "+offer.WaitReason, offer.Remedy)
 	case users == 0:
-		e.Add("waiting", e.Now, "Why it is pending: no Pod uses it yet", "Its volume will be created on the node of the first Pod that uses it.")
+		e.Add("waiting", e.Now, "The claim is pending: no Pod uses it yet", "Its volume will be created on the node of the first Pod that uses it.")
 	default:
-		e.Add("waiting", e.Now, "Why it is pending: no Pod that uses it has been scheduled yet", `Run "skein explain pod/NAME" to see why.`)
+		e.Add("waiting", e.Now, "The claim is pending: no Pod that uses it has been scheduled yet", `Run "skein explain pod/NAME" to see why.`)
 	}
 }
 
@@ -79,7 +79,7 @@ func explainConditions(e *kind.Explanation, c *corev1.PersistentVolumeClaim) {
 		at := cond.LastTransitionTime.Time
 		switch {
 		case cond.Type == backup.BackedUp && cond.Status == corev1.ConditionFalse:
-			e.Add("backup", at, "Why there is no newer backup", "since "+e.When(at), kind.OneLine(cond.Message))
+			e.Add("backup", at, "Backups have a problem", "since "+e.When(at), kind.OneLine(cond.Message))
 		case cond.Type == backup.BackedUp:
 			e.Add("backup", cond.LastProbeTime.Time, "Last backup: "+e.When(cond.LastProbeTime.Time), kind.OneLine(cond.Message))
 		case cond.Status == corev1.ConditionTrue:

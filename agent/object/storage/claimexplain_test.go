@@ -46,7 +46,7 @@ func TestExplainClaim(t *testing.T) {
 		"no Pod yet":      {claim(t, "data", ask), fakeFacts{}, []string{"has been waiting for a volume", "no Pod uses it yet"}},
 		"nothing fits":    {claim(t, "data", ask+", storageClassName: manual"), fakeFacts{volumes: []*corev1.PersistentVolume{small}}, []string{"persistentvolume small has a capacity of 1Gi", "without storageClassName"}},
 		"bound":           {bound, fakeFacts{volumes: []*corev1.PersistentVolume{disk}, users: []*corev1.Pod{pod}}, []string{"is bound to persistentvolume disk (5Gi)", "pod/db"}},
-		"bound, not used": {bound, fakeFacts{volumes: []*corev1.PersistentVolume{disk}}, []string{"No Pod uses it"}},
+		"bound, not used": {bound, fakeFacts{volumes: []*corev1.PersistentVolume{disk}}, []string{"No Pod uses the claim"}},
 		"being deleted":   {deleting, fakeFacts{volumes: []*corev1.PersistentVolume{disk}, users: []*corev1.Pod{pod}}, []string{"will be deleted once no Pod uses it", "pod/db"}},
 	} {
 		e := &kind.Explanation{Object: "persistentvolumeclaim/data", Now: time.Unix(100, 0)}

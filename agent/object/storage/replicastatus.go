@@ -111,17 +111,17 @@ func explainReplicas(e *kind.Explanation, c *corev1.PersistentVolumeClaim, v *co
 		}
 	}
 	if s.FailoverProblem != "" {
-		e.Add("failover", e.Now, "It cannot fail over: "+s.FailoverProblem+".")
+		e.Add("failover", e.Now, "The volume cannot fail over: "+s.FailoverProblem+".")
 	}
 	switch state := ReplicaStatusOf(c, v, s); {
 	case err != nil:
 		e.Missing = err.Error()
 	case state == nil:
-		e.Add("copies", e.Now, "It has no replica: skein only replicates volumes that it provisions.")
+		e.Add("copies", e.Now, "The volume has no replica: skein only replicates volumes that it provisions.")
 	case state.Desired == 0:
-		e.Add("copies", e.Now, "It has no replica: the annotation "+AnnotationCopies+" is 0.")
+		e.Add("copies", e.Now, "The volume has no replica: the annotation "+AnnotationCopies+" is 0.")
 	case len(state.Replicas) == 0:
-		e.Add("copies", e.Now, "It has no replica: no other node can hold one.")
+		e.Add("copies", e.Now, "The volume has no replica: no other node can hold one.")
 	default:
 		e.Add("copies", e.Now, "Replicas on other nodes", ReplicaLines(state.Replicas, e.Now)...)
 	}
