@@ -85,7 +85,7 @@ func (s *Store) write(ctx context.Context, r io.Reader, size int64, want digest.
 	return s.commit(ctx, w, ref, size, want)
 }
 
-// fill writes r to an ingest from the beginning, unless the ingest is already complete.
+// fill writes r to w from the beginning, unless w already holds size bytes.
 func fill(w content.Writer, r io.Reader, size int64) error {
 	st, err := w.Status()
 	if err != nil {

@@ -14,9 +14,9 @@ import (
 const maxCached = 64
 
 // treeCache caches parsed images, because every container start reads its image three times.
-// Entries are never invalidated. Instead they are checked on each use, so that a document that was
-// garbage collected, discarded, lost or overwritten is noticed just as it would be without the
-// cache.
+// Entries are never invalidated. Instead, each use checks that the manifests and the configuration
+// behind the entry are unchanged. If one of them was garbage collected, deleted or overwritten, the
+// caller gets the same result as it would without the cache.
 type treeCache struct {
 	mu     sync.Mutex
 	byRoot map[digest.Digest]*cachedTree
@@ -86,7 +86,7 @@ func (s *Store) unchanged(ctx context.Context, blobs map[digest.Digest]fileVersi
 		if current, err := s.blobVersion(d); err != nil || current != cached {
 			return false
 		}
-		if _, err := s.content.Info(ctx, d); err != nil { // a file outlives its record until the next collection
+		if _, err := s.content.Info(ctx, d); err != nil { // the file of a deleted blob remains until the next collection
 			return false
 		}
 	}

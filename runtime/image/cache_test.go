@@ -19,7 +19,7 @@ func TestTreeIsCached(t *testing.T) {
 	must(t, err)
 	must(t, s.Release(t.Context(), "k"))
 	if again, err := s.loadTree(t.Context(), d); err != nil || again != first {
-		t.Errorf("the image was parsed again, error %v", err)
+		t.Errorf("loadTree() did not return the cached tree (error: %v)", err)
 	}
 }
 
@@ -68,6 +68,6 @@ func TestConfigReturnsCopy(t *testing.T) {
 		t.Fatal("the config has no slice to modify")
 	}
 	if got, err := s.Config(t.Context(), d); err != nil || fmt.Sprint(got) != want {
-		t.Errorf("got %v, %v, want %s", got, err, want)
+		t.Errorf("Config() after modifying an earlier result = %v, %v, want %s", got, err, want)
 	}
 }

@@ -102,8 +102,8 @@ func unpackFromArgs(args []string) (size int64, sum string, err error) {
 	if size, err = applyLayer(os.Stdin, upperDir, lower, diff, req.Limits); err != nil {
 		return size, "", err
 	}
-	// A snapshot counts as valid once its record is on disk, so its files must be synced first. The
-	// checksum is computed concurrently.
+	// A snapshot is considered valid once its metadata record is on disk, so its files must be
+	// synced before the record is written. The checksum is computed during the sync.
 	var group errgroup.Group
 	group.Go(func() error { return syncFS(upperDir) })
 	group.Go(func() error {

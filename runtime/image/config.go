@@ -14,8 +14,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// Config is an image's configuration for its containers. All of it is untrusted. Labels are omitted
-// because they must never have an effect.
+// Config is the container configuration of an image. Every field is untrusted input. The image's
+// labels are omitted, because they must never affect how a container runs.
 type Config struct {
 	Entrypoint   []string
 	Cmd          []string
@@ -39,7 +39,7 @@ const (
 type configuration struct {
 	Config
 	diffs   []digest.Digest // digests of the uncompressed layers, lowest first
-	foreign bool            // it declares a platform that this node cannot run
+	foreign bool            // the image declares a platform that this node cannot run
 }
 
 // Config returns the container configuration of the image with the given digest.

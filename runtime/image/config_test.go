@@ -32,8 +32,8 @@ func TestFamiliar(t *testing.T) {
 	}
 }
 
-// manyVolumes returns the JSON that follows the first key of a Volumes object with one entry too
-// many.
+// manyVolumes returns the JSON that follows the first key of a Volumes object, such that the object
+// has maxVolumes+1 entries.
 func manyVolumes() string {
 	var b strings.Builder
 	b.WriteString("{}")

@@ -95,7 +95,7 @@ func TestLostBlobsAreDetectedAndReplaced(t *testing.T) {
 				}
 			}
 			if got := readDirTree(t, mounted(t, s, "k", img.Digest))["bin/demo"]; got != "a program" {
-				t.Errorf("bin/demo = %q after the repair", got)
+				t.Errorf("bin/demo = %q after the repair, want the original contents", got)
 			}
 		})
 	}

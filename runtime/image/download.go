@@ -16,7 +16,7 @@ import (
 // download is a layer that is being downloaded. Readers can read the part that has arrived and wait
 // for the rest.
 type download struct {
-	path string // the file is moved when complete, which does not affect open handles
+	path string // renamed when the download completes; open handles stay valid
 	size int64
 
 	mu      sync.Mutex
@@ -68,7 +68,8 @@ func (g *download) waitBeyond(ctx context.Context, offset int64) (int64, error) 
 	}
 }
 
-// beginDownload lets readers follow a layer of which offset bytes have already arrived.
+// beginDownload registers the download of a layer, so that FollowBlob can read the layer while it
+// arrives. offset is the number of bytes that an earlier attempt received.
 func (s *Store) beginDownload(ctx context.Context, d digest.Digest, offset, size int64) (*download, error) {
 	path, err := s.ingestPath(ctx, d)
 	if err != nil {
@@ -80,7 +81,7 @@ func (s *Store) beginDownload(ctx context.Context, d digest.Digest, offset, size
 }
 
 // ingestPath returns the file that a blob is being written to. The content store has no API to read
-// an ingest, so this depends on containerd's directory layout.
+// an ingest (a partially written blob), so ingestPath depends on containerd's directory layout.
 func (s *Store) ingestPath(ctx context.Context, d digest.Digest) (string, error) {
 	all, err := s.blobs.ListStatuses(ctx)
 	if err != nil {
@@ -94,10 +95,10 @@ func (s *Store) ingestPath(ctx context.Context, d digest.Digest) (string, error)
 	return "", fmt.Errorf("ingest of %s: %w", d, ErrNotFound)
 }
 
-// FollowBlob reads a blob from offset on, to serve it to another node. If the blob is still being
-// downloaded, the reader follows the download, and the data is not yet verified. size is the size
-// of the whole blob. FollowBlob returns ErrNotFound if the blob is unknown or fewer than offset
-// bytes have arrived.
+// FollowBlob returns a reader that starts at offset in a blob, to serve the blob to another node.
+// If the blob is still being downloaded, the reader returns the data as it arrives, before it is
+// verified. size is the size of the whole blob. FollowBlob returns ErrNotFound if the blob is
+// unknown or fewer than offset bytes have arrived.
 func (s *Store) FollowBlob(ctx context.Context, ref string, offset int64) (_ io.ReadCloser, size int64, err error) {
 	d, err := parseDigest(ref)
 	if err != nil {
@@ -121,7 +122,7 @@ func (s *Store) FollowBlob(ctx context.Context, ref string, offset int64) (_ io.
 	g.mu.Unlock()
 	f, err := os.Open(g.path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, 0, fmt.Errorf("blob %s: %w", d, ErrNotFound) // it has just been moved
+		return nil, 0, fmt.Errorf("blob %s: %w", d, ErrNotFound) // the download has just completed
 	}
 	if err != nil {
 		return nil, 0, err

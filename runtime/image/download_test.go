@@ -51,7 +51,8 @@ func (g *gatedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// startDownload starts fetching an image with one layer, and returns once first bytes have arrived.
+// startDownload starts fetching an image with one layer. It returns once the number of bytes given
+// by first has arrived.
 func startDownload(t *testing.T, first int) (s *Store, g *gatedPeer, data []byte, done func() error) {
 	t.Helper()
 	from, desc := source(t, random(t, "data", 1<<20))
@@ -99,7 +100,7 @@ func TestFollowBlobDuringDownload(t *testing.T) {
 	must(t, err)
 	defer again.Close()
 	if got, err := io.ReadAll(again); !bytes.Equal(got, data[10:]) || err != nil {
-		t.Errorf("complete layer: got %d bytes, %v", len(got), err)
+		t.Errorf("FollowBlob() of the complete layer read %d bytes, %v, want the layer from offset 10 on", len(got), err)
 	}
 }
 

@@ -124,7 +124,7 @@ func (s *Store) fetchLayers(unleased, leased context.Context, t *tree, from Fetc
 func (s *Store) fetchSmall(ctx context.Context, d ocispec.Descriptor, from Fetcher) ([]byte, error) {
 	data, err := s.readStored(ctx, d)
 	if err == nil {
-		_, err = s.writeJSON(ctx, data) // already stored; this adds it to the lease
+		_, err = s.writeJSON(ctx, data) // already stored; writing it again adds it to the lease
 		return data, err
 	}
 	if !errors.Is(err, ErrNotFound) {
@@ -154,9 +154,9 @@ func (s *Store) fetchSmall(ctx context.Context, d ocispec.Descriptor, from Fetch
 	return data, err
 }
 
-// fetchLayer downloads one layer, unless a concurrent call already has. The complete layer is
-// protected by the lease of leased. A partial download is not leased, so that it outlives this
-// attempt; containerd keeps it for a day.
+// fetchLayer downloads one layer, unless a concurrent call has already done so. The lease in the
+// context leased protects the complete layer from garbage collection. A partial download is not
+// leased, so that it outlives this attempt; containerd keeps it for a day.
 func (s *Store) fetchLayer(ctx, leased context.Context, layer ocispec.Descriptor, from Fetcher, progress *Progress) error {
 	unlock, err := s.locks.lock(ctx, layer.Digest.String())
 	if err != nil {
@@ -278,7 +278,8 @@ func toDescriptor(d ocispec.Descriptor) Descriptor {
 	return Descriptor{Digest: d.Digest.String(), MediaType: d.MediaType, Size: d.Size}
 }
 
-// pull opens a blob and passes it to read. It cancels the transfer if it stalls.
+// pull opens a blob and passes it to read. It cancels the transfer if no data arrives for
+// Options.Stall.
 func (s *Store) pull(ctx context.Context, from Fetcher, d ocispec.Descriptor, offset int64, meter *progressWriter, read func(io.Reader) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -407,7 +407,7 @@ func TestOpenBlob(t *testing.T) {
 	must(t, os.WriteFile(secret, []byte("s"), 0o600))
 	for _, bad := range []string{"", "sha256:../secret", "secret", "sha256:" + strings.Repeat("A", 64), "sha512:" + strings.Repeat("0", 128)} {
 		if _, _, err := from.store.OpenBlob(t.Context(), bad); err == nil {
-			t.Errorf("%q was served", bad)
+			t.Errorf("OpenBlob(%q) succeeded, want an error", bad)
 		}
 	}
 	if !bytes.HasPrefix(data, []byte("{")) {
@@ -415,8 +415,8 @@ func TestOpenBlob(t *testing.T) {
 	}
 }
 
-// Another program fills the disk during a download. Fetch must report that, must not accept the
-// partial image, and must resume once space is available.
+// Another program fills the disk during a download. Fetch must report the full disk, must not
+// accept the partial image, and must resume once space is available.
 func TestFetchWithFullDisk(t *testing.T) {
 	t.Parallel()
 	from, desc := source(t, hello(t), random(t, "data", 4<<20))
@@ -441,7 +441,7 @@ func TestFetchWithFullDisk(t *testing.T) {
 	err := s.Fetch(t.Context(), "web:1", desc, from, nil)
 	var full *SpaceError
 	if !errors.Is(err, unix.ENOSPC) && !errors.As(err, &full) {
-		t.Fatalf("fetch: %v", err)
+		t.Fatalf("Fetch() on a full disk = %v, want ENOSPC or a SpaceError", err)
 	}
 	if s.Has(t.Context(), desc.Digest) {
 		t.Error("Has() = true for a damaged image")
@@ -451,7 +451,7 @@ func TestFetchWithFullDisk(t *testing.T) {
 	must(t, s.Fetch(t.Context(), "web:1", desc, from, nil))
 	root := readDirTree(t, mounted(t, s, "root", desc.Digest))
 	if len(root["data"]) != 4<<20 || root["bin/demo"] != "a program" {
-		t.Errorf("the root filesystem has %d bytes of data", len(root["data"]))
+		t.Errorf("the root filesystem has %d bytes of data, want 4 MiB and an intact bin/demo", len(root["data"]))
 	}
 	must(t, s.Release(t.Context(), "root"))
 }

@@ -50,7 +50,7 @@ func FuzzImport(f *testing.F) {
 		siblings, err := os.ReadDir(top)
 		must(t, err)
 		if len(siblings) != 1 {
-			t.Fatalf("files next to the store: %v", siblings)
+			t.Fatalf("the store's parent directory contains %v, want only the store", siblings)
 		}
 	})
 }
@@ -106,12 +106,12 @@ func unpackInChroot(data []byte) error {
 	}
 	for _, path := range []string{"/canary", "/lower/0/low", "/lower/0/dir/low"} {
 		if text, err := os.ReadFile(path); err != nil || string(text) != "alive" {
-			return fmt.Errorf("%s: %q, %w", path, text, err)
+			return fmt.Errorf("file %s was modified: contents %q, error %w", path, text, err)
 		}
 	}
 	for dir, want := range map[string]int{"/": 3, "/lower": 1, "/lower/0": 2, "/lower/0/dir": 1} {
 		if list, err := os.ReadDir(dir); err != nil || len(list) != want {
-			return fmt.Errorf("%s has %v, %w", dir, list, err)
+			return fmt.Errorf("directory %s was modified: entries %v, error %w", dir, list, err)
 		}
 	}
 	entries := 0

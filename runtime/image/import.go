@@ -18,8 +18,8 @@ type Imported struct {
 	Reference string // in familiar form
 	Descriptor
 	Parts []Descriptor // configuration and layers
-	// Manifests are the sorted digests of the manifests and nested indexes below the root, if more
-	// than one platform is stored.
+	// Manifests holds the sorted digests of the manifests and nested indexes below the image's
+	// top-level index. It is nil unless more than one platform is stored.
 	Manifests []string
 }
 
@@ -33,8 +33,9 @@ type tarball struct {
 
 // Import stores the images in an archive. It accepts the old and new docker save formats and OCI
 // layouts, as a tar that is uncompressed or compressed with gzip or zstd. It reads r once, to the
-// end. It keeps every complete platform of an index, and ignores untagged images and other files.
-// An *InvalidError rejects the whole archive.
+// end. For a multi-platform image, it keeps every platform whose blobs are all in the archive. It
+// ignores untagged images and unrelated files. An *InvalidError means that the archive was
+// rejected.
 func (s *Store) Import(ctx context.Context, r io.Reader) ([]Imported, error) {
 	ctx, release, err := s.lease(s.context(ctx))
 	if err != nil {

@@ -127,7 +127,7 @@ func TestUseHasHourResolution(t *testing.T) {
 	}
 	start := usedAt()
 	if since := time.Since(start); since < 0 || since > time.Minute {
-		t.Errorf("a new image was used %v ago", since)
+		t.Errorf("Used of a new image is %v ago, want the time of the import", since)
 	}
 	must(t, s.Use(t.Context(), "web:1", start.Add(30*time.Minute)))
 	if got := usedAt(); !got.Equal(start) {
@@ -171,7 +171,7 @@ func TestImportMovesTag(t *testing.T) {
 	for range 2 {
 		must(t, s.Collect(t.Context()))
 		if desc, err := s.Resolve(t.Context(), previous); err != nil || desc.Digest != first || !s.Has(t.Context(), first) || !s.Has(t.Context(), second) {
-			t.Errorf("after Collect: %s is %s, %v; Has(first) = %t, Has(second) = %t", previous, desc.Digest, err, s.Has(t.Context(), first), s.Has(t.Context(), second))
+			t.Errorf("after Collect: Resolve(%s) = %s, %v; Has(first) = %t, Has(second) = %t; want both images kept", previous, desc.Digest, err, s.Has(t.Context(), first), s.Has(t.Context(), second))
 		}
 		load(t, s, two)
 	}
@@ -211,8 +211,8 @@ func TestImportIndex(t *testing.T) {
 	}
 }
 
-// The platform in a configuration is unreliable, so the index takes precedence, and a sole image is
-// always accepted.
+// The platform in an image's configuration is unreliable, so the platform in the index takes
+// precedence, and an image that has no alternatives is always accepted.
 func TestPlatformSelection(t *testing.T) {
 	t.Parallel()
 	other := "arm64"
@@ -278,7 +278,7 @@ func TestImportNonDistributableLayers(t *testing.T) {
 		s := open(t, t.TempDir())
 		got := load(t, s, b.layout(map[string]ocispec.Descriptor{"some:1": b.json(m, m.MediaType)}))
 		if text := readDirTree(t, mounted(t, s, "k", got[0].Digest))["bin/demo"]; text != "a program" {
-			t.Errorf("%s: bin/demo is %q", kind, text)
+			t.Errorf("%s: bin/demo = %q, want the layer's contents", kind, text)
 		}
 	}
 }
@@ -387,7 +387,7 @@ func TestImportEnforcesLimitsWhileStreaming(t *testing.T) {
 		many = append(many, dir(fmt.Sprint("d", i)))
 	}
 	if _, err := few.Import(t.Context(), bytes.NewReader(layer(t, many...))); !errors.As(err, &invalidErr) || !strings.Contains(err.Error(), "more than 10 entries") {
-		t.Errorf("eleven entries: error %v", err)
+		t.Errorf("Import() of 11 entries = %v, want an InvalidError about the limit", err)
 	}
 }
 

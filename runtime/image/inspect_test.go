@@ -7,7 +7,7 @@ func FuzzParseHealthcheck(f *testing.F) {
 	f.Add([]byte(`{"config":{"Healthcheck":{"Timeout":-1}}}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if h, err := parseHealthcheck(data); err == nil && h != nil && (min(h.Interval, h.Timeout, h.StartPeriod, h.StartInterval) < 0 || h.Retries < 0) {
-			t.Errorf("accepted %+v", h)
+			t.Errorf("parseHealthcheck() accepted negative values: %+v", h)
 		}
 	})
 }

@@ -19,8 +19,9 @@ type namedImage struct {
 	root digest.Digest
 }
 
-// interpret returns the references in an archive. If the archive has both formats, as current
-// docker save output does, the OCI layout takes precedence, provided that it names any image.
+// interpret returns the references in an archive. Current versions of docker save write both an OCI
+// layout and manifest.json. In that case the OCI layout takes precedence, provided that it names at
+// least one image.
 func (s *Store) interpret(ctx context.Context, a *tarball) ([]namedImage, error) {
 	var named []namedImage
 	var err error
@@ -116,8 +117,8 @@ func (s *Store) fromDocker(ctx context.Context, a *tarball) ([]namedImage, error
 	return named, nil
 }
 
-// writeManifest stores the manifest that docker save omits. It is deterministic, so an image gets
-// the same digest on every node.
+// writeManifest generates and stores the manifest that docker save omits. The manifest is
+// deterministic, so an image gets the same digest on every node.
 func (s *Store) writeManifest(ctx context.Context, a *tarball, img savedImage) (digest.Digest, error) {
 	if len(img.Layers) > s.opt.Limits.Layers {
 		return "", invalid("image has %d layers; the limit is %d", len(img.Layers), s.opt.Limits.Layers)

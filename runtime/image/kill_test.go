@@ -83,9 +83,9 @@ func (k killingWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// killedAfter starts a process that pulls from a store, and kills it the given time after it has
-// been served the given number of bytes. It reports whether the process was killed before it
-// finished.
+// killedAfter starts a process that pulls an image from a store. Once the given number of bytes has
+// been served, it waits for the duration after and kills the process. It reports whether the
+// process was killed before it finished.
 func killedAfter(t *testing.T, from *Store, dir, digest string, bytes int64, after time.Duration) bool {
 	t.Helper()
 	var remaining atomic.Int64

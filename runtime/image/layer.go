@@ -25,8 +25,8 @@ const (
 )
 
 // entry rejects entries that are unsafe or exceed the limits. h.Name has already been cleaned. A
-// name or link that points outside the root is harmless: the applier confines both to the root, and
-// the process can see nothing else.
+// name or link that points outside the root is harmless: archive.Apply resolves names and links
+// within the root, and the confined process cannot see the host's files.
 func (i *validator) entry(h *tar.Header) (bool, error) {
 	i.n++
 	i.names += int64(len(h.Name) + len(h.Linkname))

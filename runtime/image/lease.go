@@ -9,8 +9,8 @@ import (
 	"github.com/opencontainers/go-digest"
 )
 
-// lease returns a context that protects the resources created or held with it from garbage
-// collection until release is called.
+// lease returns a context with a new lease. Resources that are created or held with that context
+// are protected from garbage collection until release is called.
 func (s *Store) lease(ctx context.Context) (_ context.Context, release func(), err error) {
 	l, err := s.leases.Create(ctx, leases.WithRandomID())
 	if err != nil {
@@ -20,7 +20,7 @@ func (s *Store) lease(ctx context.Context) (_ context.Context, release func(), e
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockTimeout)
 		defer cancel()
 		if err := s.leases.Delete(ctx, l); err != nil && !errdefs.IsNotFound(err) {
-			s.log.Warn("cannot delete image store lease; it remains until the next start", "err", err)
+			s.log.Warn("cannot delete image store lease; it will be deleted when the agent restarts", "err", err)
 		}
 	}, nil
 }

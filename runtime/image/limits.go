@@ -32,7 +32,7 @@ func (e *SpaceError) Error() string {
 }
 
 // Limits bounds how much an image, an archive or a peer can make this node store or read. A zero
-// field takes the default given in its comment.
+// field takes the default that is given after the semicolon in its comment.
 type Limits struct {
 	ImageBytes    int64 `json:"imageBytes"`    // stored size of one image or archive; 32 GiB
 	UnpackedBytes int64 `json:"unpackedBytes"` // unpacked size of one image; 64 GiB

@@ -11,8 +11,9 @@ import (
 // Bridge returns a logrus entry that forwards the logs of containerd's packages to slog. Errors are
 // logged as warnings, because they are also returned to the caller.
 //
-// Bridge also silences the global logrus logger, which containerd uses where it has no context and
-// which writes to standard error. Its only known message is that a filesystem lacks fsverity.
+// Bridge also silences the global logrus logger, which would write to standard error. containerd
+// uses that logger where it has no context. The only message known to be logged there is that a
+// filesystem lacks fsverity.
 func Bridge(logger *slog.Logger) *log.Entry {
 	logrus.SetOutput(io.Discard)
 	l := logrus.New()

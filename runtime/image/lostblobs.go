@@ -16,20 +16,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The metadata can list a blob whose file was deleted or truncated, by an operator or by fsck. This
-// file finds such blobs, so that the node stops advertising their images and fetches them again.
+// The metadata can list a blob whose file an operator or fsck has deleted or truncated. The code in
+// this file finds such blobs, so that the node stops advertising the affected images and fetches
+// the blobs again.
 
 // blobState is the result of checking the blob files of an image.
 type blobState struct {
-	incomplete bool     // this node's platform lacks a blob
+	incomplete bool     // a blob that this node's platform needs is missing
 	manifests  []string // see Image.Manifests
 }
 
-// blobStates caches a blobState for each image until a blob file is created or deleted or an image
-// is recorded. On an idle node, List therefore costs one stat.
+// blobStates caches a blobState for each image. The cache is reset when a blob file is created or
+// deleted, or when an image is tagged. On an idle node, checking the blobs for List therefore costs
+// one stat call.
 type blobStates struct {
 	mu     sync.Mutex
-	dir    unix.Timespec // ctime of the blob directory when byRoot was started
+	dir    unix.Timespec // ctime of the blob directory when byRoot was created
 	byRoot map[string]blobState
 }
 
@@ -101,8 +103,8 @@ func (s *Store) readStored(ctx context.Context, d ocispec.Descriptor) ([]byte, e
 	return s.readLocal(ctx, d)
 }
 
-// forgetIfLost deletes the record of a blob whose file is missing or has the wrong size. The
-// content store does not write a blob that it has a record of.
+// forgetIfLost deletes the record of a blob whose file is missing or has the wrong size. Otherwise
+// the content store would treat the blob as present and refuse to write it again.
 func (s *Store) forgetIfLost(ctx context.Context, d digest.Digest) error {
 	s.forgetting.Lock()
 	defer s.forgetting.Unlock()

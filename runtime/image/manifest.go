@@ -9,7 +9,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// document is an index or a manifest. Which one is not known until it has been parsed.
+// document is an index or a manifest. The type is known only after parsing.
 type document struct {
 	SchemaVersion int                  `json:"schemaVersion"`
 	MediaType     string               `json:"mediaType,omitempty"`
@@ -32,8 +32,8 @@ func (d *document) mediaType() string {
 }
 
 // parseDocument parses an index or a manifest and validates it as far as possible without reading
-// other blobs. It rejects a document that could be read as both, so that two programs cannot see
-// different images in the same bytes.
+// other blobs. It rejects a document that has the fields of both types, so that two programs cannot
+// interpret the same bytes as different images.
 func parseDocument(data []byte, l Limits) (*document, error) {
 	d := new(document)
 	if err := json.Unmarshal(data, d); err != nil {
@@ -107,11 +107,11 @@ var thisPlatform = platforms.Only(platforms.DefaultSpec())
 // candidate is a manifest in an index that this node may be able to run.
 type candidate struct {
 	ocispec.Descriptor
-	platformUnknown bool // one of several, with no platform in the index; its configuration decides
+	platformUnknown bool // the index lists several manifests and gives no platform for this one
 }
 
-// candidates returns the manifests of an index that this node may be able to run, best first. Those
-// without a platform come last.
+// candidates returns the manifests of an index that this node may be able to run, best first.
+// Manifests without a platform come last; their platform must be read from their configuration.
 func (d *document) candidates() []candidate {
 	var matching, unspecified []candidate
 	for _, m := range d.Manifests {

@@ -19,13 +19,13 @@ import (
 // labelImage is the label on a writable snapshot that holds the digest of its image.
 const labelImage = "skein.dev/image"
 
-// Mounts returns the mounts of the writable root filesystem key, creating it if necessary from the
-// local image with the given digest. Later calls with the same key return the same filesystem, with
-// everything written to it. The first use of an image unpacks its layers, which can be slow; after
-// that, a new root filesystem costs a few metadata writes.
+// Mounts returns the mounts of the writable root filesystem named key. If the filesystem does not
+// exist, Mounts creates it from the local image with the given digest. Later calls with the same
+// key return the same filesystem, with everything written to it. The first use of an image unpacks
+// its layers, which can be slow; after that, a new root filesystem costs a few metadata writes.
 //
-// The root filesystem, and with it the image, is kept until Release. The mount options can exceed
-// the 4096 bytes that mount(2) accepts, at about 60 layers under a long directory path.
+// The root filesystem and its image are kept until Release is called. With about 60 layers and a
+// long directory path, the mount options can exceed the 4096 bytes that mount(2) accepts.
 func (s *Store) Mounts(ctx context.Context, key, digest string) ([]container.Mount, error) {
 	if key == "" || len(key) > 512 || strings.HasPrefix(key, unpackPrefix) {
 		return nil, fmt.Errorf("invalid root filesystem key %.40q", key)
@@ -122,8 +122,9 @@ func convertMounts(mounts []mount.Mount) []container.Mount {
 	return out
 }
 
-// Used returns the disk usage in bytes of the root filesystem key, excluding its image. It examines
-// at most entries files; over reports whether there are more. An unknown key has no usage.
+// Used returns the disk usage in bytes of the root filesystem named key, excluding its image. It
+// examines at most entries files; over reports whether there are more. It returns zero for an
+// unknown key.
 func (s *Store) Used(ctx context.Context, key string, entries int) (bytes int64, over bool, err error) {
 	mounts, err := s.snapshots.Mounts(s.context(ctx), key)
 	if errdefs.IsNotFound(err) {
@@ -139,8 +140,8 @@ func (s *Store) Used(ctx context.Context, key string, entries int) (bytes int64,
 	return disk.Used(upper, entries)
 }
 
-// Release deletes the root filesystem key and frees its disk space. The filesystem must not be
-// mounted. An unknown key is not an error.
+// Release deletes the root filesystem named key and frees its disk space. The filesystem must not
+// be mounted. An unknown key is not an error.
 func (s *Store) Release(ctx context.Context, key string) error {
 	ctx = s.context(ctx)
 	removed, err := s.release(ctx, key)

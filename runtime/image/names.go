@@ -47,8 +47,8 @@ const (
 // usedResolution is the precision of labelUsed. Every update costs a disk write.
 const usedResolution = time.Hour
 
-// record tags a tree as name. If name referred to another image, that image is kept as name@digest:
-// a workload may roll back to it, and it may not be in any registry.
+// record tags a tree as name. If name referred to another image, the previous image is kept as
+// name@digest, because a workload may roll back to it and no registry may have it.
 func (s *Store) record(ctx context.Context, name string, t *tree) error {
 	defer s.blobStates.reset()
 	img := images.Image{
@@ -71,8 +71,8 @@ func (s *Store) record(ctx context.Context, name string, t *tree) error {
 	return nil
 }
 
-// recordPrevious tags the image that name currently refers to as name@digest, unless its digest is
-// next.
+// recordPrevious tags the image that name currently refers to as name@digest. It does nothing if
+// name already refers to the digest next.
 func (s *Store) recordPrevious(ctx context.Context, name string, next digest.Digest) error {
 	old, err := s.images.Get(ctx, name)
 	if errdefs.IsNotFound(err) || err == nil && old.Target.Digest == next {
@@ -224,8 +224,9 @@ func (s *Store) Remove(ctx context.Context, ref string) error {
 	return err
 }
 
-// Collect deletes everything that no reference, root filesystem or operation in progress uses. One
-// collection serves all calls that were made before it started.
+// Collect deletes all data that is not used by a reference, a root filesystem or an operation in
+// progress. Concurrent calls are coalesced: one collection satisfies every call that was made
+// before the collection started.
 func (s *Store) Collect(ctx context.Context) error {
 	ticket := s.gcRequested.Add(1)
 	unlock, err := s.locks.lock(ctx, "collect")

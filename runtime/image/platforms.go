@@ -11,7 +11,7 @@ import (
 )
 
 // platformTrees returns a tree for each image below root, whatever its platform. It skips manifests
-// that read does not find and those that are not images, such as signatures.
+// for which read returns ErrNotFound, and manifests that are not images, such as signatures.
 func (s *Store) platformTrees(ctx context.Context, root digest.Digest, read reader) ([]*tree, error) {
 	var trees []*tree
 	seen := map[digest.Digest]bool{}
@@ -89,8 +89,8 @@ func manifestDigests(trees []*tree) []string {
 }
 
 // Copy stores a redundant copy of an image. Unlike Fetch, it unpacks nothing, and it also fetches
-// the platforms that manifests lists (see Imported.Manifests). The image must support this node's
-// platform.
+// the other platforms listed in manifests (see Imported.Manifests). The image must support this
+// node's platform.
 func (s *Store) Copy(ctx context.Context, ref string, desc Descriptor, manifests []string, from Fetcher) error {
 	named, err := parse(ref)
 	if err != nil {

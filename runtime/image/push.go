@@ -10,8 +10,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// Entry describes one file of an archive in a format that Import accepts. Its contents may be sent
-// later or already be in the store.
+// Entry describes one file of an archive in a format that Import accepts. The file's contents are
+// uploaded later, unless the store already has them.
 type Entry struct {
 	Name     string
 	Size     int64
@@ -132,8 +132,9 @@ func (p *Push) Receive(i int, r io.Reader) error {
 	return nil
 }
 
-// Finish tags the images of the archive once all files have been received. If ref is not empty,
-// only one image is tagged, as ref: the one with that name in the archive, or else the only one.
+// Finish tags the images of the archive. It must be called after all files have been received. If
+// ref is not empty, Finish tags a single image as ref: the image that has that name in the archive,
+// or else the archive's only image.
 func (p *Push) Finish(ref string) ([]Imported, error) {
 	named, err := p.store.interpret(p.ctx, p.archive)
 	if err != nil {
@@ -166,5 +167,5 @@ func selectImage(named []namedImage, ref string) ([]namedImage, error) {
 	return []namedImage{{name: name, root: named[0].root}}, nil
 }
 
-// Close releases the blobs that are not part of an image.
+// Close ends the push, so that uploaded blobs that belong to no image can be garbage collected.
 func (p *Push) Close() { p.release() }

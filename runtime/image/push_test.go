@@ -66,7 +66,7 @@ func TestPushRequestsOnlyMissingBlobs(t *testing.T) {
 		sent += len(data[i])
 	}
 	if sent < 100_000 {
-		t.Errorf("requested %d bytes, but the new layer has %d", sent, len(app))
+		t.Errorf("the push requested %d bytes, want at least the new layer (%d bytes)", sent, len(app))
 	}
 	must(t, s.Collect(t.Context())) // the push's lease protects the received blobs
 	list, err := p.Finish("other:2")

@@ -3,7 +3,7 @@
 // store, metadata store and overlay snapshotter as libraries, in a single namespace.
 //
 // The caller decides what a reference resolves to in the cluster, which node to fetch from, and
-// when to collect garbage. The container driver mounts what Mounts returns.
+// when to collect garbage. The container driver mounts the filesystems that Mounts returns.
 package image
 
 import (
@@ -36,8 +36,8 @@ const (
 	namespace   = "skein"
 	snapshotter = "overlayfs"
 
-	// unpackPrefix is the key prefix of snapshots that a layer is being unpacked into. Callers
-	// cannot use it.
+	// unpackPrefix is the key prefix of snapshots that a layer is being unpacked into. Mounts
+	// rejects keys with this prefix.
 	unpackPrefix = "unpack/"
 
 	lockTimeout = 10 * time.Second
@@ -70,8 +70,8 @@ type Store struct {
 	images       images.Store
 	leases       leases.Manager
 	snapshots    snapshots.Snapshotter
-	backend      snapshots.Snapshotter // underlies snapshots; closed by Close
-	blobs        content.Store         // underlies content
+	backend      snapshots.Snapshotter // wrapped by the snapshots field; closed by Close
+	blobs        content.Store         // wrapped by the content field
 	verification *verification         // nil unless the host crashed
 	downloads    sync.Map              // digest to *download, for layers being downloaded
 	trees        treeCache
@@ -194,8 +194,8 @@ func (s *Store) recover(ctx context.Context) error {
 	return s.removeOrphanDirs(ctx)
 }
 
-// removeOrphanDirs deletes snapshot directories whose record was never written. Each would collide
-// with the next snapshot, which gets the same number.
+// removeOrphanDirs deletes snapshot directories whose record was never written. Such a directory
+// would collide with the next snapshot, because that snapshot gets the same number.
 func (s *Store) removeOrphanDirs(ctx context.Context) error {
 	c, ok := s.backend.(snapshots.Cleaner)
 	if !ok {
@@ -213,7 +213,7 @@ func (s *Store) removeOrphanDirs(ctx context.Context) error {
 	return err
 }
 
-// context adds the namespace and logger that containerd's packages expect to ctx.
+// context returns ctx with the namespace and logger that containerd's packages expect.
 func (s *Store) context(ctx context.Context) context.Context {
 	return log.WithLogger(namespaces.WithNamespace(ctx, namespace), s.bridge)
 }

@@ -40,7 +40,7 @@ func TestStorePersistsAcrossReopen(t *testing.T) {
 		t.Errorf("mounts (-before +after):\n%s", diff)
 	}
 	if got := readDirTree(t, mountAt(t, after))["written"]; got != "by the container" {
-		t.Errorf("the container's file contains %q", got)
+		t.Errorf("the container's file contains %q after reopening, want the text written before", got)
 	}
 	keys, err := s.Snapshots(t.Context())
 	must(t, err)
@@ -95,7 +95,7 @@ func TestOpenChecksDirectory(t *testing.T) {
 		t.Error("a relative directory was accepted")
 	}
 	if _, err := Open(Options{Dir: filepath.Join(storeDir, "a,b")}); err == nil || !strings.Contains(err.Error(), "comma") {
-		t.Errorf("directory with a comma: got error %v", err)
+		t.Errorf("Open() of a directory with a comma = %v, want an error about the comma", err)
 	}
 }
 
@@ -137,7 +137,7 @@ func TestRootFilesystemsAreIsolated(t *testing.T) {
 	a, b := mounted(t, s, "a", d), mounted(t, s, "b", d)
 	must(t, os.WriteFile(filepath.Join(a, "bin/demo"), []byte("changed"), 0o600))
 	if got := readDirTree(t, b)["bin/demo"]; got != "a program" {
-		t.Errorf("the other root filesystem contains %q", got)
+		t.Errorf("bin/demo in the other root filesystem = %q, want it unchanged", got)
 	}
 }
 
@@ -151,7 +151,7 @@ func TestMountsKeyValidation(t *testing.T) {
 	_, err := s.Mounts(t.Context(), "k", first)
 	must(t, err)
 	if _, err := s.Mounts(t.Context(), "k", second); err == nil || !strings.Contains(err.Error(), first) {
-		t.Errorf("same key with a different image: got error %v", err)
+		t.Errorf("Mounts() with the same key and another image = %v, want an error that names the first image", err)
 	}
 	for _, key := range []string{"", unpackPrefix + "x", strings.Repeat("k", 600)} {
 		if _, err := s.Mounts(t.Context(), key, first); err == nil {
@@ -190,7 +190,7 @@ func TestLastReleaseFreesImage(t *testing.T) {
 	must(t, s.Release(t.Context(), "k"))
 	must(t, s.Release(t.Context(), "k2"))
 	if left := append(blobFiles(t, s), snapshotDirs(t, s)...); len(left) > 0 {
-		t.Errorf("left on disk: %v", left)
+		t.Errorf("files left on disk after the last Release: %v", left)
 	}
 	if err := s.Remove(t.Context(), "web:1"); !errors.Is(err, ErrNotFound) {
 		t.Errorf("removing twice: error %v, want %v", err, ErrNotFound)
@@ -282,7 +282,7 @@ func TestConcurrentCollect(t *testing.T) {
 	collector.Wait()
 	for i, d := range digests {
 		if got := readDirTree(t, mounted(t, s, fmt.Sprint("k", i), d))["v"]; got != fmt.Sprint(i) {
-			t.Errorf("image %d contains %q", i, got)
+			t.Errorf("image %d: file v contains %q, want the image's number", i, got)
 		}
 	}
 }
@@ -311,7 +311,7 @@ func TestResolveByDigest(t *testing.T) {
 	archive, d := simple(t, "web:1", hello(t))
 	load(t, s, archive)
 	if got, err := s.Resolve(t.Context(), "web@"+d); err != nil || got.Digest != d {
-		t.Errorf("web@%s is %+v, %v", d, got, err)
+		t.Errorf("Resolve(web@%s) = %+v, %v, want that digest", d, got, err)
 	}
 	if _, err := s.Resolve(t.Context(), "web@sha256:"+strings.Repeat("0", 64)); !errors.Is(err, ErrNotFound) {
 		t.Errorf("unknown digest: got %v, want %v", err, ErrNotFound)

@@ -46,8 +46,8 @@ func (t *tree) layers() []ocispec.Descriptor { return t.parts[1:] }
 // maxDepth limits the nesting of indexes.
 const maxDepth = 3
 
-// reader returns the contents of a blob of at most Limits.JSONBytes. It uses only the digest of d
-// and, if known, its media type.
+// reader returns the contents of a blob of at most Limits.JSONBytes. It uses only the digest and,
+// if known, the media type of d.
 type reader func(ctx context.Context, d ocispec.Descriptor) ([]byte, error)
 
 // walk finds the image for this node's platform below root. It does not read layers.
@@ -65,8 +65,9 @@ func (s *Store) walk(ctx context.Context, root ocispec.Descriptor, read reader) 
 
 var errPlatform = errors.New("no image for " + platforms.Format(platforms.DefaultSpec()))
 
-// descend looks for the image below one manifest or index. The platform in the index is trusted,
-// and a sole manifest is always accepted, because the platform in a configuration is unreliable.
+// descend looks for the image below one manifest or index. It trusts the platform that the index
+// declares. The platform in an image's configuration is unreliable, so a manifest that has no
+// alternatives is always accepted.
 func (s *Store) descend(ctx context.Context, from candidate, indexes []ocispec.Descriptor, read reader) (*tree, error) {
 	desc := from.Descriptor
 	if !images.IsIndexType(desc.MediaType) && !images.IsManifestType(desc.MediaType) {
@@ -166,7 +167,7 @@ func (s *Store) firstMissingLayer(ctx context.Context, t *tree) (digest.Digest, 
 	return "", nil
 }
 
-// retain labels the blobs of a tree so that they live as long as its root.
+// retain labels the blobs of a tree so that they are not garbage collected before the tree's root.
 func (s *Store) retain(ctx context.Context, t *tree) error {
 	chain := append(t.indexes[:len(t.indexes):len(t.indexes)], t.manifest)
 	for i, d := range chain[:len(chain)-1] {

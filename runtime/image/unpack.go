@@ -23,9 +23,9 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
-// unpack unpacks the layers of an image into a chain of snapshots, skipping those that exist. ctx
-// carries the lease that protects them. wait blocks until a layer is downloaded; it is nil if all
-// layers are present.
+// unpack unpacks the layers of an image into a chain of snapshots, skipping layers that are already
+// unpacked. ctx carries the lease that protects the snapshots. wait blocks until a layer is
+// downloaded; it is nil if all layers are present.
 func (s *Store) unpack(ctx context.Context, t *tree, wait func(layer int) error, progress *Progress) error {
 	parent, remaining := "", s.opt.Limits.UnpackedBytes
 	chains := identity.ChainIDs(append([]digest.Digest(nil), t.config.diffs...))
@@ -65,7 +65,7 @@ type layerJob struct {
 	limit         int64
 }
 
-// unpackLayer unpacks one layer, or waits for a concurrent call that does. It returns the
+// unpackLayer unpacks one layer, or waits for a concurrent call to unpack it. It returns the
 // uncompressed size in bytes, or the disk usage if the layer was already unpacked.
 func (s *Store) unpackLayer(ctx context.Context, job layerJob) (size int64, err error) {
 	unlock, err := s.locks.lock(ctx, "chain "+job.chain)
@@ -86,7 +86,8 @@ func (s *Store) unpackLayer(ctx context.Context, job layerJob) (size int64, err 
 	key := unpackPrefix + job.chain
 	mounts, err := s.snapshots.Prepare(ctx, key, job.parent)
 	if errdefs.IsAlreadyExists(err) {
-		// Left over from a failed attempt, when the disk was too full to record its deletion.
+		// A failed attempt left this snapshot behind, because the disk was too full to record the
+		// snapshot's deletion.
 		if err = s.discard(ctx, key); err == nil {
 			mounts, err = s.snapshots.Prepare(ctx, key, job.parent)
 		}
@@ -118,8 +119,8 @@ func (s *Store) unpackLayer(ctx context.Context, job layerJob) (size int64, err 
 	return res.Size, nil
 }
 
-// discard deletes a failed snapshot and frees its disk space at once, since filling the disk may
-// have been the layer's purpose.
+// discard deletes a failed snapshot and frees its disk space immediately, because the layer may
+// have been crafted to fill the disk.
 func (s *Store) discard(ctx context.Context, key string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
@@ -156,7 +157,8 @@ func (s *Store) spawn(ctx context.Context, job layerJob, upper string, lower []s
 		Setpgid:    true,
 		Pdeathsig:  syscall.SIGKILL,
 	}
-	// Pdeathsig fires when the forking thread exits, not the process.
+	// Pdeathsig is sent when the thread that started the child exits, even if this process keeps
+	// running.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	err = cmd.Run()

@@ -113,7 +113,8 @@ func TestUnpackLayers(t *testing.T) {
 			if st := su.Sys().(*syscall.Stat_t); su.Mode() != 0o755|os.ModeSetuid || st.Uid != 7 {
 				t.Errorf("su has mode %v and owner %d, want setuid 0755 and 7", su.Mode(), st.Uid)
 			}
-			// The upper layer only wrote into this directory, which must not change its mode.
+			// The upper layer wrote a file into this directory. That must not change the
+			// directory's mode.
 			if p, err := os.Stat(filepath.Join(root, "data/private")); err != nil || p.Mode().Perm() != 0o700 {
 				t.Errorf("data/private: %v, %v, want mode 0700", p.Mode(), err)
 			}
@@ -186,12 +187,12 @@ func TestMaliciousLayersAreContained(t *testing.T) {
 				t.Errorf("got error %v, want an InvalidError containing %q", err, tt.want)
 			}
 			if data, err := os.ReadFile(filepath.Join(top, "canary")); err != nil || string(data) != "alive" {
-				t.Errorf("canary = %q, %v", data, err)
+				t.Errorf("canary file = %q, %v, want it unchanged", data, err)
 			}
 			names, err := filepath.Glob(filepath.Join(top, "*"))
 			must(t, err)
 			if len(names) != 2 {
-				t.Errorf("files next to the store: %q", names)
+				t.Errorf("the store's parent directory contains %q, want only the store and the canary", names)
 			}
 			if tt.want != "" {
 				must(t, s.Remove(t.Context(), "evil:1"))

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The kind of error must survive the unpack process's standard output: the caller frees space if
-// the disk is full, and tries another source if the layer is invalid.
+// The kind of an error must be preserved when the unpack process reports it on standard output. The
+// caller frees space if the disk is full, and tries another source if the layer is invalid.
 func TestUnpackResultPreservesErrorKind(t *testing.T) {
 	var (
 		spaceErr   *SpaceError
@@ -34,7 +34,7 @@ func TestUnpackResultPreservesErrorKind(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := res.err(); !tt.check(got) {
-				t.Errorf("%v was decoded as %v", tt.err, got)
+				t.Errorf("error %v was decoded as %v, want the same kind of error", tt.err, got)
 			}
 		})
 	}

@@ -21,9 +21,10 @@ import (
 )
 
 // If the host crashes while the store is open, writes that the disk had acknowledged may be lost.
-// After a crash, each unpacked layer is therefore verified before its first use against the
-// checksum taken when it was unpacked, and unpacked again if it differs. Blobs are verified by
-// digest. A corrupt blob is deleted and later fetched again.
+// After a crash, each unpacked layer is therefore verified before its first use. The layer is
+// compared with the checksum that was taken when it was unpacked, and is unpacked again if the
+// checksums differ. Blobs are verified by digest. A corrupt blob is deleted and later fetched
+// again.
 
 const (
 	// labelSum is the label on an unpacked layer that holds the result of checksumDir.
@@ -61,9 +62,9 @@ func (d *verification) markVerified(name string) {
 	d.verified[name] = true
 }
 
-// markOpen records that the store is open in this boot. If it was left open in an earlier boot, all
-// of its contents become unverified. Manifests and configurations are verified immediately, because
-// every operation on an image depends on them.
+// markOpen records that the store is open in this boot. If the store was left open in an earlier
+// boot, all of its contents are treated as unverified. Manifests and configurations are verified
+// immediately, because every operation on an image depends on them.
 func (s *Store) markOpen(ctx context.Context) error {
 	if s.opt.BootID == "" {
 		text, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
@@ -82,7 +83,7 @@ func (s *Store) markOpen(ctx context.Context) error {
 	s.log.Info("verifying images after an unclean shutdown")
 	s.verification = &verification{verified: map[string]bool{}}
 	if err := s.verifyBlobs(ctx, func(size int64) bool { return size <= smallBlob }); err != nil {
-		s.log.Warn("initial image verification failed; continuing later", "err", err)
+		s.log.Warn("initial image verification failed; the remaining images will be verified later", "err", err)
 	}
 	return nil
 }
@@ -140,7 +141,7 @@ func (s *Store) Verify(ctx context.Context) error {
 	return atomicfile.Write(s.bootIDPath(), []byte(s.opt.BootID))
 }
 
-// verifyBlobs verifies the blobs whose size matches, and deletes the corrupt ones.
+// verifyBlobs verifies the blobs for whose size matches returns true, and deletes the corrupt ones.
 func (s *Store) verifyBlobs(ctx context.Context, matches func(size int64) bool) error {
 	var list []content.Info
 	if err := s.content.Walk(ctx, func(info content.Info) error {
@@ -296,9 +297,9 @@ func (s *Store) layerDirs(ctx context.Context, chain string) (upper string, lowe
 	return "", nil, fmt.Errorf("not an overlay mount: %v", mounts)
 }
 
-// repairLayer unpacks a layer next to its directory and swaps the two, so that the snapshots on top
-// of it are preserved. The layer is not mounted, because it has not been used since the host
-// booted.
+// repairLayer unpacks a layer into a new directory and swaps it with the corrupt directory, so that
+// the snapshots on top of the layer are preserved. The swap is safe because the layer has not been
+// mounted since the host booted.
 func (s *Store) repairLayer(ctx context.Context, job layerJob, upper string, lower []string, want string) error {
 	if err := s.verifyBlob(ctx, job.layer.Digest); err != nil {
 		return errors.Join(err, s.Collect(ctx))

@@ -55,7 +55,7 @@ func (w *crashFixture) find(relPath string) string {
 	found, err := filepath.Glob(filepath.Join(w.dir, "snapshots/snapshots/*/fs", relPath))
 	must(w.t, err)
 	if len(found) != 1 {
-		w.t.Fatalf("%s: %v", relPath, found)
+		w.t.Fatalf("unpacked files named %s: %v, want exactly one", relPath, found)
 	}
 	return found[0]
 }
@@ -97,7 +97,7 @@ func TestVerifyRepairsLayer(t *testing.T) {
 	s := w.crash()
 	must(t, s.Verify(t.Context()))
 	if text, err := os.ReadFile(w.find("bin/demo")); err != nil || string(text) != "a program" {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("bin/demo after Verify = %q, %v, want the original contents", text, err)
 	}
 	w.check(s, "new")
 }
@@ -138,7 +138,7 @@ func TestCorruptLayerAndBlob(t *testing.T) {
 	damage(t, w.find("bin/demo"))
 	s = w.crash()
 	if _, err := s.Mounts(t.Context(), "new", w.desc.Digest); err == nil || !strings.Contains(err.Error(), "corrupt") {
-		t.Fatalf("mounts: %v", err)
+		t.Fatalf("Mounts() = %v, want an error about the corrupt blob", err)
 	}
 	if s.Has(t.Context(), w.desc.Digest) {
 		t.Error("Has() = true for a damaged image")
@@ -148,8 +148,8 @@ func TestCorruptLayerAndBlob(t *testing.T) {
 	w.check(s, "kept")
 }
 
-// No verification is needed after a clean close, or after only the process died, because the kernel
-// still flushes its writes.
+// No verification is needed after a clean close. Nor is it needed if only the process died, because
+// the kernel still flushes the process's writes.
 func TestVerificationOnlyAfterHostCrash(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -56,9 +56,9 @@ func setOpaque(dir string) error {
 	return nil
 }
 
-// apply writes the whiteouts in overlayfs format: a character device wherever the layer has no
-// entry of its own. A file in the layer already hides the lower one, but a directory must be marked
-// opaque.
+// apply writes the whiteouts in overlayfs format. Where the layer has no entry at the hidden path,
+// it creates a character device. A file at that path already hides the lower entry, and a directory
+// at that path is marked opaque.
 func (w *whiteouts) apply() error {
 	for _, h := range w.list {
 		dir := filepath.Dir(h.path)

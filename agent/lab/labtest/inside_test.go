@@ -175,7 +175,7 @@ func TestLogsMergesReplicas(t *testing.T) {
 	pods := l.pods("app=web")
 	seen := map[string]bool{}
 	for len(seen) < 3 && lines.Scan() {
-		if strings.Contains(lines.Text(), "listens on") {
+		if strings.Contains(lines.Text(), "listening on") {
 			seen[lines.Text()] = true
 		}
 	}

@@ -155,7 +155,7 @@ func TestClusterSurvivesTotalPowerLoss(t *testing.T) {
 	contains(l, "labels", l.skein("get", "deploy", "web", "-o", "yaml"), "kept: \"yes\"")
 	for _, p := range l.pods("app=web") {
 		l.await(10*time.Second, "logs of "+p.Name, func() string { // it may not have logged anything yet
-			if text := l.skein("logs", p.Name); !strings.Contains(text, "listens on") {
+			if text := l.skein("logs", p.Name); !strings.Contains(text, "listening on") {
 				return "got " + strconv.Quote(text)
 			}
 			return ""

@@ -68,7 +68,7 @@ func TestReadinessProbe(t *testing.T) {
 	pod := l.onlyPod("http")
 	l.fetch(pod, "/fail?for=2")
 	l.awaitReady(4*time.Second, pod, false)
-	l.awaitEvents("Unhealthy", "500 Internal Server Error: not well")
+	l.awaitEvents("Unhealthy", "500 Internal Server Error: unhealthy")
 	took := l.awaitReady(6*time.Second, pod, true)
 	t.Logf("it was ready again %.2f s later", took.Seconds())
 	if s := firstStatus(l.pod(pod)); s.RestartCount != 0 {
@@ -125,7 +125,7 @@ func TestWaitTimeoutReportsReason(t *testing.T) {
 	if got.code != 3 {
 		t.Errorf("apply of a Pod that never becomes ready: exit code %d, want 3", got.code)
 	}
-	contains(l, "why", got.err, "500", "not well", "hint:")
+	contains(l, "why", got.err, "500", "unhealthy", "hint:")
 	l.awaitReady(time.Second, pod, false)
 	l.expectError(3, "connection refused", "run", "ghost", "--image", "localhost:1/nobody/has:this", "--timeout", "3s")
 }

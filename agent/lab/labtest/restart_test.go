@@ -108,7 +108,7 @@ func TestLogsPrevious(t *testing.T) {
 	}
 	contains(l, "logs -p", l.skein("logs", "-p", pod), "GET /healthz 200", "exit with code 7")
 	current := l.skein("logs", pod)
-	contains(l, "logs", current, "listens on")
+	contains(l, "logs", current, "listening on")
 	if n := len(current); n > 200 {
 		t.Errorf("logs of the current run = %q, want one line", current)
 	}

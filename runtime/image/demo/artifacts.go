@@ -24,15 +24,16 @@ import (
 )
 
 // artifacts stores build outputs as files named after their SHA-256. Each Pod's directory is
-// deleted with the Pod, so every Pod holds every artifact: a server replicates each upload to its
-// siblings, and a new server becomes ready only after it has copied their artifacts.
+// deleted with the Pod, so every Pod holds every artifact. A server replicates each upload to its
+// siblings (the other artifact servers), and a new server becomes ready only after it has copied
+// their artifacts.
 type artifacts struct {
 	dir      string
 	siblings string // host and port of a headless Service; empty for a single server
 	client   *http.Client
 	lookup   func(ctx context.Context, host string) ([]string, error)
 	log      *log.Logger
-	synced   atomic.Bool // has copied all artifacts of its siblings
+	synced   atomic.Bool // all of the siblings' artifacts have been copied
 }
 
 // artifact is one entry of a listing.
@@ -60,21 +61,21 @@ func newArtifacts(args []string, l *log.Logger) (*role, error) {
 }
 
 func (a *artifacts) role() *role {
-	return &role{name: "artifacts", run: a.follow, healthy: a.synced.Load, routes: map[string]http.HandlerFunc{
+	return &role{name: "artifacts", run: a.syncLoop, healthy: a.synced.Load, routes: map[string]http.HandlerFunc{
 		"GET /artifacts/{$}":      a.list,
 		"GET /artifacts/{digest}": a.get,
 		"PUT /artifacts/{digest}": a.put,
 	}}
 }
 
-// follow periodically copies missing artifacts from the siblings. This also repairs failed
+// syncLoop periodically copies missing artifacts from the siblings. This also repairs failed
 // replication.
-func (a *artifacts) follow(ctx context.Context) {
+func (a *artifacts) syncLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := a.copyAll(ctx); err != nil {
 			a.log.Printf("copy from siblings: %v", err)
 		} else if !a.synced.Swap(true) {
-			a.log.Printf("has all that its siblings have")
+			a.log.Printf("copied all artifacts from siblings")
 		}
 		select {
 		case <-ctx.Done():
@@ -83,8 +84,8 @@ func (a *artifacts) follow(ctx context.Context) {
 	}
 }
 
-// siblingURLs returns the URLs of the siblings. They include this server, which therefore need not
-// know its own address; querying itself is harmless.
+// siblingURLs returns the URLs of the siblings. The list includes this server, so that the server
+// need not know its own address; querying itself is harmless.
 func (a *artifacts) siblingURLs(ctx context.Context) ([]string, error) {
 	if a.siblings == "" {
 		return nil, nil
@@ -96,7 +97,7 @@ func (a *artifacts) siblingURLs(ctx context.Context) ([]string, error) {
 	addrs, err := a.lookup(ctx, host)
 	var unknown *net.DNSError
 	if errors.As(err, &unknown) && unknown.IsNotFound {
-		return nil, nil // no server is ready, so this is the first
+		return nil, nil // no sibling is ready, so this server is the first
 	}
 	for i, addr := range addrs {
 		addrs[i] = "http://" + net.JoinHostPort(addr, port) + "/artifacts/"
@@ -118,7 +119,7 @@ func (a *artifacts) copyAll(ctx context.Context) error {
 		}
 		var list []artifact
 		if err := json.Unmarshal(r.body, &list); err != nil {
-			errs = append(errs, fmt.Errorf("list of %s: %w", url, err))
+			errs = append(errs, fmt.Errorf("parse artifact list from %s: %w", url, err))
 		}
 		for _, item := range list {
 			if _, err := os.Stat(a.path(item.Digest)); err == nil {
@@ -139,7 +140,7 @@ func (a *artifacts) fetch(ctx context.Context, url, digest string) ([]byte, erro
 		return nil, err
 	}
 	if r.status != http.StatusOK {
-		return nil, fmt.Errorf("%s of %s: status %d", digest, url, r.status)
+		return nil, fmt.Errorf("fetch %s from %s: status %d", digest, url, r.status)
 	}
 	return r.body, a.store(digest, r.body)
 }
@@ -147,7 +148,7 @@ func (a *artifacts) fetch(ctx context.Context, url, digest string) ([]byte, erro
 func (a *artifacts) path(digest string) string { return filepath.Join(a.dir, filepath.Base(digest)) }
 
 // errDigest is returned for content that does not match its digest.
-var errDigest = errors.New("the content has another SHA-256")
+var errDigest = errors.New("content does not match its SHA-256")
 
 // store verifies an artifact and writes it atomically.
 func (a *artifacts) store(digest string, data []byte) error {
@@ -205,7 +206,7 @@ func (a *artifacts) get(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if err != nil {
-		http.Error(w, "there is no such artifact", http.StatusNotFound)
+		http.Error(w, "artifact not found", http.StatusNotFound)
 		return
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
@@ -232,8 +233,8 @@ func (a *artifacts) put(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusCreated)
 }
 
-// replicate sends an artifact to all siblings before the upload is acknowledged. An unreachable
-// sibling copies it later.
+// replicate sends an artifact to all siblings before the upload is acknowledged. A sibling that is
+// unreachable copies the artifact later.
 func (a *artifacts) replicate(ctx context.Context, digest string, data []byte) {
 	urls, err := a.siblingURLs(ctx)
 	if err != nil {
@@ -243,9 +244,9 @@ func (a *artifacts) replicate(ctx context.Context, digest string, data []byte) {
 	for _, url := range urls {
 		wg.Go(func() {
 			if r, err := doRequest(ctx, a.client, http.MethodPut, url+digest+localOnly, data); err != nil {
-				a.log.Printf("hand on: %v", err)
+				a.log.Printf("replicate artifact: %v", err)
 			} else if r.status != http.StatusCreated {
-				a.log.Printf("hand on to %s: status %d, %s", url, r.status, bytes.TrimSpace(r.body))
+				a.log.Printf("replicate artifact to %s: status %d, %s", url, r.status, bytes.TrimSpace(r.body))
 			}
 		})
 	}

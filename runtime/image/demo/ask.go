@@ -35,13 +35,13 @@ const maxFailures = 10
 // times. Failed requests are not retried.
 func load(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("ask", flag.ContinueOnError)
-	rate := flags.Int("rate", 10, "requests a second")
-	limit := flags.Duration("for", 0, "end by itself after so long")
+	rate := flags.Int("rate", 10, "requests per second")
+	limit := flags.Duration("for", 0, "stop after this duration")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
 	if flags.NArg() == 0 || *rate < 1 || *rate > 10_000 {
-		return errors.New("ask takes URLs, and a rate from 1 to 10000")
+		return errors.New("ask requires at least one URL, and a rate from 1 to 10000")
 	}
 	if *limit > 0 {
 		var cancel context.CancelFunc

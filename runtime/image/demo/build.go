@@ -33,7 +33,7 @@ type buildResult struct {
 	Name   string `json:"name"`
 	Digest string `json:"digest"`
 	Size   int    `json:"size"`
-	By     string `json:"by"` // the Pod that built it
+	By     string `json:"by"` // name of the Pod that built the archive
 }
 
 const (
@@ -67,7 +67,7 @@ func validName(name string) bool {
 func (b *builder) build(w http.ResponseWriter, r *http.Request) {
 	name := r.URL.Query().Get("name")
 	if !validName(name) {
-		http.Error(w, "?name= takes small letters, digits, dots and dashes", http.StatusBadRequest)
+		http.Error(w, "name must consist of lowercase letters, digits, dots and dashes", http.StatusBadRequest)
 		return
 	}
 	source, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody/2))
@@ -77,7 +77,7 @@ func (b *builder) build(w http.ResponseWriter, r *http.Request) {
 	}
 	defer b.waiting.Add(-1)
 	if b.waiting.Add(1) > maxQueued {
-		http.Error(w, "too many orders wait", http.StatusServiceUnavailable)
+		http.Error(w, "the build queue is full", http.StatusServiceUnavailable)
 		return
 	}
 	select {
@@ -99,8 +99,8 @@ func (b *builder) build(w http.ResponseWriter, r *http.Request) {
 		err = errors.New(string(res.body))
 	}
 	if err != nil {
-		b.log.Printf("deliver %s: %v", name, err)
-		http.Error(w, "the artifact server does not take it", http.StatusBadGateway)
+		b.log.Printf("upload %s: %v", name, err)
+		http.Error(w, "upload to the artifact server failed", http.StatusBadGateway)
 		return
 	}
 	b.log.Printf("built %s: %s", name, digest)

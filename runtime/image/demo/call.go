@@ -22,10 +22,10 @@ const (
 	retryDelay = 100 * time.Millisecond
 )
 
-// newClient returns a client that opens a new connection for each request. A Service therefore
-// picks a current Pod every time, and no request waits on a connection to a node that is down.
-// HTTPS connections are reused, because they lead to the router, which picks a Pod per request.
-// limit is the timeout for one complete response.
+// newClient returns a client that opens a new connection for each plain HTTP request. A Service
+// therefore picks a current Pod every time, and no request waits on a connection to a node that is
+// down. HTTPS connections are reused, because they go to the router, and the router picks a Pod for
+// each request. limit is the timeout for one complete response.
 func newClient(limit time.Duration) *http.Client {
 	dialer := &net.Dialer{Timeout: limit / 2} // a lost SYN is retransmitted after a second
 	plain := &http.Transport{
@@ -64,7 +64,7 @@ func doRequest(ctx context.Context, client *http.Client, method, url string, bod
 		return nil, fmt.Errorf("%s %s: %w", method, url, err)
 	}
 	if len(data) > maxBody {
-		return nil, fmt.Errorf("%s %s: the answer has more than %d bytes", method, url, maxBody)
+		return nil, fmt.Errorf("%s %s: response is larger than %d bytes", method, url, maxBody)
 	}
 	return &reply{status: res.StatusCode, header: res.Header, body: data}, nil
 }

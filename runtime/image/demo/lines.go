@@ -49,7 +49,7 @@ func (l *lines) open() error {
 			break
 		}
 		if line != strconv.Itoa(l.last+1)+"\n" {
-			return errors.Join(fmt.Errorf("%s: line %d is %q", f.Name(), l.last+1, line), f.Close())
+			return errors.Join(fmt.Errorf("%s is corrupt: line %d is %q", f.Name(), l.last+1, line), f.Close())
 		}
 		validBytes += int64(len(line))
 	}

@@ -21,23 +21,23 @@ func TestLinesResumeAfterLastCompleteLine(t *testing.T) {
 		rec := httptest.NewRecorder()
 		s.handler().ServeHTTP(rec, httptest.NewRequest(method, path, nil))
 		if rec.Code != http.StatusOK {
-			t.Errorf("%s %s: %d %s", method, path, rec.Code, rec.Body)
+			t.Errorf("%s %s returned %d %s, want 200", method, path, rec.Code, rec.Body)
 		}
 		return rec.Body.String()
 	}
 	if got := request("GET", "/lines") + request("POST", "/lines") + request("POST", "/lines"); got != "0\n1\n2\n" {
-		t.Errorf("responses = %q", got)
+		t.Errorf("responses to GET, POST, POST = %q, want 0, 1, 2", got)
 	}
 	path := filepath.Join(dir, "lines")
 	if err := os.WriteFile(path, []byte("1\n2\n3\n4"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if got := request("POST", "/lines"); got != "4\n" {
-		t.Errorf("after a partial line: got %q", got)
+		t.Errorf("POST after a partial fourth line = %q, want 4", got)
 	}
 	request("POST", "/files?n=10&kb=1&every=5")
 	if found, _ := filepath.Glob(filepath.Join(dir, "files", "*", "*")); len(found) != 2 {
-		t.Errorf("files: %v", found)
+		t.Errorf("POST /files wrote %v, want 2 files", found)
 	}
 	if err := os.WriteFile(path, []byte("1\n3\n"), 0o600); err != nil {
 		t.Fatal(err)

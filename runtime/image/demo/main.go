@@ -32,29 +32,32 @@ func main() {
 	os.Exit(code)
 }
 
-// handlesSignals reports whether a command shuts down gracefully on a signal. The others keep the
-// default signal handling, because a command that is blocked on a terminal would not notice the
-// cancellation.
+// handlesSignals reports whether a command shuts down gracefully on a signal. The other commands
+// keep the default signal handling, because a command that is blocked on a terminal would not
+// notice the cancellation.
 func handlesSignals(args []string) bool {
 	return len(args) == 0 || slices.Contains([]string{"serve", "artifacts", "build", "web", "lines", "sleep", "count", "get", "ask"}, args[0])
 }
 
 // usage lists the commands.
-const usage = `demo [serve]           web server on $PORT (8080): / /healthz /burn?ms=N /fail?for=N /exit?code=N
-demo artifacts [DIR]   the same, and keeps files by their SHA-256: GET /artifacts/, GET and PUT /artifacts/SHA256
-demo build             the same, and packs what it is sent: POST /build?name=N
-demo web               the same, with a page of what was built, in front of the two
-demo lines [DIR]       the same, and keeps numbered lines: GET /lines tells the last, POST /lines syncs one more; POST /files?n=N&kb=N
-demo sleep [SECONDS]   until SIGTERM, or for so long
-demo exit [CODE]       at once
-demo print WORD...     a line
-demo count N RATE      lines numbered from 1, so many a second
-demo echo              each line of input back; ends with it, exit code 5
-demo env               the environment
-demo cat FILE...       files
-demo get URL           fetch, print the body; exit 1 unless the status is 2xx
-demo post URL TEXT     send until somebody answers, print that; exit 1 unless the status is 2xx
-demo ask [--rate N] [--for 10s] URL...   so many requests a second, then how many failed, as JSON
+const usage = `demo [serve]           Run a web server on $PORT (8080) with /, /healthz, /burn?ms=N, /fail?for=N and /exit?code=N.
+demo artifacts [DIR]   Like serve, and store files by SHA-256: GET /artifacts/, GET and PUT /artifacts/SHA256.
+demo build             Like serve, and pack request bodies into archives: POST /build?name=N.
+demo web               Like serve, and list the artifacts and proxy to the artifact and build servers.
+demo lines [DIR]       Like serve, and store numbered lines. GET /lines returns the last number, POST /lines
+                       appends and syncs a line, and POST /files?n=N&kb=N writes files with random data.
+demo sleep [SECONDS]   Sleep until SIGTERM, or for SECONDS.
+demo exit [CODE]       Exit immediately with CODE.
+demo print WORD...     Print the words on one line.
+demo count N RATE      Print N numbered lines, at RATE lines per second.
+demo echo              Echo each line of input. Exit with code 5 at the end of the input.
+demo env               Print the environment.
+demo cat FILE...       Print the files.
+demo get URL           Fetch URL and print the body. Exit with code 1 unless the status is 2xx.
+demo post URL TEXT     Post TEXT, retrying until the server responds, and print the body. Exit with code 1
+                       unless the status is 2xx.
+demo ask [--rate N] [--for 10s] URL...
+                       Send N requests per second, then print a JSON summary with the number of failures.
 `
 
 // run runs the command in args, which excludes the program name, and returns the exit code.
@@ -112,7 +115,7 @@ func run(ctx context.Context, args []string) int {
 // count prints numbered lines at a constant rate, one write per line.
 func count(ctx context.Context, args []string) error {
 	if len(args) != 2 {
-		return errors.New("count what, and how many a second?")
+		return errors.New("count requires a number of lines and a rate in lines per second")
 	}
 	n, err := strconv.Atoi(args[0])
 	if err != nil {
@@ -120,7 +123,7 @@ func count(ctx context.Context, args []string) error {
 	}
 	rate, err := strconv.Atoi(args[1])
 	if err != nil || rate < 1 {
-		return errors.New("how many a second?")
+		return errors.New("the rate must be a positive number of lines per second")
 	}
 	start := time.Now()
 	for i := 1; i <= n; i++ {
@@ -143,7 +146,7 @@ func sleep(ctx context.Context, args []string) error {
 	if len(args) > 0 {
 		n, err := strconv.ParseFloat(args[0], 64)
 		if err != nil {
-			return fmt.Errorf("%q is no number of seconds", args[0])
+			return fmt.Errorf("invalid number of seconds %q", args[0])
 		}
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(n*float64(time.Second)))
@@ -174,7 +177,7 @@ const (
 
 func get(ctx context.Context, args []string) error {
 	if len(args) != 1 {
-		return errors.New("get takes one URL")
+		return errors.New("get requires exactly one URL")
 	}
 	ctx, cancel := context.WithTimeout(ctx, getTimeout)
 	defer cancel()
@@ -198,7 +201,7 @@ func get(ctx context.Context, args []string) error {
 
 func post(ctx context.Context, args []string) error {
 	if len(args) != 2 {
-		return errors.New("post takes a URL and a text")
+		return errors.New("post requires a URL and a request body")
 	}
 	ctx, cancel := context.WithTimeout(ctx, postTimeout)
 	defer cancel()

@@ -18,8 +18,8 @@ import (
 	"time"
 )
 
-// versionFile identifies the demo image. All demo images contain the same program, so its layer is
-// transferred and unpacked only once.
+// versionFile holds the version of the demo image. The version is not compiled in, so all demo
+// images share the layer with the program, and that layer is transferred and unpacked only once.
 const versionFile = "/etc/demo/version"
 
 // badVersion is the version that never becomes ready.
@@ -95,7 +95,7 @@ func serve(ctx context.Context, l *log.Logger, r *role) error {
 	if err != nil {
 		return err
 	}
-	l.Printf("demo %s listens on %s", s.version, listener.Addr())
+	l.Printf("demo %s listening on %s", s.version, listener.Addr())
 	ctx, stop := context.WithCancel(ctx)
 	var background sync.WaitGroup
 	defer background.Wait()
@@ -107,7 +107,7 @@ func serve(ctx context.Context, l *log.Logger, r *role) error {
 	done := make(chan error, 1)
 	go func() {
 		<-ctx.Done()
-		l.Printf("demo %s ends", s.version)
+		l.Printf("demo %s shutting down", s.version)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 		defer cancel()
 		done <- web.Shutdown(ctx)
@@ -177,7 +177,7 @@ func podName() string {
 
 func (s *server) healthz(w http.ResponseWriter, _ *http.Request) {
 	if s.version == badVersion || s.failing() || s.role.healthy != nil && !s.role.healthy() {
-		http.Error(w, "not well", http.StatusInternalServerError)
+		http.Error(w, "unhealthy", http.StatusInternalServerError)
 		return
 	}
 	_, _ = w.Write([]byte("ok\n"))
@@ -220,7 +220,7 @@ func (s *server) quit(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Length", "4") // so that the response is complete before the exit
 	_, _ = w.Write([]byte("bye\n"))
 	_ = http.NewResponseController(w).Flush()
-	s.log.Printf("exit with code %d, as asked", code)
+	s.log.Printf("exiting with code %d as requested", code)
 	s.exit(code)
 }
 
@@ -228,7 +228,7 @@ func (s *server) quit(w http.ResponseWriter, r *http.Request) {
 func intParam(w http.ResponseWriter, r *http.Request, name string, limit int) (int, bool) {
 	n, err := strconv.Atoi(cmp.Or(r.URL.Query().Get(name), "0"))
 	if err != nil || n < 0 || n > limit {
-		http.Error(w, name+" is a number from 0 to "+strconv.Itoa(limit), http.StatusBadRequest)
+		http.Error(w, name+" must be a number from 0 to "+strconv.Itoa(limit), http.StatusBadRequest)
 		return 0, false
 	}
 	return n, true

@@ -99,11 +99,11 @@ func TestBuildThroughFrontend(t *testing.T) {
 	code, body := net.request(t, http.MethodPost, "http://web/build?name=hello", "print hello")
 	var got buildResult
 	if err := json.Unmarshal([]byte(body), &got); err != nil || code != http.StatusCreated {
-		t.Fatalf("got %d %q", code, body)
+		t.Fatalf("POST /build returned %d %q, want a successful build", code, body)
 	}
 	code, data := net.request(t, http.MethodGet, "http://web/artifacts/"+got.Digest, "")
 	if code != http.StatusOK || sum([]byte(data)) != got.Digest || len(data) != got.Size {
-		t.Errorf("the artifact: %d, %d bytes with digest %s, want %+v", code, len(data), sum([]byte(data)), got)
+		t.Errorf("GET of the artifact returned status %d and %d bytes with digest %s, want %+v", code, len(data), sum([]byte(data)), got)
 	}
 	_, page := net.request(t, http.MethodGet, "http://web/", "")
 	for _, want := range []string{"Ours &amp; yours", `<a href="/artifacts/` + got.Digest + `">hello.tar.gz</a>`} {
@@ -124,7 +124,7 @@ func TestPackIsReproducible(t *testing.T) {
 		t.Fatal(err)
 	}
 	if two, err := pack("hello", []byte("print hello")); err != nil || !bytes.Equal(one, two) {
-		t.Errorf("two builds differ, %v", err)
+		t.Errorf("two builds of the same source differ (error: %v)", err)
 	}
 	z, err := gzip.NewReader(bytes.NewReader(one))
 	if err != nil {
@@ -158,7 +158,7 @@ func TestFrontendRetriesBuildServer(t *testing.T) {
 		}()
 		start := time.Now()
 		if code, body := net.request(t, http.MethodPost, "http://web/build?name=x", "source"); code != http.StatusOK || body != "source" {
-			t.Errorf("got %d %q", code, body)
+			t.Errorf("POST /build returned %d %q, want a successful build", code, body)
 		}
 		if took := time.Since(start); took < 5*time.Second || took > 6*time.Second {
 			t.Errorf("took %s, want the 5s that the build server was down", took)
@@ -200,7 +200,7 @@ func TestArtifactServerReadyAfterSync(t *testing.T) {
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan struct{})
-		go func() { fresh.follow(ctx); close(done) }()
+		go func() { fresh.syncLoop(ctx); close(done) }()
 		time.Sleep(3 * time.Second)
 		if code, _ := net.request(t, http.MethodGet, "http://young/healthz", ""); code != http.StatusInternalServerError {
 			t.Errorf("sibling unreachable: got %d, want 500", code)
@@ -247,7 +247,7 @@ func TestAskCountsRequests(t *testing.T) {
 			t.Errorf("got %+v, want 100 requests, 50 failed and 10 listed", got)
 		}
 		if first := cmp.Or(got.Failures[0], "none"); first != "after 0.0 s: http://ill/: status 404" {
-			t.Errorf("first failure = %q", first)
+			t.Errorf("first failure = %q, want the 404 from the second URL", first)
 		}
 	})
 }

@@ -26,7 +26,7 @@ const backendTimeout = 30 * time.Second
 
 func newFrontend() *role {
 	f := &frontend{
-		title:     cmp.Or(os.Getenv("TITLE"), "What was built"),
+		title:     cmp.Or(os.Getenv("TITLE"), "Build artifacts"),
 		artifacts: cmp.Or(os.Getenv("ARTIFACTS"), "http://artifacts"),
 		build:     cmp.Or(os.Getenv("BUILD"), "http://build"),
 		client:    newClient(attemptTimeout),
@@ -76,7 +76,7 @@ func (f *frontend) page(w http.ResponseWriter, r *http.Request) {
 		err = json.Unmarshal(res.body, &list)
 	}
 	if err != nil {
-		http.Error(w, "the artifact server does not answer: "+err.Error(), http.StatusBadGateway)
+		http.Error(w, "cannot list artifacts: "+err.Error(), http.StatusBadGateway)
 		return
 	}
 	var rows strings.Builder

@@ -28,7 +28,7 @@ type authorizer struct {
 
 	mu        sync.Mutex
 	challenge *auth.Challenge // nil until the host sends one
-	cred      credential      // credential for the challenge
+	cred      credential      // credential with which to answer the challenge
 	tokens    map[string]token
 }
 
@@ -38,8 +38,8 @@ type token struct {
 	expires time.Time
 }
 
-// minTokenTTL is the lifetime of a token whose issuer specifies none or a shorter one, as the
-// distribution specification requires.
+// minTokenTTL is the minimum lifetime of a token. As the distribution specification requires, it
+// applies if the issuer specifies no lifetime or a shorter one.
 const minTokenTTL = time.Minute
 
 func newAuthorizer(host string, client *http.Client, header http.Header, getCredential func(context.Context) credential) *authorizer {
@@ -111,7 +111,7 @@ func (a *authorizer) AddResponses(ctx context.Context, responses []*http.Respons
 }
 
 // token returns a token for the scopes in ctx. Tokens are fetched one at a time, so that concurrent
-// requests for the same scopes share one.
+// requests for the same scopes share a token.
 func (a *authorizer) token(ctx context.Context, c *auth.Challenge, user, secret string) (string, error) {
 	opts, err := auth.GenerateTokenOptions(ctx, a.host, user, secret, *c)
 	if err != nil {

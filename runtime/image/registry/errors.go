@@ -26,7 +26,7 @@ type Error struct {
 	After  time.Duration // from Retry-After; 0 if absent
 	Err    error         // underlying error, or nil
 
-	final bool // return it without letting containerd handle the response
+	final bool // fail the request instead of letting containerd handle the response
 }
 
 func (e *Error) Error() string {
@@ -166,7 +166,8 @@ func retryAfter(s string) time.Duration {
 }
 
 // errorRecorder holds the last error response of one call to a registry, so that the failure can be
-// explained. It is carried in the call's context and so also covers token requests.
+// explained. The recorder is carried in the call's context, so it also sees the responses to token
+// requests.
 type errorRecorder struct {
 	mu   sync.Mutex
 	last *Error // nil if the last response was not an error

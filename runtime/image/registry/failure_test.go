@@ -205,7 +205,7 @@ func TestInterruptedLayerIsRetryable(t *testing.T) {
 	}
 	defer r.Close()
 	if rest, err := io.Copy(io.Discard, r); err != nil || n+rest != d.Size {
-		t.Errorf("got %d and %d of %d bytes, %v", n, rest, d.Size, err)
+		t.Errorf("read %d bytes and then %d bytes (want %d in total), error %v", n, rest, d.Size, err)
 	}
 }
 
@@ -268,7 +268,7 @@ func TestRegistryErrorOverridesMirror(t *testing.T) {
 	}
 }
 
-// A mirror may serve corrupt data.
+// A mirror may serve corrupt data. After Avoid, the next request must go to another host.
 func TestAvoidSwitchesHost(t *testing.T) {
 	w := startRegistry(t)
 	var requests atomic.Int32
@@ -314,10 +314,10 @@ func TestEachCredentialIsTried(t *testing.T) {
 		}
 		s := w.open(w.host+"/web:1", keys...)
 		if _, err := s.Resolve(t.Context()); err != nil {
-			t.Errorf("wrong credentials get %d: Resolve() = %v", code, err)
+			t.Errorf("registry returns %d for wrong credentials: Resolve() = %v, want nil", code, err)
 		}
 		if err := w.read(s); err != nil {
-			t.Errorf("wrong credentials get %d: reading a layer: %v", code, err)
+			t.Errorf("registry returns %d for wrong credentials: reading a layer failed: %v", code, err)
 		}
 		_, err := w.open(w.host+"/web:1", keys[:2]...).Resolve(t.Context())
 		var e *Error

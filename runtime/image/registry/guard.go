@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// Image references, redirects and token realms are all untrusted. They must not be able to reach
-// services on this host or the cloud's metadata endpoint.
+// Image references, redirects and token realms are all untrusted. They must not make the node
+// connect to services on this host or to the cloud's metadata endpoint.
 
 // guard returns a dial function that checks each resolved address just before connecting. It
 // rejects loopback, link-local and other non-global addresses, unless allowed returns true for the

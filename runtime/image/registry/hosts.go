@@ -23,7 +23,7 @@ type host struct {
 	mu            sync.Mutex
 	sessions      []*session   // one per credential tried so far
 	keyring       []credential // in the order to try; the last is anonymous
-	keyringLoaded bool         // keyring is loaded, which happens at the first challenge
+	keyringLoaded bool         // set at the first challenge, when keyring is loaded
 	lookupErr     error        // error from credential helpers
 	first         int          // index of the last session that succeeded
 }
@@ -85,7 +85,8 @@ func (h *host) try(ctx context.Context, fn func(context.Context, *session) error
 		n, _, lookupErr := h.credentialState()
 		if tried == n {
 			if lookupErr != nil && finalErr.Denied() {
-				// Access may well be allowed; this node just could not get its credentials.
+				// The credential lookup failed, so the denial does not prove that this node has no
+				// access.
 				return &Error{Host: finalErr.Host, Reason: "authentication required", Err: lookupErr}
 			}
 			return finalErr

@@ -18,8 +18,8 @@ import (
 	"time"
 )
 
-// Keys holds registry credentials in Docker's format. It never reveals them when printed, and
-// cannot be marshaled to JSON.
+// Keys holds registry credentials in Docker's format. Printing a Keys never reveals the
+// credentials, and marshaling it to JSON fails.
 type Keys struct {
 	entries []entry           // most specific first
 	helpers map[string]string // credential helper by host
@@ -122,7 +122,8 @@ func ParseKeys(data []byte) (Keys, error) {
 }
 
 // WithoutHelpers returns the credentials without their credential helpers. Use it for credentials
-// from users: only the host's administrator may choose programs to run on it.
+// that users supply, because only the host's administrator may choose which programs run on the
+// host.
 func (k Keys) WithoutHelpers() Keys { return Keys{entries: k.entries} }
 
 func (a login) entry() (entry, error) {

@@ -82,7 +82,7 @@ func slow(rw http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-// Any request of a pull may get a bad response.
+// A pull must succeed if any one of its requests gets a bad response.
 func TestPullSurvivesOneBadResponse(t *testing.T) {
 	t.Parallel()
 	bad := map[string]handler{
@@ -101,7 +101,8 @@ func TestPullSurvivesOneBadResponse(t *testing.T) {
 			return true
 		},
 	}
-	// once makes bad handle request number at. It returns a function that lists the requests.
+	// once passes request number at to the handler bad. It returns a function that lists the
+	// requests.
 	once := func(w *testRegistry, at int, bad handler) func() []string {
 		var mu sync.Mutex
 		var requests []string

@@ -27,13 +27,13 @@ import (
 // Options configures a Client.
 type Options struct {
 	// ConfigDir is a directory in the format of containerd's certs.d, and is read again for each
-	// image. It has a subdirectory, HOST or HOST_PORT_, for each registry that needs more than
-	// default HTTPS. The subdirectory holds a hosts.toml (mirrors, plain HTTP, CAs, client
-	// certificates) or, as in Docker, *.crt, *.cert and *.key files.
+	// image. It has a subdirectory, HOST or HOST_PORT_, for each registry that needs non-default
+	// settings. The subdirectory holds a hosts.toml (mirrors, plain HTTP, CAs, client certificates)
+	// or, as in Docker, *.crt, *.cert and *.key files.
 	ConfigDir string
 	// Keys holds the node's own credentials. It may be nil.
 	Keys *File
-	// Dial, if set, replaces the default dialer and with it the address checks of guard.
+	// Dial, if set, replaces the default dialer. This also disables the address checks in guard.
 	Dial   func(ctx context.Context, network, addr string) (net.Conn, error)
 	Logger *slog.Logger
 }
@@ -99,8 +99,8 @@ const (
 	initialBackoff  = 250 * time.Millisecond
 )
 
-// Resolve asks the registry for the current digest of the reference. Size is the size of the
-// manifest alone. Registry failures are returned as an *Error.
+// Resolve asks the registry for the current digest of the reference. The result's Size is the size
+// of the manifest alone. Registry failures are returned as an *Error.
 func (s *Source) Resolve(ctx context.Context) (image.Descriptor, error) {
 	resolveCtx, cancel := context.WithTimeout(log.WithLogger(ctx, s.log), s.resolveTimeout)
 	defer cancel()

@@ -126,7 +126,7 @@ func TestResolveAndRead(t *testing.T) {
 		got, err := io.ReadAll(r)
 		manifest, _ := w.img.RawManifest()
 		if string(got) != string(manifest) || err != nil {
-			t.Errorf("manifest = %q, %v", got, err)
+			t.Errorf("Blob() of the manifest = %q, %v, want the pushed manifest", got, err)
 		}
 		_ = r.Close()
 	}

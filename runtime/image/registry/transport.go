@@ -32,8 +32,8 @@ func (w *transportPolicy) addHost(h docker.RegistryHost, configured bool) {
 	}
 	addr := withPort(h.Host, h.Scheme)
 	w.allowed[addr] = w.allowed[addr] || configured
-	// For a host that is configured with http and with TLS settings, containerd tries HTTPS first
-	// and wraps the transport in its own.
+	// If a host is configured with both the http scheme and TLS settings, containerd tries HTTPS
+	// first. To do so, it wraps our transport in a transport of its own.
 	_, unwrapped := h.Client.Transport.(*credentialGuard)
 	w.plain[withPort(h.Host, "http")] = w.plain[withPort(h.Host, "http")] || h.Scheme == "http" || !unwrapped || docker.IsLocalhost(h.Host)
 }

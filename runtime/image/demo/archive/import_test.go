@@ -48,7 +48,7 @@ func TestArchiveImportsThreeImages(t *testing.T) {
 		}
 		cfg, err := s.Config(t.Context(), list[i].Digest)
 		if err != nil || cfg.Entrypoint[0] != "/bin/demo" || cfg.User != "demo" {
-			t.Errorf("%s: config %+v, %v", want, cfg, err)
+			t.Errorf("Config(%s) = %+v, %v, want entrypoint /bin/demo and user demo", want, cfg, err)
 		}
 		if _, err := s.Mounts(t.Context(), want, list[i].Digest); err != nil {
 			t.Errorf("%s: %v", want, err)
