@@ -7,11 +7,11 @@ import (
 )
 
 // Adopt promotes the local replica of a volume, or the quarantined data with the given name, to the
-// volume of the given generation. The first Pod to mount the volume would do the same, but the
-// owner may have to replicate it before there is a Pod. Adopt does nothing if the volume is already
-// here or there is no local data for it.
+// volume of the given generation. Mounting the volume for a Pod promotes it too, but the new owner
+// may have to replicate the volume before any Pod exists. Adopt does nothing if this node already
+// has the volume, or has no data for it.
 func (s *Store) Adopt(ctx context.Context, id string, generation int64, quarantined string) error {
-	if err := plainName(id); err != nil {
+	if err := validateNames(id); err != nil {
 		return err
 	}
 	defer s.lockVolume(id)()

@@ -18,10 +18,10 @@ const (
 	stagedFile   = "project-staged"   // a special file that is being recreated
 )
 
-// enroll puts all files of a volume into a quota project before a container mounts it. Files
-// created later inherit the project. This matters because the kernel returns EXDEV when a file that
-// is not in its directory's project is renamed or linked.
-func (s *Store) enroll(id string) error {
+// assignProject puts all files of a volume into a quota project before a container mounts the volume.
+// Files created later inherit the project. No file may be left out, because the kernel returns
+// EXDEV when a file that is not in its directory's project is renamed or linked.
+func (s *Store) assignProject(id string) error {
 	dir := s.persistent(id)
 	if !s.quota.Enforced(dir) {
 		return nil
@@ -51,8 +51,9 @@ func (s *Store) enroll(id string) error {
 }
 
 // recreateSpecialFiles replaces each symlink, FIFO, socket and device under dir with an identical
-// one. Setting a project requires an open file, so these files can only inherit theirs. Each is
-// created at staged, in a directory of the project, and renamed into place.
+// one. Setting a project requires an open file, so these files can get a project only by inheriting
+// it. Each replacement is created at the path staged, in a directory that has the project, and is
+// then renamed into place.
 func recreateSpecialFiles(dir, staged string) error {
 	root, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC|unix.O_NOFOLLOW, 0)
 	if err != nil {

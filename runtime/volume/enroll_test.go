@@ -15,7 +15,8 @@ import (
 	"github.com/skein-dev/skein/runtime/disk/disktest"
 )
 
-// projectIDs uses the kernel's project IDs, which work even if it is built without quota accounting.
+// projectIDs uses the kernel's project IDs. They work even if the kernel is built without quota
+// accounting.
 type projectIDs struct{ projects }
 
 func (projectIDs) Enforced(string) bool { return true }

@@ -24,8 +24,8 @@ type File struct {
 }
 
 // Link names for updating a file volume atomically, as Kubernetes does. Each file is a symlink
-// through dataLink, which points to the directory with the current version and is replaced by a
-// rename.
+// through dataLink, and dataLink points to the directory with the current version. An update
+// creates nextLink and renames it to dataLink.
 const (
 	dataLink = "..data"
 	nextLink = "..data_next"
@@ -38,7 +38,7 @@ const CurrentFiles = dataLink
 // Files creates or updates an in-memory volume with exactly the given files and returns its
 // directory. Containers that have it mounted see the update atomically.
 func (s *Store) Files(pod, name string, files []File, owner Owner) (string, error) {
-	if err := plainName(pod, name); err != nil {
+	if err := validateNames(pod, name); err != nil {
 		return "", err
 	}
 	dir := s.run(pod, filesDir, name)
@@ -128,9 +128,9 @@ func copyOwners(oldDir, newDir string, files []File) error {
 	return nil
 }
 
-// tidyFiles creates the top-level symlinks and removes those of earlier versions, along with their
-// data. It keeps mount points. It also keeps a directory that was created for a missing subPath,
-// until a file of that name exists.
+// tidyFiles creates the top-level symlinks, and removes the symlinks and data of earlier versions.
+// It keeps mount points. It also keeps a directory that was created for a missing subPath, until
+// the volume has a file of that name.
 func tidyFiles(dir, version string, files []File) error {
 	want := map[string]bool{dataLink: true, version: true}
 	for _, f := range files {

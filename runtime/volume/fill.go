@@ -19,10 +19,10 @@ const fillingPrefix = ".filling-"
 // reserveDivisor determines how much of a disk a restore must leave free for images and logs.
 const reserveDivisor = 20 // 1/20 of the disk
 
-// Fill atomically creates a persistent volume from the files that fill writes to an empty
-// directory. room is the number of bytes that fill may write.
+// Fill atomically creates a persistent volume from the files that the fill callback writes to an
+// empty directory. room is the number of bytes that the callback may write.
 func (s *Store) Fill(id string, fill func(dir string, room int64) error) error {
-	if err := plainName(id); err != nil {
+	if err := validateNames(id); err != nil {
 		return err
 	}
 	if err := s.Present(); err != nil {

@@ -61,8 +61,8 @@ func (s *Store) copyImage(ctx context.Context, from ImageDir, id, to string) err
 	return err
 }
 
-// openImage mounts the layers of a root file system and detaches the mount, so that it is reachable
-// only through the returned descriptor.
+// openImage mounts the layers of a root file system and returns a descriptor for the mount. It then
+// detaches the mount, so that the mount is reachable only through the descriptor.
 func (s *Store) openImage(root []container.Mount, id string) (fd int, err error) {
 	layers, err := layersOf(root)
 	if err != nil {

@@ -84,7 +84,7 @@ func TestNewVolumeIsSeededFromImage(t *testing.T) {
 	for id, path := range map[string]string{"v2": "/not/there", "v3": "/out", "v4": "/secret"} {
 		list, err := os.ReadDir(s.persistent(id, dataDir))
 		if !errors.Is(err, os.ErrNotExist) {
-			t.Fatalf("%v %v", list, err)
+			t.Fatalf("volume %s before its first mount: got %v, %v; want it not to exist", id, list, err)
 		}
 		if err := s.Release("pod", "c"); err != nil {
 			t.Fatal(err)

@@ -22,19 +22,19 @@ import (
 // movedFile marks a volume whose data has all been sent to its next owner.
 const movedFile = "moved.json"
 
-// find returns the volume for a Pod to mount. It uses the local volume, restores it from the trash,
-// promotes quarantined data or a local replica, or creates a new volume. It returns fs.ErrNotExist
-// if none of these applies.
+// find returns the identity of the volume for a Pod to mount. It uses the local volume, restores
+// the volume from the trash, promotes quarantined data or a local replica, or creates a new volume.
+// It returns fs.ErrNotExist if none of these applies.
 func (s *Store) find(ctx context.Context, v Persistent) (identity, error) {
 	if err := s.Present(); err != nil {
 		return identity{}, err
 	}
-	ident, err := s.identify(v.ID)
+	ident, err := s.readIdentity(v.ID)
 	if errors.Is(err, fs.ErrNotExist) && s.undelete(v.ID) == nil {
-		ident, err = s.identify(v.ID)
+		ident, err = s.readIdentity(v.ID)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && ident.Generation >= v.Generation {
-		return ident, err // a generation ahead of the cluster's is the newest data
+		return ident, err // local data of a later generation than requested is the newest
 	}
 	localGen := ident.Generation
 	if v.Quarantined != "" {
@@ -48,7 +48,7 @@ func (s *Store) find(ctx context.Context, v Persistent) (identity, error) {
 		if err != nil {
 			return ident, err
 		}
-		return s.identify(v.ID)
+		return s.readIdentity(v.ID)
 	}
 	replica, replicaErr := s.ReplicaStore.Replica(v.ID)
 	if replicaErr == nil && replica.Generation < v.Generation {
@@ -60,7 +60,7 @@ func (s *Store) find(ctx context.Context, v Persistent) (identity, error) {
 		if _, err := s.ReplicaStore.Promote(ctx, v.ID, v.Generation); err != nil {
 			return ident, err
 		}
-		return s.identify(v.ID)
+		return s.readIdentity(v.ID)
 	}
 	switch {
 	case replicaErr != nil && !errors.Is(replicaErr, replication.ErrNoReplica):
@@ -84,7 +84,7 @@ type moveRecord struct {
 // Moved records that all of a volume's data has been sent to its next owner, so the local data is
 // equivalent to a replica taken at that time. Mounting the volume again clears the record.
 func (s *Store) Moved(id string, generation int64, at time.Time) error {
-	ident, err := s.identify(id)
+	ident, err := s.readIdentity(id)
 	if err != nil {
 		return err
 	}
@@ -109,12 +109,12 @@ func (s *Store) clearMoved(id string) error {
 	return atomicfile.SyncDir(s.persistent(id))
 }
 
-// Yield gives up a volume to the owner with the given generation. Older local data becomes a
-// replica if all of it was sent to the next owner. Otherwise it is quarantined, because it may
+// Yield gives up a volume to the owner with the given generation. If all of the local data was sent
+// to the next owner, the data becomes a replica. Otherwise the data is quarantined, because it may
 // contain writes that exist nowhere else. Yield does nothing if the local volume has that
 // generation or a later one. No Pod may have the volume mounted.
 func (s *Store) Yield(ctx context.Context, id string, generation int64) error {
-	ident, err := s.identify(id)
+	ident, err := s.readIdentity(id)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && ident.Generation >= generation {
 		return nil
 	}
@@ -135,7 +135,7 @@ func (s *Store) Yield(ctx context.Context, id string, generation int64) error {
 // Owned returns the generation of each local volume by ID, excluding those in the trash. If a
 // volume cannot be read, it returns the others together with an error.
 func (s *Store) Owned() (map[string]int64, error) {
-	if err := errors.Join(s.Present(), s.mark()); err != nil {
+	if err := errors.Join(s.Present(), s.writeMarkers()); err != nil {
 		return nil, err
 	}
 	found, err := filepath.Glob(filepath.Join(s.cfg.KeepDir, "*", identityFile))
@@ -146,7 +146,7 @@ func (s *Store) Owned() (map[string]int64, error) {
 		if strings.HasPrefix(id, ".") {
 			continue
 		}
-		ident, err := s.identify(id)
+		ident, err := s.readIdentity(id)
 		if err != nil {
 			errs = append(errs, err)
 			continue

@@ -175,13 +175,13 @@ func TestPromoteQuarantinedData(t *testing.T) {
 	}
 	quarantined, err := m.ReplicaStore.ListQuarantined()
 	if err != nil || len(quarantined) != 1 || quarantined[0].Written.Before(start) || quarantined[0].Written.After(time.Now()) {
-		t.Fatalf("unexpected quarantined data %+v, %v", quarantined, err)
+		t.Fatalf("ListQuarantined = %+v, %v; want one entry written during this test", quarantined, err)
 	}
 	v := Persistent{ID: "v1", Generation: 3, Quarantined: quarantined[0].Name}
 	for _, pod := range []string{"p1", "p2"} { // the second Pod finds it already promoted
 		at, err := m.Persistent(t.Context(), pod, "c.0", 0, v, "")
 		if err != nil || fileNames(t, at) != "one " {
-			t.Fatalf("Pod sees %q, %v", fileNames(t, at), err)
+			t.Fatalf("Pod sees files %q, %v; want the quarantined file", fileNames(t, at), err)
 		}
 	}
 	if owned, err := m.Owned(); err != nil || owned["v1"] != 3 {

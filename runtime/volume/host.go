@@ -39,8 +39,8 @@ func (s *Store) Host(pod, container string, number int, path string, kind HostTy
 	return s.host(hostDir, pod, container, number, path, kind, sub)
 }
 
-// host is like Host, but mounts under the directory named by mountDir. hostDir is reserved for Pods
-// that may mount any host path.
+// host is like Host, but mounts under the directory named by mountDir. Only Pods that may mount any
+// host path may have mounts under hostDir.
 func (s *Store) host(mountDir, pod, container string, number int, path string, kind HostType, sub string) (string, error) {
 	if err := createHost(path, kind); err != nil {
 		return "", err
@@ -69,15 +69,15 @@ func (s *Store) host(mountDir, pod, container string, number int, path string, k
 	if err != nil {
 		return "", err
 	}
-	if err := s.withoutMounts(fd, target); err != nil {
+	if err := s.unmountExcluded(fd, target); err != nil {
 		return "", errors.Join(err, unmount(target))
 	}
 	return target, nil
 }
 
-// withoutMounts unmounts the subdirectories of MountsDir from target, which is a recursive bind
+// unmountExcluded unmounts the subdirectories of MountsDir from target. target is a recursive bind
 // mount of the host directory that fd refers to.
-func (s *Store) withoutMounts(fd int, target string) error {
+func (s *Store) unmountExcluded(fd int, target string) error {
 	if s.cfg.MountsDir == "" {
 		return nil
 	}

@@ -48,7 +48,7 @@ func openSub(root int, sub string) (int, error) {
 			return -1, err
 		}
 	}
-	return -1, unix.ENOENT // it keeps being removed concurrently
+	return -1, unix.ENOENT // another process keeps removing the directory
 }
 
 // makeBeneath creates a directory and its parents. It tolerates concurrent creation.
@@ -71,7 +71,8 @@ func makeBeneath(root int, name string, mode uint32) error {
 	return nil
 }
 
-// chmodDir sets the mode of a newly created directory. It fails if that was replaced by a symlink.
+// chmodDir sets the mode of a newly created directory. It fails if the directory was replaced by a
+// symlink.
 func chmodDir(parent int, name string, mode uint32) error {
 	fd, err := unix.Openat(parent, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -106,7 +107,7 @@ func (s *Store) Sub(pod, container string, number int, volume, sub string) (stri
 
 // mountAt bind-mounts the file that fd refers to and returns the mount point.
 func (s *Store) mountAt(fd int, pod, kind, container string, number int) (string, error) {
-	if err := plainName(pod, container); err != nil {
+	if err := validateNames(pod, container); err != nil {
 		return "", err
 	}
 	var want unix.Stat_t
@@ -136,7 +137,8 @@ func (s *Store) mountAt(fd int, pod, kind, container string, number int) (string
 	if err := unix.Mount(source, target, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
 		return "", &fs.PathError{Op: "bind", Path: target, Err: err}
 	}
-	// Otherwise, unmounting it would also unmount its submounts on the host.
+	// Make the mount a slave. Otherwise, unmounting it would also unmount the original submounts on
+	// the host.
 	err = unix.Mount("", target, "", unix.MS_SLAVE|unix.MS_REC, "")
 	var got unix.Stat_t
 	if err == nil {

@@ -24,7 +24,7 @@ type Manual struct {
 // Manual mounts a user-provisioned volume, or the subPath sub within it, at a per-container mount
 // point and returns that mount point.
 func (s *Store) Manual(ctx context.Context, pod, container string, number int, v Manual, sub string) (string, error) {
-	if err := plainName(pod, v.Name); err != nil {
+	if err := validateNames(pod, v.Name); err != nil {
 		return "", err
 	}
 	if v.NFS != nil {
@@ -58,7 +58,7 @@ func (s *Store) Manual(ctx context.Context, pod, container string, number int, v
 // mountNFS mounts an export once per Pod and returns the mount point.
 func (s *Store) mountNFS(ctx context.Context, pod string, v Manual) (string, error) {
 	target := s.run(pod, memoryDir, "nfs."+v.Name) // cannot collide: in-memory volume names have no dot
-	if mountPoint(target) {
+	if isMountPoint(target) {
 		return target, nil
 	}
 	if err := os.MkdirAll(filepath.Dir(target), 0o700); err != nil {

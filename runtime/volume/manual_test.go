@@ -16,7 +16,7 @@ func TestManualVolume(t *testing.T) {
 	dir := filepath.Join(outside, "mnt")
 	v := Manual{Name: "disk", Path: dir, Kind: HostDirectory, Owner: Owner{Group: 999}}
 	if _, err := s.Manual(t.Context(), "p1", "c.0", 0, v, ""); err == nil || !strings.Contains(err.Error(), "directory "+dir+" does not exist") {
-		t.Errorf("missing directory: unexpected error %v", err)
+		t.Errorf("Manual with a missing directory = %v, want an error that names the directory", err)
 	}
 	if err := os.MkdirAll(filepath.Join(dir, "db"), 0o755); err != nil {
 		t.Fatal(err)

@@ -14,18 +14,18 @@ import (
 )
 
 // The persistent volume directory may be a separate disk. If that disk is not mounted, the
-// directory is empty, which must not be mistaken for deleted volumes. To detect this, the same
-// marker is stored both inside the directory and next to it.
+// directory is empty, and the volumes would appear to have been deleted. To detect a missing disk,
+// the same marker is stored both inside the directory and next to it.
 
-// markFile is the name of the marker inside the persistent volume directory. The marker next to it
-// is the directory's path with this suffix.
+// markFile is the name of the marker inside the persistent volume directory. The path of the outer
+// marker is the directory's path with markFile appended.
 const markFile = ".id"
 
 // ErrNoDisk is returned while the persistent volume directory is not the one that held the volumes.
 var ErrNoDisk = errors.New("the disk with the persistent volumes is not mounted")
 
-// present returns ErrNoDisk if the markers of keepDir do not match.
-func present(keepDir string) error {
+// checkMarkers returns ErrNoDisk if the markers of keepDir do not match.
+func checkMarkers(keepDir string) error {
 	if keepDir == "" {
 		return nil
 	}
@@ -46,8 +46,9 @@ func present(keepDir string) error {
 	return nil
 }
 
-// mark writes the markers once the persistent volume directory is not empty.
-func (s *Store) mark() error {
+// writeMarkers writes the markers if they do not exist yet and the persistent volume directory is not
+// empty.
+func (s *Store) writeMarkers() error {
 	keepDir := s.cfg.KeepDir
 	if keepDir == "" {
 		return nil
@@ -61,7 +62,7 @@ func (s *Store) mark() error {
 	if err != nil || len(list) == 0 {
 		return err
 	}
-	id, err := os.ReadFile(filepath.Join(keepDir, markFile)) // may exist if the disk came from another host or was abandoned
+	id, err := os.ReadFile(filepath.Join(keepDir, markFile)) // may exist if the disk came from another host, or the outer marker was removed
 	if errors.Is(err, fs.ErrNotExist) {
 		id = []byte(strings.ToLower(rand.Text()) + "\n")
 		err = atomicfile.Write(filepath.Join(keepDir, markFile), id)
@@ -74,4 +75,4 @@ func (s *Store) mark() error {
 
 // Present returns ErrNoDisk if the persistent volume directory is not the one that held the
 // volumes.
-func (s *Store) Present() error { return present(s.cfg.KeepDir) }
+func (s *Store) Present() error { return checkMarkers(s.cfg.KeepDir) }

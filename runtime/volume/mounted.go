@@ -9,7 +9,7 @@ import (
 // Mounted reports whether a persistent volume, or part of it, is mounted for a container, according
 // to the kernel's mount table.
 func (s *Store) Mounted(id string) (bool, error) {
-	if err := plainName(id); err != nil {
+	if err := validateNames(id); err != nil {
 		return false, err
 	}
 	f, err := os.Open("/proc/self/mountinfo")

@@ -10,12 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mountPointMode is the mode of directories created by MountPoint. It distinguishes them from a
-// directory created for a subPath, which a file of the same name replaces.
+// mountPointMode is the mode of directories created by MountPoint. The mode tells tidyFiles to keep
+// them. In contrast, a directory created for a subPath is replaced when the volume gets a file of
+// the same name.
 const mountPointMode = 0o555
 
-// MountPoint creates a mount point for source at name within a file volume. The runtime cannot
-// create it, because containers mount that volume read-only.
+// MountPoint creates a mount point for source at name within a file volume. The container runtime
+// cannot create the mount point, because containers mount file volumes read-only.
 func MountPoint(volume, name, source string) error {
 	info, err := os.Stat(source)
 	if err != nil {

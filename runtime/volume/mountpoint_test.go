@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Removing a mount point would detach the mount from the container, and a subPath's directory would
-// disappear before the container starts.
+// Updating a file volume must keep its mount points. Otherwise the mount would be detached from the
+// container, and a subPath's directory would disappear before the container starts.
 func TestMountPointsSurviveFileUpdates(t *testing.T) {
 	s, outside := open(t)
 	set := func(names ...string) string {
@@ -36,7 +36,8 @@ func TestMountPointsSurviveFileUpdates(t *testing.T) {
 	}
 	set("certs", "later")
 	if got, err := os.ReadFile(filepath.Join(dir, "later")); string(got) != "later" || !isDir("certs") {
-		t.Errorf("key added later = %q, %v; mount point kept = %v", got, err, isDir("certs"))
+		t.Errorf("file added after its subPath was mounted = %q, %v; mount point kept = %v; want the file's "+
+			"contents and the mount point kept", got, err, isDir("certs"))
 	}
 	if err := MountPoint(dir, "../out", outside); err == nil {
 		t.Error("MountPoint succeeded outside the volume")

@@ -91,7 +91,7 @@ type mountFunc func(source, target, fstype string, flags uintptr, data string) e
 // mount mounts an export with the highest version that both sides support. It can block forever.
 func (n *NFS) mount(ctx context.Context, export, target string, mount mountFunc) error {
 	flags, version, port, rest := n.split()
-	server, client, err := n.reach(ctx, port)
+	server, client, err := n.probeServer(ctx, port)
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,8 @@ func (n *NFS) mount(ctx context.Context, export, target string, mount mountFunc)
 		if !versionRefused(err) {
 			return n.explain(export, err)
 		}
-		// Keep "access denied" from 4.2 when the server then refuses 4.0 as a version.
+		// Keep an "access denied" error from 4.2 if the server then reports that a lower version is
+		// unsupported.
 		if !errors.Is(failure, unix.EACCES) && (failure == nil || !errors.Is(err, unix.EPROTONOSUPPORT)) {
 			failure = err
 		}
@@ -120,8 +121,9 @@ func (n *NFS) mount(ctx context.Context, export, target string, mount mountFunc)
 	return n.explain(export, failure)
 }
 
-// reach connects to the server, and returns its address and the local address used.
-func (n *NFS) reach(ctx context.Context, port string) (server, client netip.Addr, err error) {
+// probeServer connects to the server, and returns the server's address and the local address of the
+// connection.
+func (n *NFS) probeServer(ctx context.Context, port string) (server, client netip.Addr, err error) {
 	ctx, cancel := context.WithTimeout(ctx, nfsDialTimeout)
 	defer cancel()
 	var dialer net.Dialer

@@ -36,7 +36,7 @@ func TestNFSErrors(t *testing.T) {
 	l.Close()
 	n := NFS{Server: "127.0.0.1", Options: []string{"port=" + port}}
 	if err := n.mount(t.Context(), "/data", t.TempDir(), unix.Mount); err == nil || !strings.Contains(err.Error(), "nfs server 127.0.0.1 is not responding") {
-		t.Errorf("got %v", err)
+		t.Errorf("mount from a closed port = %v, want an error that the server is not responding", err)
 	}
 	for cause, want := range map[error]string{unix.ENODEV: "modprobe nfs", unix.EPROTONOSUPPORT: "nfsvers=3", unix.EACCES: "denied access to this node"} {
 		if err := n.explain("/data", cause); !strings.Contains(err.Error(), want) {

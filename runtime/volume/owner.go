@@ -64,13 +64,13 @@ func applyFSGroupToEntry(e *disk.Entry, group int, bits fs.FileMode) error {
 	return f.Chmod(mode)
 }
 
-// applyGroup applies a Pod's fsGroup to a persistent volume, unless it was applied to the same data
-// before. Applying it again would undo the application's own modes: PostgreSQL refuses a data
-// directory whose mode has changed from 0700 to 2770.
+// applyGroup applies a Pod's fsGroup to a persistent volume, unless the same fsGroup was applied to
+// the data before. Applying it again would undo the modes that the application has set. PostgreSQL,
+// for example, refuses a data directory whose mode has changed from 0700 to 2770.
 func (s *Store) applyGroup(ident identity, o Owner) error {
 	dir := s.persistent(ident.ID, dataDir)
 	applied := ident.Group
-	if applied == 0 { // also after a restore, which writes a new volume.json
+	if applied == 0 { // also zero after a restore, because that writes a new volume.json
 		applied = appliedGroup(dir)
 	}
 	if o.Group > 0 && applied != o.Group {
@@ -88,7 +88,8 @@ func (s *Store) applyGroup(ident identity, o Owner) error {
 }
 
 // appliedGroup returns the fsGroup that was last applied to the files in dir, or 0. Data from older
-// builds has no mark, but applyFSGroup leaves the group and the setgid bit on the root.
+// builds lacks the attribute that markGroup sets. In that case the fsGroup is inferred from dir
+// itself, because applyFSGroup sets its group and setgid bit.
 func appliedGroup(dir string) int64 {
 	if group, ok := markedGroup(dir); ok {
 		return group
@@ -108,8 +109,9 @@ func markedGroup(dir string) (group int64, ok bool) {
 	return group, err == nil
 }
 
-// markGroup records the applied fsGroup in the data itself, so that it is part of every replica and
-// backup. If the file system cannot store the mark, appliedGroup infers the group.
+// markGroup records the applied fsGroup in an extended attribute of the data directory, so that the
+// record is part of every replica and backup. If the file system cannot store the attribute,
+// appliedGroup infers the group.
 func markGroup(dir string, group int64) {
 	if marked, ok := markedGroup(dir); ok && marked == group {
 		return
@@ -131,7 +133,7 @@ func ignoreGone(err error) error {
 // Used returns the disk usage of a volume in bytes. It examines at most the given number of
 // entries; a volume with more counts as exceeding any limit.
 func (s *Store) Used(pod, name string, entries int) (bytes int64, over bool, err error) {
-	if err := plainName(pod, name); err != nil {
+	if err := validateNames(pod, name); err != nil {
 		return 0, false, err
 	}
 	return disk.Used(filepath.Join(s.cfg.StateDir, pod, name), entries)

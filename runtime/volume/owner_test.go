@@ -108,7 +108,7 @@ func TestFSGroupReachesEveryName(t *testing.T) {
 	check(t, root.MkdirAll(dirs[0], 0o700), root.MkdirAll(dirs[1], 0o700), applyFSGroup(root.Name(), Owner{Group: 999}, writableBits))
 	for _, dir := range dirs {
 		if mode := must(root.Stat(dir))(t).Mode(); mode.Perm() != 0o770 {
-			t.Errorf("%.20q has mode %v", dir, mode)
+			t.Errorf("%.20q has mode %v, want 0770", dir, mode)
 		}
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// Layout of a persistent volume's directory, which is named by its ID. It contains the data that
-// Pods mount and an identity file.
+// Layout of a persistent volume's directory. The directory is named after the volume's ID, and
+// contains the data that Pods mount and an identity file.
 const (
 	dataDir        = "data"
 	identityFile   = "volume.json"
@@ -38,8 +38,8 @@ type Persistent struct {
 	// Root is the owner and mode of a new volume before Seed is applied. If nil, any user may
 	// write.
 	Root *Root
-	// Generation is the expected ownership generation. A local replica is promoted to it, and data
-	// from a previous owner is not mounted. 0 accepts any local volume.
+	// Generation is the expected ownership generation. A local replica is promoted to this
+	// generation, and data from a previous owner is not mounted. 0 accepts any local volume.
 	Generation int64
 	// Quarantined names a previous owner's quarantined data to promote to this generation. If it is
 	// empty, the replica is promoted.
@@ -63,7 +63,7 @@ func (s *Store) persistent(id string, parts ...string) string {
 // Persistent mounts a persistent volume, or the subPath sub within it, at a per-container mount
 // point and returns that mount point.
 func (s *Store) Persistent(ctx context.Context, pod, container string, number int, v Persistent, sub string) (string, error) {
-	if err := plainName(v.ID); err != nil {
+	if err := validateNames(v.ID); err != nil {
 		return "", err
 	}
 	defer s.lockVolume(v.ID)() // Pods that share a new volume must not create it concurrently
@@ -85,8 +85,9 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 	if err := s.applyGroup(ident, v.Owner); err != nil {
 		return "", err
 	}
-	// A quota problem must not keep the Pod from starting. Limit reports it, and the next mount retries.
-	_ = s.enroll(v.ID)
+	// A quota problem must not keep the Pod from starting. Limit reports the problem, and the next
+	// mount tries again.
+	_ = s.assignProject(v.ID)
 	dir := s.persistent(v.ID, dataDir)
 	if sub != "" {
 		return s.Sub(pod, container, number, dir, sub)
@@ -107,9 +108,9 @@ func (s *Store) lockVolume(id string) (unlock func()) {
 	return mu.Unlock
 }
 
-// identify reads a volume's identity. It returns fs.ErrNotExist if the volume is missing, and
+// readIdentity reads a volume's identity. It returns fs.ErrNotExist if the volume is missing, and
 // another error if it is damaged.
-func (s *Store) identify(id string) (identity, error) {
+func (s *Store) readIdentity(id string) (identity, error) {
 	var ident identity
 	body, err := os.ReadFile(s.persistent(id, identityFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -176,7 +177,7 @@ func (s *Store) writeIdentity(dir string, ident identity) error {
 
 // Kept lists the persistent volumes in a store's KeepDir, including those in the trash.
 func Kept(keepDir string) ([]string, error) {
-	if err := present(keepDir); err != nil {
+	if err := checkMarkers(keepDir); err != nil {
 		return nil, err
 	}
 	found, err := filepath.Glob(filepath.Join(keepDir, "*", identityFile))

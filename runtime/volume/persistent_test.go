@@ -19,11 +19,11 @@ func TestPersistentVolumeOutlivesPods(t *testing.T) {
 	if _, err := s.Persistent(t.Context(), "p1", "c.0", 0, Persistent{ID: "v1"}, ""); !errors.Is(err, ErrNoData) {
 		t.Fatalf("mount of a missing volume = %v, want ErrNoData", err)
 	}
-	at := must(s.Persistent(t.Context(), "p1", "c.0", 0, Persistent{ID: "v1", New: true}, ""))(t)
-	if list := must(os.ReadDir(at))(t); len(list) != 0 {
-		t.Errorf("new volume contains %v", list)
+	target := must(s.Persistent(t.Context(), "p1", "c.0", 0, Persistent{ID: "v1", New: true}, ""))(t)
+	if list := must(os.ReadDir(target))(t); len(list) != 0 {
+		t.Errorf("new volume contains %v, want it empty", list)
 	}
-	if err := os.WriteFile(filepath.Join(at, "f"), []byte("kept"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(target, "f"), []byte("kept"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.Remove("p1"); err != nil {
@@ -33,13 +33,13 @@ func TestPersistentVolumeOutlivesPods(t *testing.T) {
 	if kept := must(Kept(filepath.Join(dir, "keep")))(t); len(kept) != 1 || kept[0] != "v1" {
 		t.Errorf("Kept = %v, want v1", kept)
 	}
-	at = must(s.Persistent(t.Context(), "p2", "c.0", 0, Persistent{ID: "v1", New: true}, ""))(t)
-	if body, err := os.ReadFile(filepath.Join(at, "f")); err != nil || string(body) != "kept" {
-		t.Errorf("next Pod read %q, %v", body, err)
+	target = must(s.Persistent(t.Context(), "p2", "c.0", 0, Persistent{ID: "v1", New: true}, ""))(t)
+	if body, err := os.ReadFile(filepath.Join(target, "f")); err != nil || string(body) != "kept" {
+		t.Errorf("second Pod read %q, %v; want the data that the first Pod wrote", body, err)
 	}
-	at = must(s.Persistent(t.Context(), "p2", "c.0", 1, Persistent{ID: "v1"}, "sub"))(t)
-	if _, err := os.Stat(filepath.Join(dir, "keep/v1/data/sub")); err != nil || !strings.Contains(at, "p2") {
-		t.Errorf("subPath mounted at %s, %v", at, err)
+	target = must(s.Persistent(t.Context(), "p2", "c.0", 1, Persistent{ID: "v1"}, "sub"))(t)
+	if _, err := os.Stat(filepath.Join(dir, "keep/v1/data/sub")); err != nil || !strings.Contains(target, "p2") {
+		t.Errorf("subPath was mounted at %s (stat error: %v); want a mount for p2 and a new directory in the volume", target, err)
 	}
 	if err := os.Remove(filepath.Join(dir, "keep/v1", identityFile)); err != nil {
 		t.Fatal(err)
@@ -52,8 +52,8 @@ func TestPersistentVolumeOutlivesPods(t *testing.T) {
 func TestFSGroupIsAppliedOnce(t *testing.T) {
 	s, _ := open(t)
 	v := Persistent{ID: "v1", New: true, Owner: Owner{Group: 4321}}
-	at := must(s.Persistent(t.Context(), "p1", "c.0", 0, v, ""))(t)
-	file := filepath.Join(at, "f")
+	target := must(s.Persistent(t.Context(), "p1", "c.0", 0, v, ""))(t)
+	file := filepath.Join(target, "f")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -82,8 +82,8 @@ func TestFSGroupIsAppliedOnce(t *testing.T) {
 func TestDeletedVolumeIsRestoredFromTrash(t *testing.T) {
 	s, dir := open(t)
 	v := Persistent{ID: "v1", New: true}
-	at := must(s.Persistent(t.Context(), "p1", "c.0", 0, v, ""))(t)
-	if err := errors.Join(os.WriteFile(filepath.Join(at, "f"), nil, 0o600), s.Remove("p1")); err != nil {
+	target := must(s.Persistent(t.Context(), "p1", "c.0", 0, v, ""))(t)
+	if err := errors.Join(os.WriteFile(filepath.Join(target, "f"), nil, 0o600), s.Remove("p1")); err != nil {
 		t.Fatal(err)
 	}
 	if kept := must(Kept(filepath.Join(dir, "keep")))(t); len(kept) != 1 || kept[0] != "v1" {
@@ -99,8 +99,8 @@ func TestDeletedVolumeIsRestoredFromTrash(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, "keep/v1")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("volume was not moved to the trash: %v", err)
 	}
-	at = must(s.Persistent(t.Context(), "p2", "c.0", 0, Persistent{ID: "v1"}, ""))(t)
-	if _, err := os.Stat(filepath.Join(at, "f")); err != nil {
+	target = must(s.Persistent(t.Context(), "p2", "c.0", 0, Persistent{ID: "v1"}, ""))(t)
+	if _, err := os.Stat(filepath.Join(target, "f")); err != nil {
 		t.Errorf("data was not restored: %v", err)
 	}
 	if err := errors.Join(s.Remove("p2"), s.Deleted(until, now.Add(2*time.Hour))); err != nil {

@@ -32,9 +32,10 @@ func (r *Root) apply(dir string) error {
 	return nil
 }
 
-// populate copies the image's files into an existing volume if it is empty. The volume may be
-// mounted, so the copy is made in place. The root takes the owner and mode of the image's directory
-// only if it still has its initial ones, because another container may have prepared it.
+// populate copies the image's files into an existing volume if the volume is empty. The volume may
+// be mounted, so the copy is made in place. The volume's root directory takes the owner and mode of
+// the image's directory only if its owner and mode still equal v.Root. Otherwise they are kept,
+// because another container may have set them.
 func (s *Store) populate(ctx context.Context, v Persistent) error {
 	dir := s.persistent(v.ID, dataDir)
 	f, err := os.Open(dir)

@@ -17,8 +17,8 @@ type quota interface {
 	Enforced(dir string) bool
 	// Project returns the project of dir, or 0 if it has none.
 	Project(dir string) (uint32, error)
-	// Assign puts a directory, the directories and regular files under it, and all future files
-	// into a project. The directory itself comes last, so its project shows that Assign finished.
+	// Assign puts dir, the directories and regular files under it, and all future files into a
+	// project. dir itself is assigned last, so if dir has the project, Assign has finished.
 	Assign(dir string, project uint32) error
 	// Limit sets the size limit of a project.
 	Limit(dir string, project uint32, bytes int64) error
@@ -117,7 +117,8 @@ func (projects) Project(dir string) (uint32, error) {
 }
 
 func (projects) Assign(dir string, project uint32) error {
-	// Directories come before their contents, so concurrently created files inherit the project.
+	// Directories are assigned before their contents, so files that are created concurrently
+	// inherit the project.
 	err := disk.Walk(dir, func(e *disk.Entry) error {
 		if e.IsRoot() || e.Type() != unix.S_IFDIR && e.Type() != unix.S_IFREG {
 			return nil

@@ -74,18 +74,18 @@ func TestVolumeLimit(t *testing.T) {
 		}
 		for range 2 {
 			if enforced, err := s.Limit(id, 1<<20); err != nil || !enforced {
-				t.Fatalf("%s: %v, %v", id, enforced, err)
+				t.Fatalf("Limit(%s) = %v, %v; want true, nil", id, enforced, err)
 			}
 		}
 	}
 	if q.limitCalls != 2 || q.dirs[s.persistent("v1")] == q.dirs[s.persistent("v2")] {
-		t.Errorf("limits were set %d times, for %v", q.limitCalls, q.dirs)
+		t.Errorf("Limit was called %d times with projects %v; want 2 calls and a separate project for each volume", q.limitCalls, q.dirs)
 	}
 	if _, err := s.Limit("v1", 5<<20); err != nil {
 		t.Fatal(err)
 	}
 	if u := must(s.Use("v1", false))(t); u.Limit != 5<<20 || u.Bytes < 100<<10 || u.Bytes > 200<<10 {
-		t.Errorf("unexpected usage after raising the limit: %+v", u)
+		t.Errorf("Use after raising the limit = %+v, want a limit of 5 MiB and about 100 KiB used", u)
 	}
 	if err := errors.Join(os.Mkdir(filepath.Join(s.cfg.KeepDir, ".copies"), 0o700), os.Rename(s.persistent("v2"), filepath.Join(s.cfg.KeepDir, ".copies/v2"))); err != nil {
 		t.Fatal(err)
@@ -98,15 +98,15 @@ func TestVolumeLimit(t *testing.T) {
 	}
 	q.off = true
 	if u := must(s.Use("v1", false))(t); u.Limit != 0 || u.Bytes < 100<<10 || u.Bytes > 200<<10 {
-		t.Errorf("unexpected usage without quotas: %+v", u)
+		t.Errorf("Use without quotas = %+v, want no limit and about 100 KiB used", u)
 	}
 	if enforced, err := s.Limit("v1", 1<<20); enforced || err != nil {
 		t.Errorf("Limit without quotas = %v, %v; want false, nil", enforced, err)
 	}
 	if _, err := s.Limit("../x", 1); err == nil || !strings.Contains(err.Error(), "not a valid directory name") {
-		t.Errorf("invalid name: unexpected error %v", err)
+		t.Errorf("Limit with an invalid name = %v, want an error about the name", err)
 	}
 	if all := must(s.Volumes())(t); len(all) != 1 || all["v1"] {
-		t.Errorf("unexpected entries: %v", all)
+		t.Errorf("Volumes = %v, want only v1, not in the trash", all)
 	}
 }

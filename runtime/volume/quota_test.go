@@ -83,7 +83,7 @@ func testQuota(t *testing.T, q quota, dir string) {
 		t.Fatal(err)
 	}
 	if got, err := q.Project(at); err != nil || got != project {
-		t.Errorf("unexpected project after Assign: %d, %v", got, err)
+		t.Errorf("Project after Assign = %d, %v; want the assigned project", got, err)
 	}
 	if err := os.WriteFile(filepath.Join(at, "sub/later"), make([]byte, 100<<10), 0o600); err != nil {
 		t.Fatal(err)

@@ -49,7 +49,7 @@ func (s *Store) Volumes() (deleted map[string]bool, err error) {
 
 // Use measures the disk usage of a persistent volume.
 func (s *Store) Use(id string, deleted bool) (Usage, error) {
-	if err := plainName(id); err != nil {
+	if err := validateNames(id); err != nil {
 		return Usage{}, err
 	}
 	dir := s.persistent(id)
@@ -71,7 +71,7 @@ func (s *Store) Use(id string, deleted bool) (Usage, error) {
 // Limit sets a file system quota on a persistent volume. It returns false if the file system does
 // not enforce quotas.
 func (s *Store) Limit(id string, bytes int64) (enforced bool, err error) {
-	if err := plainName(id); err != nil {
+	if err := validateNames(id); err != nil {
 		return false, err
 	}
 	dir := s.persistent(id)
@@ -86,7 +86,8 @@ func (s *Store) Limit(id string, bytes int64) (enforced bool, err error) {
 		if project, err = s.freeProject(id); err != nil {
 			return false, err
 		}
-		// Set the limit first, because a directory that has its project counts as done.
+		// Set the limit first, because a directory that has a project is assumed to be fully set
+		// up.
 		if err := s.quota.Limit(dir, project, bytes); err != nil {
 			return false, err
 		}
@@ -123,8 +124,9 @@ func isVolumeProject(project uint32) bool {
 	return project >= firstProject && project-firstProject < projectCount
 }
 
-// freeProject chooses a project ID that no other directory in the store uses. The choice is
-// remembered, because Assign marks the volume's directory last and Limit can race with enroll.
+// freeProject chooses a project ID that no other directory in the store uses. It remembers the
+// choice in memory, because the ID appears on the volume's directory only when Assign finishes, and
+// Limit can race with assignProject.
 func (s *Store) freeProject(id string) (uint32, error) {
 	s.projectsMu.Lock()
 	defer s.projectsMu.Unlock()
@@ -134,7 +136,7 @@ func (s *Store) freeProject(id string) (uint32, error) {
 			taken[project] = true
 		}
 	}
-	for _, pattern := range []string{"*", ".*/*"} { // volumes, and replicas, which may once have been volumes
+	for _, pattern := range []string{"*", ".*/*"} { // volumes and replicas; a replica may once have been a volume
 		found, err := filepath.Glob(filepath.Join(s.cfg.KeepDir, pattern))
 		if err != nil {
 			return 0, err

@@ -22,9 +22,10 @@ const (
 // errMountTimeout reports a mount that was abandoned after mountTimeout.
 var errMountTimeout = fmt.Errorf("timed out after %s", mountTimeout)
 
-// slowMounts runs mounts that can hang. A mount(2) call cannot be interrupted, so it targets a
-// staging directory and is moved into place only if its caller is still waiting. A late mount thus
-// never appears in a Pod's directory, where removing the Pod would delete the server's files.
+// slowMounts runs mounts that can hang. A mount(2) call cannot be interrupted, so each mount is
+// made in a staging directory and is moved into place only if the caller is still waiting. A mount
+// that completes late therefore never appears in a Pod's directory. If it did, removing the Pod
+// would delete the server's files.
 type slowMounts struct {
 	dir string
 

@@ -30,13 +30,13 @@ func TestHungMountIsAbandoned(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Second, func() { cancel(deleted) })
 		if err := s.network.mount(ctx, "hung", target, hang); !errors.Is(err, deleted) {
-			t.Errorf("canceled mount: %v", err)
+			t.Errorf("canceled mount = %v, want the cause of the cancellation", err)
 		}
 		if err := s.network.mount(t.Context(), "hung", target, hang); !errors.Is(err, errMountTimeout) || calls != 1 {
 			t.Errorf("retry: %v after %d calls, want a timeout after 1", err, calls)
 		}
-		if err := s.network.mount(t.Context(), "other", target, mountTmpfs); err != nil || !mountPoint(target) {
-			t.Errorf("mount of another server: %v, mounted: %v", err, mountPoint(target))
+		if err := s.network.mount(t.Context(), "other", target, mountTmpfs); err != nil || !isMountPoint(target) {
+			t.Errorf("mount of another server = %v, mounted = %v; want success", err, isMountPoint(target))
 		}
 		check(t, unmount(target))
 

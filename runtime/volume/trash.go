@@ -13,9 +13,9 @@ import (
 // trashPrefix is the name prefix of a deleted persistent volume that is retained for a while.
 const trashPrefix = ".deleted-"
 
-// Deleted moves the given persistent volumes to the trash by renaming them, and removes those whose
-// retention time has passed. No Pod may have them mounted. A volume leaves the trash if a Pod
-// mounts it again.
+// Deleted moves the given persistent volumes to the trash by renaming them. until maps each volume
+// ID to the end of its retention time; volumes past that time are removed permanently. No Pod may
+// have these volumes mounted. A volume is restored from the trash if a Pod mounts it again.
 func (s *Store) Deleted(until map[string]time.Time, now time.Time) error {
 	if err := s.Present(); err != nil {
 		return err
@@ -28,7 +28,7 @@ func (s *Store) Deleted(until map[string]time.Time, now time.Time) error {
 }
 
 func (s *Store) delete(id string, expired bool) error {
-	if err := plainName(id); err != nil {
+	if err := validateNames(id); err != nil {
 		return err
 	}
 	trash := filepath.Join(s.cfg.KeepDir, trashPrefix+id)

@@ -18,7 +18,7 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// Config lists a store's directories, which nothing else may use.
+// Config lists a store's directories. Nothing else may use them.
 type Config struct {
 	// StateDir holds disk-backed volumes that last as long as their Pod.
 	StateDir string
@@ -28,8 +28,8 @@ type Config struct {
 	// KeepDir holds the volumes that outlive Pods. If it is empty, there are none.
 	KeepDir string
 	// MountsDir, if not empty, is a directory whose submounts are excluded from hostPath volumes.
-	// Otherwise a Pod that mounts the whole host would pin the mounts of other Pods, which then
-	// could not be removed.
+	// Otherwise a Pod that mounts the whole host would keep the mounts of other Pods in use, and
+	// those Pods could not be removed.
 	MountsDir string
 }
 
@@ -41,7 +41,7 @@ type Store struct {
 
 	cfg     Config
 	quota   quota
-	markMu  sync.Mutex // serializes mark
+	markMu  sync.Mutex // serializes writeMarkers
 	locks   sync.Map   // *sync.Mutex by volume ID
 	network *slowMounts
 
@@ -86,7 +86,7 @@ func Open(cfg Config) (*Store, error) {
 	}
 	s := &Store{cfg: cfg, quota: projects{}, ReplicaStore: replication.Open(cfg.KeepDir), network: network, projects: map[string]uint32{}}
 	s.ReplicaStore.Present = s.Present
-	return s, errors.Join(s.mark(), os.MkdirAll(filepath.Join(cfg.RunDir, keptDir), 0o700))
+	return s, errors.Join(s.writeMarkers(), os.MkdirAll(filepath.Join(cfg.RunDir, keptDir), 0o700))
 }
 
 // MountMemory mounts a tmpfs at dir unless one is already mounted there.
@@ -95,7 +95,7 @@ func MountMemory(dir, options string) error {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	if st.Type == unix.TMPFS_MAGIC && mountPoint(dir) {
+	if st.Type == unix.TMPFS_MAGIC && isMountPoint(dir) {
 		return nil
 	}
 	const flags = unix.MS_NOSUID | unix.MS_NODEV
@@ -109,24 +109,25 @@ func MountMemory(dir, options string) error {
 	return nil
 }
 
-func mountPoint(path string) bool {
+func isMountPoint(path string) bool {
 	var st unix.Statx_t
 	return unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_STATX_DONT_SYNC, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
 }
 
-// Dirs returns the directories that contain all volume mounts, each under its Pod's UID.
+// Dirs returns the directories that contain all volume mounts. Within them, each mount is under a
+// directory named after its Pod's UID.
 func (s *Store) Dirs() []string { return []string{s.cfg.StateDir, s.cfg.RunDir} }
 
-// HostDir is the subdirectory of a Pod's directory in which host paths are mounted. It lets code
-// that validates mounts recognize them.
+// HostDir is the subdirectory of a Pod's directory in which host paths are mounted. It is exported
+// so that code that validates mounts can recognize host paths.
 const HostDir = hostDir
 
 func (s *Store) run(pod string, parts ...string) string {
 	return filepath.Join(append([]string{s.cfg.RunDir, pod}, parts...)...)
 }
 
-// plainName returns an error unless each name is a single, non-hidden path element.
-func plainName(names ...string) error {
+// validateNames returns an error unless each name is a single, non-hidden path element.
+func validateNames(names ...string) error {
 	for _, n := range names {
 		if n == "" || n[0] == '.' || strings.ContainsAny(n, "/\x00") {
 			return fmt.Errorf("%q is not a valid directory name", n)
@@ -152,7 +153,7 @@ type Empty struct {
 // Empty creates an emptyDir volume if necessary and returns its directory. Existing contents are
 // kept.
 func (s *Store) Empty(pod, name string, e Empty) (string, error) {
-	if err := plainName(pod, name); err != nil {
+	if err := validateNames(pod, name); err != nil {
 		return "", err
 	}
 	dir := filepath.Join(s.cfg.StateDir, pod, name)
@@ -163,7 +164,7 @@ func (s *Store) Empty(pod, name string, e Empty) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if e.Memory && !mountPoint(dir) {
+	if e.Memory && !isMountPoint(dir) {
 		options := "mode=777"
 		if e.Size > 0 {
 			options += fmt.Sprintf(",size=%d", e.Size)
@@ -182,7 +183,7 @@ func (s *Store) Empty(pod, name string, e Empty) (string, error) {
 	if marked, _ := markedGroup(dir); owner.Group <= 0 || marked == owner.Group {
 		return dir, nil
 	}
-	owner.OnMismatch = owner.OnMismatch || !created // an unmarked volume may be in use already
+	owner.OnMismatch = owner.OnMismatch || !created // a volume without a recorded fsGroup may already be in use
 	if err := applyFSGroup(dir, owner, writableBits); err != nil {
 		return "", err
 	}
@@ -204,7 +205,7 @@ func makeDir(dir string) (created bool, err error) {
 
 // Release removes the mounts of one container.
 func (s *Store) Release(pod, container string) error {
-	if err := plainName(pod, container); err != nil {
+	if err := validateNames(pod, container); err != nil {
 		return err
 	}
 	var errs []error
@@ -251,7 +252,7 @@ func unmount(path string) error {
 // Remove deletes all volumes of a Pod and their contents. It unmounts everything first, so that it
 // never deletes host files.
 func (s *Store) Remove(pod string) error {
-	if err := plainName(pod); err != nil {
+	if err := validateNames(pod); err != nil {
 		return err
 	}
 	for _, kind := range []string{subDir, hostDir} {

@@ -84,16 +84,16 @@ func TestEmptyDirLifetime(t *testing.T) {
 		}
 		info := must(os.Stat(dir))(t)
 		if info.Mode().Perm() != 0o777 {
-			t.Errorf("%s has mode %s", name, info.Mode())
+			t.Errorf("%s has mode %s, want 0777", name, info.Mode())
 		}
 		next := must(Open(s.cfg))(t) // a restarted agent
 		reopened := must(next.Empty("p1", name, Empty{Memory: memory, Size: 1 << 20}))(t)
 		if body, err := os.ReadFile(filepath.Join(reopened, "f")); err != nil || string(body) != "x" {
-			t.Errorf("%s after a restart: %q, %v", name, body, err)
+			t.Errorf("%s: file after a restart = %q, %v; want x", name, body, err)
 		}
 		err := os.WriteFile(filepath.Join(dir, "big"), make([]byte, 2<<20), 0o600)
 		if memory != errors.Is(err, unix.ENOSPC) {
-			t.Errorf("%s: unexpected result of writing 2 MiB: %v", name, err)
+			t.Errorf("%s: writing 2 MiB = %v, want ENOSPC only for the in-memory volume", name, err)
 		}
 	}
 	used, over, err := s.Used("p1", "memory-false", 100)
@@ -134,7 +134,7 @@ func TestFilesUpdateAtomically(t *testing.T) {
 			b, err2 := data.ReadFile("deep/er/b")
 			_ = data.Close()
 			if err1 == nil && err2 == nil && string(a) != string(b) {
-				t.Errorf("read %q and %q from one version", a, b)
+				t.Errorf("read %q and %q from one version, want equal contents", a, b)
 			}
 		}
 	})
@@ -152,13 +152,13 @@ func TestFilesUpdateAtomically(t *testing.T) {
 		}
 	}
 	if fmt.Sprint(names) != "[c]" || len(list) != 3 {
-		t.Errorf("unexpected entries: %v", list)
+		t.Errorf("volume contains %v, want only c, the data link and one version", list)
 	}
 	var st unix.Stat_t
 	if err := unix.Stat(filepath.Join(dir, "c"), &st); err != nil || st.Gid != 1234 || st.Mode&0o777 != 0o640 {
 		t.Errorf("file with an fsGroup: gid %d, mode %o, %v; want 1234 and 640", st.Gid, st.Mode, err)
 	}
-	if !mountPoint(s.cfg.RunDir) {
+	if !isMountPoint(s.cfg.RunDir) {
 		t.Error("files are not in memory")
 	}
 	for _, bad := range []string{"../x", "/x", "..data", ""} {
@@ -227,7 +227,7 @@ func TestSubPathCannotEscape(t *testing.T) {
 	for i, sub := range []string{"real", "in", "new/deep/er", "in/more", "."} {
 		at, err := s.Sub("p1", "c.0", 100+i, dir, sub)
 		if err != nil {
-			t.Errorf("%q: %v", sub, err)
+			t.Errorf("Sub(%q) = %v, want success", sub, err)
 			continue
 		}
 		var got, want unix.Stat_t
@@ -331,7 +331,7 @@ func TestHostPathIsMountedAndNeverRemoved(t *testing.T) {
 	}
 	for kind, ok := range map[HostType]bool{HostAny: true, HostDirectoryOrCreate: true, HostFile: false, HostSocket: false, HostCharDevice: false, HostBlockDevice: false} {
 		if _, err := s.Host("p1", "c.1", 0, shared, kind, ""); (err == nil) != ok {
-			t.Errorf("type %q on a directory: %v", kind, err)
+			t.Errorf("Host with type %q on a directory = %v, want success only for types that accept a directory", kind, err)
 		}
 	}
 	created := filepath.Join(outside, "made/deep")
@@ -352,7 +352,7 @@ func TestHostPathIsMountedAndNeverRemoved(t *testing.T) {
 	}
 }
 
-// A node exporter mounts the whole host like this.
+// A node exporter mounts the whole host. That must not keep other Pods' volumes from being removed.
 func TestHostPathDoesNotPinOtherMounts(t *testing.T) {
 	s, dir := open(t)
 	memory := must(s.Empty("p1", "cache", Empty{Memory: true}))(t)
@@ -374,7 +374,7 @@ func TestKeepIsRootOnly(t *testing.T) {
 		}
 	}
 	if kept := must(s.Kept())(t); len(kept) != 2 || string(kept[0]) != "2" {
-		t.Errorf("Kept = %q", kept)
+		t.Errorf("Kept = %q, want the second value of both names", kept)
 	}
 	err := filepath.WalkDir(filepath.Join(s.cfg.RunDir, keptDir), func(path string, e fs.DirEntry, err error) error {
 		if err != nil {
@@ -382,7 +382,7 @@ func TestKeepIsRootOnly(t *testing.T) {
 		}
 		info, err := e.Info()
 		if err == nil && info.Mode().Perm()&0o077 != 0 {
-			t.Errorf("%s has mode %s", path, info.Mode())
+			t.Errorf("%s has mode %s, want access only for root", path, info.Mode())
 		}
 		return err
 	})
@@ -390,7 +390,7 @@ func TestKeepIsRootOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	if kept := must(s.Kept())(t); len(kept) != 0 {
-		t.Errorf("Kept = %q", kept)
+		t.Errorf("Kept after deleting all values = %q, want none", kept)
 	}
 }
 

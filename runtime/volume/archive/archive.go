@@ -46,7 +46,8 @@ const (
 // About is the metadata of an archive.
 type About struct {
 	// Format is set by Write. A caller that passes CompatibleFormat gets an archive that older
-	// releases can read, unless a path exceeds PATH_MAX. All holes are hashed then.
+	// releases can read, unless a path exceeds PATH_MAX. In that format, every hole is hashed as
+	// zeros.
 	Format int    `json:"format"`
 	ID     string `json:"id"`             // backup ID
 	Base   string `json:"base,omitempty"` // ID of the full backup that an incremental one is based on
@@ -57,7 +58,7 @@ type About struct {
 	// Remains is the name of the quarantined data that was saved, or empty for the volume's current
 	// data.
 	Remains string `json:"remains,omitempty"`
-	// Size and Class are those of the claim, used to recreate it.
+	// Size and Class are the claim's size and storage class. They are used to recreate the claim.
 	Size  string `json:"size,omitempty"`
 	Class string `json:"class,omitempty"`
 	// Manifest is the claim itself. Older builds did not write it.

@@ -87,7 +87,7 @@ func TestUnpackCannotEscapeDirectory(t *testing.T) {
 		"hard link through a symlink":      {{Name: "data/l", Typeflag: tar.TypeSymlink, Linkname: "/etc"}, {Name: "data/x", Typeflag: tar.TypeLink, Linkname: "data/l/passwd"}},
 	} {
 		if _, err := Unpack(t.Context(), t.TempDir(), noLimit, bytes.NewReader(forge(t, headers...))); !errors.Is(err, ErrDamaged) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: Unpack = %v, want ErrDamaged", name, err)
 		}
 	}
 	if list, err := os.ReadDir(outside); err != nil || len(list) > 0 {

@@ -19,8 +19,8 @@ type entry struct {
 	// meta is a hash of the metadata: type, mode, owner, size, time, attributes and link target.
 	meta sum
 	data sum // checksum of a regular file's content
-	// sparse is set if data is a sparseChecksum. It is not stored: sums of different kinds never
-	// match, so a file whose kind changes is written again.
+	// sparse is set if data is a sparseChecksum. The flag is not stored. A sparse and a plain
+	// checksum never match, so a file whose kind of checksum changes is simply written again.
 	sparse bool
 }
 

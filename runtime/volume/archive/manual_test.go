@@ -122,7 +122,7 @@ func TestMetadataAtTheLimitsOfFileSystems(t *testing.T) {
 	restored := tmpfs()
 	notices := unpack(restored, bytes.NewReader(full))
 	if diff := cmp.Diff(describeTree(t, dir), describeTree(t, restored)); diff != "" || notices != "" {
-		t.Errorf("notices %q (-want +got):\n%s", notices, diff)
+		t.Errorf("restored tree differs or has notices %q (-want +got):\n%s", notices, diff)
 	}
 	notices = unpack(disktest.Mount(t, "ext4", "-I", "128"), bytes.NewReader(full))
 	for _, want := range []string{`"caf\xe9": the file system cannot store extended attribute "trusted.large"`, "future: the file system cannot store its modification time 2381"} {

@@ -24,7 +24,7 @@ func TestPathsBeyondPathMax(t *testing.T) {
 	noError(t, err)
 	for _, name := range []string{deep + "f", "link"} {
 		if got, err := to.ReadFile(name); string(got) != "deep" {
-			t.Errorf("%.10s has %q, %.100v", name, got, err)
+			t.Errorf("restored file %.10s contains %q, %.100v; want deep", name, got, err)
 		}
 	}
 	if _, err := to.Stat(deep + "gone"); !os.IsNotExist(err) {

@@ -15,10 +15,11 @@ import (
 )
 
 const (
-	// holeBudget is how many bytes of holes one archive hashes, so that sha256sum can check
-	// moderately sparse files. Beyond that, the files with the largest holes get a sparseChecksum.
+	// holeBudget is how many bytes of holes are hashed as zeros in one archive, so that sha256sum
+	// can check moderately sparse files. If the holes exceed the budget, the files with the largest
+	// holes get a sparseChecksum instead.
 	holeBudget = 512 << 20
-	// minSparseSize is the size below which a file is not examined for the budget.
+	// minSparseSize is the size below which a file's holes are not counted against holeBudget.
 	minSparseSize = 64 << 10
 )
 
@@ -30,12 +31,13 @@ type plan struct {
 	names   []string        // in archive order, starting with "."
 	isDir   map[string]bool // contains every name
 	sparse  map[inode]bool  // files that get a sparseChecksum
-	deleted map[string]bool // names to remove before unpacking; one that still exists is rewritten
+	deleted map[string]bool // names to remove before unpacking; those that still exist are written again
 	sockets []string        // skipped
 }
 
 // newPlan lists the volume in dir and chooses the oldest format that can hold it. If compatible is
-// set, it avoids format 2 wherever format 1 is merely slower or less convenient.
+// set, it chooses format 2 only if format 1 cannot hold the volume, even where format 1 is slower
+// or less convenient.
 func newPlan(ctx context.Context, dir string, base *Index, compatible bool) (*plan, error) {
 	p := &plan{format: CompatibleFormat, isDir: map[string]bool{}, sparse: map[inode]bool{}, deleted: map[string]bool{}}
 	holes, longPaths := map[inode]int64{}, false
@@ -91,8 +93,9 @@ func holeBytes(e *disk.Entry) (int64, error) {
 	return e.Stat.Size - dataBytes(parts), err
 }
 
-// findDeleted fills p.deleted. The list is read by "xargs -d '\n'", which cannot express a name with
-// a newline. Such a name is deleted together with its directory, which is then written again.
+// findDeleted fills p.deleted. A manual restore reads the list with "xargs -d '\n'", so the list
+// cannot hold a name with a newline. The directory that contains such a name is listed instead, and
+// is then written again.
 func (p *plan) findDeleted(base *Index, compatible bool) {
 	// A directory sorts before its contents.
 	for _, name := range slices.Sorted(maps.Keys(base.entries)) {

@@ -214,8 +214,8 @@ func (r *reader) delete(in io.Reader) error {
 	return nil
 }
 
-// entrySize is the approximate disk usage of a file, excluding its data. Counting it stops a small
-// archive of empty files from exceeding the limit.
+// entrySize is the approximate disk usage of a file, excluding its data. It counts against the
+// limit, so that a small archive of many empty files cannot fill the disk.
 const entrySize = 512
 
 // file processes one entry of the volume.

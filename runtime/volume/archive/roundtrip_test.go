@@ -124,7 +124,7 @@ func TestRoundTripAllFileTypes(t *testing.T) {
 		t.Errorf("restored tree (-want +got):\n%s", diff)
 	}
 	if got.Files != res.Files || got.Claim != "default/data" || len(got.Notices) > 0 {
-		t.Errorf("read %+v, wrote %+v", got, res)
+		t.Errorf("Unpack = %+v, want the result of Write (%+v) and no notices", got, res)
 	}
 	for _, name := range []string{"holes", "all-hole", "data-at-end"} {
 		if n := blocks(t, filepath.Join(restored, name)); n > 64<<10 {
@@ -206,7 +206,7 @@ func TestIncrementalRoundTrip(t *testing.T) {
 	mutateTree(t, dir)
 	changes, _, res := save(t, dir, "two", index)
 	if res.Base != "one" || res.Bytes > 1000 {
-		t.Errorf("incremental archive has %d bytes of data and base %q", res.Bytes, res.Base)
+		t.Errorf("incremental archive has %d bytes of data and base %q, want at most 1000 bytes and base one", res.Bytes, res.Base)
 	}
 	if _, err := Unpack(t.Context(), restored, noLimit, bytes.NewReader(full), bytes.NewReader(changes)); err != nil {
 		t.Fatal(err)
@@ -224,7 +224,7 @@ func TestIncrementalRoundTrip(t *testing.T) {
 		}
 	}
 	if _, err := Unpack(t.Context(), t.TempDir(), noLimit, bytes.NewReader(changes)); err == nil || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "full backup one") {
-		t.Errorf("incremental archive without its base: unexpected error %v", err)
+		t.Errorf("Unpack of an incremental archive without its base = %v, want an error that names the full backup", err)
 	}
 	other, _, _ := save(t, dir, "three", nil)
 	if _, err := Unpack(t.Context(), t.TempDir(), noLimit, bytes.NewReader(other), bytes.NewReader(changes)); err == nil {

@@ -139,7 +139,7 @@ func FuzzSparseMap(f *testing.F) {
 		end := int64(0)
 		for _, p := range parts {
 			if p.offset < end || p.offset+p.length < p.offset || p.offset+p.length > size {
-				t.Fatalf("parts %v in a file of %d bytes", parts, size)
+				t.Fatalf("parseSparseMap returned overlapping or out-of-range parts %v for a file of %d bytes", parts, size)
 			}
 			end = p.offset + p.length
 		}

@@ -9,9 +9,9 @@ import (
 
 // tarReader is a tar.Reader that can read sparse files without expanding their holes.
 //
-// Package tar parses the map of a sparse file but does not expose it. It reads exactly the blocks
-// that it needs, so after Next the map is the last thing that it read, and the data follows in the
-// underlying stream.
+// Package tar parses the map of a sparse file but does not expose it. The package reads exactly the
+// blocks that it needs. After Next, the map is therefore the last data that was read, and the
+// file's data follows in the underlying stream.
 type tarReader struct {
 	*tar.Reader
 	raw     io.Reader
@@ -58,8 +58,8 @@ func (r *tarReader) regular(h *tar.Header, use func(*content) error) error {
 	if err := use(c); err != nil {
 		return err
 	}
-	// The data was read behind the tar.Reader's back, so continue with a new one at the next
-	// header.
+	// The data was read directly from the underlying stream, so continue with a new tar.Reader at
+	// the next header.
 	r.Reader = tar.NewReader(readerFunc(r.record))
 	_, err = io.CopyN(io.Discard, r.raw, padding(dataBytes(c.parts)))
 	return err

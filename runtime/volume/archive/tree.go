@@ -114,7 +114,7 @@ func (t *tree) prepare(name string) (int, string, error) {
 	return dirFD, base, nil
 }
 
-// regular creates a regular file. fill passes its data to write.
+// regular creates a regular file. fill supplies the file's data by calling write.
 func (t *tree) regular(name string, h *tar.Header, fill func(write func(b []byte, offset int64) error) error) error {
 	dirFD, base, err := t.prepare(name)
 	if err != nil {
@@ -247,7 +247,8 @@ func (t *tree) finish(dirFD int, base, name string, h *tar.Header) error {
 	return localErr("set the time of", name, t.setTime(dirFD, base, name, h.ModTime))
 }
 
-// setTime sets the modification time, and reports one that is outside the file system's range.
+// setTime sets the modification time. It adds a notice if the time is outside the file system's
+// range.
 func (t *tree) setTime(dirFD int, base, name string, mtime time.Time) error {
 	// Not UnixNano, which only covers the years 1678 to 2262.
 	ts, err := unix.TimeToTimespec(mtime)

@@ -111,7 +111,8 @@ func (a *writer) writeAll() error {
 		if err := a.writeMeta(sparseSumsFile, sparse); err != nil {
 			return err
 		}
-		// This also keeps the list from being empty, which sha256sum rejects.
+		// Listing SPARSESUMS also keeps SHA256SUMS from being empty; sha256sum rejects an empty
+		// list.
 		plain = fmt.Appendf(plain, "%x  %s\n", sha256.Sum256(sparse), sparseSumsFile)
 	}
 	return a.writeMeta(sumsFile, plain)
@@ -260,8 +261,8 @@ func hashMeta(h *tar.Header) sum {
 // errChanged means that a source file was modified while it was being archived.
 var errChanged = errors.New("file changed while it was being read")
 
-// regular sets e.data, and writes the file unless the base has the same metadata and checksum. The
-// metadata alone proves nothing, since programs can set the modification time.
+// regular sets e.data, and writes the file unless the base has the same metadata and checksum.
+// Equal metadata does not imply equal contents, because programs can set the modification time.
 func (a *writer) regular(fd int, h *tar.Header, e *entry, sameMeta bool, baseData sum) (written bool, err error) {
 	f, err := os.Open("/proc/self/fd/" + strconv.Itoa(fd))
 	if err != nil {

@@ -38,7 +38,7 @@ func (s *Store) finishWithBase(ctx context.Context, id string, base *index) (Rep
 		return last, err
 	}
 	if last.Number == 0 {
-		return last, ignoreMissing(os.Remove(s.replicaPath(id, redoFile))) // the replica that it was based on is lost
+		return last, ignoreMissing(os.Remove(s.replicaPath(id, redoFile))) // the replica that the redo file was based on is lost
 	}
 	redo, err := os.Open(s.replicaPath(id, redoFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -85,8 +85,8 @@ func (s *Store) finishWithBase(ctx context.Context, id string, base *index) (Rep
 	return next, atomicfile.SyncDir(s.replicaPath(id))
 }
 
-// restart marks a replica as incomplete, because its files are a mix of two points in time that
-// cannot be told apart. The next transfer reuses the files.
+// restart marks a replica as incomplete, because its files are a mix of two points in time and it
+// is unknown which file is from which. The next transfer reuses the files.
 func (s *Store) restart(last Replica) (Replica, error) {
 	next := Replica{ID: last.ID, Generation: last.Generation}
 	return next, errors.Join(writeJSON(s.replicaPath(last.ID, replicaFile), next), ignoreMissing(os.Remove(s.replicaPath(last.ID, indexFile))))
@@ -118,8 +118,8 @@ func readTrailer(redo io.ReaderAt) (end trailer, err error) {
 	return end, err
 }
 
-// survivingFiles returns a function that reports whether a path is a regular file, and not an
-// additional hard link, once redo is applied to base.
+// survivingFiles returns a function that reports whether a path will be a regular file after redo
+// has been applied to base. Additional hard links to a file do not count.
 func survivingFiles(base *index, redo io.ReaderAt) (func(p string) bool, error) {
 	b := newBuild(base, nil)
 	err := eachFrame(redo, func(kind byte, body *io.SectionReader) error {
@@ -190,8 +190,8 @@ func (s *Store) complete(ctx context.Context, b *build, target *index, next Repl
 	return next, s.record(&next, target)
 }
 
-// maxIndividualSyncs is the most files that are synced one by one. For more, it is cheaper to sync
-// the whole file system, even though that includes unrelated writes.
+// maxIndividualSyncs is the maximum number of files that are synced one by one. Above that, syncing
+// the whole file system is cheaper, even though it includes unrelated writes.
 const maxIndividualSyncs = 64
 
 // sync makes all changes durable.
@@ -232,7 +232,7 @@ func (b *build) sync(target *index, touched map[string]bool) error {
 }
 
 // verify reads the changed files back from disk and records their stamps. A stamp is trusted if it
-// had settled by start.
+// had settled (see settledAt) by the time start.
 func (b *build) verify(ctx context.Context, target *index, touched map[string]bool, start time.Time) error {
 	buf := make([]byte, maxBlock)
 	for _, e := range target.entries {
@@ -348,8 +348,9 @@ func (s *Store) Verify(ctx context.Context, id string) (Replica, error) {
 	return c, s.record(&c, actual)
 }
 
-// ignoreLimits adjusts an entry that was read from a replica to match the one that was sent, where
-// the difference is a limitation of the replica's file system rather than damage.
+// ignoreLimits adjusts an entry that was read from a replica to match the entry that was sent. It
+// removes only differences that are caused by limitations of the replica's file system, so that
+// they do not count as damage.
 func (e *entry) ignoreLimits(sent *entry) {
 	if sent == nil {
 		return
@@ -357,7 +358,7 @@ func (e *entry) ignoreLimits(sent *entry) {
 	if sent.mtime.storedAs(e.mtime) {
 		e.mtime = sent.mtime
 	}
-	if sent.dropped != 0 && sent.dropped.without(e.xattrs, sent.xattrs) {
+	if sent.dropped != 0 && sent.dropped.equalExcept(e.xattrs, sent.xattrs) {
 		e.xattrs, e.dropped = sent.xattrs, sent.dropped
 	}
 }

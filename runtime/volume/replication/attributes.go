@@ -34,14 +34,15 @@ func decodeAttributes(encoded string) []xattr.Attr {
 	return attrs
 }
 
-// attrSet selects attributes of one file by position. The last bit covers all later positions.
+// attrSet is a bit set that selects attributes of one file by their position in its sorted list.
+// The last bit covers all later positions.
 type attrSet uint64
 
 func attrBit(position int) attrSet { return 1 << min(position, 63-flagBits) }
 
-// without reports whether the encoded attributes in stored equal those in sent, except for missing
-// ones that are in s.
-func (s attrSet) without(stored, sent string) bool {
+// equalExcept reports whether the encoded attributes in stored equal those in sent, except that the
+// attributes in s may be missing from stored.
+func (s attrSet) equalExcept(stored, sent string) bool {
 	existing := decodeAttributes(stored)
 	for i, a := range decodeAttributes(sent) {
 		if len(existing) > 0 && existing[0] == a {
@@ -54,8 +55,9 @@ func (s attrSet) without(stored, sent string) bool {
 }
 
 // writeAttributes gives a file exactly the encoded attributes, and returns those that the file
-// system cannot store. That is not an error, because a committed update must always be applicable.
-// probeAttributes rejects the loss of essential attributes before the commit.
+// system cannot store. Dropping an attribute is not an error, because it must always be possible to
+// apply a committed update. probeAttributes has already rejected an update that would lose
+// essential attributes.
 func writeAttributes(name, encoded string) (dropped attrSet, err error) {
 	current, err := readAttributes(name)
 	if err != nil || current == encoded {
@@ -83,7 +85,7 @@ func writeAttributes(name, encoded string) (dropped attrSet, err error) {
 }
 
 // probeAttributes fails if the file system of dir cannot store the essential attributes of the
-// entries that were sent. It tries each distinct set on a scratch directory.
+// entries that were sent. It tries each distinct set of attributes on a scratch directory.
 func (b *build) probeAttributes(dir string) error {
 	tried, scratch := map[string]bool{"": true}, filepath.Join(dir, "probe")
 	for _, e := range b.set {

@@ -12,18 +12,19 @@ import (
 type build struct {
 	base *index
 	tree *tree // nil if nothing is written
-	// survives reports whether a path ends up as the regular file that its content was sent for;
-	// nil means all do. When a redo is repeated, other paths may already be deleted, or be hard
-	// links to a file that has its final content.
+	// survives reports whether a path for which content was sent is still a regular file at the end
+	// of the update. If it is nil, every path is. Content for other paths is discarded: when a redo
+	// is repeated, such a path may already be deleted, or may be a hard link to a file that has its
+	// final content.
 	survives func(p string) bool
 
-	files   map[string]*content // files for which content was received
-	current *content
-	path    string
-	dst     *tree             // destination of the current file's content; nil discards it
-	set     map[string]*entry // new or changed entries
-	deleted map[string]bool
-	grows   int64 // upper bound on additional disk usage, in bytes
+	files      map[string]*content // files for which content was received
+	current    *content
+	path       string
+	dst        *tree             // destination of the current file's content; nil discards it
+	set        map[string]*entry // new or changed entries
+	deleted    map[string]bool
+	extraBytes int64 // upper bound on additional disk usage, in bytes
 }
 
 // content is the size and block sums of a file.
@@ -78,7 +79,7 @@ func (b *build) data(offset int64, data []byte) error {
 	block := blockSize(b.current.size)
 	for i := first; i < last; i++ {
 		if b.current.blocks[i] == (sum{}) {
-			b.grows += block
+			b.extraBytes += block
 		}
 		b.current.blocks[i] = blockSum(data[(i-first)*block : min((i-first+1)*block, int64(len(data)))])
 	}
@@ -111,7 +112,7 @@ func (b *build) changes(body []byte) error {
 				return errProtocol
 			}
 			b.set[e.path] = e
-			b.grows += 4096 // estimate for the directory entry and the inode
+			b.extraBytes += 4096 // estimate for the directory entry and the inode
 		case changeDelete:
 			deleted := p.string()
 			if deleted == "" || !isCleanPath(deleted) {
@@ -160,9 +161,10 @@ func (b *build) index() *index {
 	return newIndex(entries)
 }
 
-// touched returns the paths that may differ between the tree and target. While the volume was being
-// read, a directory may temporarily have been a file, which removed everything under it, or a link
-// may have been a directory.
+// touched returns the paths that may differ between the tree and target. This includes paths that
+// changed only temporarily while the volume was being read. For example, a directory may have been
+// replaced by a file, which removed the directory's contents from the tree, or a link may have been
+// replaced by a directory.
 func (b *build) touched(target *index) map[string]bool {
 	out := map[string]bool{"": true}
 	for p := range b.files {

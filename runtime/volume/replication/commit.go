@@ -13,8 +13,9 @@ import (
 )
 
 // The replicas of a group are committed in two phases. Each receiver first makes its changes
-// durable in a file named preparedPrefix+token. The last one then creates the commit record, a file
-// named commitPrefix+token. A prepared file takes effect if and only if its record exists.
+// durable in a file named preparedPrefix+token. The last receiver to do so then creates the commit
+// record, a file named commitPrefix+token. A prepared file takes effect if and only if its commit
+// record exists.
 const (
 	preparedPrefix = "prepared-" // in the directory of a replica
 	commitPrefix   = ".commit-"  // in replicasDir
@@ -44,7 +45,7 @@ type groupCommit struct {
 // join returns the commit of a group transfer, and a function that the receiver must call when it
 // is done. A member that leaves before the decision aborts the group.
 func (s *Store) join(ref commitRef) (g *groupCommit, leave func(), err error) {
-	if plainName(ref.Token) != nil || strings.ContainsAny(ref.Token, `*?[\`) || ref.Size < 1 {
+	if validateNames(ref.Token) != nil || strings.ContainsAny(ref.Token, `*?[\`) || ref.Size < 1 {
 		return nil, nil, errProtocol
 	}
 	s.mu.Lock()
@@ -53,9 +54,9 @@ func (s *Store) join(ref commitRef) (g *groupCommit, leave func(), err error) {
 		g = &groupCommit{store: s, token: ref.Token, decided: make(chan struct{}), missing: ref.Size}
 		s.commits[ref.Token] = g
 	}
-	// The sender completes the handshake with all members before it sends data, and gives up if one
-	// handshake fails. So no member can be prepared in a commit that was created after another
-	// member left.
+	// The sender completes the handshake with all members before it sends data, and gives up if any
+	// handshake fails. If a member leaves early, a later member may create a new groupCommit for
+	// the same token, but no member can then become prepared in it.
 	return g, func() {
 		_ = g.abort()
 		s.mu.Lock()
@@ -85,8 +86,8 @@ func (g *groupCommit) prepared(ctx context.Context) error {
 	g.mu.Lock()
 	if g.missing--; g.missing == 0 && !g.done {
 		g.store.step("commit the group")
-		// If this fails the record may still exist. That is safe, because no member removes its
-		// prepared file without checking for the record.
+		// If the write fails, the record may still exist. That is safe, because no member removes
+		// its prepared file without checking for the record.
 		g.decide(atomicfile.Write(g.store.commitRecord(g.token), nil))
 	}
 	g.mu.Unlock()
@@ -102,7 +103,8 @@ func (s *Store) commitRecord(token string) string {
 }
 
 // resolve turns the prepared file of a replica into its redo file if the group was committed, and
-// removes it otherwise. The caller holds the replica, so the commit has been decided.
+// removes the file otherwise. The caller must have acquired the replica; this guarantees that the
+// commit has been decided.
 func (s *Store) resolve(id string) error {
 	entries, err := os.ReadDir(s.replicaPath(id))
 	if err != nil {

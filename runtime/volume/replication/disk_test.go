@@ -45,7 +45,7 @@ func TestFullDiskKeepsLastReplica(t *testing.T) {
 		t.Errorf("update: got %v, want ErrFull", err)
 	}
 	if c, err := b.Replica("v1"); err != nil || c.Number != 1 {
-		t.Errorf("last complete replica: got %+v, %v", c, err)
+		t.Errorf("Replica after the failed update = %+v, %v; want number 1", c, err)
 	}
 	wantText(t, b.replicaPath("v1", dataDir, "a"), "one")
 	wantText(t, b.replicaPath("v1", dataDir, "big"), "small")

@@ -24,7 +24,7 @@ func TestDamagedReplicaIsRepaired(t *testing.T) {
 	b := Open(memoryDir(t))
 	copyOnce(t, b, a)
 	if c, err := b.Verify(t.Context(), "v1"); err != nil || c.Damaged != 0 {
-		t.Fatalf("Verify of an intact replica: got %+v, %v", c, err)
+		t.Fatalf("Verify of an intact replica = %+v, %v; want no damage", c, err)
 	}
 	path := b.replicaPath("v1", dataDir, "a")
 	info, err := os.Stat(path)
@@ -44,7 +44,7 @@ func TestDamagedReplicaIsRepaired(t *testing.T) {
 		t.Fatalf("Verify of a damaged replica: got %+v, %v; want 3 damaged", c, err)
 	}
 	if r := copyOnce(t, b, a); r.Replica.Damaged != 0 || r.Replica.Number != 2 {
-		t.Errorf("next transfer: got %+v", r.Replica)
+		t.Errorf("replica after the next transfer = %+v, want number 2 and no damage", r.Replica)
 	}
 	if diff := describeTree(t, a.volumePath("v1", dataDir)).diff(describeTree(t, b.replicaPath("v1", dataDir))); diff != "" {
 		t.Errorf("replica after the repair:\n%s", diff)
@@ -215,8 +215,8 @@ func TestCommittedUpdateSurvivesCorruptIndex(t *testing.T) {
 	}
 }
 
-// TestCommittedUpdateIsReapplied crashes the receiver after all files are in place. One of them was
-// partly sent before it was deleted or replaced.
+// TestCommittedUpdateIsReapplied crashes the receiver after all files are in place. One of the
+// files was partly sent before it was deleted or replaced on the sender.
 func TestCommittedUpdateIsReapplied(t *testing.T) {
 	long := strings.Repeat("0123456789abcdef", 4<<10) // four blocks
 	for name, change := range map[string]func(path, other string) error{

@@ -17,8 +17,8 @@ func (s *scan) file(fd int, name string, e *entry) error {
 	}
 	defer unix.Close(fileFD)
 	if !s.frozen {
-		// Writes through a mapping to a page that is already dirty do not update ctime. After
-		// writeback, the next write does.
+		// A write through a memory mapping does not update ctime if the page is already dirty.
+		// Write the dirty pages back, so that the next such write updates ctime.
 		start := time.Now()
 		if err := unix.SyncFileRange(fileFD, 0, 0, unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WRITE|unix.SYNC_FILE_RANGE_WAIT_AFTER); err != nil {
 			return fmt.Errorf("write back dirty pages: %w", err)
@@ -33,7 +33,7 @@ func (s *scan) file(fd int, name string, e *entry) error {
 		return unix.ELOOP // replaced by another type of file
 	}
 	e.mode, e.uid, e.gid, e.mtime, e.seen, e.size = st.mode, st.uid, st.gid, st.mtime, st.stamp, st.size
-	if e.size > maxFileSize { // includes holes, so any container can create such a file
+	if e.size > maxFileSize { // the size includes holes, so any container can create such a file
 		return fmt.Errorf("the file is %d GiB, but only files up to %d GiB can be replicated: shrink or remove it", e.size>>30, int64(maxFileSize)>>30)
 	}
 	e.blocks = make([]sum, numBlocks(e.size))

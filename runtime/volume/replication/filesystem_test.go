@@ -83,7 +83,7 @@ func TestReceiverWithSmallInodes(t *testing.T) {
 		}
 		r, err := b.copyOne(t.Context(), a, src)
 		if err != nil || !strings.Contains(r.Replica.Warning, `"trusted.large" of "caf\xe9"`) {
-			t.Fatalf("%s: warning %q, %v", step, r.Replica.Warning, err)
+			t.Fatalf("%s: got warning %q, %v; want a warning about the large attribute", step, r.Replica.Warning, err)
 		}
 		if c, err := b.Verify(t.Context(), "v1"); err != nil || c.Damaged != 0 {
 			t.Errorf("%s: Verify found %d damaged files, %v", step, c.Damaged, err)
@@ -96,7 +96,7 @@ func TestReceiverWithSmallInodes(t *testing.T) {
 
 	noErrors(t, unix.Removexattr(file, "trusted.large"))
 	if r, err := b.copyOne(t.Context(), a, src); err != nil || r.Replica.Warning != "" {
-		t.Errorf("without the attribute: warning %q, %v", r.Replica.Warning, err)
+		t.Errorf("after removing the attribute: got warning %q, %v; want no warning", r.Replica.Warning, err)
 	}
 
 	noErrors(t, unix.Setxattr(file, "trusted.overlay.redirect", large, 0))
@@ -127,12 +127,12 @@ func TestLongPathsAndDistantTimesAreReplicated(t *testing.T) {
 	noErrors(t, err)
 	defer to.Close()
 	if got, err := to.ReadFile(deep + "f"); err != nil || string(got) != "deep" {
-		t.Errorf("the deep file has %q, %.200v", got, err)
+		t.Errorf("the deeply nested file contains %q, %.200v; want deep", got, err)
 	}
 	for name, sec := range times {
 		info, err := to.Stat(name)
 		if noErrors(t, err); info.ModTime().Unix() != sec {
-			t.Errorf("%s has mtime %v", name, info.ModTime())
+			t.Errorf("%s has mtime %v, want the source's mtime", name, info.ModTime())
 		}
 	}
 }

@@ -22,22 +22,24 @@ type Member struct {
 }
 
 // Freezer pauses everything that writes to a group, calls work, and resumes the writers. It returns
-// the error of work, or its own.
+// the error from work, or an error from pausing or resuming.
 type Freezer func(ctx context.Context, work func(context.Context) error) error
 
 // Group is a consistency group: local volumes that are replicated as of one point in time. The
 // receiver commits all of them or none.
 type Group struct {
 	Members []Member
-	// Freeze is called at most once, and only if files are still changing. Its work reads the
-	// changes since the previous pass and sends nothing. If nil, the volumes are read once, as
-	// they are.
+	// Freeze is called at most once, and only if files are still changing. The work function that
+	// is passed to it reads the changes since the previous pass and sends nothing. If Freeze is
+	// nil, the volumes are read once, without pausing their writers.
 	Freeze Freezer
-	// Await, if not nil, blocks until nothing writes to the volumes anymore. It is called when both
-	// sides are ready. The volumes are then read once, without writeback.
+	// Await, if not nil, blocks until nothing writes to the volumes anymore. It is called when the
+	// sender and the receiver are both ready. The volumes are then read once, without writing back
+	// dirty pages first.
 	Await func(ctx context.Context) error
-	// MaxFreeze limits the work of Freeze for all members together; 0 means DefaultMaxFreeze. If
-	// the work needs longer, Send fails with ErrFreeze, if possible before freezing.
+	// MaxFreeze limits how long the work passed to Freeze may take for all members together; 0
+	// means DefaultMaxFreeze. If the work needs longer, Send fails with ErrFreeze. If Send can
+	// predict this, it fails without freezing.
 	MaxFreeze time.Duration
 	// Rate limits the bytes per second for all members together; 0 means no limit.
 	Rate int64
@@ -187,8 +189,8 @@ func (t *transfer) passes(ctx context.Context) (time.Time, error) {
 			// when this pass began.
 			return start, nil
 		}
-		// The first pass picks up minutes of changes. Later ones see only files that change
-		// constantly.
+		// The first pass picks up all changes since the last transfer, so it says little about the
+		// final pass. Later passes see only files that change constantly.
 		if n > 1 && (n >= maxPasses || sum.read <= finalPassThreshold || sum.sent <= finalPassThreshold) {
 			return t.frozenPass(ctx, sum)
 		}

@@ -74,7 +74,7 @@ func counter(t *testing.T, s *Store) int {
 		values = append(values, len(body))
 	}
 	if values[0] != values[1] {
-		t.Errorf("data is at %d and wal at %d", values[0], values[1])
+		t.Errorf("the counter is %d in volume data and %d in volume wal, want them equal", values[0], values[1])
 	}
 	return values[0]
 }
@@ -100,7 +100,8 @@ func TestGroupIsReplicatedWithOneFreeze(t *testing.T) {
 	counter(t, to)
 }
 
-// A copy of the receiver's directory before a step is what a crash at that step would leave.
+// The test copies the receiver's directory before each step. Each copy has the state that a crash
+// at that step would leave.
 func TestGroupCommitIsAtomicAcrossCrashes(t *testing.T) {
 	t.Parallel()
 	d, to := newDatabase(t), Open(memoryDir(t))
@@ -111,7 +112,7 @@ func TestGroupCommitIsAtomicAcrossCrashes(t *testing.T) {
 	d.commit()
 
 	// Each receiver blocks at its next step until the test has copied the directory, so only the
-	// most recently released one can be running.
+	// receiver that was released last can be running.
 	var mu sync.Mutex
 	var crashes []string
 	to.step = func(string) {

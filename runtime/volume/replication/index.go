@@ -16,8 +16,9 @@ import (
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// index describes a tree. For each file, in walk order, it has the replicated metadata and block
-// sums, and the file's stamp when it was read. Equal trees have the same digest on every node.
+// index describes a tree. For each file, in walk order, it holds the replicated metadata, the block
+// sums, and the file's stamp at the time it was read. Equal trees have the same digest on every
+// node.
 type index struct {
 	entries []*entry
 	byPath  map[string]*entry
@@ -33,12 +34,12 @@ type entry struct {
 	uid     uint32
 	gid     uint32
 	mtime   timestamp
-	size    int64   // checksum of a regular file's content
+	size    int64   // size of a regular file
 	device  uint64  // device number of a device file
 	target  string  // symlink target
 	xattrs  string  // encoded names and values
 	link    string  // for an additional hard link, the file's first path; other metadata is unset
-	blocks  []sum   // checksum of a regular file's content
+	blocks  []sum   // hash of each block of a regular file
 	seen    stamp   // local to this node
 	trusted bool    // an unchanged stamp proves that the file is unchanged
 	dropped attrSet // the xattrs that this node's file system could not store
@@ -271,11 +272,11 @@ func (p *parser) entry(blocks bool) *entry {
 // indexMagic starts an index file, which ends with a checksum of all preceding bytes.
 const indexMagic = "skein volume index 1\n"
 
-// The last number of a stored entry has these flags, with entry.dropped in the higher bits. Older
-// builds trust an entry only if the number is 1.
+// The last number of a stored entry holds these flags, with entry.dropped in the higher bits. Older
+// builds trust an entry only if the whole number is 1.
 const (
 	flagTrusted       = 1
-	flagTrustedCoarse = 2 // older builds set flagTrusted on racily clean stamps of whole seconds
+	flagTrustedCoarse = 2 // replaces flagTrusted for whole-second stamps, where older builds set it wrongly
 	flagBits          = 2
 )
 
@@ -347,8 +348,8 @@ func (x *index) save(path string, durability atomicfile.Durability) error {
 	return atomicfile.WriteUnsynced(path, b)
 }
 
-// clock identifies the wall clock of one boot. After a reboot or a clock step, a file may have
-// changed and still have the same timestamps.
+// clock identifies a boot and the setting of its wall clock. After a reboot or a clock step, a file
+// may have changed and still have the same timestamps.
 type clock struct {
 	boot     string
 	bootTime int64 // wall-clock time of the boot, in ns

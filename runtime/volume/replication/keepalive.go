@@ -11,8 +11,8 @@ const keepaliveInterval = 5 * time.Second
 
 type keepaliveKey struct{}
 
-// withKeepalive returns a context on which checkpoint calls send periodically. Calls to send do not
-// overlap.
+// withKeepalive returns a context that makes checkpoint call send once per keepaliveInterval. Calls
+// to send do not overlap.
 func withKeepalive(ctx context.Context, send func()) context.Context {
 	var mu sync.Mutex
 	last := time.Now()

@@ -17,7 +17,7 @@ import (
 // committed update. Promote is idempotent: if the local volume already has that generation, it does
 // nothing and returns the zero value.
 func (s *Store) Promote(ctx context.Context, id string, generation int64) (Replica, error) {
-	if err := plainName(id); err != nil {
+	if err := validateNames(id); err != nil {
 		return Replica{}, err
 	}
 	ctx, release, err := s.preempt(ctx, id)
@@ -52,11 +52,11 @@ func (s *Store) Promote(ctx context.Context, id string, generation int64) (Repli
 	return c, s.move(s.replicaPath(id), s.volumePath(id))
 }
 
-// Demote turns a volume into a replica, which the next owner then updates. It is for a volume whose
-// data has all been moved to that owner. No Pod may have it mounted. Demote does nothing if the
-// volume is not on this node.
+// Demote turns a volume into a replica that the next owner will update. Use it after all of the
+// volume's data has been sent to that owner. No Pod may have the volume mounted. Demote does
+// nothing if the volume is not on this node.
 func (s *Store) Demote(ctx context.Context, id string, at time.Time) error {
-	if err := plainName(id); err != nil {
+	if err := validateNames(id); err != nil {
 		return err
 	}
 	_, release, err := s.preempt(ctx, id)
@@ -74,7 +74,7 @@ func (s *Store) Demote(ctx context.Context, id string, at time.Time) error {
 	if newer, err := s.state(id); err == nil && newer.Number > 0 && newer.Generation > ident.Generation {
 		return s.quarantine(id, fmt.Sprintf("owner-%d", ident.Generation)) // the existing replica is newer than this data
 	}
-	var last Replica // its state when it was last a replica
+	var last Replica // the volume's state when it was last a replica
 	if err := readJSON(s.volumePath(id, replicaFile), &last); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -88,11 +88,12 @@ func (s *Store) Demote(ctx context.Context, id string, at time.Time) error {
 	return s.move(s.volumePath(id), s.replicaPath(id))
 }
 
-// Quarantine keeps a volume's directory under the given name for the user to inspect. It is then
-// neither a volume nor a replica. It is for the data of a lost owner that has returned. No Pod may
-// have the volume mounted. Quarantine does nothing if the volume is not on this node.
+// Quarantine keeps a volume's directory under the given name for the user to inspect. The data is
+// then neither a volume nor a replica. Use it when a lost owner returns after its volume has failed
+// over. No Pod may have the volume mounted. Quarantine does nothing if the volume is not on this
+// node.
 func (s *Store) Quarantine(ctx context.Context, id, name string) error {
-	if err := plainName(id, name); err != nil {
+	if err := validateNames(id, name); err != nil {
 		return err
 	}
 	_, release, err := s.preempt(ctx, id)

@@ -14,7 +14,7 @@ import (
 )
 
 // If a lost owner returns after its volume has failed over, its data is quarantined rather than
-// deleted. It may be the newest surviving data if the later owner is lost too.
+// deleted. That data may be the newest that survives if the later owner is lost too.
 
 // quarantineFile holds metadata in the directory of quarantined data.
 const quarantineFile = "aside.json"
@@ -75,7 +75,7 @@ func (s *Store) readQuarantined(id, name string) (Quarantined, error) {
 // Origin returns the replica from which the local volume was promoted. It returns the zero value
 // for a volume that was created here.
 func (s *Store) Origin(id string) (Replica, error) {
-	if err := plainName(id); err != nil {
+	if err := validateNames(id); err != nil {
 		return Replica{}, err
 	}
 	var c Replica
@@ -87,7 +87,7 @@ func (s *Store) Origin(id string) (Replica, error) {
 
 // ReadQuarantined calls use with the volume's quarantined data of the given name.
 func (s *Store) ReadQuarantined(ctx context.Context, id, name string, use func(ctx context.Context, a Quarantined) error) error {
-	if err := plainName(id, name); err != nil {
+	if err := validateNames(id, name); err != nil {
 		return err
 	}
 	ctx, release, err := s.acquire(ctx, id)
@@ -106,7 +106,7 @@ func (s *Store) ReadQuarantined(ctx context.Context, id, name string, use func(c
 // exceed all known ones. It is idempotent: it does nothing if the local volume already has that
 // generation.
 func (s *Store) PromoteQuarantined(ctx context.Context, id, name string, generation int64) error {
-	if err := plainName(id, name); err != nil {
+	if err := validateNames(id, name); err != nil {
 		return err
 	}
 	_, release, err := s.preempt(ctx, id)
@@ -144,7 +144,7 @@ func (s *Store) PromoteQuarantined(ctx context.Context, id, name string, generat
 
 // RemoveQuarantined deletes quarantined data.
 func (s *Store) RemoveQuarantined(id, name string) error {
-	if err := plainName(id, name); err != nil {
+	if err := validateNames(id, name); err != nil {
 		return err
 	}
 	if err := removeTree(filepath.Join(s.dir, quarantineDir, id, name)); err != nil {

@@ -52,7 +52,7 @@ func (s *Store) Receive(ctx context.Context, conn io.ReadWriteCloser, t Target) 
 }
 
 func (s *Store) receive(ctx context.Context, in inbox, out io.Writer, t Target) (Replica, error) {
-	if err := plainName(t.ID); err != nil {
+	if err := validateNames(t.ID); err != nil {
 		return Replica{}, err
 	}
 	ctx = withKeepalive(ctx, func() { _, _ = out.Write(frame(frameKeepalive, nil)) }) // if the write fails, the next read will too
@@ -74,7 +74,7 @@ func (s *Store) receive(ctx context.Context, in inbox, out io.Writer, t Target) 
 		}
 		defer leave()
 	}
-	if err := sendWelcome(out, same, r.base); err != nil { // not holding the replica, because a lost sender would block this
+	if err := sendWelcome(out, same, r.base); err != nil { // the replica is released here, because a lost sender could block this write
 		return r.last, err
 	}
 	ctx, release, err := s.acquire(ctx, t.ID)
@@ -230,8 +230,9 @@ func (s *Store) record(c *Replica, x *index) error {
 	return writeJSON(s.replicaPath(c.ID, replicaFile), c)
 }
 
-// receiver is one incoming transfer. If there is a complete replica, the update is staged next to
-// it until all of it has arrived. Otherwise it is written in place.
+// receiver is one incoming transfer. If there is a complete replica, the update is staged in a
+// separate file until the whole update has arrived. Otherwise the update is written directly to the
+// replica's data.
 type receiver struct {
 	store *Store
 	id    string
@@ -262,7 +263,7 @@ func (r *receiver) run(ctx context.Context, in inbox) (Replica, error) {
 				return Replica{}, errProtocol
 			}
 			if r.build == nil && r.last.Number > 0 && end.Index == r.last.Index {
-				r.preload.Wait() // it may update the stored state
+				r.preload.Wait() // loadBase may update the stored state
 				return r.recordUnchanged(ctx, end.Replica)
 			}
 			if err := r.begin(ctx); err != nil {
@@ -273,7 +274,7 @@ func (r *receiver) run(ctx context.Context, in inbox) (Replica, error) {
 		if err := r.begin(ctx); err != nil {
 			return Replica{}, err
 		}
-		need := r.build.grows
+		need := r.build.extraBytes
 		if r.part == nil {
 			need = 0 // already written
 		}
@@ -338,8 +339,8 @@ func (r *receiver) begin(ctx context.Context) error {
 	if err := os.MkdirAll(r.store.replicaPath(r.id), 0o700); err != nil {
 		return err
 	}
-	// Write the state first, so that an empty directory is not mistaken for a complete replica. Its
-	// time also lets a concurrent transfer detect that this one has started.
+	// Write the state first, so that an empty directory is not mistaken for a complete replica. The
+	// time in the state also lets a concurrent transfer detect that this transfer has started.
 	if err := writeJSON(r.store.replicaPath(r.id, replicaFile), Replica{ID: r.id, Generation: r.last.Generation, At: time.Now()}); err != nil {
 		return err
 	}
@@ -379,7 +380,7 @@ func (r *receiver) end(ctx context.Context, end trailer, raw []byte) (Replica, e
 	if err := r.readBack(end.Sum, int64(len(raw))); err != nil {
 		return Replica{}, err
 	}
-	if err := r.store.checkSpace(r.build.grows); err != nil {
+	if err := r.store.checkSpace(r.build.extraBytes); err != nil {
 		return Replica{}, err
 	}
 	r.store.step("commit")
@@ -433,7 +434,7 @@ func (r *receiver) readBack(want digest, tail int64) error {
 	return r.part.Close()
 }
 
-// close releases the files. All operations that can fail have already been done.
+// close releases the files. It ignores errors, because all writes have already been checked.
 func (r *receiver) close() {
 	if r.part != nil {
 		_ = r.part.Close()

@@ -53,7 +53,7 @@ func TestPromoteAndDemote(t *testing.T) {
 	for n := int64(1); n <= 2; n++ {
 		r, err := b.copyOne(ctx, a, single{ID: "v1", Generation: 1})
 		if err != nil || r.Replica.Number != n || r.Replica.Bytes != 6 || r.Replica.At.IsZero() {
-			t.Fatalf("transfer %d: got %+v, %v", n, r, err)
+			t.Fatalf("transfer %d returned an unexpected report: %+v, %v", n, r, err)
 		}
 	}
 	for range 2 { // Promote is idempotent
@@ -94,7 +94,7 @@ func TestNewerGenerationIsNeverOverwritten(t *testing.T) {
 	}
 	got, err := earlier.ListQuarantined()
 	if err != nil || len(got) != 1 || got[0].Name != "old-owner" || got[0].Generation != 2 {
-		t.Fatalf("quarantined: got %+v, %v", got, err)
+		t.Fatalf("ListQuarantined = %+v, %v; want only the earlier owner's data", got, err)
 	}
 	wantText(t, filepath.Join(got[0].Dir, "a"), "old")
 	if err := earlier.RemoveQuarantined("v1", "old-owner"); err != nil {
@@ -119,7 +119,7 @@ func TestDemoteKeepsNewerReplica(t *testing.T) {
 	}
 	wantText(t, b.replicaPath("v1", dataDir, "a"), "new")
 	if got, err := b.ListQuarantined(); err != nil || len(got) != 1 || got[0].Name != "owner-1" {
-		t.Errorf("quarantined: got %+v, %v", got, err)
+		t.Errorf("ListQuarantined = %+v, %v; want only the earlier owner's data", got, err)
 	}
 }
 
@@ -141,7 +141,7 @@ func TestFinalTransferTakesOnePass(t *testing.T) {
 		}
 		r, err := b.copyOne(ctx, a, last)
 		if err != nil || r.Passes != 1 || r.Replica.Number != int64(n)+2 {
-			t.Fatalf("transfer %d: got %+v, %v", n, r, err)
+			t.Fatalf("transfer %d returned an unexpected report: %+v, %v", n, r, err)
 		}
 	}
 	if _, err := b.Promote(ctx, "v1", 2); err != nil {

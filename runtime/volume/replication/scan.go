@@ -73,8 +73,8 @@ func (s *scan) run(ctx context.Context, dir string) (*index, error) {
 		return nil, err
 	}
 	if s.last == nil || len(s.last.entries) != len(s.entries) {
-		// The count is the only sign of a name that was removed after its directory was statted.
-		// The file may have moved to a directory that was already scanned.
+		// If a name was removed after its directory was statted, only the number of entries reveals
+		// it. The file may have moved to a directory that was already scanned.
 		s.dirty, s.changed = true, true
 	}
 	if !s.dirty {
@@ -124,8 +124,8 @@ func (s *scan) visit(fd int, name, full string, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	// Another file system that is mounted in a volume is not part of it. A btrfs subvolume is,
-	// although it has its own device number.
+	// Another file system that is mounted inside a volume is not part of the volume. A btrfs
+	// subvolume is part of it, although the subvolume has its own device number.
 	if !e.isDir() || st.mountRoot && st.device != s.device {
 		s.entries = append(s.entries, e)
 		return nil

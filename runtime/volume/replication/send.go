@@ -34,7 +34,7 @@ type sender struct {
 
 func (s *Store) newSender(t *transfer, member int, conn io.ReadWriteCloser, done <-chan struct{}) (*sender, error) {
 	m := t.Members[member]
-	if err := plainName(m.ID); err != nil {
+	if err := validateNames(m.ID); err != nil {
 		return nil, err
 	}
 	ident, err := s.owned(m)
@@ -53,8 +53,8 @@ func (s *Store) newSender(t *transfer, member int, conn io.ReadWriteCloser, done
 	return w, nil
 }
 
-// saveIndex saves the index even after a failure, so that the files need not be read again. It
-// ignores errors such as a full disk, which only cost a rescan.
+// saveIndex saves the index even after a failed transfer, so that the files need not be read again.
+// It ignores errors such as a full disk, because a missing index only costs a rescan.
 func (w *sender) saveIndex() {
 	if w.local != w.saved && w.local != nil && w.group.Await == nil {
 		_ = w.local.save(w.store.volumePath(w.ident.ID, indexFile), atomicfile.Unsynced)
@@ -91,8 +91,8 @@ func (w *sender) expect(ctx context.Context, kind byte) ([]byte, error) {
 	}
 }
 
-// write sends a frame. If the receiver has reported an error, write returns that rather than the
-// less useful write error.
+// write sends a frame. If the receiver has reported an error, write returns the receiver's error
+// rather than the less useful write error.
 func (w *sender) write(ctx context.Context, frame []byte) error {
 	for pending := true; pending; {
 		select {

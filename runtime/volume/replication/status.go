@@ -19,7 +19,7 @@ type status struct {
 	mode, uid, gid, links uint32
 	rdev, device          uint64
 	sparse                bool
-	mountRoot             bool // true if the kernel does not report it
+	mountRoot             bool // the file is the root of a mount, or the kernel cannot tell
 }
 
 func statAt(fd int, name string, flags int) (status, error) {
@@ -69,13 +69,15 @@ func (s stamp) settledAt(t time.Time) bool {
 	return time.Unix(s.ctime.sec, int64(s.ctime.nsec)).Add(granularity).Before(t)
 }
 
-// storedAs reports whether a file system with less precision or range may store m as stored.
+// storedAs reports whether a file system with less precision or range could have turned the time m
+// into the time stored.
 func (m timestamp) storedAs(stored timestamp) bool {
 	clamped := math.MaxInt32 <= stored.sec && stored.sec < m.sec || m.sec < stored.sec && stored.sec <= math.MinInt32
 	return m == stored || stored.coarse() && (stored.sec == m.sec || clamped)
 }
 
-// pathError returns an error for a path in a volume that is safe to send through the API.
+// pathError returns an error for a path in a volume. The path is quoted, so that the error is safe
+// to send through the API.
 func pathError(op, path string, err error) error {
 	return &fs.PathError{Op: op, Path: disk.QuotePath(cmp.Or(path, ".")), Err: err}
 }

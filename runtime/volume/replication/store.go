@@ -105,7 +105,7 @@ type holder struct {
 }
 
 // acquire takes exclusive use of a volume's replica, or returns ErrBusy. The returned context is
-// canceled if another operation, such as a promotion, preempts it.
+// canceled if another operation, such as a promotion, preempts the caller.
 func (s *Store) acquire(ctx context.Context, id string) (context.Context, func(), error) {
 	if err := s.checkPresent(); err != nil {
 		return nil, nil, err
@@ -166,7 +166,7 @@ func (s *Store) replicaPath(id string, parts ...string) string {
 
 // Replica returns the state of a replica, or ErrNoReplica if it is missing or incomplete.
 func (s *Store) Replica(id string) (Replica, error) {
-	if err := plainName(id); err != nil {
+	if err := validateNames(id); err != nil {
 		return Replica{}, err
 	}
 	c, err := s.state(id)
@@ -239,7 +239,7 @@ func (s *Store) Read(ctx context.Context, id string, use func(ctx context.Contex
 
 // Remove deletes the replica of a volume, in any state.
 func (s *Store) Remove(ctx context.Context, id string) error {
-	if err := plainName(id); err != nil {
+	if err := validateNames(id); err != nil {
 		return err
 	}
 	_, release, err := s.preempt(ctx, id)
@@ -312,8 +312,8 @@ func writeJSON(path string, value any) error {
 	return atomicfile.Write(path, body)
 }
 
-// plainName returns an error unless each name is a single, non-hidden path element.
-func plainName(names ...string) error {
+// validateNames returns an error unless each name is a single, non-hidden path element.
+func validateNames(names ...string) error {
 	for _, n := range names {
 		if n == "" || n[0] == '.' || strings.ContainsAny(n, "/\x00") {
 			return fmt.Errorf("%q is not a valid directory name", n)

@@ -262,8 +262,8 @@ func (t *tree) link(e *entry) error {
 	return nil
 }
 
-// setMetadata sets a file's owner, mode and attributes, in that order, because each step can clear
-// what a later one sets.
+// setMetadata sets a file's owner, mode and attributes, in that order. The order matters, because
+// changing the owner or the mode can clear setuid bits and attributes.
 func (t *tree) setMetadata(e *entry) error {
 	t.step("dress " + e.path)
 	name, err := t.resolve(e.path)

@@ -36,11 +36,12 @@ type helloMsg struct {
 	ID         string `json:"id"`
 	Generation int64  `json:"generation"`
 	Index      digest `json:"index"` // digest of the sender's index of the volume
-	// Awaits means that the volume is read only after its Pods have stopped, and that they stay
-	// down until the transfer ends. The receiver therefore loads its index in advance.
+	// Awaits means that the volume is read only after its Pods have stopped, and that the Pods stay
+	// down until the transfer ends. The receiver therefore loads its index in advance, to shorten
+	// the downtime.
 	Awaits bool `json:"awaits,omitempty"`
-	// Commit is set if the volume is one of several in a group. Builds of format 11 ignore it and
-	// commit each volume separately.
+	// Commit is set if the volume is one of several in a group. Builds with stored format 11 ignore
+	// it and commit each volume separately.
 	Commit *commitRef `json:"commit,omitempty"`
 }
 

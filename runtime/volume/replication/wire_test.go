@@ -42,7 +42,7 @@ func TestHugeSparseFile(t *testing.T) {
 	}
 	copyOnce(t, b, a)
 	if info, err := os.Stat(b.replicaPath("v1", dataDir, "hole")); err != nil || info.Size() != 1<<30 {
-		t.Errorf("replica: got %v, %v", info, err)
+		t.Errorf("Stat of the replicated file = %v, %v; want a size of 1 GiB", info, err)
 	}
 }
 

@@ -76,9 +76,9 @@ func (f *failure) err() error {
 	return fmt.Errorf("%s: %w", f.Text, kinds[f.Kind])
 }
 
-// Send replicates a group: the bulk while the Pods write, and the rest while they are frozen or
-// after they have exited. The data of all members goes over the first connection, which makes the
-// commit atomic.
+// Send replicates a group. It sends most of the data while the Pods write, and the rest while they
+// are frozen or after they have exited. The data of all members goes over the first connection, so
+// that the commit is atomic.
 func (r *Replicator) Send(ctx context.Context, conns []io.ReadWriteCloser, g replication.Group) ([]replication.Report, error) {
 	closeAll := func() {
 		for _, conn := range conns {
@@ -147,7 +147,7 @@ func (r *Replicator) Snapshot(ctx context.Context, g replication.Group) (data []
 }
 
 // seal reads the final state of each member. Reading takes time, so without a freeze the members
-// are from different times.
+// are read at different times.
 func (r *Replicator) seal(ctx context.Context, g replication.Group, dst []sealedReplica) (frozen time.Duration, err error) {
 	if g.Await != nil {
 		if err := g.Await(ctx); err != nil {

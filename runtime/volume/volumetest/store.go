@@ -96,8 +96,8 @@ func (f *Store) Holds(id string) bool {
 	return f.own[id] != nil || f.replicas[id] != nil || f.trash[id] != nil
 }
 
-// Persistent mounts a volume as package volume does. It uses the local volume if that has the
-// requested generation, promotes a replica, or creates a new volume if that is allowed.
+// Persistent mounts a volume as package volume does. It uses the local volume if it has the
+// requested generation, promotes a replica, or creates a new volume if p.New is set.
 func (f *Store) Persistent(ctx context.Context, pod, container string, number int, p volume.Persistent, sub string) (string, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -138,7 +138,7 @@ func TestDataIsPrefixOf(t *testing.T) {
 		want  bool
 	}{{nil, true}, {Data{{1, 2}}, true}, {d, true}, {Data{{1, 3}}, false}, {Data{{1, 1}, {5, 5}}, false}, {d.With(6), false}} {
 		if got := c.first.IsPrefixOf(d); got != c.want {
-			t.Errorf("%v.IsPrefixOf(%v) = %t", c.first, d, got)
+			t.Errorf("%v.IsPrefixOf(%v) = %t, want %t", c.first, d, got, c.want)
 		}
 	}
 }

@@ -79,8 +79,8 @@ func (v *Volumes) Files(pod, name string, files []volume.File, _ volume.Owner) (
 	return dir, nil
 }
 
-// Persistent returns the mount point of a persistent volume. It creates a missing volume if that is
-// allowed.
+// Persistent returns the mount point of a persistent volume. It creates a missing volume if p.New
+// is set.
 func (v *Volumes) Persistent(_ context.Context, pod, container string, number int, p volume.Persistent, _ string) (string, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -63,7 +63,7 @@ func read(call func([]byte) (int, error)) (string, error) {
 }
 
 // UnsupportedError reports an attribute that the file system cannot store. It does not wrap the
-// kernel's error, which is often ENOSPC even though the disk is not full.
+// kernel's error, because that error is often ENOSPC even though the disk is not full.
 type UnsupportedError struct {
 	Name   string
 	Reason string
@@ -94,8 +94,8 @@ func hasRoom(dir string) bool {
 	return unix.Statfs(dir, &st) == nil && int64(st.Bavail)*st.Bsize >= 1<<20 && (st.Files == 0 || st.Ffree > 0)
 }
 
-// Essential reports whether a file is unsafe to use without the attribute: it controls access (ACLs
-// and capabilities), or decides which files an overlay mount shows.
+// Essential reports whether a file is unsafe to use without the named attribute. Essential
+// attributes control access (ACLs and capabilities), or decide which files an overlay mount shows.
 func Essential(name string) bool {
 	return name == "security.capability" || strings.HasPrefix(name, "system.") ||
 		strings.HasPrefix(name, "trusted.overlay.") || strings.HasPrefix(name, "user.overlay.")
