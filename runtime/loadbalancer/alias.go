@@ -13,7 +13,8 @@ import (
 type Alias struct {
 	Pod     netip.Addr
 	Service netip.Addr // the frontend's address
-	// Addr is Service, or another address that is translated to it for this Pod only.
+	// Addr is the address that the Pod connects to. It is either Service, or another address that
+	// is translated to Service for this Pod only.
 	Addr netip.Addr
 	// Sources are endpoints whose connections to the Pod appear to come from Addr. Policies still
 	// see their real addresses, because the source is translated after the filter chains.
@@ -23,18 +24,20 @@ type Alias struct {
 // MaxReplicas is the highest number that ReplicaAddr accepts.
 const MaxReplicas = 255
 
-// replicaRange is reserved by RFC 1112, so it hides no host. Its addresses never leave the node.
+// replicaRange is reserved by RFC 1112, so it cannot conflict with the address of a real host. Its
+// addresses never leave the node.
 var replicaRange = netip.MustParsePrefix("240.0.0.0/8")
 
-// ReplicaAddr returns the nth additional address of a frontend of protocol Any, whose own address
-// must be in a range of at most 16 host bits. Unless the result is a frontend itself, it has the
-// same endpoints as service.
+// ReplicaAddr returns the nth additional address of a frontend of protocol Any. service is the
+// frontend's own address, and must be in a range of at most 16 host bits. Connections to the result
+// go to the endpoints of service, unless the result is configured as a frontend of its own.
 func ReplicaAddr(service netip.Addr, n uint8) netip.Addr {
 	b := service.As4()
 	return netip.AddrFrom4([4]byte{replicaRange.Addr().As4()[0], n, b[2], b[3]})
 }
 
-// chooseByReplicaAddr maps a ReplicaAddr back to its Service's address, and chooses that frontend.
+// chooseByReplicaAddr maps an address from ReplicaAddr back to its Service's address, and chooses
+// the frontend at that address.
 func (l *layout) chooseByReplicaAddr(services netip.Prefix) []expr.Any {
 	base := services.Addr().As4()
 	return slices.Concat([]expr.Any{daddr(reg0)}, within(replicaRange, expr.CmpOpEq), []expr.Any{

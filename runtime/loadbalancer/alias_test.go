@@ -44,7 +44,8 @@ func TestAllPortsFrontend(t *testing.T) {
 		t.Errorf("Traffic = %v, %v; want at least 40 connections", traffic, err)
 	}
 
-	// A replica's address has its own endpoint, or else that of the Service.
+	// A replica's address uses its own endpoint if it has one, and otherwise the Service's
+	// endpoint.
 	first, second := ReplicaAddr(front.Addr, 1), ReplicaAddr(front.Addr, 2)
 	m.set(table, m.config(map[Frontend]Service{front: {Endpoints: ports("10.64.0.2:0")}, {Addr: first}: {Endpoints: ports("10.64.0.3:0")}}))
 	wantReply(t, client, "tcp", first.String()+":80", "10.64.0.1 to 10.64.0.3")

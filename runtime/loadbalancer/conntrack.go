@@ -13,14 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Stale selects the conntrack entries to delete. The kernel would otherwise keep them for minutes,
-// or for as long as their clients keep sending.
+// Stale selects the conntrack entries to delete. The kernel would otherwise keep these entries for
+// minutes, or for as long as their clients keep sending.
 type Stale struct {
 	Deleted []netip.Addr // deleted endpoints; selects all their connections
 	UDP     []netip.Addr // endpoints that get no new traffic; selects their UDP flows
-	// Current holds the current endpoints of UDP frontends. A flow to any other destination is
-	// stale. That includes an untranslated flow, which started before the frontend had endpoints
-	// and goes to the host itself. If a frontend has no endpoints, its untranslated flows are kept.
+	// Current holds the current endpoints of UDP frontends. A flow to such a frontend is stale
+	// unless it goes to one of these endpoints. This includes untranslated flows: they started
+	// before the frontend had endpoints, and go to the host itself. If a frontend still has no
+	// endpoints, its untranslated flows are kept.
 	Current map[Frontend][]netip.Addr
 }
 
@@ -56,7 +57,8 @@ func (s *Stale) matches(f flow, own map[netip.Addr]bool) bool {
 	if slices.Contains(s.Deleted, f.replySrc.Addr()) {
 		return true
 	}
-	// An Alias translated the client's address. The alias's next owner must get the packets for it.
+	// The client was deleted, and an Alias had translated its address. Delete the entry so that
+	// packets for the alias address reach the next Pod that uses the alias.
 	if f.seenAs != f.client && !own[f.seenAs] && slices.Contains(s.Deleted, f.client) {
 		return true
 	}
@@ -79,7 +81,7 @@ func (s *Stale) matches(f flow, own map[netip.Addr]bool) bool {
 	return isFrontend && !slices.Contains(endpoints, f.replySrc.Addr())
 }
 
-// addresses returns the host's addresses, on all of which node ports are served.
+// addresses returns the host's addresses. Node ports are served on all of them.
 func (t *Table) addresses() (map[netip.Addr]bool, error) {
 	h, err := netlink.NewHandleAt(t.namespace(), unix.NETLINK_ROUTE)
 	if err != nil {
@@ -161,9 +163,9 @@ func tupleAddr(tuple []byte, addr, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(a, binary.BigEndian.Uint16(p))
 }
 
-// deleteFlows deletes entries by their reply tuples. A client may have reused its port since the
-// entries were listed. The new connection then has the same original tuple, even to the kernel, but
-// a different endpoint.
+// deleteFlows deletes entries by their reply tuples. Deleting by original tuple is unsafe, because
+// a client may have reused its port since the entries were listed. The new connection then has the
+// same original tuple, and only the endpoint in its reply tuple differs.
 func (k conntrackConn) deleteFlows(list []flow) (uint, error) {
 	deleted := uint(0)
 	var errs []error

@@ -38,8 +38,9 @@ func readString(t *testing.T, conn io.Reader) string {
 	return string(buf[:n])
 }
 
-// To the kernel, the new connection looks like the old one; it usually even has the same address in
-// memory.
+// A client that reuses its port opens a connection with the same original tuple as the old one.
+// Deleting the old flow must not break the new connection, even though the kernel's entry for it
+// usually has the same memory address.
 func TestDeleteFlowsSparesReusedPort(t *testing.T) {
 	m := newTestNode(t)
 	serve(t, m.pod("10.64.0.2"), ":8080", "one")
@@ -65,7 +66,7 @@ func TestDeleteFlowsSparesReusedPort(t *testing.T) {
 			}
 			_, _ = conn.Write([]byte("still there?"))
 			if got := readString(t, conn); got != "still there?" {
-				t.Fatalf("read %q after deleting the old connection", got)
+				t.Fatalf("read %q after deleting the old flow, want the new connection to echo the data", got)
 			}
 		}
 		previous = current
@@ -162,7 +163,7 @@ func TestUDPFlowFollowsCurrentEndpoint(t *testing.T) {
 			timeout = dropTimeout
 		}
 		if got := client.ping(timeout); got != tt.want {
-			t.Errorf("with endpoint %q: reply from %q", tt.to, got)
+			t.Errorf("with endpoint %q: got a reply from %q, want only the current endpoint to reply", tt.to, got)
 		}
 		if got := otherClient.ping(replyTimeout); got != "one" {
 			t.Errorf("other port: reply from %q, want its endpoint unchanged", got)

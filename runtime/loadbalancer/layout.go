@@ -13,12 +13,12 @@ import (
 const Name = "skein"
 
 // Each connection to a frontend has a conntrack mark. The top byte says how the client's address is
-// treated, and the lower bytes hold the frontend's number. Connections that a Peer has forwarded
-// hold the Peer's number instead.
+// treated, and the lower bytes hold the frontend's number. For a connection that a Peer has
+// forwarded, the lower bytes hold the Peer's number instead.
 const (
 	markPreserve   = 0x5a000000
 	markMasquerade = 0x5b000000
-	markExternal   = 0x5c000000 // preserved if replies return through this node
+	markExternal   = 0x5c000000 // the address is preserved if replies return through this node
 	markPeer       = 0x5d000000
 	markKind       = 0xff000000
 )
@@ -63,7 +63,7 @@ type layout struct {
 	ruleCount                                        map[*nftables.Chain]int    // number of rules in each chain
 }
 
-// initialChains is the number of per-slot-count chains that are created up front.
+// initialChains is the number of chains that are created up front, one for each slot count from 1.
 const initialChains = 64
 
 func concat(types ...nftables.SetDatatype) nftables.SetDatatype {
@@ -212,9 +212,9 @@ func dport(reg uint32) expr.Any {
 
 func l4proto(reg uint32) expr.Any { return &expr.Meta{Key: expr.MetaKeyL4PROTO, Register: reg} }
 
-// setScratch saves a value for the following rules. It uses the packet's priority, which the kernel
-// recomputes for forwarded packets. The packet mark cannot be used, because other programs route by
-// it. clearScratch resets the value afterwards.
+// setScratch saves a value for the following rules. It stores the value in the packet's priority
+// field, because the kernel recomputes that field for forwarded packets. The packet mark cannot be
+// used, because other programs route by it. clearScratch resets the value afterwards.
 func setScratch() expr.Any {
 	return &expr.Meta{Key: expr.MetaKeyPRIORITY, Register: reg0, SourceRegister: true}
 }

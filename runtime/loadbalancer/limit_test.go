@@ -69,7 +69,7 @@ func TestSetRejectsIPv6(t *testing.T) {
 				t.Errorf("got %v, want an error about IPv4", err)
 			}
 			if problems, err := table.Check(t.Context()); err != nil || len(problems) > 0 {
-				t.Errorf("the existing table changed: %v, %v", problems, err)
+				t.Errorf("Check() after the rejected Set = %v, %v, want no problems", problems, err)
 			}
 		})
 	}

@@ -15,8 +15,8 @@ type Protocol uint8
 
 // The protocols of a Frontend.
 const (
-	// Any forwards every protocol and port of the Frontend's address, which must be set. Its port
-	// and those of its endpoints are 0.
+	// Any forwards every protocol and port of the Frontend's address. The address must be set, and
+	// the ports of the Frontend and its endpoints must be 0.
 	Any Protocol = 0
 	TCP Protocol = 6
 	UDP Protocol = 17
@@ -56,15 +56,16 @@ type Service struct {
 	// be on this node. Connections to a Service's own address, or from local Pods, always keep
 	// their source.
 	PreserveSource bool
-	// External marks a frontend for clients outside the cluster. Their addresses are preserved even
-	// for an endpoint on another node, if that node is a Peer that returns replies.
+	// External marks a frontend for clients outside the cluster. The clients' addresses are
+	// preserved even for an endpoint on another node, if that node is a Peer that sends its replies
+	// back through this node.
 	External bool
 	// Sources, if not empty, lists the clients that may connect. Other connections are dropped.
 	Sources []netip.Prefix
 	// Silent drops connections instead of rejecting them when there are no Endpoints.
 	Silent bool
-	// Uncounted leaves the frontend out of Traffic. It is for probes, which would otherwise make
-	// every call walk the connection table.
+	// Uncounted leaves the frontend out of Traffic. It is meant for frontends that only receive
+	// probes. Otherwise, the probes would make every call to Traffic scan the conntrack table.
 	Uncounted bool
 }
 
@@ -78,12 +79,14 @@ type Pod struct {
 }
 
 // Peer is another node that forwards external connections to local Pods without changing the
-// client's address. Replies must return through it, because only it has the conntrack entry.
+// client's address. Replies must return through the Peer, because only the Peer has the conntrack
+// entry.
 type Peer struct {
 	Via  netip.Addr // next hop for replies
 	MACs [][6]byte  // source MAC addresses of its packets
-	// Blocks holds the Peer's Pod ranges, if it also returns replies for connections that this node
-	// forwards. Prefixes whose length is not BlockBits are ignored.
+	// Blocks holds the Peer's Pod ranges. It is set if the Peer, in turn, sends replies back
+	// through this node for connections that this node forwards. Prefixes whose length is not
+	// BlockBits are ignored.
 	Blocks []netip.Prefix
 }
 
@@ -96,18 +99,19 @@ type Config struct {
 	Services netip.Prefix
 	Resolver netip.Addr   // local DNS address, for this node and its Pods only; exempt from policies
 	Nodes    []netip.Addr // node addresses, which Pods reach without masquerading
-	// Tunnel is the UDP port that receives encapsulated Pod traffic, or 0 for none. Packets to it
-	// are dropped unless they come from Nodes.
+	// Tunnel is the UDP port that receives encapsulated Pod traffic, or 0 for none. Packets to this
+	// port are dropped unless they come from Nodes.
 	Tunnel uint16
-	// TunnelLink is the VXLAN interface, and Tunneled are the Nodes whose Pods are reached through
-	// it. The network between such nodes may drop Pod addresses, so Pods connect to them with this
-	// node's address, and this node connects to their Pods with its address in the tunnel.
+	// TunnelLink is the VXLAN interface, and Tunneled lists the Nodes whose Pods are reached
+	// through it. The network between this node and those nodes may drop packets with Pod
+	// addresses. Local Pods therefore connect to those nodes from this node's address, and this
+	// node connects to their Pods from its tunnel address.
 	TunnelLink string
 	Tunneled   []netip.Addr
 	// EncryptedLink, if set, is the only link on which packets from other nodes' Pods are accepted.
-	// Packets sent over it must have a Pod address or the link's own address as their source.
-	// Packets from local Pods to other nodes' addresses are masqueraded. If it is empty, any link
-	// may be used.
+	// Packets sent over this link must have a Pod address or the link's own address as their
+	// source. Packets from local Pods to other nodes' addresses are masqueraded. If EncryptedLink
+	// is empty, any link may be used.
 	EncryptedLink string
 	Peers         []Peer
 	// Floating lists the addresses that move between nodes. They serve only Services; the host's
@@ -118,8 +122,9 @@ type Config struct {
 	Policy    Policy
 	Aliases   []Alias
 	// Router, if valid, is the local address from which the HTTP router connects to its backends.
-	// Unlike the host's other connections, these are subject to the Policy of local Pods. Pods see
-	// RouterSource as their source, and other backends see the node's address.
+	// Unlike the host's other connections, the router's connections are subject to the Policy of
+	// local Pods. Pods see these connections as coming from RouterSource, and other backends see
+	// them as coming from the node's address.
 	Router       netip.Addr
 	RouterSource netip.Addr
 
@@ -132,8 +137,8 @@ type Policy struct {
 	Egress  map[netip.Addr]Class // by Pod address
 }
 
-// Class is a set of rules that allow traffic, and the replies to it. Everything else is dropped.
-// Pods with the same rules share a Class name.
+// Class is a set of rules that allow traffic and the replies to that traffic. Everything else is
+// dropped. Pods with the same rules share a Class name.
 type Class struct {
 	Name  string
 	Rules []Rule

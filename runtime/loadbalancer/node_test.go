@@ -121,7 +121,8 @@ func (m *testNode) pod(addr string) netns.NsHandle {
 
 func linkName(addr string) string { return "sk-p" + strings.ReplaceAll(addr[3:], ".", "") }
 
-// serve starts TCP and UDP servers in ns that reply with the client's address and name.
+// serve starts TCP and UDP servers in ns that reply with the client's address and the given server
+// name.
 func serve(t *testing.T, ns netns.NsHandle, addr, name string) {
 	t.Helper()
 	ln, err := inNS(t, ns, func() (net.Listener, error) { return net.Listen("tcp4", addr) })
@@ -242,6 +243,6 @@ func (m *testNode) set(table *Table, cfg Config) {
 	}
 	problems, err := table.Check(m.t.Context())
 	if err != nil || len(problems) > 0 {
-		m.t.Errorf("after Set: %v, %v", problems, err)
+		m.t.Errorf("Check() after Set = %v, %v, want no problems", problems, err)
 	}
 }

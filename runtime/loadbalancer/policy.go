@@ -9,8 +9,8 @@ import (
 	"github.com/google/nftables"
 )
 
-// syncNodeSets updates the sets that are recomputed in full on each change. That is affordable
-// because they hold only what concerns this node.
+// syncNodeSets updates the sets that are recomputed in full on each change. Recomputing them is
+// cheap, because they hold only entries that concern this node.
 func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) {
 	want := map[*nftables.Set]map[string][]byte{}
 	l := t.layout
@@ -74,8 +74,8 @@ func (t *Table) syncNodeSets(b *batch, cfg Config, change Change) {
 	}
 }
 
-// syncLocalPodSets updates the sets of local Pods. It builds keys only for the addresses of Pods
-// that differ from the previous list, which are few if both lists are in the same order.
+// syncLocalPodSets updates the sets of local Pods. It builds keys only for Pods that differ from
+// the previous list. If both lists are in the same order, there are few such Pods.
 func (t *Table) syncLocalPodSets(b *batch, pods []Pod) {
 	sets, old := []*nftables.Set{t.layout.localLinks, t.layout.localPods, t.layout.hairpin}, t.cfg.LocalPods
 	if t.elems[sets[0]] == nil { // the table is new

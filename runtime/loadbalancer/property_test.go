@@ -23,7 +23,7 @@ import (
 )
 
 // tableDump describes the behavior of a table in the kernel. It omits frontend and class numbers,
-// which depend on the table's history.
+// because they depend on the table's history.
 type tableDump struct {
 	Fronts map[string]string
 	Plain  map[string][]string // elements by set

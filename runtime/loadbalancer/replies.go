@@ -17,8 +17,8 @@ import (
 // dialed.
 
 // masqueradeExternal masquerades connections to external frontends if the replies would bypass this
-// node. That happens if the endpoint's node does not return replies, or if the client is a node or
-// Pod, which the endpoint's node reaches directly.
+// node. That happens if the endpoint's node does not send replies back through this node, or if the
+// client is a node or a Pod, because the endpoint's node reaches such clients directly.
 func (l *layout) masqueradeExternal(c *nftables.Conn, cfg Config) {
 	masquerade := func(extra ...expr.Any) {
 		rule := []expr.Any{
@@ -32,8 +32,8 @@ func (l *layout) masqueradeExternal(c *nftables.Conn, cfg Config) {
 	masquerade(append([]expr.Any{saddr(reg0)}, within(cfg.Pods, expr.CmpOpEq)...)...)
 }
 
-// returnReplies marks each external connection with the Peer that forwarded it, and sends its
-// replies to that Peer.
+// returnReplies marks each external connection with the Peer that forwarded it, and sends the
+// connection's replies to that Peer.
 func (l *layout) returnReplies(c *nftables.Conn, cfg Config) {
 	link := &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: reg0}
 	incoming := []expr.Any{
@@ -55,8 +55,8 @@ func matchReply(link expr.Any) []expr.Any {
 }
 
 // supportsDup reports whether the kernel supports the dup expression, which sends a packet to
-// another node regardless of its destination. It probes with a table that it deletes in the same
-// transaction.
+// another node regardless of the packet's destination. It tests for support by creating a table and
+// deleting it in the same transaction.
 func (t *Table) supportsDup() (bool, error) {
 	probe := &nftables.Table{Name: Name + "-probe", Family: nftables.TableFamilyIPv4}
 	t.conn.AddTable(probe)

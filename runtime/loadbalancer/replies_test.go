@@ -77,7 +77,7 @@ func TestClientAddressPreservedAcrossNodes(t *testing.T) {
 	}
 	for name, from := range map[string]netns.NsHandle{"Pod": localPod, "same node": a.ns, "other node": b.ns} {
 		if got, err := request(t, from, "tcp", "192.0.2.1:80"); err != nil || !strings.HasSuffix(got, "to web") {
-			t.Errorf("from %s: %q, %v", name, got, err)
+			t.Errorf("request from %s = %q, %v, want a reply from web", name, got, err)
 		}
 	}
 	conn, err := inNS(t, client, func() (net.Conn, error) { return net.Dial("tcp", "192.0.2.1:80") })

@@ -20,9 +20,10 @@ func (l *layout) routerRules(c *nftables.Conn, cfg Config) {
 	}
 	to := func(p netip.Prefix) []expr.Any { return append([]expr.Any{daddr(reg0)}, within(p, expr.CmpOpEq)...) }
 
-	// Pods and other hosts reach the address only through a frontend.
+	// Pods and other hosts can reach the router's address only through a frontend.
 	l.rule(c, l.guard, daddr(reg0), equal(router...), &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: reg0}, notEqual(linkKey("lo")...), drop())
-	// Otherwise an endpoint at a node port would carry the router's identity to another Service's Pods.
+	// Skip destination NAT for the router's connections. Otherwise a backend whose address is a
+	// node port would give the router's access to another Service's Pods.
 	l.rule(c, l.out, from([]expr.Any{accept()})...)
 
 	isNew := []expr.Any{&expr.Ct{Key: expr.CtKeySTATE, Register: reg0}, mask(4, number(expr.CtStateBitNEW)), notEqual(number(0)...)}

@@ -75,7 +75,7 @@ func TestRouter(t *testing.T) {
 		}
 	}
 	if got, err := m.dialAsRouter("192.0.2.1:7480", replyTimeout); !strings.HasSuffix(got, "to host") {
-		t.Errorf("router to a host-network Pod: got %q, %v", got, err)
+		t.Errorf("router to a host-network Pod: got %q, %v, want a reply from the host", got, err)
 	}
 	for _, addr := range []string{"127.0.0.1:7480", "169.254.53.80:7480", "192.0.2.1:30080"} {
 		if got, err := m.dialAsRouter(addr, replyTimeout); !errors.Is(err, syscall.ECONNREFUSED) {

@@ -77,9 +77,9 @@ func (l *layout) snatRules(c *nftables.Conn, cfg Config) {
 	l.rule(c, l.post, append(out, &expr.Masq{})...)
 }
 
-// masqueradeTunneled keeps Pod addresses off the network between nodes that use the tunnel. A
-// connection between a Pod and the other node's own address would otherwise bypass the tunnel in
-// one direction.
+// masqueradeTunneled keeps Pod addresses off the network between nodes that use the tunnel. Without
+// masquerading, a connection between a Pod on one node and the other node's own address would
+// bypass the tunnel in one direction.
 func (l *layout) masqueradeTunneled(c *nftables.Conn, cfg Config) {
 	l.rule(c, l.post, slices.Concat(
 		[]expr.Any{saddr(reg0)}, within(cfg.Pods, expr.CmpOpEq),
@@ -107,7 +107,8 @@ func (l *layout) guardRules(c *nftables.Conn, cfg Config) {
 	}
 	if cfg.Tunnel > 0 {
 		l.rule(c, l.input, l4proto(reg0), equal(byte(UDP)), dport(reg0), equal(binaryutil.BigEndian.PutUint16(cfg.Tunnel)...), saddr(reg0), notIn(l.nodes), drop())
-		// A Pod's packets to a node may be masqueraded, and would then pass that node's rule above.
+		// Do not forward a Pod's packets to another node's tunnel port. They may be masqueraded,
+		// and would then pass the check above on that node.
 		l.rule(c, l.forward, link(reg0), equal([]byte(podLinkPrefix)...), l4proto(reg0), equal(byte(UDP)), dport(reg0), equal(binaryutil.BigEndian.PutUint16(cfg.Tunnel)...),
 			daddr(reg0), inSet(l.nodes), drop())
 	}
@@ -130,8 +131,8 @@ func (l *layout) guardRules(c *nftables.Conn, cfg Config) {
 	}
 }
 
-// resolverRules restricts the resolver to this node and its Pods, and restricts Pods to the DNS
-// port at its address. Queries are not tracked, because a flood of them would fill the shared
+// resolverRules lets only this node and its Pods reach the resolver's address, and lets Pods reach
+// only the DNS port there. Queries bypass conntrack, because a flood of them would fill the shared
 // conntrack table.
 func (l *layout) resolverRules(c *nftables.Conn, resolver [4]byte) {
 	link := func() expr.Any { return &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: reg0} }

@@ -48,7 +48,7 @@ func assignSlots(s Service, before []netip.AddrPort) []netip.AddrPort {
 
 // sticky assigns endpoints to slots by rendezvous hashing (highest random weight; Thaler and
 // Ravishankar, 1998). Every node computes the same assignment, and removing an endpoint changes
-// only its own slots.
+// only the slots that it occupied.
 func sticky(endpoints []netip.AddrPort) []netip.AddrPort {
 	out := make([]netip.AddrPort, stickySlots)
 	for slot := range out {

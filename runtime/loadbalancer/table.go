@@ -23,13 +23,13 @@ type Table struct {
 	cfg    Config
 	ns     int    // network namespace descriptor; 0 for the calling thread's
 	port   uint32 // the netlink port ID of conn
-	inSync bool   // the kernel is believed to have what was last written
+	inSync bool   // the kernel's table is believed to match the last write
 
 	probed, hasDup bool // whether dup support was probed, and the result
 
 	writes    uint64 // number of full or partial writes
 	lastTally tally  // counters at the last call to Traffic
-	idleTally tally  // counters when no frontend last had a tracked connection
+	idleTally tally  // counters at the last time that no frontend had a tracked connection
 
 	frontends map[Frontend]*frontendState
 	next      uint32
@@ -87,9 +87,9 @@ func (t *Table) Remove() error {
 	return nil
 }
 
-// Set makes the table match cfg. If the kernel has what this process last wrote, only the
-// differences are written. Otherwise the table is replaced atomically, and established connections
-// are not affected.
+// Set makes the table match cfg. If the kernel's table still matches this process's last write,
+// only the differences are written. Otherwise the table is replaced atomically, and established
+// connections are not affected.
 func (t *Table) Set(ctx context.Context, cfg Config) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -380,7 +380,7 @@ func slotKey(id uint32, slot int) []byte { return join(number(id), number(uint32
 
 func endpoint(e netip.AddrPort) []byte { return join(addrKey(e.Addr()), portKey(e.Port())) }
 
-// batch collects elements, so that many share one message.
+// batch collects set elements, so that many of them are sent in one netlink message.
 type batch struct {
 	conn     *nftables.Conn
 	add, del map[*nftables.Set][]nftables.SetElement
@@ -397,7 +397,8 @@ func (b *batch) delete(s *nftables.Set, key, val []byte) {
 // perMessage limits the elements per message, because the length field has 16 bits.
 const perMessage = 256
 
-// flush sends deletions before additions, because a key may be in both.
+// flush sends the batch. Deletions are sent before additions, because a key may be both deleted and
+// added.
 func (b *batch) flush() error {
 	for s, list := range b.del {
 		for part := range slices.Chunk(list, perMessage) {

@@ -54,7 +54,7 @@ func TestServiceBalancesEndpoints(t *testing.T) {
 	// An endpoint can reach itself through its Service.
 	m.set(table, m.config(map[Frontend]Service{vip("10.96.0.7:80", TCP): {Endpoints: ports("10.64.0.2:8080")}}))
 	if got, err := request(t, m.pods["10.64.0.2"], "tcp", "10.96.0.7:80"); err != nil || !strings.HasSuffix(got, "to 10.64.0.2") {
-		t.Errorf("hairpin: %q, %v", got, err)
+		t.Errorf("hairpin request = %q, %v, want a reply from the client's own Pod", got, err)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestNodePort(t *testing.T) {
 	for _, from := range []netns.NsHandle{external, client, m.ns} {
 		for _, network := range []string{"tcp", "udp"} {
 			if got, err := request(t, from, network, "192.0.2.1:30080"); err != nil || !strings.HasSuffix(got, " to web") {
-				t.Errorf("%s: %q, %v", network, got, err)
+				t.Errorf("%s request to the node port = %q, %v, want a reply from web", network, got, err)
 			}
 		}
 	}
@@ -181,7 +181,8 @@ func TestWatchAndRepair(t *testing.T) {
 	defer conn.Close()
 	changed := make(chan struct{}, 16)
 	go func() { _ = table.Watch(t.Context(), func() { changed <- struct{}{} }) }()
-	// Wait until Watch has subscribed, which cannot be checked once the table is deleted.
+	// Wait until Watch has subscribed. This check needs the table, so it must run before the table
+	// is deleted.
 	for subscribed, deadline := false, time.After(replyTimeout); !subscribed; {
 		run(t, m.ns, "nft add counter ip skein x; nft delete counter ip skein x")
 		select {
@@ -211,11 +212,11 @@ func TestWatchAndRepair(t *testing.T) {
 				t.Fatal("Watch did not report the change")
 			}
 			if repaired, err := table.Repair(t.Context()); err != nil || !repaired {
-				t.Fatalf("repair: %v, %v", repaired, err)
+				t.Fatalf("Repair() = %v, %v, want true", repaired, err)
 			}
 			wantReply(t, client, "tcp", "10.96.0.7:80", "10.64.0.1 to web")
 			if problems, err := table.Check(t.Context()); err != nil || len(problems) > 0 {
-				t.Errorf("after the repair: %v, %v", problems, err)
+				t.Errorf("Check() after Repair = %v, %v, want no problems", problems, err)
 			}
 		})
 	}
@@ -228,7 +229,7 @@ func TestWatchAndRepair(t *testing.T) {
 	for !strings.Contains(all, "still here") {
 		n, err := conn.Read(buf)
 		if all += string(buf[:n]); err != nil {
-			t.Fatalf("established connection: %q, %v", all, err)
+			t.Fatalf("the established connection broke after reading %q: %v", all, err)
 		}
 	}
 }
@@ -318,7 +319,7 @@ func TestResolverIsLocalOnly(t *testing.T) {
 		for _, network := range []string{"udp", "tcp"} {
 			wantReply(t, client, network, "169.254.53.53:53", "10.64.0.1 to resolver")
 			if got, err := request(t, m.ns, network, "169.254.53.53:53"); err != nil || !strings.HasSuffix(got, "to resolver") {
-				t.Errorf("%s from the node while the Pod is %s: %q, %v", network, desc, got, err)
+				t.Errorf("%s query from the node while the Pod is %s: got %q, %v, want a reply from the resolver", network, desc, got, err)
 			}
 		}
 	}
@@ -337,7 +338,7 @@ func TestResolverIsLocalOnly(t *testing.T) {
 	defer k.Close()
 	flows, err := k.flows()
 	if err != nil || len(flows) == 0 {
-		t.Fatalf("flows() = %v, %v", flows, err)
+		t.Fatalf("flows() = %v, %v, want at least one flow", flows, err)
 	}
 	for _, a := range flows {
 		if a.replySrc.Addr().String() == "169.254.53.53" {

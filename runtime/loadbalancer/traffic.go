@@ -21,12 +21,13 @@ type Traffic struct {
 	Open uint64
 }
 
-// tally changes whenever a frontend gets a connection. It includes the number of writes, because a
-// write may reset the counters.
+// tally summarizes all counters, and changes whenever a frontend gets a connection. It includes the
+// number of table writes, because a write may reset the counters.
 type tally struct{ writes, total uint64 }
 
-// Traffic returns the counters of all frontends. The kernel always counts. Unless all frontends are
-// idle, a call walks the conntrack hash table, which takes 30ms per million buckets.
+// Traffic returns the counters of all frontends. The kernel counts connections whether or not
+// Traffic is called. Unless all frontends are idle, a call scans the conntrack hash table, and the
+// scan takes 30ms per million buckets.
 func (t *Table) Traffic(ctx context.Context) (map[Frontend]Traffic, error) {
 	t.mu.Lock()
 	out, now, err := t.readCounters(ctx)

@@ -64,7 +64,7 @@ func TestTrafficAfterIdle(t *testing.T) {
 			}
 		}
 		if got := table.idleTally == table.lastTally; got != idle {
-			t.Fatalf("considered idle = %t", got)
+			t.Fatalf("considered idle = %t, want the opposite", got)
 		}
 	}
 	wantStable(Traffic{}, true)
@@ -98,7 +98,7 @@ func TestTrafficSurvivesTableReplacement(t *testing.T) {
 	m.set(next, m.config(map[Frontend]Service{web: svc, other: svc, port: svc}))
 	want := map[Frontend]Traffic{web: {Open: 2}, other: {}, port: {Open: 1}}
 	if got, err := next.Traffic(t.Context()); err != nil || !maps.Equal(got, want) {
-		t.Errorf("got %v, %v; want %v", got, err, want)
+		t.Errorf("connection counts = %v, %v; want %v", got, err, want)
 	}
 }
 
@@ -116,7 +116,7 @@ func TestOpenByEndpoint(t *testing.T) {
 	check := func(want map[netip.Addr]uint64) {
 		t.Helper()
 		if got, err := table.OpenByEndpoint(t.Context()); err != nil || !maps.Equal(got, want) {
-			t.Errorf("got %v, %v; want %v", got, err, want)
+			t.Errorf("connection counts = %v, %v; want %v", got, err, want)
 		}
 	}
 	check(nil)

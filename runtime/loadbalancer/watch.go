@@ -66,8 +66,8 @@ func affectsTable(data []byte) bool {
 }
 
 // isOwnTransaction reports whether this process made a transaction. The kernel reports both the
-// socket and the thread. The thread alone is not enough, because it may have exited, as threads
-// that create namespaces do.
+// socket and the thread that made it. Checking the thread alone is not enough, because the thread
+// may have exited; threads that create namespaces always do.
 func (t *Table) isOwnTransaction(m netlink.Message) bool {
 	return m.Header.PID == t.port || attribute(m.Data, unix.NFTA_GEN_PROC_PID, func(a *netlink.AttributeDecoder) bool {
 		_, err := os.Stat("/proc/self/task/" + strconv.FormatUint(uint64(a.Uint32()), 10))
@@ -75,8 +75,8 @@ func (t *Table) isOwnTransaction(m netlink.Message) bool {
 	})
 }
 
-// portID returns the port ID of a socket, which the kernel includes in notifications of the
-// socket's changes.
+// portID returns the netlink port ID of a socket. The kernel includes this ID in notifications
+// about changes that were made through the socket.
 func portID(c *netlink.Conn) (port uint32, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {

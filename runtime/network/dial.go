@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Dial connects from inside a network namespace. The host must be an IP address or localhost; names
-// are not resolved. The thread is in the namespace only while it creates the socket, so an
-// unresponsive peer does not tie it up.
+// Dial connects from inside a network namespace. The host in address must be an IP address or
+// localhost; names are not resolved. The calling thread is in the namespace only while it creates
+// the socket, so an unresponsive peer does not tie up the thread.
 func (p *Namespaces) Dial(ctx context.Context, name, network, address string) (net.Conn, error) {
 	switch network {
 	case "tcp", "tcp4", "tcp6", "udp", "udp4", "udp6":
@@ -66,8 +66,8 @@ func (p *Namespaces) dial(ctx context.Context, name, network, address string) (n
 	}
 	sockets := 0
 	d := net.Dialer{Control: func(string, string, syscall.RawConn) error {
-		// Go creates a second socket after a self-connect or if no port was available. By then it
-		// would be created in the host's namespace.
+		// Go creates a second socket after a self-connect or if no port was available. The thread
+		// has left the Pod's namespace by then, so that socket would be in the host's namespace.
 		if sockets++; sockets > 1 {
 			return errSecondSocket
 		}
@@ -80,7 +80,8 @@ func (p *Namespaces) dial(ctx context.Context, name, network, address string) (n
 
 var errSecondSocket = errors.New("no listener at this address")
 
-// Do calls f on a thread in the named network namespace. Sockets that f opens stay in it.
+// Do calls f on a thread in the named network namespace. Sockets that f opens remain in that
+// namespace.
 func (p *Namespaces) Do(name string, f func() error) error {
 	ns, err := os.Open(p.Path(name, Net))
 	if err != nil {

@@ -14,24 +14,25 @@ import (
 )
 
 const (
-	// minPollInterval is the time between two polls. While connections are pending it doubles up to
-	// maxPollInterval, because listing all connections takes the kernel 3ms: it scans those of
-	// every namespace on the host.
+	// minPollInterval is the time between two polls. While connections are pending, the interval
+	// doubles up to maxPollInterval. Polls are not free: the kernel scans the connections of every
+	// namespace on the host, and that takes 3ms.
 	minPollInterval = 5 * time.Millisecond
 	maxPollInterval = 40 * time.Millisecond
 	// pollPauseFactor is the minimum ratio of the pause after a poll to the poll's duration. With
 	// 100,000 connections a poll is slow, and the host must stay responsive.
 	pollPauseFactor = 4
-	// responseTimeout is how long a connection without a response is waited for, counted from the
-	// last data received or from its start.
+	// responseTimeout is how long WaitIdle waits for the server to respond on a connection. It is
+	// counted from the last data received, or from the start of the connection.
 	responseTimeout = 2 * time.Second
 )
 
 // WaitIdle waits until the TCP servers in a network namespace have caught up: no connection is
-// waiting to be accepted, and every client has had a response to all that it sent. A program that
-// is told to stop drops such clients, deliberately or not. Go's http.Server, for example, drops
-// requests that it has read but not started to handle. Since a response can take arbitrarily long,
-// a request that was read more than responseTimeout ago counts as being handled.
+// waiting to be accepted, and every client has received a response to everything that it sent. A
+// program that is stopped earlier drops the waiting clients, deliberately or not. Go's http.Server,
+// for example, drops requests that it has read but not started to handle. A response can take
+// arbitrarily long, so WaitIdle assumes that a request is being handled once it was read more than
+// responseTimeout ago.
 func (p *Namespaces) WaitIdle(ctx context.Context, name string) error {
 	ns, err := netns.GetFromPath(p.Path(name, Net))
 	if err != nil {
@@ -74,11 +75,12 @@ type tcpSocket struct {
 	port    uint16 // local port
 	id      uint64 // socket cookie; never reused
 	queued  uint32 // accept queue length if listening, else unread bytes
-	settled bool   // sent data last, or received none for responseTimeout
+	settled bool   // see isSettled
 }
 
-// hasPending reports whether any connection still has to be waited for. It adds the IDs of settled
-// sockets to settled. They stay settled, because keep-alive connections keep sending new requests.
+// hasPending reports whether WaitIdle must keep waiting for any connection. It adds the IDs of
+// settled sockets to settled. A socket stays settled even if a new request arrives, because a busy
+// keep-alive connection would otherwise delay WaitIdle forever.
 func hasPending(all []tcpSocket, settled map[uint64]bool) bool {
 	listenPorts, pending := map[uint16]bool{}, false
 	for _, s := range all {
@@ -111,7 +113,8 @@ const (
 	connected = 1<<netlink.TCP_SYN_RECV | 1<<netlink.TCP_ESTABLISHED | 1<<netlink.TCP_CLOSE_WAIT
 )
 
-// From linux/inet_diag.h. This is the older request, the only one that covers both IPv4 and IPv6.
+// From linux/inet_diag.h. This is the older request format; only this format covers both IPv4 and
+// IPv6 in one request.
 const (
 	diagGet     = 18 // TCPDIAG_GETSOCK
 	diagRequest = 60 // size of struct inet_diag_req

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// isIdle reports whether WaitIdle returns for the current connections. The timeout is short only
-// while a request is pending, since WaitIdle would otherwise outlast responseTimeout.
+// isIdle reports whether WaitIdle returns for the current connections. While a request is pending
+// it uses a short timeout, because WaitIdle would otherwise succeed after responseTimeout.
 func isIdle(t *testing.T, p *Namespaces, name string) bool {
 	t.Helper()
 	timeout := time.Minute
@@ -153,7 +153,7 @@ func TestWaitIdleIgnoresOutgoingConnections(t *testing.T) {
 	dialAndSend(t, p, "") // the client never reads the response
 	respond(t, accept(t, ln))
 	if !isIdle(t, p, "a") {
-		t.Error("not idle")
+		t.Error("WaitIdle() timed out, want the namespace to be idle")
 	}
 }
 
@@ -168,7 +168,7 @@ func TestWaitIdleIgnoresUnreadFIN(t *testing.T) {
 	readN(t, client, 3)
 	_ = client.Close()
 	if !isIdle(t, p, "a") {
-		t.Error("not idle")
+		t.Error("WaitIdle() timed out, want the namespace to be idle")
 	}
 }
 

@@ -18,8 +18,8 @@ import (
 
 // Each Pod is connected by a veth pair, and the host routes its packets. There is no bridge, so
 // traffic between two Pods on one node passes the same rules as all other traffic, and Pods cannot
-// reach each other at layer 2. A Pod has one address and one neighbor, Gateway, which is the same
-// for all Pods.
+// reach each other at layer 2. A Pod has one address and one neighbor, Gateway. All Pods use the
+// same Gateway address.
 const (
 	// LinkPrefix is the name prefix of the host end of every Pod link.
 	LinkPrefix  = "sk-p"
@@ -50,9 +50,9 @@ func LinkName(pod string) string {
 	return LinkPrefix + fmt.Sprintf("%011x", h.Sum64()&(1<<44-1))
 }
 
-// setupLink gives a pinned network namespace its link, address and default route. It leaves correct
-// state alone, and re-creates an incomplete pair. The link's alias is set last, so that a
-// half-configured link is never mistaken for a complete one.
+// setupLink gives a pinned network namespace its link, address and default route. It does not
+// change a link that is already correct, and re-creates an incomplete veth pair. The link's alias
+// is set last, so that a half-configured link is never mistaken for a complete one.
 func (p *Namespaces) setupLink(s Spec) error {
 	if !s.Address.Is4() {
 		return fmt.Errorf("invalid Pod address %s", s.Address)
@@ -88,7 +88,8 @@ func (p *Namespaces) setupLink(s Spec) error {
 	return nil
 }
 
-// linkAlias returns the alias of a fully configured link, which identifies its Pod and address.
+// linkAlias returns the alias of a fully configured link. The alias identifies the Pod and its
+// address.
 func linkAlias(s Spec) string {
 	return "skein " + s.Name + " " + s.Address.String()
 }
@@ -124,8 +125,8 @@ func (p *Namespaces) createPair(host *netlink.Handle, s Spec, name string) (netl
 	return link, p.awaitUp(s.Name)
 }
 
-// carrierTimeout limits the wait for the kernel to notice that both ends are up, which is usually
-// immediate. Packets that the Pod sends before that are lost.
+// carrierTimeout limits the wait for the kernel to notice that both ends are up. This usually
+// happens immediately, but packets that the Pod sends earlier are lost.
 const carrierTimeout = 500 * time.Millisecond
 
 func (p *Namespaces) awaitUp(name string) error {
@@ -139,11 +140,12 @@ func (p *Namespaces) awaitUp(name string) error {
 				return err
 			}
 		}
-		return nil // it will come up on its own
+		return nil // the link will come up eventually
 	})
 }
 
-// bringUp brings both ends of an existing pair up, which preserves the connections that use it.
+// bringUp brings both ends of an existing pair up. Unlike re-creating the pair, this preserves the
+// Pod's connections.
 func (p *Namespaces) bringUp(host *netlink.Handle, link netlink.Link, s Spec) error {
 	err := p.withPodEnd(s.Name, func(h *netlink.Handle, end netlink.Link) error { return configurePodEnd(h, end, s.Address) })
 	if err != nil {
@@ -155,7 +157,7 @@ func (p *Namespaces) bringUp(host *netlink.Handle, link netlink.Link, s Spec) er
 	return p.awaitUp(s.Name)
 }
 
-// hardenLink sets the sysctls that restrict a Pod to its own source address and to IPv4.
+// hardenLink sets the sysctls that let a Pod use only IPv4 and only its own source address.
 func hardenLink(link string) error {
 	for path, value := range map[string]string{
 		"ipv4/conf/" + link + "/rp_filter":        "1",

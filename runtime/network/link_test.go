@@ -123,7 +123,7 @@ func TestMTUChangeKeepsLink(t *testing.T) {
 		}
 		_ = p.withPodEnd("a", func(_ *netlink.Handle, end netlink.Link) error {
 			if end.Attrs().MTU != 1400 {
-				t.Errorf("the Pod's end has MTU %d", end.Attrs().MTU)
+				t.Errorf("the Pod's end has MTU %d, want 1400", end.Attrs().MTU)
 			}
 			return nil
 		})
@@ -202,7 +202,7 @@ func TestSpoofedPodAddressIsDropped(t *testing.T) {
 			t.Error(err)
 		}
 		if got := send(t, p, "a", "b", "10.64.0.2"); !strings.HasPrefix(got, "nothing") {
-			t.Errorf("b received %q", got)
+			t.Errorf("b received %q, want the spoofed packet dropped", got)
 		}
 	})
 }

@@ -90,7 +90,7 @@ type Listening struct {
 	Port     uint16
 	Program  string // process name
 	Cgroup   string // path relative to the cgroup root; empty if unknown
-	Own      bool   // the calling process or the router has the socket
+	Own      bool   // the socket belongs to the calling process or the router
 }
 
 // socket is one listening socket.
@@ -170,7 +170,8 @@ func (l *Listeners) list(match func(uint8, netip.AddrPort) bool, protocols ...ui
 	return slices.CompactFunc(out, func(a, b Listening) bool { return byPort(a, b) == 0 }), nil
 }
 
-// resolvePrograms finds the owners of new sockets. It scans all processes only if there are any.
+// resolvePrograms finds the owners of new sockets. It scans the processes only if there are new
+// sockets.
 func (l *Listeners) resolvePrograms(found []socket) {
 	programs, missing := map[uint32]program{}, map[string]uint32{}
 	for _, s := range found {
@@ -180,15 +181,16 @@ func (l *Listeners) resolvePrograms(found []socket) {
 		}
 	}
 	l.programs = programs
-	// One scan can miss a socket that moves between processes. After two, its process has exited
-	// or the kernel owns it.
+	// One scan can miss a socket that moves between processes. If two scans miss a socket, its
+	// process has exited or the kernel owns it.
 	for i := 0; i < 2 && len(missing) > 0; i++ {
 		scanProcesses(missing, programs)
 		maps.DeleteFunc(missing, func(_ string, inode uint32) bool { return programs[inode].name != "" })
 	}
 }
 
-// scanProcesses records the programs that have the given sockets, which are keyed by link target.
+// scanProcesses records the programs that own the given sockets. The keys of sockets are the
+// targets of the links in /proc/PID/fd.
 func scanProcesses(sockets map[string]uint32, programs map[uint32]program) {
 	self, _ := os.Readlink("/proc/self")         // if it fails, so does everything below
 	fds, _ := filepath.Glob("/proc/[0-9]*/fd/*") // fails only for a malformed pattern
@@ -204,8 +206,8 @@ func scanProcesses(sockets map[string]uint32, programs map[uint32]program) {
 	}
 }
 
-// cgroupPath returns the longest cgroup path of a process. With cgroup v1, its group may be missing
-// from some hierarchies.
+// cgroupPath returns the longest cgroup path of a process. With cgroup v1, the process's cgroup may
+// exist in only some of the hierarchies.
 func cgroupPath(pid string) (path string) {
 	text, _ := os.ReadFile(filepath.Join("/proc", pid, "cgroup")) // the process may have exited
 	for line := range strings.Lines(string(text)) {

@@ -58,19 +58,19 @@ func TestListener(t *testing.T) {
 			target := netip.AddrPortFrom(netip.MustParseAddr(tt.query), port)
 			owner, err := Listener(protocol, target, netip.MustParseAddr("192.0.2.9"))
 			if err != nil || (owner != "") != tt.want {
-				t.Errorf("%s listener at %s, query for %s: got %q, %v", tt.network, addr, tt.query, owner, err)
+				t.Errorf("%s listener at %s, query for %s: Listener() = %q, %v, want an owner only if the addresses overlap", tt.network, addr, tt.query, owner, err)
 			}
 			if want := fmt.Sprintf("(process %d)", os.Getpid()); tt.want && !strings.HasSuffix(owner, want) {
 				t.Errorf("got %q, want suffix %s", owner, want)
 			}
 			if owner, err := Listener(other, target); owner != "" || err != nil {
-				t.Errorf("other protocol: got %q, %v", owner, err)
+				t.Errorf("Listener() for the other protocol = %q, %v, want no owner", owner, err)
 			}
 			if err := closeSocket(); err != nil {
 				t.Error(err)
 			}
 			if owner, err := Listener(protocol, target); owner != "" || err != nil {
-				t.Errorf("after closing: got %q, %v", owner, err)
+				t.Errorf("Listener() after closing the socket = %q, %v, want no owner", owner, err)
 			}
 		}
 	})
@@ -87,7 +87,7 @@ func TestListenersOnPorts(t *testing.T) {
 			t.Error(err)
 			return
 		}
-		// A process is named after the link that it was started through.
+		// A process takes its name from the symlink that it was started through.
 		dir := t.TempDir()
 		for i, name := range []string{RouterProcess, "nginx", ""} {
 			l, err := net.Listen("tcp4", fmt.Sprint("127.0.0.1:", 4000+i))
@@ -97,7 +97,7 @@ func TestListenersOnPorts(t *testing.T) {
 			}
 			defer l.Close()
 			if name == "" {
-				continue // it stays in this process
+				continue // this process keeps the socket
 			}
 			file, err := l.(*net.TCPListener).File()
 			cmd := exec.Command(filepath.Join(dir, name), "60")

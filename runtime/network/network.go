@@ -28,7 +28,7 @@ const (
 	Net Kind = "net"
 	IPC Kind = "ipc"
 	UTS Kind = "uts"
-	// User is pinned for a Pod with its own user namespace, which then owns the Pod's other
+	// User is pinned for a Pod with its own user namespace. That namespace owns the Pod's other
 	// namespaces.
 	User Kind = "user"
 	// PID is pinned with [Namespaces.Pin] for a Pod whose containers share a process namespace.
@@ -86,8 +86,8 @@ type Spec struct {
 	Hostname   string
 	Domainname string
 	Host       bool // use the host's network instead of pinning one
-	// Users is the host UID and GID that root maps to, at the start of a range of UserCount IDs. If
-	// it is 0, there is no user namespace.
+	// Users is the host UID and GID that root in the Pod maps to. It is the start of a range of
+	// UserCount IDs. If it is 0, there is no user namespace.
 	Users uint32
 	// Address is the Pod's IPv4 address on the cluster network. If it is zero, the Pod has only a
 	// loopback interface. MTU is the MTU of its link in bytes, or 0 for the kernel's default.
@@ -116,8 +116,8 @@ func (s Spec) flags() uintptr {
 }
 
 // Set ensures that the namespaces are pinned and, if s has an address, that the network is
-// connected. It leaves correct state alone. If any namespace of the set is missing, it re-creates
-// all of them.
+// connected. It does not change anything that is already correct. If any of the Pod's namespaces is
+// missing, it re-creates all of them.
 func (p *Namespaces) Set(s Spec) error {
 	if s.Name == "" || s.Name != filepath.Base(s.Name) || strings.HasPrefix(s.Name, ".") {
 		return fmt.Errorf("invalid namespace name %q", s.Name)
@@ -170,14 +170,15 @@ func (p *Namespaces) create(s Spec) (err error) {
 	})
 }
 
-// onThrowawayThread runs f on a thread that exits afterwards, so f may leave it in any namespace.
-// It never uses the main thread, which cannot exit and which /proc/self refers to.
+// onThrowawayThread runs f on a thread that exits afterwards, so f may leave the thread in any
+// namespace. It never uses the main thread, because the main thread cannot exit and /proc/self
+// refers to it.
 func onThrowawayThread(f func() error) error {
 	done := make(chan error)
 	go func() {
 		runtime.LockOSThread()
 		if unix.Gettid() == unix.Getpid() {
-			done <- onThrowawayThread(f) // this thread is locked, so the call gets another
+			done <- onThrowawayThread(f) // this thread is locked, so the call runs on another thread
 			runtime.UnlockOSThread()
 			return
 		}
@@ -289,7 +290,7 @@ func (p *Namespaces) Remove(name string) error {
 	return os.RemoveAll(filepath.Join(p.dir, name))
 }
 
-// List returns the names of all sets, complete or not.
+// List returns the names of all pinned sets of namespaces, including incomplete sets.
 func (p *Namespaces) List() ([]string, error) {
 	entries, err := os.ReadDir(p.dir)
 	if err != nil {

@@ -103,7 +103,7 @@ func TestSetPinsNamespaces(t *testing.T) {
 	}
 	own, err := os.Hostname()
 	if err != nil || own == "web-1" {
-		t.Errorf("host's hostname = %q, %v", own, err)
+		t.Errorf("host's hostname = %q, %v, want it unchanged", own, err)
 	}
 }
 
@@ -229,7 +229,7 @@ func TestDialUsesPodNamespace(t *testing.T) {
 			}
 			defer c.Close()
 			if got, err := io.ReadAll(c); err != nil || string(got) != "from the pod" {
-				t.Errorf("read %q, %v", got, err)
+				t.Errorf("read %q, %v, want the reply from the Pod", got, err)
 			}
 		})
 	}
@@ -282,7 +282,8 @@ func TestDialErrors(t *testing.T) {
 	}
 }
 
-// Root in the user namespace is unprivileged on the host, and the user namespace owns the others.
+// Root in the user namespace is unprivileged on the host, and the user namespace owns the Pod's
+// other namespaces.
 func TestUserNamespace(t *testing.T) {
 	const base = 0x70010000
 	p := open(t)
@@ -317,7 +318,7 @@ func TestUserNamespace(t *testing.T) {
 	inside(t, p, "pod", []Kind{Net, UTS}, func() error {
 		var name unix.Utsname
 		if err := unix.Uname(&name); err != nil || unix.ByteSliceToString(name.Nodename[:]) != "web-1" {
-			t.Errorf("hostname %q, %v", name.Nodename, err)
+			t.Errorf("hostname = %q, %v, want web-1", name.Nodename, err)
 		}
 		if l, err := net.Interfaces(); err != nil || len(l) != 1 || l[0].Flags&net.FlagUp == 0 {
 			t.Errorf("interfaces %v, %v; want lo, up", l, err)

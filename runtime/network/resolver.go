@@ -18,8 +18,8 @@ import (
 const resolverTable = "skein-resolver"
 
 // redirectDNS lets a Pod reach a nameserver at a loopback address, as Docker containers do. The
-// kernel translates both directions, so no proxy is needed. An existing table is left alone,
-// because it is written atomically.
+// kernel translates both directions, so no proxy is needed. An existing table is not rewritten: the
+// table is written atomically, so it is complete.
 func (p *Namespaces) redirectDNS(name string, redirect container.Redirect) error {
 	if !redirect.From.Is4() || !redirect.From.IsLoopback() || !redirect.To.Is4() {
 		return fmt.Errorf("invalid DNS redirect from %s to %s", redirect.From, redirect.To)

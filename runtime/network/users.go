@@ -13,14 +13,17 @@ import (
 // UserCount is the number of UIDs and GIDs in a user namespace.
 const UserCount = 1 << 16
 
-// WithUsers starts a process in a new user namespace whose root is the host's user base, and calls
-// f with its PID. flags are clone(2) flags for further namespaces, which the user namespace owns.
-// The process is stopped before its first instruction and killed when f returns; namespaces that f
-// has pinned or opened survive. The host's root user owns the user namespace, and so has all
-// capabilities in it, even those that it lacks outside.
+// WithUsers starts a process in a new user namespace, in which root maps to the host UID and GID
+// base, and calls f with the process's PID. flags are clone(2) flags for further namespaces; the
+// user namespace owns them. The process is stopped before its first instruction and killed when f
+// returns. Namespaces that f has pinned or opened survive.
+//
+// The host's root user owns the user namespace. It therefore has all capabilities there, even those
+// that it lacks outside the namespace.
 func WithUsers(base uint32, flags uintptr, f func(pid int) error) error {
 	ids := []syscall.SysProcIDMap{{ContainerID: 0, HostID: int(base), Size: UserCount}}
-	// The tracer of a process is a thread, so this goroutine must stay on it.
+	// ptrace attaches the child to the thread that started it, so this goroutine must stay on that
+	// thread.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	p, err := os.StartProcess("/proc/self/exe", []string{"namespaces"}, &os.ProcAttr{Env: []string{}, Sys: &syscall.SysProcAttr{

@@ -11,9 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WatchLinks calls broken with the name of a Pod link that is deleted or down, or with the address
-// of a Pod whose route is deleted, until ctx is done. Set repairs either. broken is also called for
-// Pods that are being removed. If WatchLinks returns an error, events may have been missed.
+// WatchLinks watches Pod links and routes until ctx is done. It calls broken with the name of a Pod
+// link that is deleted or down, or with the address of a Pod whose route is deleted. Calling Set
+// repairs both problems. broken is also called for Pods that are being removed. If WatchLinks
+// returns an error, events may have been missed.
 func WatchLinks(ctx context.Context, broken func(link string, addr netip.Addr)) error {
 	links, routes := make(chan netlink.LinkUpdate, 64), make(chan netlink.RouteUpdate, 64)
 	failed := make(chan error, 8)

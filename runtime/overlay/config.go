@@ -87,7 +87,7 @@ func resolveBlocks(c *Config) (blocks [][]netip.Prefix, errs []error) {
 			case i < 0:
 				kept = append(kept, b)
 			case kept[i].peer != b.peer || kept[i].block != b.block: // a duplicate from the same node is harmless
-				errs = append(errs, fmt.Errorf("block %s of %s conflicts with %s, which has %s", b.block, b.owner, kept[i].owner, kept[i].block))
+				errs = append(errs, fmt.Errorf("block %s of %s conflicts with block %s of %s", b.block, b.owner, kept[i].block, kept[i].owner))
 			}
 		}
 	}
@@ -100,7 +100,8 @@ func resolveBlocks(c *Config) (blocks [][]netip.Prefix, errs []error) {
 }
 
 // overlap reports whether any two claims overlap. After sorting, overlapping claims are adjacent.
-// This is the fast check; finding the conflicting owners is slow but rarely needed.
+// resolveBlocks runs this fast check first, because finding the conflicting owners is slow and
+// rarely needed.
 func overlap(claims []claim) bool {
 	order := make([]netip.Prefix, len(claims))
 	for i, c := range claims {

@@ -300,7 +300,7 @@ func checkInSync(tb testing.TB, nodes ...*testNS) {
 	for i, m := range nodes {
 		found, err := m.f.Check(tb.Context())
 		if err != nil || len(found) > 0 {
-			tb.Errorf("node %d: Check() = %q, %v", i, found, err)
+			tb.Errorf("node %d: Check() = %q, %v, want no problems", i, found, err)
 		}
 	}
 }

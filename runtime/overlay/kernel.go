@@ -23,7 +23,7 @@ type kernelState struct {
 	forwards  map[mac]netip.Addr
 	// foreign holds the keys of other programs' routes that a plan could conflict with.
 	foreign map[routeKey]bool
-	// extra holds the overlay's routes whose key duplicates one in routes.
+	// extra holds the overlay's routes that have the same key as an entry in routes.
 	extra []route
 }
 
@@ -103,8 +103,8 @@ func (f *Fabric) readLink(current *kernelState, want plan, link netlink.Link) er
 	return nil
 }
 
-// tunnelFromLink describes a VXLAN link. For any other link it returns an empty tunnel, which
-// matches no plan.
+// tunnelFromLink describes a VXLAN link. For any other link it returns an empty tunnel, so that the
+// link matches no plan.
 func tunnelFromLink(link netlink.Link) *tunnel {
 	v, ok := link.(*netlink.Vxlan)
 	if !ok || v.Learning || v.FlowBased || v.VtepDevIndex != 0 || v.Group != nil || len(v.HardwareAddr) != 6 {

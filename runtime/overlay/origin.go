@@ -12,14 +12,14 @@ import (
 // reply back to the peer regardless of the reply's destination.
 type Origin struct {
 	Peer string
-	Via  netip.Addr // first address of the peer's first block, which is routed to the peer
+	Via  netip.Addr // first address of the peer's first block; it is routed to the peer
 	MACs [][6]byte
 }
 
-// Origins returns the peers whose packets can be identified by MAC address and that can be sent
-// arbitrary replies: those on the same link and those behind a VXLAN tunnel. It excludes WireGuard
-// peers, because WireGuard passes only Pod addresses, and peers behind a gateway, which forwards by
-// destination only.
+// Origins returns the peers whose packets can be identified by MAC address, and that can be sent
+// replies with any destination. These are the peers on the same link and the peers behind a VXLAN
+// tunnel. WireGuard peers are excluded, because WireGuard passes only Pod addresses. Peers behind a
+// gateway are excluded, because the gateway forwards by destination only.
 func (f *Fabric) Origins() []Origin {
 	f.mu.Lock()
 	defer f.mu.Unlock()

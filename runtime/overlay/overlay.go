@@ -46,8 +46,8 @@ const (
 	Auto Mode = "auto"
 	// Tunnel uses VXLAN for every peer.
 	Tunnel Mode = "tunnel"
-	// Direct uses plain routes for every peer. A peer that is not on-link is reached through its
-	// gateway, which must then have routes to the peer's Blocks.
+	// Direct uses plain routes for every peer. A peer that is not on-link is reached through a
+	// gateway. That gateway must have routes to the peer's Blocks.
 	Direct Mode = "direct"
 )
 
@@ -57,16 +57,16 @@ type Peer struct {
 	// Addr is the node's address on the underlying network. The address of Config.Self may be
 	// behind 1:1 NAT.
 	Addr netip.Addr
-	// Blocks are the node's Pod ranges, which no other node shares. The first address of the first
-	// block is the node's address inside tunnels. It is never assigned to a Pod, and all nodes must
-	// be given the same first block.
+	// Blocks are the node's Pod ranges; no other node shares them. The first address of the first
+	// block is the node's address inside tunnels, and is never assigned to a Pod. Every node's
+	// Config must therefore list the same block first for this node.
 	Blocks []netip.Prefix
 	// Key is the node's WireGuard public key, or zero if it has none.
 	Key [32]byte
 	// Tunnel selects VXLAN for this peer in mode Auto even if it is on-link.
 	Tunnel bool
-	// Probe is an optional address on the peer that is routed through VXLAN even if its Blocks are
-	// routed directly, so that the tunnel can be tested before it is used.
+	// Probe is an optional address on the peer. It is routed through VXLAN even if the peer's
+	// Blocks are routed directly, so that the tunnel can be tested before it is used.
 	Probe netip.Addr
 }
 
@@ -74,11 +74,12 @@ type Peer struct {
 type Config struct {
 	Mode Mode // defaults to Auto
 	Self Peer
-	// Pods contains all blocks. Addresses in it that belong to no peer are unreachable, so Pod
-	// traffic never leaves by the default route.
+	// Pods is the range that contains all blocks. Addresses in this range that belong to no peer
+	// are unreachable, so Pod traffic never leaves by the default route.
 	Pods netip.Prefix
-	// Services, if valid, gets a route unless one already covers it. A local process's packet needs
-	// a route before its destination is translated.
+	// Services is the range of Service addresses. If it is valid, a route is added for it unless an
+	// existing route covers it. The kernel needs a route for a local process's packet before it
+	// translates the packet's destination.
 	Services netip.Prefix
 	// Network is the VXLAN network identifier, which separates clusters on the same link. Only the
 	// low 24 bits are used.
@@ -91,7 +92,7 @@ type Config struct {
 	WireGuardPort uint16 // UDP port, the same on all nodes; defaults to 51820
 	// Resolver, if valid, is added to lo with host scope.
 	Resolver netip.Addr
-	// Router, if valid, is added likewise.
+	// Router, if valid, is also added to lo with host scope.
 	Router netip.Addr
 }
 
@@ -134,8 +135,8 @@ func OpenAt(ns netns.NsHandle, log *slog.Logger) (*Fabric, error) {
 	return f, nil
 }
 
-// Close releases the kernel handles and leaves the configuration in place. An in-process WireGuard
-// tunnel is closed; its peers then become unreachable, and traffic to them is never sent
+// Close releases the kernel handles and leaves the configuration in place. If WireGuard runs in
+// this process, Close stops it. The peers then become unreachable; traffic to them is never sent
 // unencrypted.
 func (f *Fabric) Close() error {
 	f.mu.Lock()
@@ -194,8 +195,8 @@ func (f *Fabric) compare(c *Config) (plan, kernelState, error) {
 	return want, current, err
 }
 
-// MTU returns the MTU for Pod links in bytes: that of the underlying network minus the tunnel
-// overhead as of the last Set. It returns 0 before the first Set.
+// MTU returns the MTU for Pod links in bytes, as of the last Set. This is the MTU of the underlying
+// network minus the tunnel overhead. It returns 0 before the first Set.
 func (f *Fabric) MTU() int { return int(f.mtu.Load()) }
 
 // Link returns the name of the interface that carries traffic to other nodes, as of the last Set.

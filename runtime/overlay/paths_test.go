@@ -112,7 +112,7 @@ func TestClustersOnSameLinkAreIsolated(t *testing.T) {
 	bridge(t, map[*testNS]string{a: "192.168.0.1/24", b: "192.168.0.2/24", c: "192.168.0.3/24"})
 	peers := []Peer{peer(1, "192.168.0.1"), peer(2, "192.168.0.2")}
 	set(t, Config{Mode: Tunnel, Network: 7}, []*testNS{a, b}, peers)
-	// The other cluster's node has the same block and lists a as its peer.
+	// The other cluster's node has the same block as b, and lists node a as its peer.
 	other := peer(2, "192.168.0.3")
 	set(t, Config{Mode: Tunnel, Network: 8}, []*testNS{c}, []Peer{other, peer(1, "192.168.0.1")})
 	pa, pb, pc := a.pod("10.64.1.5", 1450), b.pod("10.64.2.5", 1450), c.pod("10.64.2.5", 1450)

@@ -112,7 +112,8 @@ func (f *Fabric) createVXLAN(t *tunnel) error {
 func (f *Fabric) performAddress(s step, link netlink.Link) error {
 	a := &netlink.Addr{IPNet: &net.IPNet{IP: s.address.addr.AsSlice(), Mask: net.CIDRMask(s.address.addr.BitLen(), s.address.addr.BitLen())}}
 	if s.address.link == loopback {
-		// Use host scope, or the kernel could pick it as the source of outgoing packets.
+		// Use host scope, so that the kernel does not pick the address as the source of outgoing
+		// packets.
 		a.Scope, a.Label = unix.RT_SCOPE_HOST, loopbackLabel
 	}
 	if s.action == addAddress {

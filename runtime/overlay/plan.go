@@ -15,8 +15,8 @@ const (
 	wireguard kind = "wireguard"
 )
 
-// Metrics of the overlay's routes. Neither is 0, the default for manually added routes, so the
-// overlay never replaces one of those.
+// Metrics of the overlay's routes. Manually added routes have metric 0 by default. Neither of these
+// metrics is 0, so the overlay never replaces such a route.
 const (
 	routeMetric       = 74
 	unreachableMetric = 65535 // for unreachable routes, so that any other route wins
@@ -139,8 +139,8 @@ func makePlan(c *Config, u underlay) plan {
 		mtu:       u.mtu,
 	}
 	if u.local != c.Self.Addr {
-		// Pods and programs on this node use the advertised address too, and many NAT gateways do
-		// not send such packets back.
+		// This node is behind NAT. Its Pods and programs use the advertised address too, and many
+		// NAT gateways do not support hairpinning, so add the address to lo.
 		p.addresses[address{loopback, c.Self.Addr}] = true
 	}
 	for _, addr := range []netip.Addr{c.Resolver, c.Router} {
@@ -175,9 +175,9 @@ func makePlan(c *Config, u underlay) plan {
 	return p
 }
 
-// planTunnel plans the VXLAN link even if no peer needs it yet, because a peer that is on-link from
-// here may not see this node as on-link, and then sends through the tunnel. It reports whether all
-// traffic uses the tunnel.
+// planTunnel plans the VXLAN link even if no peer needs it yet. A peer that is on-link from here
+// may not see this node as on-link, and would then send through the tunnel. planTunnel reports
+// whether all traffic uses the tunnel.
 func (c *Config) planTunnel(p *plan, u underlay) bool {
 	if c.Mode == Direct || len(c.Self.Blocks) == 0 {
 		return false
@@ -190,7 +190,7 @@ func (c *Config) planTunnel(p *plan, u underlay) bool {
 }
 
 // hardenLink plans the sysctls of a tunnel link. Reverse path filtering is loose, because packets
-// may arrive through the tunnel before this node's return route has moved into it.
+// may arrive through the tunnel before this node has switched its return route to the tunnel.
 func (p *plan) hardenLink(link string) {
 	p.sysctls = append(p.sysctls,
 		sysctl{"ipv4/conf/" + link + "/rp_filter", "2"},

@@ -144,8 +144,8 @@ func difference(want plan, current kernelState) []step {
 	return steps
 }
 
-// linkSteps returns the steps for links and sysctls. Re-creating a link deletes everything on it,
-// so linkSteps removes that from current.
+// linkSteps returns the steps for links and sysctls. Re-creating a link deletes its addresses,
+// routes and static entries, so linkSteps removes them from current.
 func linkSteps(want plan, current kernelState) []step {
 	var steps []step
 	fresh := map[string]bool{}

@@ -36,8 +36,8 @@ func (f *Fabric) readUnderlay(c *Config) (underlay, error) {
 		}
 	}
 	if u.link == "" {
-		// An address in a local subnet is a configuration error rather than NAT, and claiming it
-		// would take it from its owner.
+		// If the advertised address is in a local subnet, it is a configuration error rather than
+		// NAT. Adding the address to this node would take it from the host that owns it.
 		if !onLoopback && onNet(nets, c.Self.Addr) {
 			return u, fmt.Errorf("no interface has the advertised address %s", c.Self.Addr)
 		}
@@ -67,9 +67,9 @@ func (f *Fabric) readUnderlay(c *Config) (underlay, error) {
 	return u, nil
 }
 
-// uplink returns the interface and the source address that a node behind NAT sends from: those of
-// the route to its own public address, or else to a peer. It searches the main table, because the
-// kernel's own lookup finds the public address on lo.
+// uplink returns the interface and the source address that a node behind NAT sends from. They are
+// taken from the route to the node's own public address, or else from the route to a peer. uplink
+// searches the main table, because the kernel's own lookup would find the public address on lo.
 func (f *Fabric) uplink(c *Config, nets map[int][]netip.Prefix) (index int, src netip.Addr, err error) {
 	routes, err := f.table()
 	if err != nil {
@@ -149,7 +149,7 @@ func (f *Fabric) name(names map[int]string, index int) (string, error) {
 	return names[index], nil
 }
 
-// prefix converts n without masking its host bits. nil is the default route.
+// prefix converts n without masking its host bits. A nil n yields 0.0.0.0/0.
 func prefix(n *net.IPNet) netip.Prefix {
 	if n == nil {
 		return netip.PrefixFrom(netip.IPv4Unspecified(), 0)

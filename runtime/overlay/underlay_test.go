@@ -27,7 +27,7 @@ func TestAdvertisedAddressBehindNAT(t *testing.T) {
 	}
 	must(t, a.f.Remove())
 	if left, err := a.h.AddrList(a.link("lo"), netlink.FAMILY_V4); err != nil || len(left) != 1 {
-		t.Errorf("addresses on lo after Remove: %v, %v", left, err)
+		t.Errorf("addresses on lo after Remove = %v, %v, want only 127.0.0.1", left, err)
 	}
 
 	config.Self = peer(1, "192.168.1.2")
@@ -53,7 +53,8 @@ func TestTunnelBetweenNodesOnOneLink(t *testing.T) {
 		set(t, Config{}, []*testNS{a, b}, peers)
 		checkInSync(t, a, b)
 		if probe, pod := tunneled(peers[1].Probe), tunneled(addr("10.64.2.5")); !probe || pod != fallback || a.f.MTU() != mtu {
-			t.Errorf("Tunnel = %t: probe tunneled = %t, Pods tunneled = %t, MTU = %d", fallback, probe, pod, a.f.MTU())
+			t.Errorf("with Tunnel = %t: probe tunneled = %t, Pods tunneled = %t, MTU = %d; want the probe "+
+				"always tunneled, and tunneled Pods with MTU 1450 only if Tunnel is set", fallback, probe, pod, a.f.MTU())
 		}
 	}
 }

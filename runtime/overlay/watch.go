@@ -72,8 +72,8 @@ func (f *Fabric) Watch(ctx context.Context, changed func()) error {
 	}
 }
 
-// shortLived is the maximum lifetime, in seconds, of addresses that are renewed constantly and do
-// not affect routing.
+// shortLived is a lifetime in seconds. Watch ignores addresses that expire within it, because they
+// are renewed constantly and do not affect routing.
 const shortLived = 2
 
 // podLinkPrefix is the name prefix of Pod links, which Watch ignores.

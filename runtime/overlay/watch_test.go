@@ -36,7 +36,7 @@ func watch(t *testing.T, m *testNS) <-chan struct{} {
 	}
 }
 
-// noticed reports whether Watch reports a change.
+// noticed calls change and reports whether Watch then reports a change.
 func noticed(t *testing.T, changed <-chan struct{}, change func()) bool {
 	t.Helper()
 	for drained := false; !drained; { // discard reports of earlier changes
@@ -83,11 +83,11 @@ func TestWatchReportsAndSetRepairs(t *testing.T) {
 			t.Errorf("%s deleted: Watch did not report it", name)
 		}
 		if problems, err := a.f.Check(t.Context()); err != nil || len(problems) == 0 {
-			t.Errorf("%s deleted: Check() = %v, %v", name, problems, err)
+			t.Errorf("%s deleted: Check() = %v, %v, want a problem", name, problems, err)
 		}
 		must(t, a.f.Set(t.Context(), config))
 		if problems, err := a.f.Check(t.Context()); err != nil || len(problems) > 0 {
-			t.Errorf("after Set: %v, %v", problems, err)
+			t.Errorf("Check() after Set = %v, %v, want no problems", problems, err)
 		}
 		checkBothWays(t, pa, "10.64.1.5", pb, "10.64.2.5", 1450)
 	}

@@ -184,8 +184,9 @@ func (f *Fabric) setKeyAndPort(w *wgDevice) error {
 	return f.configure(wgtypes.Config{PrivateKey: &private, ListenPort: &port})
 }
 
-// keepaliveInterval is the time between keepalives. Enabling them also makes a new tunnel send one
-// at once; otherwise a peer would keep using the previous tunnel's session keys for 15s.
+// keepaliveInterval is the time between keepalives. With keepalives enabled, a new tunnel also
+// sends one immediately. Without that packet, a peer would keep using the previous tunnel's session
+// keys for 15s.
 const keepaliveInterval = 25 * time.Second
 
 // bringUpWireGuard brings the tunnel up. An in-process device is started explicitly, because it
@@ -236,7 +237,7 @@ func (f *Fabric) configure(c wgtypes.Config) error {
 }
 
 // readWireGuard returns the current state of the tunnel. For a link of an unexpected type it
-// returns an empty wgDevice, which matches no plan.
+// returns an empty wgDevice, so that the link matches no plan.
 func (f *Fabric) readWireGuard(link netlink.Link) (*wgDevice, error) {
 	mtu := link.Attrs().MTU
 	switch {

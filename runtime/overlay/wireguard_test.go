@@ -131,7 +131,7 @@ func TestPodTrafficIsEncrypted(t *testing.T) {
 	must(t, pa.sendWithRetry("10.64.2.5", port))
 	must(t, pa.send("10.64.2.5", port, word))
 	if frames, matches := capture.count(word); frames == 0 || matches > 0 {
-		t.Errorf("captured %d frames, of which %d contain the plaintext", frames, matches)
+		t.Errorf("captured %d frames, of which %d contain the plaintext; want some frames and no plaintext", frames, matches)
 	}
 	checkBothWays(t, pa, "10.64.1.5", pb, "10.64.2.5", 1420)
 	if err := a.reach("10.64.2.5", port, 1420); err != nil {
@@ -213,7 +213,7 @@ func TestEncryptedTunnelIsRepaired(t *testing.T) {
 	must(t, b.h.LinkDel(link))
 	found, err := b.f.Check(t.Context())
 	if err != nil || !strings.Contains(strings.Join(found, "\n"), "link sk-wg is missing") {
-		t.Errorf("Check() after deleting the link = %q, %v", found, err)
+		t.Errorf("Check() after deleting the link = %q, %v, want it to report the missing link", found, err)
 	}
 	must(t, b.f.Set(t.Context(), configs[1]))
 	checkInSync(t, nodes...)
