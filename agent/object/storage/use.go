@@ -29,12 +29,13 @@ func Discarded(v *corev1.PersistentVolume) bool {
 }
 
 // VolumeLastUsed returns when the last Pod that used a volume stopped. ok is false if the volume is
-// in use or has never been used.
+// in use, if it has never been used, or if the time was not recorded.
 func VolumeLastUsed(v *corev1.PersistentVolume) (at time.Time, ok bool) {
 	if at, err := time.Parse(time.RFC3339, v.Annotations[AnnotationVolumeUnused]); err == nil {
 		return at, true
 	}
-	if until, released := KeptUntil(v); released { // the claim was deleted while a Pod was using it
+	// If the claim was deleted while a Pod was using it, the retention deadline gives the time.
+	if until, released := KeptUntil(v); released && until.Before(forever) {
 		return until.Add(-KeepDeleted), true
 	}
 	return time.Time{}, false

@@ -91,7 +91,7 @@ func TestRoundTrip(t *testing.T) {
 	if want, got := tree(t, from), tree(t, filepath.Join(to, "from")); !slices.Equal(want, got) {
 		t.Errorf("into a directory: want\n%q\ngot\n%q", want, got)
 	}
-	for cut := range []int{1, 512, len(archive) / 2} {
+	for _, cut := range []int{1, 512, len(archive) / 2} {
 		if err := (&copier{}).unpack(bytes.NewReader(archive[:cut+1]), filepath.Join(dir, "cut"), false); err == nil {
 			t.Errorf("an archive truncated at %d was accepted", cut+1)
 		}
