@@ -90,13 +90,30 @@ func (x *exchange) match() int {
 			continue // an Update replaced the rule together with its backend
 		}
 		x.host, x.rule, x.backend, x.counters = h, &h.rules[i], b, h.rules[i].counters
-		if strings.ContainsAny(path, `;\`) {
-			if j := h.matcher.Match(lenientPath(path)); j >= 0 && j != i && h.rules[j].restricted() {
-				return http.StatusBadRequest
-			}
+		if h.bypassesRule(path, i) {
+			return http.StatusBadRequest
 		}
 		return 0
 	}
+}
+
+// bypassesRule reports whether a backend may read a path, which matches rule i, as that of another
+// rule that is restricted.
+func (h *host) bypassesRule(path string, i int) bool {
+	restricted := func(j int) bool { return j >= 0 && j != i && h.rules[j].restricted() }
+	lenient := path
+	if strings.ContainsAny(path, `;\`) {
+		if lenient = lenientPath(path); restricted(h.matcher.Match(lenient)) {
+			return true
+		}
+	}
+	if !hasDotDot(lenient) {
+		return false
+	}
+	// Many servers do not resolve "..", and pass "/admin/../x" to their handler for "/admin/".
+	before, _, _ := strings.Cut(lenient+"/", "/../")
+	j := h.matcher.Match(before + "/")
+	return restricted(j) && h.rules[j].backend == h.rules[i].backend
 }
 
 var pathParameters = regexp.MustCompile(`;[^/]*`)

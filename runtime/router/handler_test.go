@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net"
@@ -101,10 +102,13 @@ func TestRestrictedPathCannotBeBypassed(t *testing.T) {
 	f := newFixture(t, Config{})
 	f.expose(route.Options{}, f.pod(echo("a")))
 	f.setRules(newRule(route.Prefix, "/", "web", route.Options{}),
+		newRule(route.Prefix, "/other", "other", route.Options{AllowFrom: prefixes("10.0.0.0/8")}),
 		newRule(route.Prefix, "/admin", "web", route.Options{AllowFrom: prefixes("10.0.0.0/8")}))
 	for target, status := range map[string]int{
 		"/admin": 403, "//admin": 403, "/%61dmin/": 403, "/x/../admin": 403, "/x/%2e%2e%2fadmin": 403, "http://" + site + "/admin": 403,
 		"/admin#": 400, "/admin;x": 400, "/x/..;/admin": 400, `/x\..\admin`: 400, "/%zz": 400, "/administration": 200, "/x;id=1": 200,
+		"a:/x://y/admin": 400, "a:b://y/admin": 400, "HTTP://" + site + "/x": 200,
+		"/admin/../x": 400, "/admin/a%2f..%2f..%2fx": 400, "/admin/..": 400, "/y/../x": 200, "/other/../x": 200,
 	} {
 		if r := f.open(rawGet(target)).reply(); r.status != status {
 			t.Errorf("%s: got status %d, want %d", target, r.status, status)
@@ -135,6 +139,7 @@ func TestRewrite(t *testing.T) {
 func FuzzTarget(f *testing.F) {
 	f.Add("/api/a%2Fb?x", "/v1/$1?q=$1")
 	f.Add("//api/|", "")
+	f.Add("a:/b://c/d", "")
 	f.Add("http://h/api/%2e%2e", "$1")
 	f.Fuzz(func(t *testing.T, uri, template string) {
 		in, err := http.ReadRequest(newReader("GET " + uri + " HTTP/1.1\r\n\r\n"))
@@ -149,7 +154,7 @@ func FuzzTarget(f *testing.F) {
 			if err != nil || out.RequestURI != sent || sent[0] != '/' {
 				t.Fatalf("sent the invalid target %q: %v", sent, err)
 			}
-			if template == "" && strings.HasPrefix(uri, "/") && out.URL.Path != in.URL.Path {
+			if template == "" && out.URL.Path != cmp.Or(in.URL.Path, "/") {
 				t.Errorf("matched %q, but sent %q", in.URL.Path, out.URL.Path)
 			}
 		}

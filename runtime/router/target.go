@@ -17,8 +17,9 @@ type target struct {
 func parseTarget(uri string) (t target, ok bool) {
 	t.path, t.query, t.hasQuery = strings.Cut(uri, "?")
 	if !strings.HasPrefix(t.path, "/") {
-		_, rest, absolute := strings.Cut(t.path, "://")
-		if !absolute {
+		// net/http also accepts "a:/b://c/d", and reads another path in it than "/d".
+		scheme, rest, absolute := strings.Cut(t.path, "://")
+		if !absolute || !strings.EqualFold(scheme, "http") && !strings.EqualFold(scheme, "https") {
 			return t, false
 		}
 		_, rest, _ = strings.Cut(rest, "/")
