@@ -1,6 +1,8 @@
 package router
 
 import (
+	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -89,6 +91,63 @@ func TestPostIsNotRepeatedOnReusedConnection(t *testing.T) {
 		f.want(f.get("/"), 200)
 		if f.want(f.do("POST", "/", strings.NewReader("order"), "Idempotency-Key: 1"), 502); orders.Load() != 1 {
 			t.Errorf("the order arrived %d times", orders.Load())
+		}
+	})
+}
+
+// A lateConn hides the end of its stream until it is closed, like a reader that is not scheduled.
+type lateConn struct {
+	*net.TCPConn
+	sawEOF, closed chan struct{}
+	once           sync.Once
+}
+
+func (c *lateConn) Read(p []byte) (int, error) {
+	n, err := c.TCPConn.Read(p)
+	if errors.Is(err, io.EOF) {
+		c.sawEOF <- struct{}{}
+		<-c.closed
+	}
+	return n, err
+}
+
+func (c *lateConn) Close() error {
+	c.once.Do(func() { close(c.closed) })
+	return c.TCPConn.Close()
+}
+
+func TestPostIsNotSentOnClosedConnection(t *testing.T) {
+	t.Parallel()
+	s, sawEOF := New(Config{AllowLoopback: true}), make(chan struct{}, 10)
+	s.dial = func(d *net.Dialer, ctx context.Context, network, address string) (net.Conn, error) {
+		c, err := d.DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return &lateConn{TCPConn: c.(*net.TCPConn), sawEOF: sawEOF, closed: make(chan struct{})}, nil
+	}
+	f := (&fixture{Server: s, t: t}).start()
+	f.expose(route.Options{ReadTimeout: 5 * time.Second}, f.rawPod(func(c *wire, _ string) {
+		c.send("HTTP/1.1 204 No Content\r\n\r\n") // and closes the connection
+	}))
+	f.want(f.get("/"), 204)
+	<-sawEOF
+	f.want(f.do("POST", "/", nil), 204)
+}
+
+func TestUnsentPostIsRetried(t *testing.T) {
+	inVirtualTime(t, Config{}, func(t *testing.T, f *fixture) {
+		stopping, dial := addrOf(f.listen()), f.dial
+		f.dial = func(d *net.Dialer, ctx context.Context, network, address string) (net.Conn, error) {
+			if address != stopping.String() {
+				return dial(d, ctx, network, address)
+			}
+			client, server := net.Pipe()
+			return client, server.Close()
+		}
+		f.exposeInOrder(stopping, f.pod(echo("good")))
+		if r := f.do("POST", "/", strings.NewReader("order")); r.status != 200 || r.body != "order" {
+			t.Errorf("got status %d and body %q", r.status, r.body)
 		}
 	})
 }
@@ -192,7 +251,7 @@ func TestSourceAddress(t *testing.T) {
 	f.want(f.get("/"), 200, "From: 127.0.0.7")
 
 	err := &net.OpError{Op: "dial", Source: net.TCPAddrFromAddrPort(f.plain), Addr: net.TCPAddrFromAddrPort(f.safe), Err: io.EOF}
-	if got := withoutSource(&dialError{err}).Error(); got != "dial "+f.safe.String()+": EOF" {
+	if got := withoutSource(&unsentError{err}).Error(); got != "dial "+f.safe.String()+": EOF" {
 		t.Errorf("got %q, want only the endpoint's address", got)
 	}
 }

@@ -157,12 +157,6 @@ func (e *endpoint) newTransport(p route.Protocol) *http.Transport {
 	return t
 }
 
-// A dialError is a failure before any part of a request was sent.
-type dialError struct{ err error }
-
-func (e *dialError) Error() string { return e.err.Error() }
-func (e *dialError) Unwrap() error { return e.err }
-
 func (e *endpoint) connect(ctx context.Context, config *tls.Config) (net.Conn, error) {
 	x := exchangeOf(ctx)
 	x.watchdog.addDial(1)
@@ -192,7 +186,7 @@ func (e *endpoint) connect(ctx context.Context, config *tls.Config) (net.Conn, e
 	case ctx.Err() == nil:
 		e.failed.Store(new(time.Now()))
 	}
-	return nil, &dialError{err}
+	return nil, &unsentError{err}
 }
 
 func (e *endpoint) dial(ctx context.Context) (net.Conn, error) {
@@ -213,7 +207,7 @@ func (e *endpoint) dial(ctx context.Context) (net.Conn, error) {
 		raw.Close()
 		return nil, net.ErrClosed
 	}
-	c := &backendConn{raw, e}
+	c := &backendConn{Conn: raw, endpoint: e}
 	e.conns[c] = struct{}{}
 	return c, nil
 }
@@ -229,6 +223,23 @@ func deferPortChoice(_, _ string, c syscall.RawConn) error {
 type backendConn struct {
 	net.Conn
 	endpoint *endpoint
+	// checkPeer makes the next write fail if the backend has closed the connection.
+	checkPeer atomic.Bool
+	wrote     atomic.Bool // since a delivery last cleared it
+}
+
+func (c *backendConn) Write(p []byte) (int, error) {
+	if c.checkPeer.Load() {
+		if peerClosed(c.Conn) {
+			return 0, errPeerClosed
+		}
+		c.checkPeer.Store(false)
+	}
+	n, err := c.Conn.Write(p)
+	if n > 0 {
+		c.wrote.Store(true)
+	}
+	return n, err
 }
 
 func (c *backendConn) CloseWrite() error { return closeWrite(c.Conn) }

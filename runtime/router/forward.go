@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/http/httputil"
 	"slices"
 	"strings"
@@ -172,7 +173,7 @@ func (balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 	defer waiter.leave()
 	var tried []*endpoint
 	var lastErr error = errNoEndpoints
-	for deliveries := 0; ; {
+	for deliveries, stale := 0, 0; ; {
 		state := x.backend.state.Load()
 		e := x.pick(state, tried)
 		if e == nil {
@@ -197,9 +198,12 @@ func (balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 			return res, nil
 		}
 		x.watchdog.await(0)
-		tried, lastErr = append(tried, e), err
-		// The transport itself repeats a request of which it wrote nothing to a reused connection.
-		if _, unsent := errors.AsType[*dialError](err); !unsent {
+		if lastErr = err; errors.Is(err, errPeerClosed) && stale < maxAttempts {
+			stale++ // the endpoint may accept a new connection
+		} else {
+			tried = append(tried, e)
+		}
+		if !isUnsent(err) {
 			if deliveries++; deliveries == maxDeliveries || !idempotent(req.Method) {
 				return nil, err
 			}
@@ -242,11 +246,20 @@ func (x *exchange) send(req *http.Request) (*http.Response, error) {
 		out.Body, out.GetBody = &bodyReader{body: x.body}, x.body.open
 		x.watchdog.await(x.watchdog.sendTimeout)
 	}
+	var d *delivery
+	if !idempotent(req.Method) && (protocol == route.HTTP || protocol == route.HTTPS) {
+		d = new(delivery)
+		out = *out.WithContext(httptrace.WithClientTrace(req.Context(), &httptrace.ClientTrace{GotConn: d.gotConn}))
+	}
 	res, err := e.transport(protocol).RoundTrip(&out)
-	if err != nil && e.ctx.Err() != nil {
-		if _, unsent := errors.AsType[*dialError](err); !unsent {
-			err = e.downError()
-		}
+	switch {
+	case err == nil, isUnsent(err):
+	case d != nil && d.unsent() && d.reused:
+		err = &unsentError{errPeerClosed}
+	case d != nil && d.unsent():
+		err = &unsentError{err}
+	case e.ctx.Err() != nil:
+		err = e.downError()
 	}
 	return res, err
 }
