@@ -24,10 +24,10 @@ func (n *Node) bootstrap() error {
 	return nil
 }
 
-// undoPartialBootstrap resets the term left by an interrupted bootstrap. The library writes the
-// term before the entry, and with only the term it would neither bootstrap again nor start an
-// election. Only a bootstrap can leave term 1 with no vote and no entry, because a node that was
-// ever a member has the configuration in its log or in a snapshot.
+// undoPartialBootstrap resets the term left by an interrupted bootstrap. The raft library writes
+// the term before the first entry. If it finds a term but no entry, it neither bootstraps again nor
+// starts an election. Only a bootstrap can leave term 1 with no vote and no entry, because a node
+// that was ever a member has the configuration in its log or in a snapshot.
 func (n *Node) undoPartialBootstrap() error {
 	term, err1 := n.cfg.Stable.GetUint64(stableTerm)
 	vote, err2 := n.cfg.Stable.GetUint64(voteTermKey)

@@ -20,10 +20,10 @@ const (
 
 const (
 	minCompressBytes = 256      // smaller entries are not worth compressing
-	maxDecodedBytes  = 64 << 20 // per entry, so that a corrupt one cannot exhaust memory
+	maxDecodedBytes  = 64 << 20 // limit per entry, so that a corrupt one cannot exhaust memory
 	// writeWindow is the zstd window size for snapshots, in bytes. A small window is enough because
-	// objects of one kind are adjacent. It also limits garbage: a snapshot may be written every
-	// second, and each write allocates a window.
+	// objects of one kind are adjacent. It also reduces garbage collection: a snapshot may be
+	// written every second, and each write allocates a window.
 	writeWindow   = 128 << 10
 	maxReadWindow = 8 << 20 // older builds write larger windows
 )

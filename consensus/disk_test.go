@@ -188,7 +188,7 @@ func TestCommitsSurviveKill(t *testing.T) {
 		}
 		for i := range 60 {
 			if got := body(survivor.Store(), fmt.Sprint("p", i)); got != fmt.Sprint(round) {
-				t.Errorf("round %d: p%d is %s", round, i, got)
+				t.Errorf("round %d: p%d = %s, want %d", round, i, got, round)
 			}
 		}
 		survivor.stop()
@@ -269,7 +269,7 @@ func TestReopenStores(t *testing.T) {
 			t.Fatal(err)
 		}
 		if last, err := stores.Log.LastIndex(); err != nil || last != i {
-			t.Errorf("open %d: unexpected last index %d, %v", i+1, last, err)
+			t.Errorf("open %d: LastIndex() = %d, %v, want %d", i+1, last, err, i)
 		}
 		big := make([]byte, 2*segmentSize) // larger than a segment
 		if err := stores.Log.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: big}); err != nil {

@@ -15,10 +15,10 @@ const writeRetryInterval = 100 * time.Millisecond
 // errStopping is returned by a write that is still being retried when the node stops.
 var errStopping = errors.New("node is stopping and its disk is not accepting writes")
 
-// diskWatch monitors raft's writes. It detects stalled writes, and it blocks and retries when the
-// disk is full, read-only or failing, so that raft sees a stall instead of an error. Given the
-// error, a leader would step down only to campaign again, and a node that cannot persist a new term
-// would panic, taking down the agent and its heartbeats.
+// diskWatch monitors raft's writes and detects those that stall. When the disk is full, read-only
+// or failing, diskWatch blocks and retries the write, so that raft sees a stall instead of an
+// error. If raft saw the error, a leader would step down and immediately campaign again. A node
+// that could not persist a new term would panic, and the agent would stop sending heartbeats.
 type diskWatch struct {
 	stallTimeout time.Duration
 	onWrite      func() func(error) // Config.Writes
@@ -129,9 +129,9 @@ func (s stable) Set(key, value []byte) error {
 	return s.writes.do(func() error { return s.StableStore.Set(key, value) })
 }
 
-// SetUint64 ignores a failure to persist the term during shutdown, because the library would panic.
-// This is safe because a term alone commits the node to nothing: it neither grants a vote nor
-// acknowledges an entry that it cannot persist.
+// SetUint64 ignores a failure to persist the term during shutdown, because the raft library would
+// panic on the error. This is safe because only votes and acknowledged entries must survive a
+// restart, and the node grants no vote and acknowledges no entry that it cannot persist.
 func (s stable) SetUint64(key []byte, value uint64) error {
 	err := s.writes.do(func() error { return s.StableStore.SetUint64(key, value) })
 	if errors.Is(err, errStopping) && string(key) == string(stableTerm) {

@@ -6,14 +6,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// heartbeatSlowdown is the factor by which a leader's heartbeats are slower than raft's default.
-// Raft uses a tenth of the timeout, which is 30-60 ms for 300 ms. Each heartbeat wakes otherwise
-// idle processes, which accounts for most of an idle cluster's CPU use. At 75-150 ms, a follower
-// still receives two heartbeats within its shortest timeout.
+// heartbeatSlowdown is the factor by which a leader's heartbeats are slower than raft's default. By
+// default, raft waits one to two tenths of the timeout between heartbeats, or 30-60 ms for a 300 ms
+// timeout. Each heartbeat wakes otherwise idle processes, and those wakeups account for most of an
+// idle cluster's CPU use. At 75-150 ms, a follower still receives two heartbeats within its
+// shortest timeout.
 const (
 	heartbeatSlowdown = 2.5
-	// maxLeaderTimeout caps the timeout from which a leader derives its heartbeat interval, as far
-	// as raft allows. A leader on a slow host may have followers on fast ones.
+	// maxLeaderTimeout caps the timeout from which a leader derives its heartbeat interval, because
+	// a leader on a slow host may have followers with short timeouts. Raft does not allow a timeout
+	// below LeaderLeaseTimeout, so that value takes precedence.
 	maxLeaderTimeout = 750 * time.Millisecond
 )
 
@@ -28,8 +30,8 @@ const (
 	decayInterval = time.Minute
 )
 
-// electionBackoff scales the configured heartbeat and election timeouts. An isolated election uses
-// them unchanged. When elections keep happening, each one doubles them.
+// electionBackoff scales the configured heartbeat and election timeouts. An occasional election
+// leaves the timeouts unchanged. When elections keep happening, each one doubles the timeouts.
 type electionBackoff struct {
 	term    uint64
 	recent  []time.Time // times of recent elections

@@ -8,11 +8,11 @@ import (
 const (
 	// defaultTimeout is the election timeout on a host of normal speed.
 	defaultTimeout = 300 * time.Millisecond
-	// slowTimeout is the upper limit, which an emulated host reaches. It is capped so that faster
-	// nodes do not miss that host's heartbeats.
+	// slowTimeout is the maximum election timeout, used on very slow hosts such as emulated ones.
+	// With a longer timeout, such a host would send heartbeats too rarely for faster nodes.
 	slowTimeout = time.Second
-	// fastVerify is the slowest signature verification at which a host still keeps up with the
-	// default timeouts. A Raspberry Pi 3 is fast enough.
+	// fastVerify is the longest time that a host may take to verify a signature and still use
+	// defaultTimeout. A Raspberry Pi 3 is fast enough.
 	fastVerify = 400 * time.Microsecond
 )
 

@@ -12,7 +12,7 @@ import (
 
 // Duty is a task that runs only on the leader. It is called once for each term that this node
 // leads, after all entries committed in earlier terms have been applied locally. ctx is canceled
-// when leadership is lost, and no duty of a later term starts until it has returned. A duty may
+// when leadership is lost. No duty of a later term starts until this call has returned. A duty may
 // return nil early if it has nothing more to do in this term. An error returned before ctx is
 // canceled stops Node.Run.
 type Duty func(ctx context.Context, term uint64) error
@@ -21,7 +21,7 @@ type Duty func(ctx context.Context, term uint64) error
 func (n *Node) Lead(duty Duty) { n.duties = append(n.duties, duty) }
 
 // leadership is one uninterrupted period as leader. Losing and regaining leadership, however
-// quickly, starts a new one.
+// quickly, starts a new period.
 type leadership struct {
 	term uint64
 	lost chan struct{}
@@ -78,8 +78,9 @@ func (n *Node) followLeadership(ctx context.Context, r *raft.Raft, notifications
 			leading = won
 			n.setTimeouts(r, leading, backoff.factor)
 			if won {
-				// The notification of a loss also passes through this loop, so the term read here
-				// is lower than that of the next leadership.
+				// Raft cannot win another election until this loop has received the notification
+				// that it lost leadership. The term read here is therefore lower than the term of
+				// the next leadership.
 				n.beginLeadership(&leadership{term: r.CurrentTerm(), lost: make(chan struct{})})
 			} else {
 				n.gate.open() // after stepping down, it is safe to rejoin
@@ -100,7 +101,7 @@ func (n *Node) followLeadership(ctx context.Context, r *raft.Raft, notifications
 func (n *Node) beginLeadership(r *leadership) {
 	n.leadership.Store(r)
 	select {
-	case <-n.leaderships: // discard a leadership that was lost before it was received
+	case <-n.leaderships: // discard an ended leadership that runDuties never received
 	default:
 	}
 	n.leaderships <- r
@@ -210,9 +211,9 @@ func (n *Node) retryWhileLeading(ctx context.Context, r *raft.Raft, lead *leader
 	}
 }
 
-// stalled is called when a log write stalls or is rejected. Heartbeats do not need the disk, so
-// they would continue and prevent an election. If there are other voters, the node therefore
-// isolates itself from the network; a leader stays isolated until it has stepped down.
+// stalled is called when a log write stalls or is rejected. Raft heartbeats do not need the disk,
+// so they would continue and prevent an election. If there are other voters, the node therefore
+// disconnects from them. A leader stays disconnected until it has stepped down.
 func (n *Node) stalled() {
 	if len(n.otherVoters()) == 0 {
 		n.log.Error("disk is not accepting Raft log writes")
@@ -243,8 +244,8 @@ type leaderCell struct {
 	changed chan struct{}
 }
 
-// Leader returns the name of the leader, or "" if none is known. It returns this node's name only
-// once the node is ready to lead, which makes it consistent with IsLeader.
+// Leader returns the name of the leader, or "" if none is known. To be consistent with IsLeader, it
+// returns this node's name only once the node is ready to lead.
 func (n *Node) Leader() string {
 	n.leader.mu.Lock()
 	defer n.leader.mu.Unlock()
@@ -263,7 +264,8 @@ func (n *Node) LeaderChanged() <-chan struct{} {
 // leaders. The result may be stale if another leader has just been elected; see Confirm.
 func (n *Node) IsLeader() bool { return n.leadership.Load().isReady() }
 
-// updateLeader refreshes the name of the leader. It is empty if r is nil or the node is isolated.
+// updateLeader refreshes the name of the leader. The name is empty if r is nil or the node is
+// isolated.
 func (n *Node) updateLeader(r *raft.Raft) {
 	n.leader.mu.Lock()
 	defer n.leader.mu.Unlock()

@@ -23,7 +23,7 @@ func TestDutyTermsDoNotOverlap(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 		}
 		if got := terms.count(); got < 15 {
-			t.Errorf("%d terms in 20 elections: %v", got, terms.seen)
+			t.Errorf("got %d terms in 20 elections, want at least 15: %v", got, terms.seen)
 		}
 	})
 }
@@ -46,13 +46,13 @@ func TestRegainedLeadershipIsNewTerm(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if got := terms.count(); got != 7 {
-			t.Errorf("%d terms for 7 elections: %v", got, terms.seen)
+			t.Errorf("got %d terms for 7 elections, want 7: %v", got, terms.seen)
 		}
 	})
 }
 
 // handOver transfers leadership, with retries. Raft rejects a transfer until it knows the target's
-// progress, which it does not right after an election.
+// progress, and right after an election it does not know that yet.
 func handOver(t *testing.T, from *testNode, to string) {
 	t.Helper()
 	var err error
@@ -161,7 +161,7 @@ func TestDutyErrorStopsRun(t *testing.T) {
 		n := c.start("n1", newDisk(), withBootstrap, withDuty(func(context.Context, uint64) error { return broken }))
 		<-n.done
 		if !errors.Is(n.err, broken) {
-			t.Errorf("Run returned %v", n.err)
+			t.Errorf("Run returned %v, want %v", n.err, broken)
 		}
 		n.err = nil
 	})
@@ -193,7 +193,7 @@ func TestLeaderStepsDownOnStalledWrite(t *testing.T) {
 			t.Errorf("new leader took %v, want 2s plus an election", took)
 		}
 		if !n1.Stalled() || next.Stalled() {
-			t.Errorf("stalled: n1 %v, %s %v", n1.Stalled(), next.name, next.Stalled())
+			t.Errorf("Stalled() = %v on n1, and on %s = %v; want true and false", n1.Stalled(), next.name, next.Stalled())
 		}
 		if n1.IsLeader() || n1.Leader() == "n1" {
 			t.Error("node with a stalled disk still considers itself the leader")

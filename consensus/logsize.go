@@ -12,10 +12,10 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// The size of the log on disk is limited to logPerState times the size of a snapshot, but at least
-// minLogBytes. The library only counts entries, whose sizes range from a hundred bytes to a
-// megabyte. Compaction keeps half of the limit, so that followers can catch up after a short
-// outage.
+// The size of the log on disk is limited to logPerState times the size of a snapshot, or to
+// minLogBytes if that is larger. The raft library limits only the number of entries, but an entry
+// can be anywhere from a hundred bytes to a megabyte. Compaction shrinks the log to half of the
+// limit, so that followers can still catch up from the log after a short outage.
 const (
 	minLogBytes   = 16 << 20
 	logPerState   = 4
@@ -122,8 +122,8 @@ func (l *logSize) snapshot(bytes int64) {
 	l.snapshotBytes = bytes
 }
 
-// before returns the index of the newest entry that is not within the last bytes of the log, or 0
-// if all known entries are.
+// before returns the index of the newest entry that lies more than the given number of bytes before
+// the end of the log, or 0 if there is no such entry.
 func (l *logSize) before(bytes int64) uint64 {
 	for i, m := range l.marks {
 		if l.end-m.offset <= bytes {

@@ -104,7 +104,7 @@ func TestLogSizeTracksChanges(t *testing.T) {
 		for name, s := range map[string]*logSize{"tracked": size, "measured": fresh} {
 			over, trailing := s.surplus(first, next-1)
 			if slack := int64(1 << 20); over != (bytes > minLogBytes) && (bytes > minLogBytes+slack || bytes < minLogBytes-slack) {
-				t.Fatalf("step %d, %s: over %t with %d bytes", step, name, over, bytes)
+				t.Fatalf("step %d, %s: surplus() reports over = %t with %d bytes, want true only above minLogBytes", step, name, over, bytes)
 			}
 			if over && trailing*(150<<10) > minLogBytes {
 				t.Fatalf("step %d, %s: too many trailing entries: %d of about 150 KB each", step, name, trailing)

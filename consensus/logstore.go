@@ -9,7 +9,7 @@ import (
 )
 
 // logStore wraps the Raft log store to monitor its writes and size. It also tracks the latest
-// configuration and its index, which the library does not expose.
+// configuration and its index, because the raft library does not expose that index.
 type logStore struct {
 	raft.LogStore
 	writes *diskWatch
@@ -80,11 +80,13 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	return nil
 }
 
-// LastIndex records its result for DeleteRange. The library calls LastIndex at startup and just
-// before it deletes the whole log after installing a snapshot, which is how DeleteRange recognizes
-// that case. The library also calls it before taking a snapshot, so a conflicting suffix found
-// right after a snapshot may survive one DeleteRange. The append then fails, and the next attempt
-// deletes the suffix.
+// LastIndex records its result for DeleteRange. The raft library calls LastIndex at startup, and
+// just before it deletes the whole log after installing a snapshot. DeleteRange uses the recorded
+// result to recognize that deletion.
+//
+// The library also calls LastIndex before taking a snapshot. If it finds a conflicting suffix right
+// after that, DeleteRange may wrongly keep the suffix once. The following append then fails, and
+// the next attempt deletes the suffix.
 func (l *logStore) LastIndex() (uint64, error) {
 	last, err := l.LogStore.LastIndex()
 	l.configMu.Lock()
@@ -95,12 +97,14 @@ func (l *logStore) LastIndex() (uint64, error) {
 
 // DeleteRange deletes a prefix or a suffix of the log.
 //
-// When the library installs a snapshot into a monotonic store, it deletes the whole log, including
-// acknowledged entries that follow the snapshot. The quorum would lose those entries, and the
-// library, which still relies on them, would panic when applying them and again at every start.
-// DeleteRange therefore keeps the entries after the snapshot if the log is consistent with it, that
-// is, if the log contains the snapshot's last entry or starts right after it (Ongaro, "Consensus:
-// Bridging Theory and Practice", section 5.3).
+// When the raft library installs a snapshot into a monotonic store, it deletes the whole log,
+// including acknowledged entries that follow the snapshot. The quorum would lose those entries. The
+// library also still expects them to exist, so it would panic when applying them, and again at
+// every start.
+//
+// DeleteRange therefore keeps the entries after the snapshot if the log contains the snapshot's
+// last entry or starts right after that entry (Ongaro, "Consensus: Bridging Theory and Practice",
+// section 5.3).
 func (l *logStore) DeleteRange(from, to uint64) error {
 	end, all := l.snapshotEnd(to)
 	switch {
@@ -123,8 +127,8 @@ func (l *logStore) DeleteRange(from, to uint64) error {
 	return nil
 }
 
-// snapshotEnd returns the last entry of the latest snapshot, and reports whether a deletion that
-// ends at to is the library clearing the whole log for that snapshot.
+// snapshotEnd returns the last entry of the latest snapshot. It also reports whether a deletion up
+// to index to is the raft library clearing the whole log after installing that snapshot.
 func (l *logStore) snapshotEnd(to uint64) (end entry, all bool) {
 	l.configMu.Lock()
 	defer l.configMu.Unlock()
@@ -153,7 +157,8 @@ func (l *logStore) recordConfig(log *raft.Log) {
 }
 
 // recordSnapshotEnd records the last entry of a snapshot. The snapshot must be durable, because
-// entries are deleted on that basis. A local snapshot may overtake one that is being installed.
+// DeleteRange deletes the entries that it covers. Only the highest index is kept, because a newer
+// local snapshot may finish while an older one is still being installed.
 func (l *logStore) recordSnapshotEnd(end entry) {
 	l.configMu.Lock()
 	defer l.configMu.Unlock()

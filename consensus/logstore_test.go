@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/consensus/consensustest"
 )
 
-// When it installs a snapshot, the library deletes the whole of a monotonic log, even acknowledged
-// entries that follow the snapshot.
+// When the raft library installs a snapshot, it deletes the whole of a monotonic log. logStore must
+// keep the acknowledged entries that follow the snapshot.
 func TestInstallSnapshotKeepsLaterEntries(t *testing.T) {
 	for _, c := range []struct {
 		name       string

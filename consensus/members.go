@@ -87,8 +87,8 @@ func (n *Node) Progress(name string) (Progress, bool) {
 
 // Contact estimates the time up to which this node has applied all acknowledged writes. It returns
 // the current time on a ready leader, and the zero time if the node has not heard from a leader
-// since Run started. It accounts for followers learning of a commit up to twice
-// Config.CommitTimeout late.
+// since Run started. On a follower it subtracts twice Config.CommitTimeout, because followers may
+// learn of a commit that much later than the leader.
 func (n *Node) Contact() time.Time {
 	r := n.raft.Load()
 	switch {
@@ -175,11 +175,11 @@ var errTransferPending = errors.New("the node has not responded to an earlier le
 
 // transfer asks raft to transfer leadership.
 //
-// Raft first asks the target's replication goroutine to catch it up, through a channel of capacity
-// one. If that outlasts the transfer's timeout, the request stays in the channel. The next transfer
-// would block on the channel, forever once this node has lost leadership, and raft would then
-// reject writes in all of this node's future terms. transfer therefore refuses to try again until
-// the target has caught up.
+// Raft first asks the target's replication goroutine to bring the target up to date, through a
+// channel of capacity one. If the transfer times out first, the request stays in the channel, and
+// the next transfer blocks on it. If this node then loses leadership, that transfer stays blocked
+// forever, and raft rejects writes in all of this node's future terms. transfer therefore refuses
+// to try again until the target has caught up.
 func (n *Node) transfer(r *raft.Raft, name string) error {
 	term := r.CurrentTerm()
 	n.callsMu.Lock()
@@ -207,8 +207,9 @@ func (n *Node) Confirm(ctx context.Context) error {
 	if len(n.otherVoters()) == 0 {
 		return nil // no other node can lead, and raft may be blocked on the disk
 	}
-	// Raft counts responses to heartbeats sent before the request, which may be stale if the
-	// process was paused. The gate counts only responses to later requests.
+	// Raft also counts responses to heartbeats that it sent before this call. Those responses may
+	// be stale if the process was paused. The gate counts only responses to requests sent after
+	// mark.
 	round := n.gate.mark()
 	for {
 		err := n.change(ctx, "confirm leadership", func(r *raft.Raft, _ time.Duration) raft.Future {
@@ -249,9 +250,9 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 const settleTime = time.Second
 
 // reconfigure changes the membership and waits for the change to reach all responsive voters. A
-// quorum is enough to commit it, but the library's voters reject candidates that are missing from
-// their own configuration. If the leader died before the other voters had the change, they might
-// never elect a new one.
+// quorum is enough to commit the change, but in the raft library a voter rejects candidates that
+// are missing from its own configuration. If the leader died before all voters had the change, they
+// might never elect a new leader.
 func (n *Node) reconfigure(ctx context.Context, op string, request func(*raft.Raft, time.Duration) raft.Future) error {
 	lead := n.leadership.Load()
 	if err := n.change(ctx, op, request); err != nil {
@@ -319,7 +320,7 @@ func (n *Node) change(ctx context.Context, op string, request func(*raft.Raft, t
 }
 
 // call runs request, which calls into raft, and returns early if ctx is done. Raft resolves futures
-// only while it is running, so Run waits for all calls to finish before shutting it down.
+// only while it is running, so Run waits for all calls to finish before it shuts raft down.
 func (n *Node) call(ctx context.Context, request func() error) error {
 	if !n.beginCall() {
 		return ErrNotLeader
@@ -358,10 +359,11 @@ func (n *Node) drainCalls() {
 // CaughtUp reports whether Store contains everything that was committed before this node first
 // heard from a leader after Run started.
 //
-// Until then the store is empty or stale, and a missing row proves nothing, because a log read from
-// disk does not record which entries were committed. Hearing from a leader is not enough, because
-// heartbeats do not carry that information either. The node must apply a committed entry of the
-// leader's own term, which follows all entries of earlier terms.
+// Until then the store is empty or stale, because a log read from disk does not record which
+// entries were committed. Callers must not conclude from a missing row that an object does not
+// exist. Hearing from a leader is not enough, because heartbeats do not carry the commit index. The
+// node must apply a committed entry of the leader's own term, since that entry follows all entries
+// of earlier terms.
 //
 // CaughtUp also returns false while the node is isolated, because the cluster continues without it.
 func (n *Node) CaughtUp() bool {

@@ -1,8 +1,8 @@
 // Package consensus replicates the cluster state with Raft. A Node is a Raft member: it takes part
 // in elections, commits transactions in batches, applies the log to a state.Store, and runs the
 // leader's duties while it leads. A Replica is a small cache of selected objects for nodes that do
-// not hold the log. The meaning of objects, the choice of voters and the network between nodes are
-// the caller's concern.
+// not hold the log. The package does not interpret objects, choose voters or set up the network
+// between nodes; the caller does.
 package consensus
 
 import (
@@ -55,9 +55,9 @@ type Config struct {
 	TrailingLogs       uint64        // 20,000 entries kept after compaction; the log size limit may reduce it
 	StallAfter         time.Duration // 2 s; a slower log write isolates the node
 
-	// Writes, if not nil, is called before each attempt to write to the log. The function that it
-	// returns is called with the result immediately afterward. A failed write is retried at once,
-	// so that function can free space on a full disk.
+	// Writes, if not nil, is called before each attempt to write to the log. It returns a function,
+	// done, that is called with the result of the attempt. If the disk is full, done can free
+	// space, because a failed write is retried as soon as done returns.
 	Writes func() (done func(error))
 }
 
@@ -108,7 +108,7 @@ func (c *Config) raft() *raft.Config {
 	rc.ElectionTimeout = c.ElectionTimeout
 	rc.LeaderLeaseTimeout = c.LeaderLeaseTimeout
 	rc.CommitTimeout = c.CommitTimeout
-	rc.MaxAppendEntries = 64 // sent in one message, and each may be a megabyte
+	rc.MaxAppendEntries = 64 // one message holds them all, and each may be a megabyte
 	rc.BatchApplyCh = true
 	rc.ShutdownOnRemove = false // a removed node keeps running as an observer
 	rc.TrailingLogs = c.TrailingLogs
@@ -201,8 +201,8 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	n.raft.Store(r)
 
-	// raftCtx covers the goroutines that raft depends on until it has shut down. If the disk
-	// stalls, that may be after Run returns.
+	// raftCtx is the context of the goroutines that raft needs until it has shut down. If the disk
+	// stalls, raft may not shut down until after Run returns.
 	raftCtx, cancelRaft := context.WithCancel(context.WithoutCancel(ctx))
 	leading, stepDown := context.WithCancelCause(ctx) // context of the duties
 	defer stepDown(nil)

@@ -53,7 +53,7 @@ func TestNewLeaderHasAcknowledgedWrites(t *testing.T) {
 		c.cut(n1)
 		next := c.leader(n1)
 		if took := time.Since(lost); took > 3*time.Second {
-			t.Errorf("election took %v", took)
+			t.Errorf("election took %v, want at most 3s", took)
 		}
 		if got := body(next.Store(), "a"); got != "1" {
 			t.Errorf("new leader %s: a = %q, want 1", next.name, got)
@@ -76,7 +76,7 @@ func TestCommitWithoutQuorumIsUncertain(t *testing.T) {
 		n1, _, _ := c.startThree()
 		c.cut(n1)
 		if _, err := n1.Commit(t.Context(), put("a", "1", 0)); !errors.Is(err, ErrUncertain) {
-			t.Errorf("got %v, want ErrUncertain", err)
+			t.Errorf("Commit without a quorum = %v, want ErrUncertain", err)
 		}
 		if err := n1.Confirm(t.Context()); !errors.Is(err, ErrNotLeader) {
 			t.Errorf("Confirm = %v, want ErrNotLeader", err)
@@ -142,7 +142,7 @@ func TestConcurrentCommitsAreBatched(t *testing.T) {
 		}
 		// The number of entries varies, because a batch ends at the first duplicate key.
 		if used := n.Store().Index() - before; used > 300 {
-			t.Errorf("500 transactions took %d entries", used)
+			t.Errorf("500 transactions took %d entries, want at most 300", used)
 		}
 	})
 }
@@ -183,7 +183,7 @@ func TestCommitRejectsInvalidTxn(t *testing.T) {
 		c.leader()
 		for name, op := range tests {
 			if _, err := n.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}}); !errors.Is(err, ErrInvalid) {
-				t.Errorf("%s: got %v", name, err)
+				t.Errorf("%s: Commit() = %v, want ErrInvalid", name, err)
 			}
 		}
 	})
@@ -197,7 +197,7 @@ func TestCommitHonorsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := n.Commit(ctx, put("a", "1", 0)); !errors.Is(err, ErrUncertain) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v", err)
+			t.Errorf("Commit() = %v, want ErrUncertain and DeadlineExceeded", err)
 		}
 		n.disk.heal()
 		c.within(time.Second, "the write to be applied anyway", func() bool { return body(n.Store(), "a") == "1" })
@@ -272,7 +272,7 @@ func TestMembersRestoredFromSnapshot(t *testing.T) {
 		n3 = c.start("n3", n3.disk)
 		c.waitApplied(index, n3)
 		if got := body(n3.Store(), "a"); got != "last" {
-			t.Errorf("a is %q after the restart", got)
+			t.Errorf(`a = %q after the restart, want "last"`, got)
 		}
 		if members, gotIndex, err := n3.Members(); err != nil || gotIndex != at || len(members) != 3 {
 			t.Errorf("after the restart members are %v at %d (%v), want three at %d", members, gotIndex, err, at)
@@ -328,7 +328,7 @@ func TestUnconfiguredNodeLogsNothing(t *testing.T) {
 			t.Errorf("unexpected log messages: %q", lines)
 		}
 		if n.Leader() != "" || n.Term() != 0 {
-			t.Errorf("leader is %q, term %d", n.Leader(), n.Term())
+			t.Errorf("Leader() = %q, Term() = %d, want no leader and term 0", n.Leader(), n.Term())
 		}
 	})
 }
@@ -457,9 +457,9 @@ func TestCaughtUpRequiresMoreThanHeartbeat(t *testing.T) {
 	})
 }
 
-// Raft passes entries to the store asynchronously, so an entry that it reports as applied may not
-// be in the store yet. Relying on that would make a node treat Pods that it has not seen yet as
-// deleted.
+// Raft passes entries to the store asynchronously, so an entry that raft reports as applied may not
+// be in the store yet. A node that trusted raft's report would treat Pods that are not in its store
+// yet as deleted.
 func TestHasApplied(t *testing.T) {
 	logs := raft.NewInmemStore()
 	for index, kind := range map[uint64]raft.LogType{

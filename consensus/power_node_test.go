@@ -41,7 +41,7 @@ func powerNode(dir string, use func(context.Context, *Node) error) error {
 	defer cancel()
 	done := make(chan error, 1)
 	go func() { done <- node.Run(ctx) }()
-	for changed := node.LeaderChanged(); !node.IsLeader(); changed = node.LeaderChanged() { // get the channel first, to not miss a change
+	for changed := node.LeaderChanged(); !node.IsLeader(); changed = node.LeaderChanged() { // subscribe first, so that no change is missed
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -148,7 +148,7 @@ func TestStoresSurvivePowerLoss(t *testing.T) {
 	powerCuts(t, "stores", 2, checkStores)
 }
 
-// This test verifies that the previous one detects a missing sync.
+// Verify that the check in TestStoresSurvivePowerLoss detects a missing sync.
 func TestMissingSyncIsDetected(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

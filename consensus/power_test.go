@@ -35,8 +35,9 @@ func powerWorkload(t *testing.T, work string) power.Workload {
 	return power.Workload{Args: []string{program}, Env: append(os.Environ(), powerWork+"="+work, powerDir+"="+root), Root: root}
 }
 
-// powerCuts runs a workload and simulates a power loss at every sync. For each, it checks the disk
-// with no unsynced data, with all of it, and with torn random subsets of it.
+// powerCuts runs a workload and simulates a power loss at every sync. At each of those points, it
+// checks the disk with none of the unsynced data, with all of it, and with a number of random
+// subsets given by torn.
 func powerCuts(t *testing.T, work string, torn int, check func(dir string, acks []string) error) {
 	t.Helper()
 	cuts, failures, err := power.Survives(powerWorkload(t, work), torn, lines(check))

@@ -15,9 +15,9 @@ import (
 // repeatAfter is the minimum interval between warnings with the same message.
 const repeatAfter = time.Minute
 
-// raftLogger forwards the library's log to slog. The library logs every step, including every
-// attempt to reach a peer that is down. Everything is therefore logged at debug level, except that
-// each distinct error becomes a warning once a minute.
+// raftLogger forwards the raft library's log to slog. The library logs every step, including every
+// attempt to reach a peer that is down. Messages are therefore logged at debug level, except that
+// each distinct error is logged as a warning once a minute.
 type raftLogger struct {
 	log     *slog.Logger
 	name    string

@@ -22,8 +22,8 @@ type Copy struct {
 	Snapshot            uint64 // index of the latest snapshot; 0 if none
 	Members             []Member
 	Written             time.Time // time of the latest snapshot or entry; zero if unknown
-	// Store has the whole log applied. A single copy cannot determine which of its last entries
-	// were committed.
+	// Store is the result of applying the whole log. That may include uncommitted entries, because
+	// a single copy of the log does not show which of its last entries were committed.
 	Store *state.Store
 
 	config raft.Configuration
@@ -105,12 +105,12 @@ func (c *Copy) readSnapshot(store raft.SnapshotStore, stateMachine *fsm) error {
 // stableTerm is the key under which raft stores the current term.
 var stableTerm = []byte("CurrentTerm")
 
-// Reform writes a new cluster, with the named node as its only member, into empty stores. The
-// cluster contains all of c, which from then on counts as committed, plus one entry that sets the
-// store ID and applies txn. Reform returns the index of that entry. c must not be used afterward.
+// Reform writes a new cluster, with the named node as its only member, into empty stores. The new
+// cluster treats all entries of c as committed, and adds one entry that sets the store ID and
+// applies txn. Reform returns the index of that entry. c must not be used afterward.
 //
-// Like raft.RecoverCluster, it drops the old members by writing a snapshot. Unlike it, Reform
-// writes to separate stores, so a power loss leaves the old ones intact.
+// Like raft.RecoverCluster, Reform drops the old members by writing a snapshot. The difference is
+// that Reform writes to separate stores, so a power loss leaves the old stores intact.
 func Reform(c *Copy, dst *Stores, name, epoch string, txn *logv1.Txn) (uint64, error) {
 	if last, err := dst.Log.LastIndex(); err != nil || last != 0 {
 		return 0, errors.Join(errors.New("re-form the cluster: the destination stores are not empty"), err)
@@ -129,7 +129,7 @@ func Reform(c *Copy, dst *Stores, name, epoch string, txn *logv1.Txn) (uint64, e
 	singleVoter := raft.Configuration{Servers: []raft.Server{{
 		Suffrage: raft.Voter, ID: raft.ServerID(name), Address: raft.ServerAddress(name),
 	}}}
-	_, transport := raft.NewInmemTransport(raft.ServerAddress(name)) // the store needs one to encode addresses
+	_, transport := raft.NewInmemTransport(raft.ServerAddress(name)) // Create needs a transport to encode addresses
 	sink, err := dst.Snapshots.Create(1, index, term, singleVoter, index, transport)
 	if err != nil {
 		return 0, fmt.Errorf("write the snapshot: %w", err)

@@ -64,7 +64,7 @@ func TestReadCopy(t *testing.T) {
 		t.Fatal(err)
 	}
 	if c.LastIndex != 4 || c.LastTerm != 3 || c.Term != 7 || len(c.Members) != 3 || !c.Members[2].Voter || c.Store.StoreID() != "OLD" {
-		t.Errorf("unexpected copy %+v with store ID %q", c, c.Store.StoreID())
+		t.Errorf("ReadCopy() = %+v with store ID %q, want entry 4 of term 3, current term 7, three voters and store ID OLD", c, c.Store.StoreID())
 	}
 	for _, tt := range []struct {
 		term, index uint64

@@ -34,8 +34,8 @@ type ReplicaConfig struct {
 
 	Logger *slog.Logger // nil disables logging
 	Store  *state.Store // must be empty; nil creates one
-	// Writes, if not nil, is called before each write of the file. The function that it returns is
-	// called with the result.
+	// Writes, if not nil, is called before each write of the file. It returns a function, done,
+	// that is called with the result of the write.
 	Writes func() (done func(error))
 }
 
@@ -44,8 +44,8 @@ const (
 	maxRetry = 5 * time.Second
 )
 
-// replicaRing is the size of a replica's change buffer. It can be small because all of a replica's
-// followers are in the same process and keep up.
+// replicaRing is the size of a replica's change buffer, in bytes. It can be small because all of a
+// replica's followers are in the same process and rarely fall behind.
 const replicaRing = 2 << 20
 
 // Replica is a cache of selected objects on a node that need not hold the log. It may lag its
@@ -63,7 +63,7 @@ type Replica struct {
 	live         bool          // a stream is open and caught up
 	contact      time.Time     // when live last became false
 	synced       chan struct{} // closed when live first becomes true
-	leaderSynced bool          // has been live with the leader as source
+	leaderSynced bool          // the replica has been live with the leader as its source
 	switched     chan struct{} // closed by the next Reconnect
 }
 
@@ -94,8 +94,9 @@ func NewReplica(cfg ReplicaConfig) *Replica {
 	return r
 }
 
-// Store returns the replica's store, for reading and watching. Without a file it is empty until
-// Synced returns true, so until then a missing row proves nothing.
+// Store returns the replica's store, for reading and watching. If the replica has no file, the
+// store is empty until Synced returns true. Until then, callers must not conclude from a missing
+// row that an object does not exist.
 func (r *Replica) Store() *state.Store { return r.store }
 
 // Synced reports whether the replica has caught up with a source at least once since NewReplica.
@@ -109,7 +110,8 @@ func (r *Replica) Synced() bool {
 }
 
 // SyncedWithLeader reports whether the replica has caught up with a leader at least once since
-// NewReplica. While there is no leader, it may follow a voter that has missed committed writes.
+// NewReplica. That is a stronger guarantee than Synced: while there is no leader, the replica may
+// follow a voter that has missed committed writes.
 func (r *Replica) SyncedWithLeader() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -119,8 +121,8 @@ func (r *Replica) SyncedWithLeader() bool {
 // SyncedC returns a channel that is closed when Synced becomes true.
 func (r *Replica) SyncedC() <-chan struct{} { return r.synced }
 
-// Contact returns the last time the replica was up to date with a source: the current time while a
-// stream is live, or the zero time if none has been since NewReplica.
+// Contact returns the last time the replica was up to date with a source. It returns the current
+// time while a stream is live, and the zero time if no stream has been live since NewReplica.
 func (r *Replica) Contact() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -153,7 +155,7 @@ func (r *Replica) Run(ctx context.Context) error {
 	}
 	retry := minRetry
 	for ctx.Err() == nil {
-		switched := r.nextSwitch() // before choosing a source, to not miss a Reconnect
+		switched := r.nextSwitch() // subscribe first, so that no Reconnect is missed
 		received, err := r.follow(ctx, switched)
 		if received {
 			retry = minRetry

@@ -122,7 +122,7 @@ func TestReplicaSelectors(t *testing.T) {
 		<-watch.C()
 		row, _ := r.Store().Get(pod("a"))
 		if string(row.Body) != "2" || row.Version != s.Index() {
-			t.Errorf("a is %q at version %d, the source has it at %d", row.Body, row.Version, s.Index())
+			t.Errorf(`a = %q at version %d, want "2" at version %d`, row.Body, row.Version, s.Index())
 		}
 		write(t, s, "a", "3", "n2")
 		synctest.Wait()
@@ -158,7 +158,7 @@ func TestReplicaResumesWithNewLeader(t *testing.T) {
 		write(t, second, "a", "3", "n1")
 		time.Sleep(2 * minRetry)
 		if got := body(r.Store(), "a"); got != "3" {
-			t.Errorf("a is %s after the stream broke", got)
+			t.Errorf("a = %s after the stream broke, want 3", got)
 		}
 	})
 }
@@ -235,14 +235,14 @@ func TestReplicaPersists(t *testing.T) {
 		w := &fakeSource{}
 		r, stop = replicate(t, path, w)
 		if got := body(r.Store(), "a"); got != "2" || r.Synced() {
-			t.Errorf("without a source a is %s, synced %v", got, r.Synced())
+			t.Errorf("without a source: a = %s, Synced() = %v; want 2, false", got, r.Synced())
 		}
 		write(t, s, "b", "1", "n1")
 		w.setStore(s)
 		r.Reconnect()
 		synctest.Wait()
 		if got := w.firstSince(); got != s.Index()-1 || body(r.Store(), "b") != "1" {
-			t.Errorf("resumed from %d, want %d; b is %s", got, s.Index()-1, body(r.Store(), "b"))
+			t.Errorf("resumed from %d, want %d; b = %s, want 1", got, s.Index()-1, body(r.Store(), "b"))
 		}
 		stop()
 
@@ -250,7 +250,7 @@ func TestReplicaPersists(t *testing.T) {
 		// loads the rows.
 		other := NewReplica(ReplicaConfig{Path: path, Selectors: []state.Selector{{Kind: "Pod"}}, Source: w.source})
 		if other.resume || body(other.Store(), "b") != "1" {
-			t.Errorf("other selectors: resumes %v, b is %s", other.resume, body(other.Store(), "b"))
+			t.Errorf("with other selectors: resume = %v, b = %s; want false, 1", other.resume, body(other.Store(), "b"))
 		}
 	})
 }
@@ -290,7 +290,7 @@ func TestReplicaWriteRate(t *testing.T) {
 			poll()
 		}
 		if writes != 0 {
-			t.Errorf("%d writes while nothing changed", writes)
+			t.Errorf("got %d writes while nothing changed, want 0", writes)
 		}
 	})
 }

@@ -20,11 +20,11 @@ import (
 const (
 	minSaveInterval = time.Second // minimum interval between writes
 	// The interval is also at least saveCostFactor times the duration of a write. A file that is a
-	// few seconds stale is harmless: a restarted agent stops nothing until it has synced with a
-	// source.
+	// few seconds stale is harmless, because a restarted agent stops no Pods until it has synced
+	// with a source.
 	saveCostFactor = 50
-	// The interval is also at least saveIntervalPerRow for each row, up to maxRowInterval, so that
-	// a change costs a large replica no more than a small one.
+	// The interval is also at least saveIntervalPerRow for each row, up to maxRowInterval. A large
+	// replica has more to write, so writing it less often keeps the cost over time about the same.
 	saveIntervalPerRow = 10 * time.Millisecond
 	maxRowInterval     = 5 * time.Second
 )

@@ -149,7 +149,8 @@ func (c *crashingStore) check(err error) error {
 	return nil
 }
 
-// countingSnapshots counts snapshots installed by a leader. Their index is beyond this node's log.
+// countingSnapshots counts the snapshots that a leader installs. It recognizes them by an index
+// beyond the end of this node's log.
 type countingSnapshots struct {
 	raft.SnapshotStore
 	log raft.LogStore

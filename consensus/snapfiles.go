@@ -19,8 +19,8 @@ const (
 	tmpSuffix     = ".tmp" // the library's suffix for a snapshot in progress
 )
 
-// snapFiles stores snapshots on disk. The library syncs the files and the parent of each snapshot
-// directory, but not the snapshot directory itself.
+// snapFiles stores snapshots on disk. It adds a sync that the raft library omits: the library syncs
+// the files and the parent of each snapshot directory, but not the snapshot directory itself.
 type snapFiles struct {
 	*raft.FileSnapshotStore
 	dir string
@@ -35,7 +35,8 @@ func openSnapFiles(dir string, log *slog.Logger) (*snapFiles, error) {
 	}
 	s := &snapFiles{inner, filepath.Join(dir, "snapshots")}
 	if err := s.sweep(); err != nil {
-		// The leftovers are harmless, and cannot be removed from a read-only disk.
+		// Continue anyway: the leftovers are harmless, and removal always fails on a read-only
+		// disk.
 		log.Warn("failed to remove incomplete snapshots", "err", err)
 	}
 	return s, nil
@@ -57,8 +58,8 @@ func (s *snapFiles) sweep() error {
 	return errors.Join(append(errs, s.ReapSnapshots())...)
 }
 
-// Create starts a snapshot and syncs its directory, so that its files are durable before it
-// replaces an older snapshot.
+// Create starts a snapshot and syncs its directory, so that the new files are durable before the
+// snapshot replaces an older one.
 func (s *snapFiles) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink, err := s.FileSnapshotStore.Create(version, index, term, c, configIndex, t)
 	if err != nil {

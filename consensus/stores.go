@@ -36,7 +36,7 @@ func openStores(dir string, segment int, log *slog.Logger) (*Stores, error) {
 			return nil, fmt.Errorf("create Raft directory: %w", err)
 		}
 	}
-	// A file is durable only if the entries of its parent directories are.
+	// A file is durable only if its parent directories have been synced too.
 	if err := SyncDirs(filepath.Dir(dir), dir); err != nil {
 		return nil, err
 	}

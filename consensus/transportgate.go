@@ -176,10 +176,10 @@ type gatedPipeline struct {
 // pipelineTimeout is how long an append may wait for room in its pipeline.
 const pipelineTimeout = 3 * time.Second
 
-// AppendEntries closes the pipeline if it is stuck. The library stops reading responses once a
-// follower rejects an entry or the leader steps down, but the sender may be waiting for room that
-// only reading responses frees. That deadlock would stop replication to the follower and prevent
-// raft from shutting down.
+// AppendEntries closes the pipeline if it is stuck. The raft library stops reading responses once a
+// follower rejects an entry or the leader steps down. The sender may be waiting for room in the
+// pipeline at that point, and only reading a response frees room. That deadlock would stop
+// replication to the follower and prevent raft from shutting down.
 func (p gatedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	if err := p.gate.check(); err != nil {
 		return nil, err

@@ -39,7 +39,7 @@ func TestStuckPipelineIsClosed(t *testing.T) {
 		_, err = p.AppendEntries(&raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{})
 		const want = 3 * time.Second
 		if !errors.Is(err, raft.ErrPipelineShutdown) || time.Since(start) != want {
-			t.Errorf("after %s: %v, want %v after %s", time.Since(start), err, raft.ErrPipelineShutdown, want)
+			t.Errorf("AppendEntries returned after %s with %v, want %v after %s", time.Since(start), err, raft.ErrPipelineShutdown, want)
 		}
 	})
 }

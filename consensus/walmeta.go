@@ -15,9 +15,10 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// walMeta completes an interrupted segment rotation when the log is opened. The library seals a
-// full segment first in its file and then in the metadata. After a crash between the two, v0.4.2
-// reopens the segment as the tail, and every append fails with "segment is sealed".
+// walMeta completes an interrupted segment rotation when the log is opened. The raft-wal library
+// marks a full segment as sealed first in the segment's file and then in the metadata. After a
+// crash between those two writes, raft-wal v0.4.2 reopens the segment as the tail, and every append
+// fails with "segment is sealed".
 type walMeta struct {
 	metadb.BoltMetaDB
 }
@@ -65,8 +66,8 @@ func (m *walMeta) Load(dir string) (types.PersistentState, error) {
 }
 
 // hasValidIndex reports whether the index at the end of a sealed segment covers exactly the entries
-// up to last. It does not if the write that sealed the segment was torn; the entries of that write
-// count as never written.
+// up to last. The index is invalid if the write that sealed the segment was torn. The entries of
+// that write then count as never written.
 func hasValidIndex(dir string, tail types.SegmentInfo, indexStart, last uint64) (bool, error) {
 	file, err := os.Open(filepath.Join(dir, segment.FileName(tail)))
 	if err != nil {

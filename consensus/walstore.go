@@ -12,11 +12,11 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 )
 
-// walStore is the on-disk Raft log and stable store. A partial write can leave the library's view
-// of its files inconsistent with the disk. For example, if there is no space for the next segment,
-// the full one rejects every later append. After such a failure, walStore reopens the log before
-// the next write, which completes or rolls back the interrupted operation. Retryable errors (see
-// isRetryable) do not cause a reopen by themselves.
+// walStore is the on-disk Raft log and stable store. A partial write can leave the raft-wal
+// library's view of its files inconsistent with the disk. For example, if there is no space for the
+// next segment, the full segment rejects every later append. After such a failure, walStore reopens
+// the log before the next write. Reopening completes or rolls back the interrupted operation.
+// Retryable errors (see isRetryable) do not cause a reopen by themselves.
 type walStore struct {
 	dir          string
 	segmentBytes int // preallocated segment size in bytes
@@ -36,8 +36,8 @@ func openWalStore(dir string, segmentBytes int, log *slog.Logger) (*walStore, er
 	return s, err
 }
 
-// open opens the log and syncs its directory. The library syncs the directory on the first append
-// to a segment that it created, but not to an existing one.
+// open opens the log and syncs its directory. The explicit sync is needed because raft-wal syncs
+// the directory only when it first appends to a segment that it has just created.
 func (s *walStore) open() (*wal.WAL, error) {
 	w, err := wal.Open(s.dir, wal.WithSegmentSize(s.segmentBytes), wal.WithLogger(newRaftLogger(s.log)), wal.WithMetaStore(new(walMeta)))
 	if err != nil {

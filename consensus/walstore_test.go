@@ -51,7 +51,7 @@ func TestWALReopensAfterFailedRotation(t *testing.T) {
 		for index := uint64(1); index <= last; index++ {
 			var got raft.Log
 			if err := stores.Log.GetLog(index, &got); err != nil || string(got.Data[:len(fmt.Sprint(index))]) != fmt.Sprint(index) {
-				t.Errorf("%s: entry %d: %.5q, %v", when, index, got.Data, err)
+				t.Errorf("%s: entry %d = %.5q, %v; want data that starts with its index", when, index, got.Data, err)
 			}
 		}
 		if got, err := stores.Stable.GetUint64([]byte("k")); got != last || err != nil {

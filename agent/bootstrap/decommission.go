@@ -39,8 +39,8 @@ func Removed(dataDir string) bool {
 	return err == nil
 }
 
-// MarkRemoved records that the leader reported this node as removed. It returns the error with
-// which the agent must exit permanently.
+// MarkRemoved records that the leader reported this node as removed. It returns a RemovedError,
+// which makes the agent exit without being restarted.
 func MarkRemoved(dataDir, node, by string, log *slog.Logger) error {
 	f, err := os.OpenFile(filepath.Join(dataDir, removedFile), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err == nil {
@@ -72,7 +72,8 @@ type VolumeStore interface {
 	Close() error
 }
 
-// RemovePods stops and deletes all Pods on this node, which the cluster no longer manages.
+// RemovePods stops and deletes all Pods on this node. It is called after the node was removed from
+// the cluster.
 func RemovePods(ctx context.Context, driver Driver) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 	defer cancel()

@@ -68,8 +68,8 @@ func (e *Enrollment) Check() error {
 	return checkToken(e.Token, time.Now())
 }
 
-// Identity loads the node's identity, or obtains one by creating or joining a cluster. If Init
-// finds an existing cluster, Identity sets e.Join to the addresses that responded.
+// Identity loads the node's identity, or obtains one by creating or joining a cluster. If e.Init is
+// set but a cluster already exists, Identity sets e.Join to the addresses that responded.
 func (e *Enrollment) Identity(ctx context.Context) (*identity.Identity, error) {
 	if err := e.Check(); err != nil {
 		return nil, err

@@ -19,10 +19,13 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// The cluster's format is the newest stored format that may be written. It is raised once every
-// node supports a newer one, and is never lowered. Until it is raised, a node can be downgraded to
-// its previous build. The format is recorded on the Keyring, which every build follows, and in each
-// data directory, so that an older build detects it before reading anything else.
+// The cluster's format is the newest stored format that nodes may write. The leader raises it once
+// every node supports a newer format, and never lowers it. Until then, a node can be downgraded to
+// its previous build.
+//
+// The format is recorded in two places: on the Keyring object, because every build watches that
+// object, and in each data directory, so that an older build can refuse to start before it reads
+// any other data.
 const (
 	FormatAnnotation = "skein.dev/format"
 	formatFile       = "format"
@@ -131,9 +134,9 @@ func (f *Format) Persist() error {
 	return nil
 }
 
-// Raise runs on the leader. It raises the cluster's format once every node is alive and supports a
-// newer one in two consecutive polls. One poll is not enough, because gossip may not have noticed
-// yet that a node went down or changed its build.
+// Raise runs on the leader. It raises the cluster's format once two consecutive polls find that
+// every node is alive and supports a newer format. One poll is not enough, because gossip may not
+// have noticed yet that a node went down or changed its build.
 func (f *Format) Raise(ctx context.Context, _ uint64) error {
 	ticker := time.NewTicker(raiseInterval)
 	defer ticker.Stop()
@@ -187,8 +190,8 @@ func (f *Format) write(ctx context.Context, ring *object.Keyring, format uint32)
 	return err
 }
 
-// HeldBack returns a message that names the nodes that block raising the format to the newest one
-// that any node supports. It returns "" if there are none.
+// HeldBack returns a message that names the nodes that prevent the cluster from using the newest
+// format that any node supports. It returns "" if there are no such nodes.
 func (f *Format) HeldBack() string {
 	current, _, err := clusterFormat(f.Replica.Store())
 	if err != nil {
@@ -218,7 +221,7 @@ func (f *Format) HeldBack() string {
 		}
 	}
 	if len(nodes) == 0 {
-		return "" // about to be raised
+		return "" // the format is about to be raised
 	}
 	return fmt.Sprintf("features of format %d are disabled until every node supports it: %s", newest, strings.Join(nodes, ", "))
 }

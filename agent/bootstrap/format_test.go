@@ -22,7 +22,7 @@ func TestFormatHeldBack(t *testing.T) {
 		want   string
 	}{
 		{firstFormat, map[string]uint32{"n2": firstFormat, "n3": firstFormat}, ""},
-		{next, map[string]uint32{"n2": next, "n3": next}, ""}, // about to be raised
+		{next, map[string]uint32{"n2": next, "n3": next}, ""}, // the format is about to be raised
 		{next, map[string]uint32{"n2": firstFormat, "n3": next}, "features of format 5 are disabled until every node supports it: n2 supports format 4"},
 		{firstFormat, map[string]uint32{"n2": next, "n3": next}, "features of format 5 are disabled until every node supports it: n1 supports format 4"},
 		{firstFormat, map[string]uint32{"n2": next}, "features of format 5 are disabled until every node supports it: n1 supports format 4, n3 is unreachable"},

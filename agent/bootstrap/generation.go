@@ -12,9 +12,9 @@ import (
 	"github.com/skein-dev/skein/consensus"
 )
 
-// Files that record the cluster generation. GenerationFile in the data directory holds the newest
-// generation that this node has ever seen; the node never accepts an older one again.
-// GenerationFile in RaftDir holds the generation of the Raft log stored there.
+// Names of the files that record the cluster generation. The GenerationFile in the data directory
+// holds the newest generation that this node has ever seen; the node never accepts an older one
+// again. The GenerationFile in RaftDir holds the generation of the Raft log in that directory.
 const (
 	GenerationFile = "cluster-epoch"
 	RaftDir        = "raft"
@@ -25,8 +25,9 @@ func archiveDir(e identity.Generation) string {
 	return RaftDir + ".epoch-" + strconv.FormatUint(e.Number, 10)
 }
 
-// ResolveGeneration sets id to the newest generation that this node has seen. A Raft log from an
-// older generation is no longer valid, so it is archived and the node starts with an empty one.
+// ResolveGeneration sets the generation of id to the newest one that this node has seen. A Raft log
+// from an older generation is no longer valid, so it is archived and the node starts with an empty
+// log.
 func ResolveGeneration(dataDir string, id *identity.Identity) (identity.Generation, error) {
 	fence := filepath.Join(dataDir, GenerationFile)
 	if err := FinishReform(dataDir, id); err != nil {
@@ -78,8 +79,9 @@ func archiveLog(dataDir string, logGen identity.Generation) error {
 	return consensus.SyncDirs(dataDir)
 }
 
-// FinishReform completes a recovery that was interrupted between its two renames. The new stores
-// are complete once they contain a generation file. Incomplete stores are deleted.
+// FinishReform completes a recovery that was interrupted after it archived the old Raft stores and
+// before it moved the new ones into place. The new stores are complete once they contain a
+// generation file. Incomplete stores are deleted.
 func FinishReform(dataDir string, id *identity.Identity) error {
 	fresh := filepath.Join(dataDir, reformedDir)
 	gen, err := id.LoadGeneration(filepath.Join(fresh, GenerationFile))

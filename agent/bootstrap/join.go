@@ -51,8 +51,9 @@ func (e *Enrollment) joiner() (identity.Joiner, error) {
 	return identity.Joiner{Name: e.Name, Advertise: e.Advertise.String(), Key: key, Dial: e.Dial, Now: e.Now}, nil
 }
 
-// initialize creates a cluster, unless a known host already belongs to one. This host may have a
-// new disk while its cluster still exists.
+// initialize creates a cluster, unless a host in e.Join or in the saved addresses already belongs
+// to one. That check prevents a second cluster when this host's disk was replaced but its cluster
+// still exists.
 func (e *Enrollment) initialize(ctx context.Context) (*identity.Identity, error) {
 	others, err := identity.SavedPeers(e.DataDir)
 	if err != nil {
@@ -102,8 +103,8 @@ func (e *Enrollment) discover(ctx context.Context, self identity.Joiner, addrs [
 }
 
 // join joins the cluster through one of the nodes in e.Join. It retries until it succeeds, ctx is
-// done, or the cluster refuses permanently, in which case the error is a [UsageError]. The token's
-// expiry is such a refusal.
+// done, or the cluster refuses permanently. A permanent refusal, such as an expired token, is
+// returned as a [UsageError].
 func (e *Enrollment) join(ctx context.Context) (*identity.Identity, error) {
 	self, err := e.joiner()
 	if err != nil {

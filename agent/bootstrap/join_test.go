@@ -41,7 +41,7 @@ func TestCheckRejectsUnusableToken(t *testing.T) {
 		err := enrollment.Check()
 		var usage *UsageError
 		if valid := err == nil; valid != tt.valid || !valid && (!errors.As(err, &usage) || usage.Hint == "") {
-			t.Errorf("%s: got %v, want valid = %t", name, err, tt.valid)
+			t.Errorf("%s: Check() = %v, want valid = %t (an invalid token must give a UsageError with a hint)", name, err, tt.valid)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestJoinRetriesTemporaryFailuresOnly(t *testing.T) {
 				}
 				first, last := times[1].Sub(times[0]), times[failures].Sub(times[failures-1])
 				if first > minJoinBackoff || last < maxJoinBackoff/2 || last > maxJoinBackoff {
-					t.Errorf("backoff grew from %v to %v", first, last)
+					t.Errorf("backoff grew from %v to %v, want from at most %v to between %v and %v", first, last, minJoinBackoff, maxJoinBackoff/2, maxJoinBackoff)
 				}
 			})
 		})

@@ -97,7 +97,7 @@ func powerCheck(dir, acked string) error {
 		return err
 	}
 	if next <= boot || next > max(1002, boot+2) {
-		return fmt.Errorf("incarnation %d is followed by %d", boot, next)
+		return fmt.Errorf("got incarnation %d before the power cut and %d after it, want a slightly higher one", boot, next)
 	}
 	if strings.Contains(acked, "removed") && !Removed(dir) {
 		return errors.New("the removal marker was lost")

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/runtime/preflight"
 )
 
-// CheckHost returns a UsageError if the host lacks something without which it cannot run Pods.
+// CheckHost returns a UsageError if the host lacks a feature that is required to run Pods.
 func CheckHost(cfg preflight.Config) error {
 	if usage := toUsageError(preflight.Required(cfg)); usage != nil {
 		return usage
@@ -22,8 +22,9 @@ func CheckHost(cfg preflight.Config) error {
 // CheckListen returns an error if the agent cannot listen on its address. It must not be called
 // while an agent runs.
 //
-// Before the first join the error is a UsageError, so that the cluster gains no node that cannot be
-// reached. A member's error is temporary, so that the node returns as soon as its port is free.
+// If the node has not joined yet, the error is a UsageError, so that an unreachable node never
+// joins the cluster. If the node has already joined, the error is temporary, so that the agent is
+// restarted and comes back as soon as its port is free.
 func CheckListen(dataDir string, addr netip.AddrPort) error {
 	usage := toUsageError(preflight.Listen(addr))
 	switch {
@@ -35,7 +36,8 @@ func CheckListen(dataDir string, addr netip.AddrPort) error {
 	return usage
 }
 
-// A temporaryError has a hint like a UsageError, but the shim restarts the agent after it.
+// A temporaryError has a hint, like a UsageError. Unlike a UsageError, it does not stop the shim
+// from restarting the agent.
 type temporaryError struct{ text, hint string }
 
 func (e *temporaryError) Error() string { return e.text }
@@ -54,14 +56,15 @@ func toUsageError(found []preflight.Finding) *UsageError {
 	return &UsageError{Text: strings.Join(problems, "; "), Hint: strings.Join(fixes, "; ")}
 }
 
-// MissingPrerequisites logs the optional features that the host lacks, and returns their conditions.
+// MissingPrerequisites logs the optional features that the host lacks, and returns a Node condition
+// for each.
 func MissingPrerequisites(cfg preflight.Config, log *slog.Logger) []corev1.NodeCondition {
 	var conditions []corev1.NodeCondition
 	for _, f := range preflight.Optional(cfg) {
 		log.Warn("host prerequisite is missing", "name", f.Name, "problem", f.Problem, "fix", f.Fix)
 		feature := f.Name
 		if feature == preflight.MemoryCgroup {
-			feature = string(core.NodeMemoryCgroup) // the scheduler reads this one
+			feature = string(core.NodeMemoryCgroup) // the scheduler reads this condition
 		}
 		conditions = append(conditions, core.MissingPrerequisite(feature, f.Problem+". To fix this, "+f.Fix))
 	}

@@ -45,10 +45,10 @@ type voterLog struct {
 	copy      *consensus.Copy
 }
 
-// Recover prints a summary of this node's Raft log and of those in r.PeerDirs, and what may be
-// lost. If r.Yes is set, it then makes this node the only voter of a new generation. The agent is
-// stopped in the meantime, but its containers keep running. Existing data is not modified until the
-// final rename.
+// Recover prints a summary of this node's Raft log and of the logs in r.PeerDirs, and reports which
+// changes may be lost. If r.Yes is set, it then makes this node the only voter of a new generation.
+// The agent is stopped in the meantime, but its containers keep running. Existing data is not
+// modified until the final rename.
 func Recover(ctx context.Context, r Recovery) (err error) {
 	id, err := identity.Load(filepath.Join(r.DataDir, "identity"))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -149,7 +149,7 @@ func (r Recovery) check(ctx context.Context, id *identity.Identity, own *voterLo
 		}
 	}
 	if (1+alive)*2 > voters && voters > 1 && !r.Force {
-		return &UsageError{Text: "a majority of the voters is reachable, so the cluster can recover by itself", Hint: `run "skein status" to see why it has not; use --force to re-form it anyway`}
+		return &UsageError{Text: "a majority of the voters is reachable, so the cluster can recover by itself", Hint: `run "skein status" to see why the cluster has not recovered; use --force to re-form it anyway`}
 	}
 	if !r.Yes {
 		fmt.Fprintf(r.Out, "\nNothing was changed. To make %s the only voter of a new generation, run this command again with --yes.\n", own.name)
@@ -181,7 +181,7 @@ func (r Recovery) countReachable(ctx context.Context, id *identity.Identity, own
 	return alive
 }
 
-// printReport prints a summary of each log, and what may be lost.
+// printReport prints a summary of each log, and reports which changes may be lost.
 func (r Recovery) printReport(copies []*voterLog) {
 	own := copies[0]
 	for _, f := range copies {
@@ -304,8 +304,9 @@ func loadAuthority(store *state.Store, sealing []byte) (*identity.Authority, err
 }
 
 // reformTxn returns the first transaction of a new generation and the names of the other voters.
-// The transaction replaces the gossip key, which cuts off gossip with nodes of the old generation.
-// It also marks the other voters as lost, which only the operator can confirm.
+// The transaction replaces the gossip key, so that nodes of the old generation can no longer gossip
+// with this node. It also marks the other voters as lost: by running the recovery, the operator has
+// confirmed that they are.
 func reformTxn(own *voterLog, key []byte, now time.Time) (*logv1.Txn, []string, error) {
 	at := metav1.Time{Time: now.Truncate(time.Second)}
 	txn := &logv1.Txn{}

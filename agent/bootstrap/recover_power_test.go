@@ -76,8 +76,8 @@ func copySynced(from, to string) error {
 	})
 }
 
-// reformCheck verifies that dir holds a complete log, either the old or the new one, that an
-// acknowledged recovery left the new one, and that another recovery succeeds.
+// reformCheck verifies three things: dir holds a complete log (the old or the new one), the log is
+// the new one if the recovery was acknowledged, and a second recovery succeeds.
 func reformCheck(dir, acked string) error {
 	before, err := logGeneration(dir)
 	if err != nil {
@@ -96,7 +96,7 @@ func reformCheck(dir, acked string) error {
 	case err != nil:
 		return fmt.Errorf("after retry: %w", err)
 	case after != before+1:
-		return fmt.Errorf("retry went from generation %d to %d", before, after)
+		return fmt.Errorf("retry went from generation %d to %d, want an increase of 1", before, after)
 	}
 	return nil
 }

@@ -45,8 +45,8 @@ func (w *GenerationWatch) Refused(addr string) {
 }
 
 // Run queries the nodes that reject connections, and returns an error if the agent must exit. It
-// accepts a new generation only if the CA signed it, and a removal only if an enrolled leader
-// reports it.
+// accepts a new generation only if the CA signed it. It accepts that this node was removed only if
+// an enrolled leader reports the removal.
 func (w *GenerationWatch) Run(ctx context.Context, enrolled func(name string, key crypto.PublicKey) error) error {
 	lastQuery := map[string]time.Time{}
 	for {
@@ -73,8 +73,8 @@ func (w *GenerationWatch) Run(ctx context.Context, enrolled func(name string, ke
 	}
 }
 
-// query queries one node. It returns the leader's address if the node refers to a different leader,
-// or an error if the agent must exit.
+// query asks the node at addr for its generation. If that node names another node as the leader,
+// query returns the leader's address. It returns an error if the agent must exit.
 func (w *GenerationWatch) query(ctx context.Context, addr string, enrolled func(string, crypto.PublicKey) error) (leader string, err error) {
 	queryCtx, cancel := context.WithTimeout(ctx, generationQueryTimeout)
 	reply, err := w.id.QueryGeneration(queryCtx, addr, w.dial)
@@ -93,7 +93,7 @@ func (w *GenerationWatch) query(ctx context.Context, addr string, enrolled func(
 		w.log.Warn("the cluster was re-formed", "by", gen.Node, "at", gen.At, "generation", gen.Number, "was", own.Number)
 		return "", errNewGeneration
 	case gen.Number == own.Number && gen.Lineage != own.Lineage:
-		w.log.Error(`the cluster was re-formed on two nodes independently; run "skeind recover" again on the node to keep`, "addr", addr, "generation", gen.Lineage, "own", own.Lineage)
+		w.log.Error(`the cluster was re-formed on two nodes independently; run "skeind recover" again on the node whose data you want to keep`, "addr", addr, "generation", gen.Lineage, "own", own.Lineage)
 	case own.Newer(gen): // ignore replies from an older generation
 	case reply.Removed && enrolled(reply.By, reply.Key) == nil:
 		return "", MarkRemoved(w.dataDir, w.id.Name(), reply.By, w.log)

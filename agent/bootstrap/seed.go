@@ -73,7 +73,7 @@ func (s *Seed) write(ctx context.Context) (created bool, err error) {
 	meta := func(name string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Name: name, UID: types.UID(uuid.NewString()), CreationTimestamp: now}
 	}
-	ringMeta := meta(object.KeyringName) // a new cluster has no older builds
+	ringMeta := meta(object.KeyringName) // no node of a new cluster runs an older build
 	ringMeta.Annotations = map[string]string{FormatAnnotation: strconv.FormatUint(uint64(s.Format), 10)}
 	objects := []object.Object{
 		&object.Authority{ObjectMeta: meta(object.AuthorityName), Spec: object.AuthoritySpec{Certificate: s.Identity.CA(), SealedKey: sealed}},

@@ -21,13 +21,13 @@ const (
 )
 
 // stopAgent stops the agent that runs under the shim in dir, if any, and prevents the shim from
-// starting it until release is called. Containers keep running.
+// restarting the agent until release is called. Containers keep running.
 func stopAgent(ctx context.Context, dir string, out io.Writer) (release func() error, err error) {
 	hold := shim.Dir(dir).Hold()
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 		return func() error { return nil }, nil // never ran under a shim
 	}
-	_, statErr := os.Stat(hold) // if it exists, another program owns and removes it
+	_, statErr := os.Stat(hold) // an existing file belongs to another program, which will remove it
 	if err := os.WriteFile(hold, nil, 0o600); err != nil {
 		return nil, fmt.Errorf("block agent restarts: %w", err)
 	}

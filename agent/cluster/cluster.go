@@ -1,6 +1,6 @@
 // Package cluster tracks the leader, the voters and the addresses of nodes. It calls the leader on
 // behalf of the agent's components, and finds a node to follow when there is no leader. The
-// leader's own work, and acting on the replicated state, belong to other packages.
+// leader's controllers and the components that act on the replicated state are in other packages.
 package cluster
 
 import (
@@ -26,8 +26,8 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// Parts are the agent components that provide membership information. They are built from methods
-// of the Cluster, so they cannot be passed to New.
+// Parts are the agent components that provide membership information. They cannot be passed to New,
+// because their constructors need methods of the Cluster.
 type Parts struct {
 	Raft    *consensus.Node
 	Replica *consensus.Replica
@@ -47,7 +47,7 @@ type Gossip interface {
 	LeaderChanged()
 }
 
-// Duties are the services that this node provides to nodes while it is the leader.
+// Duties are the services that this node provides to all nodes while it is the leader.
 type Duties interface {
 	ApplyReport(ctx context.Context, node string, req *skeinv1.ReportRequest) error
 	ReleasePod(ctx context.Context, node string, req *skeinv1.ReleaseRequest) (late []string, err error)

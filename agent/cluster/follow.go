@@ -20,8 +20,9 @@ import (
 // leaderQueryTimeout limits how long one voter may take to name the leader.
 const leaderQueryTimeout = time.Second
 
-// Source returns a store to follow. It prefers the leader, then this node's own store if it is a
-// voter that has been in contact with a leader since it started, then any other such voter.
+// Source returns a store for the local cache to follow. It prefers the leader's store. Without a
+// leader, it uses this node's own store if this node is a voter that has been in contact with a
+// leader since it started. Otherwise it uses the store of another such voter.
 func (c *Cluster) Source(ctx context.Context) (consensus.Source, error) {
 	leader := c.raft.Leader()
 	member, voter := c.Member()
@@ -89,9 +90,9 @@ type remote struct {
 	node   string
 }
 
-// Follow streams changes from the other agent. A voter that runs an older build rejects kinds that
-// it does not support. Follow retries without them, which is safe because no such objects exist
-// while that voter is in the cluster.
+// Follow streams changes from the other agent. A voter that runs an older build rejects a request
+// for kinds that it does not support, so Follow retries without those kinds. That is safe, because
+// objects of those kinds cannot exist while that voter is in the cluster.
 func (r remote) Follow(ctx context.Context, since uint64, epoch string, sels []state.Selector) iter.Seq2[state.Batch, error] {
 	return func(yield func(state.Batch, error) bool) {
 		for i := 0; ; i++ {
@@ -113,13 +114,14 @@ func (r remote) Follow(ctx context.Context, since uint64, epoch string, sels []s
 	}
 }
 
-// networkKinds are the kinds that the first builds with networking added.
+// networkKinds are the kinds that were introduced together with Pod networking.
 var networkKinds = []string{object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy}
 
 // routerKinds configure the HTTP router.
 var routerKinds = []string{object.KindRouter, object.KindSite, object.KindTLSCertificate}
 
-// newerKinds are dropped from the request, newest first, until the other agent accepts it.
+// newerKinds lists groups of kinds that older builds do not support, newest first. Follow drops one
+// group after another from its request until the other agent accepts the request.
 var newerKinds = [][]string{routerKinds, {object.KindVolumeAssignment}, {object.KindAddressPool}, networkKinds}
 
 func (r remote) follow(ctx context.Context, since uint64, epoch string, sels []state.Selector) iter.Seq2[state.Batch, error] {

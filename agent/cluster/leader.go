@@ -9,8 +9,8 @@ import (
 
 // Member reports whether this node is a Raft member, and whether it is a voter. The local log is
 // not enough to decide: a node that was removed while offline never receives the entry that removed
-// it. A node without a leader therefore trusts a voter that has one. A node that left Raft because
-// of a disk failure is not a member until it returns.
+// it. If this node has no leader, it therefore trusts the voter list of a voter that does have a
+// leader. A node that left Raft because of a disk failure is not a member until it rejoins Raft.
 func (c *Cluster) Member() (member, voter bool) {
 	members, _, err := c.raft.Members()
 	if err != nil {
@@ -38,11 +38,11 @@ func (c *Cluster) Leader() string {
 	if leader := c.view.currentLeader(); leader != c.name {
 		return leader
 	}
-	return "" // stale: this node led and has not queried a voter since
+	return "" // the view is stale: it dates from when this node was the leader
 }
 
 // Consensus is the view of Raft that the API uses. While a disk failure keeps this node out of
-// Raft, or after it was removed, it reports the leader that the other nodes name.
+// Raft, or after this node was removed, Consensus reports the leader that the other nodes name.
 type Consensus struct {
 	*consensus.Node
 	cluster *Cluster
@@ -52,11 +52,11 @@ type Consensus struct {
 func (c *Cluster) Consensus() Consensus { return Consensus{c.raft, c} }
 
 // LeaderChanged returns a channel that is closed when the result of Leader or Member may have
-// changed. Call it before calling them.
+// changed. Get the channel before calling those methods, so that no change is missed.
 func (c *Cluster) LeaderChanged() <-chan struct{} { return c.view.changes() }
 
-// removed reports whether the other nodes removed this one from Raft, which the local log does not
-// show.
+// removed reports whether the other nodes removed this node from Raft. The local log does not
+// record such a removal.
 func (n Consensus) removed() bool { return n.Node.Leader() == "" && n.cluster.view.isRemoved() }
 
 // Members returns the Raft members. A removed node omits itself, because its store is no longer

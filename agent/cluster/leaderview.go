@@ -57,8 +57,8 @@ func (v *leaderView) isRemoved() bool {
 }
 
 // recordReply records a voter's reply to a leader query and returns the leader, or "" if there is
-// none. A reply that names this node is stale: if this node were the leader, it would not have
-// asked.
+// none. A reply that names this node as the leader is stale, because the leader never sends such a
+// query.
 func (v *leaderView) recordReply(self, leader string, voters map[string]netip.AddrPort) string {
 	if leader == self {
 		leader = ""

@@ -18,8 +18,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// nodeCache caches the Node fields that gossip and handshakes need. They are read whenever any Node
-// changes, so each version is decoded only once.
+// nodeCache caches the Node fields that gossip and handshakes need. The fields of all Nodes are
+// read whenever any Node changes, and the cache ensures that each version of a Node is decoded only
+// once.
 type nodeCache struct {
 	mu    sync.Mutex
 	infos map[string]nodeInfo
@@ -95,14 +96,14 @@ func (c *Cluster) Knows(name string) bool {
 	}
 	key := state.Key{Kind: object.KindNode, Name: name}
 	_, ok := c.replica.Store().Get(key)
-	if member, _ := c.Member(); !ok && member { // the cache is empty if a partition followed the join
+	if member, _ := c.Member(); !ok && member { // the cache is empty if the node was partitioned right after joining
 		_, ok = c.raft.Store().Get(key)
 	}
 	return ok || c.inLog(name)
 }
 
-// inLog reports whether the local Raft log lists the node as a member. A node can appear there
-// before it appears anywhere else.
+// inLog reports whether the local Raft log lists the node as a member. A new node can appear in the
+// log before its Node object is visible.
 func (c *Cluster) inLog(name string) bool {
 	members, _, _ := c.raft.Members() // empty if this node was never a Raft member
 	return slices.ContainsFunc(members, func(m consensus.Member) bool { return m.Name == name })
@@ -145,9 +146,10 @@ func (c *Cluster) VerifyClaim(name string, message, claim []byte) bool {
 }
 
 // Verify returns an error unless a node certificate still belongs to a node of the cluster. Raft
-// connections are limited to Raft members and to nodes that a voter has reported as voters. Without
-// the latter, a member that was offline would forever reject a leader that joined in the meantime.
-// A joining node whose cache is still empty relies on the CA alone.
+// connections are accepted only from Raft members and from nodes that a voter has reported as
+// voters. The second rule is needed because a member that was offline would otherwise never accept
+// a leader that joined in the meantime. A joining node whose cache is still empty relies on the CA
+// alone.
 func (c *Cluster) Verify(name string, key crypto.PublicKey, proto string) error {
 	if c.raft == nil {
 		return errors.New("this agent is still starting")

@@ -98,8 +98,8 @@ func (c *Cluster) Addr(node string) (netip.AddrPort, bool) {
 	return c.view.addr(node)
 }
 
-// Votes reports whether node was reported to this node as a voter. It returns false on a Raft
-// member, which uses its own configuration instead.
+// Votes reports whether a voter or the join response has named node as a voter. It always returns
+// false if this node is a Raft member, because members use their Raft configuration instead.
 func (c *Cluster) Votes(node string) bool {
 	member, _ := c.Member()
 	return !member && c.view.isVoter(node)

@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// FollowPodConfig streams the ConfigMaps and Secrets that this node's Pods reference to handle,
-// until ctx is done.
+// FollowPodConfig calls handle with updates to the ConfigMaps and Secrets that this node's Pods
+// reference, until ctx is done.
 func (c *Cluster) FollowPodConfig(ctx context.Context, handle func(*skeinv1.SourcesResponse)) error {
 	c.followVoter(ctx, "Pod configuration", func(ctx context.Context, voter string) (synced bool, err error) {
 		deliver := func(msg *skeinv1.SourcesResponse) error {

@@ -12,7 +12,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// notifyTimeout limits calls to the leader that are repeated anyway.
+// notifyTimeout is the timeout for notifications to the leader. It is short because the sender
+// repeats them.
 const notifyTimeout = 2 * time.Second
 
 // Report sends the status of this node's Pods to the leader, which may be this node. The call is
@@ -47,8 +48,8 @@ func (c *Cluster) Lease(ctx context.Context, pods []string) ([]string, error) {
 	return resp.GetGranted(), err
 }
 
-// LeaseAddresses sends the leader this node's requests for and releases of pool addresses. It
-// returns the addresses granted.
+// LeaseAddresses asks the leader to grant or release pool addresses for this node. It returns the
+// addresses that were granted.
 func (c *Cluster) LeaseAddresses(ctx context.Context, claims []*skeinv1.AddressClaim) ([]string, error) {
 	leader := c.Leader()
 	switch leader {
@@ -124,8 +125,8 @@ func (c *Cluster) Renew(ctx context.Context, key crypto.PublicKey) ([]byte, erro
 	return res.GetCertificate(), nil
 }
 
-// Suspect queues a report to the leader that this node suspects another, or no longer does. It does
-// not block, because gossip calls it.
+// Suspect queues a report to the leader that this node has started or stopped suspecting another
+// node. It does not block, because gossip calls it.
 func (c *Cluster) Suspect(req *skeinv1.SuspectRequest) {
 	select {
 	case c.suspicions <- req:
@@ -158,7 +159,7 @@ func (c *Cluster) sendSuspicion(ctx context.Context, req *skeinv1.SuspectRequest
 	leader := c.Leader()
 	switch leader {
 	case "", req.GetNode():
-		return // repeated every second, and immediately for a new leader
+		return // gossip repeats the report every second, and when the leader changes
 	case c.name:
 		c.duties.Suspect(leader, req)
 		return

@@ -12,7 +12,8 @@ import (
 )
 
 // VoterKeys gives access to the keys that only voters hold: the sealing key, and the cluster's CA
-// key that it protects. A node receives the sealing key before it becomes a voter.
+// key, which is encrypted with the sealing key. A node receives the sealing key before it becomes a
+// voter.
 type VoterKeys struct{ cluster *Cluster }
 
 // VoterKeys returns this node's voter keys.

@@ -79,8 +79,8 @@ func receiveAll[T any](stream interface {
 	}
 }
 
-// FollowRouterSecrets streams the Secrets that Sites and TLSCertificates reference to handle, until
-// ctx is done. An error from handle restarts the stream.
+// FollowRouterSecrets calls handle with updates to the Secrets that Sites and TLSCertificates
+// reference, until ctx is done. An error from handle restarts the stream.
 func (c *Cluster) FollowRouterSecrets(ctx context.Context, handle func(*skeinv1.RouterSecretsResponse) error) {
 	c.followVoter(ctx, "router Secrets", func(ctx context.Context, voter string) (synced bool, err error) {
 		deliver := func(msg *skeinv1.RouterSecretsResponse) error {

@@ -17,13 +17,13 @@ import (
 // leaderPollInterval is how often a node without a leader asks the voters whether they have one.
 const leaderPollInterval = 2 * time.Second
 
-// pollLeader asks the voters for the leader while this node has none and follows its own store or
-// another voter's. The local member list may be so old that this node rejects the leader or does
-// not know that it lost its vote. The node may also have left Raft because of a disk failure and
-// missed an election.
+// pollLeader asks the voters for the leader while this node knows of no leader and follows its own
+// store or another voter's. The cluster may have a leader that this node cannot see. The local
+// member list may be so old that this node rejects the leader or still considers itself a voter.
+// This node may also have left Raft because of a disk failure and missed an election.
 //
-// While there is a leader, pollLeader periodically asks it for the voters. It polls faster while
-// there are too few voters, because more are about to be added.
+// While there is a leader, pollLeader periodically asks the leader for the list of voters. It polls
+// faster while there are too few voters, because more are about to be added.
 func (c *Cluster) pollLeader(ctx context.Context) error {
 	timer := time.NewTimer(leaderPollInterval)
 	defer timer.Stop()
@@ -55,7 +55,8 @@ func (c *Cluster) pollLeader(ctx context.Context) error {
 	}
 }
 
-// fewVotersInterval is how often a node polls for voters while it knows too few.
+// fewVotersInterval is how often a node polls for the list of voters while that list is shorter
+// than expected.
 const fewVotersInterval = 250 * time.Millisecond
 
 // fewVoters reports whether this node is not a Raft member and knows fewer voters than a cluster of
@@ -77,9 +78,9 @@ func (c *Cluster) fewVoters() bool {
 	return len(c.view.names()) < want
 }
 
-// refreshVoters fetches the voters from the leader if this node is not a Raft member. No object
-// lists the voters. A node that only knew the voters from when it joined could reach none after
-// they had all been replaced.
+// refreshVoters fetches the list of voters from the leader if this node is not a Raft member. The
+// list must be polled because no stored object contains it. Without the refresh, a node would keep
+// the list from when it joined, and could reach no voter once all of those had been replaced.
 func (c *Cluster) refreshVoters(ctx context.Context, leader string) {
 	if member, _ := c.Member(); member {
 		return
@@ -120,8 +121,8 @@ func (c *Cluster) watchLeader(ctx context.Context) error {
 }
 
 // dropDeadLeader makes a node that is not a Raft member look for a new leader if gossip reports the
-// current one as down. Call it only on gossip changes, because voters may keep naming the old
-// leader until they have elected another.
+// current one as down. Call it only when gossip reports a change, because voters may keep naming
+// the old leader until they have elected a new one.
 func (c *Cluster) dropDeadLeader() {
 	leader := c.Leader()
 	if member, _ := c.Member(); member || leader == "" {
@@ -134,8 +135,8 @@ func (c *Cluster) dropDeadLeader() {
 }
 
 // voters returns the other voters and their addresses. On a Raft member they come from the Raft
-// configuration. Only voters are saved for the next start, because the saved nodes are trusted to
-// name the leader and the voters.
+// configuration. The result is saved for the next start. It must contain only voters, because a
+// starting node trusts the saved nodes to name the leader and the voters.
 func (c *Cluster) voters() []identity.Peer {
 	names := c.view.names()
 	if member, _ := c.Member(); member {
@@ -201,6 +202,6 @@ func (c *Cluster) watchPeers(ctx context.Context) error {
 // delayPerPeer is the delay between two listings of the nodes, per node in the cluster.
 const delayPerPeer = 200 * time.Microsecond
 
-// votersInterval bounds how long it takes to notice and save a change of voters, which no object
-// reflects. The file is written only if they changed.
+// votersInterval bounds how long it takes to notice and save a change of voters. Such a change
+// modifies no object, so it must be polled for. The file is written only if the voters changed.
 const votersInterval = 5 * time.Second

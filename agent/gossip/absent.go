@@ -6,13 +6,15 @@ import (
 	"sync"
 )
 
-// maxAbsentProbes is the number of absent nodes that one call of probeAbsent probes. More than a
-// few nodes stay absent for long only if a leader has already issued verdicts on them.
+// maxAbsentProbes is the maximum number of absent nodes that one call of probeAbsent probes. A
+// small limit is enough: if many nodes stay absent for long, a leader has already marked them as
+// down.
 const maxAbsentProbes = 16
 
-// probeAbsent probes the hosts of nodes that memberlist declared dead, or that have not been seen
-// since this agent started. If a host responds, its Pods are still running, whatever happened to
-// its agent. Such nodes have no observers, and without a quorum no leader issues a verdict on them.
+// probeAbsent probes the hosts of absent nodes: nodes that memberlist declared dead, or that have
+// not been seen since this agent started. If a host responds, its Pods are still running, even if
+// its agent is not. Every node must probe for itself, because absent nodes have no observers, and
+// without a quorum there is no leader to mark them as down.
 func (g *Gossip) probeAbsent(ctx context.Context) {
 	if g.cfg.Simulated != nil {
 		return

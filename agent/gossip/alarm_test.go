@@ -79,7 +79,7 @@ func TestNoFalseAlarm(t *testing.T) {
 	})
 	t.Logf("%.0f node-hours in %v: %+v", hours, time.Since(start).Round(time.Millisecond), c)
 	if c.Stalls < int(hours*60) || c.Gones == 0 || c.Elections == 0 {
-		t.Errorf("%+v: too few events for a meaningful result", c)
+		t.Errorf("got %+v, want at least 60 stalls per node-hour, one agent-gone verdict and one election", c)
 	}
 }
 
@@ -93,13 +93,13 @@ func TestAlarmSimulationIsDeterministic(t *testing.T) {
 		a, first := alarmRun(seed, 1, key, nil)
 		b, second := alarmRun(seed, 1, key, nil)
 		if a != b || first != second {
-			t.Errorf("seed %d: first run %x %+v, second run %x %+v", seed, a, first, b, second)
+			t.Errorf("seed %d: first run %x %+v, second run %x %+v, want identical runs", seed, a, first, b, second)
 		}
 	}
 }
 
 // If kernels did not respond for paused processes, a 1.5 s pause would look like a node failure.
-// The simulation must detect that.
+// The simulation must report false alarms in that case, or TestNoFalseAlarm proves nothing.
 func TestAlarmSimulationDetectsFalseAlarms(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {

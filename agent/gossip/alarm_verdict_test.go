@@ -6,8 +6,9 @@ import (
 	"github.com/skein-dev/skein/agent/leader/verdict"
 )
 
-// probe models prober.probe. It sends pings, each with a datagram to a closed port until one is
-// refused, and opens two connections. The window restarts if the prober itself was paused.
+// probe models prober.probe. It sends pings and opens two TCP connections. Each ping is accompanied
+// by a datagram to a closed port, until one of those is refused. The window restarts if the probing
+// process was paused.
 func (w *alarmWorld) probe(from, to int, window time.Duration, answer func(Outcome)) {
 	p := &alarmProbe{w: w, from: from, to: to, window: window, answer: answer}
 	p.begin()

@@ -112,7 +112,8 @@ func (w *alarmWorld) push(e alarmEvent) {
 	w.queue.push(e)
 }
 
-// in runs do in a node's process, after any pause has ended.
+// in calls do in the given node's process. If the process is paused, the call waits until it
+// resumes.
 func (w *alarmWorld) in(node int, do func()) {
 	if n := w.nodes[node]; w.now < n.awake {
 		w.after(n.awake-w.now+w.jitter(), func() { w.in(node, do) })
@@ -161,7 +162,8 @@ func (w *alarmWorld) run(d time.Duration) {
 	}
 }
 
-// deliverHeartbeat delivers a heartbeat. If the process is paused, its socket buffers it.
+// deliverHeartbeat delivers a heartbeat. If the receiver is paused, delivery waits until it
+// resumes, as with a socket buffer.
 func (w *alarmWorld) deliverHeartbeat(e alarmEvent) {
 	n := w.nodes[e.node]
 	if w.now < n.awake {

@@ -7,13 +7,13 @@ import (
 )
 
 const (
-	claimTTL          = 25 * time.Second // unless it is repeated
+	claimTTL          = 25 * time.Second // lifetime of a claim that is not repeated
 	maxRepeatInterval = 8 * time.Second  // maximum interval between repeats
 	claimQuorum       = 2                // observers that must agree
 )
 
-// claims stores the observers' claims about the nodes that they watch. It does no I/O and is not
-// safe for concurrent use.
+// claims stores the observers' claims. A claim is an observer's statement that a node has stopped
+// or resumed sending heartbeats. The type does no I/O and is not safe for concurrent use.
 type claims struct {
 	by map[string]map[string]storedClaim // by node, then by observer
 }
@@ -65,9 +65,9 @@ func (t *claims) prune(now time.Time, ring *Ring) (next time.Time, dropped bool)
 	return next, dropped
 }
 
-// agreed returns what a node's observers agree on: claimSilent or claimGone if at least two
-// currently miss its heartbeats, otherwise claimCleared. Claims about an incarnation older than
-// nodeIncarnation are ignored.
+// agreed returns the claim that a node's observers agree on: claimSilent or claimGone if at least
+// two of them currently receive no heartbeats from the node, otherwise claimCleared. Claims about
+// an incarnation older than nodeIncarnation are ignored.
 func (t *claims) agreed(now time.Time, node string, nodeIncarnation uint64) claimKind {
 	var silent, gone int
 	for _, c := range t.by[node] {
@@ -85,7 +85,7 @@ func (t *claims) agreed(now time.Time, node string, nodeIncarnation uint64) clai
 	switch {
 	case silent+gone < claimQuorum:
 		return claimCleared
-	case gone >= silent: // rate limits make a kernel answer only some observers
+	case gone >= silent: // a rate-limited kernel responds to only some observers
 		return claimGone
 	default:
 		return claimSilent

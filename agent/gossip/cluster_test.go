@@ -223,8 +223,9 @@ func TestFailureDetectedWithin600ms(t *testing.T) {
 // on reports whether a node is still powered on.
 func (c *cluster) on(n *node) bool { return !slices.Contains([]string{"n4", "n12", "n18"}, n.name) }
 
-// Without a quorum there are no verdicts, and Services must avoid a dead host for as long as that
-// lasts. A host that responds is not suspect, whatever the state of its agent.
+// Without a quorum, no leader marks a dead host as down. The host must therefore stay suspect
+// indefinitely, so that Services keep avoiding it. A host that responds is not suspect, whatever
+// the state of its agent.
 func TestDeadHostStaysSuspect(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

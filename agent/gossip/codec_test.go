@@ -143,7 +143,7 @@ func TestDecryptRejectsModifiedDatagram(t *testing.T) {
 	sealed := a.encrypt(nil, []byte("\x01hello"))
 	h, plain, err := b.decrypt(sealed, nil, allKnown)
 	if err != nil || string(plain) != "\x01hello" || string(h.name) != "a" || h.incarnation != 1 || h.seq != 1 {
-		t.Fatalf("got %+v %q %v", h, plain, err)
+		t.Fatalf("decrypt() = %+v, %q, %v, want the header and plaintext that a encrypted", h, plain, err)
 	}
 	if _, _, err := outsider.decrypt(sealed, nil, allKnown); err == nil {
 		t.Error("decrypted with the wrong key")
@@ -310,7 +310,7 @@ func TestClaimsRequireTwoObservers(t *testing.T) {
 				}
 			}
 			if got := table.agreed(now, "n1", 5); got != tt.want {
-				t.Errorf("got %v, want %v", got, tt.want)
+				t.Errorf("agreed() = %v, want %v", got, tt.want)
 			}
 			if got := table.agreed(now, "n1", 6); got != claimCleared {
 				t.Errorf("next incarnation: got %v, want claimCleared", got)
@@ -363,7 +363,7 @@ func TestReadMessageRejectsMalformedStreams(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got, err := readMessage(bytes.NewReader(tt.data), [][]byte{otherKey, testKey}, 3)
 			if (err == nil) != tt.ok || tt.ok && !bytes.Equal(got, tt.data) {
-				t.Errorf("error %v, want ok %v", err, tt.ok)
+				t.Errorf("readMessage() error = %v, want success = %v, with the input unchanged", err, tt.ok)
 			}
 		})
 	}
@@ -375,6 +375,6 @@ func TestMemberlistLogger(t *testing.T) {
 	logger.Printf("[ERR] memberlist: Failed to send %s", "x")
 	logger.Printf("[DEBUG] memberlist: noise")
 	if got := out.String(); !strings.Contains(got, `level=WARN msg="memberlist message" text="Failed to send x"`) || strings.Contains(got, "noise") {
-		t.Errorf("got %q", got)
+		t.Errorf("logged %q, want the error as a warning and no debug message", got)
 	}
 }

@@ -8,9 +8,9 @@ import (
 // Timing of the failure detector.
 const (
 	heartbeatInterval = 150 * time.Millisecond
-	// A peer is probed when one heartbeat is overdue, and becomes suspect when three are. The
-	// report to the leader can then include whether the peer's host responded. The margin allows
-	// for network and scheduler jitter.
+	// A peer is probed when one heartbeat is overdue, and becomes suspect when three are overdue.
+	// Probing first lets the report to the leader state whether the peer's host responded. The
+	// margin allows for network and scheduler jitter.
 	heartbeatMargin = 30 * time.Millisecond
 	// Heartbeats may be sent this much early when a peer's heartbeat has woken the process anyway.
 	// Neighbors then synchronize, and each period costs one wakeup instead of several.
@@ -20,12 +20,13 @@ const (
 	// A direct probe must finish within this window, so that its result arrives before the peer
 	// becomes suspect.
 	peerProbeWindow = suspectAfter - probeAfter - heartbeatMargin
-	// A suspicion is repeated at this interval while it lasts.
+	// A suspicion is announced again at this interval until it is cleared.
 	repeatInterval = time.Second
-	// A former observer receives heartbeats for this long, until its own ring has changed too.
+	// After a ring change, this node keeps sending heartbeats to its former observers for this
+	// long, so that they have time to update their own rings.
 	lingerFor = 3 * time.Second
-	// A step that runs this long after its deadline means that this process was paused. The delay
-	// says nothing about the peers.
+	// If a step runs this long after its deadline, this process was paused. Heartbeats that were
+	// missed during the pause do not indicate a failed peer.
 	pauseThreshold = heartbeatInterval / 2
 	// If two nodes' rings differ for longer than gossip takes to spread, one of them missed an
 	// update. A membership exchange repairs that.
@@ -38,7 +39,7 @@ const (
 type event struct {
 	kind        eventKind
 	name        string // evHeartbeat, evProbeResult
-	incarnation uint64 // the sender's; evHeartbeat, evProbeResult
+	incarnation uint64 // evHeartbeat, evProbeResult: the sender's incarnation
 	seq         uint64
 	farewell    bool    // evHeartbeat
 	view        uint64  // evHeartbeat: hash of the sender's ring
@@ -53,7 +54,7 @@ const (
 	evHeartbeat                    // a heartbeat arrived
 	evProbeResult                  // a probe finished
 	evView                         // the ring has changed
-	evLeader                       // a new leader, which has no reports yet
+	evLeader                       // a new leader was elected and has no reports yet
 )
 
 // action is an output of the detector, for the caller to perform.
@@ -61,7 +62,7 @@ type action struct {
 	kind        actionKind
 	name        string
 	farewell    bool          // actHeartbeat
-	incarnation uint64        // actAnnounce: the suspect's
+	incarnation uint64        // actAnnounce: the suspect's incarnation
 	claim       claimKind     // actAnnounce
 	silent      time.Duration // actAnnounce
 	unanswered  bool          // actAnnounce: a probe got no response
@@ -93,20 +94,20 @@ type detector struct {
 // target is a node that observes this one.
 type target struct {
 	name  string
-	until time.Time // zero while it is a current observer
+	until time.Time // end of lingerFor; zero for a current observer
 }
 
 // peer is a node that this one watches.
 type peer struct {
 	name             string
 	incarnation, seq uint64
-	lastSeen         time.Time // zero until the first heartbeat, before which none is missed
+	lastSeen         time.Time // zero until the first heartbeat; the peer is not checked before then
 	lastProbe        time.Time // last probe since the last heartbeat
 	lastAnnounced    time.Time // when the suspicion was last announced
-	mismatchSince    time.Time // since when its ring differs from this node's
+	mismatchSince    time.Time // when the peer's ring began to differ from this node's
 	suspect          bool
-	gone             bool // its kernel responds, but its agent does not
-	unanswered       bool // neither responded to the last probe
+	gone             bool // the peer's host responds, but its agent does not
+	unanswered       bool // neither host nor agent responded to the last probe
 }
 
 func newDetector(self string) *detector {

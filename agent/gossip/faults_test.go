@@ -34,11 +34,11 @@ func TestNoSuspectsAtFivePercentLoss(t *testing.T) {
 		for end := time.Now().Add(testtier.Size(5*time.Second, time.Minute, time.Minute)); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 			for _, n := range c.nodes {
 				if s := n.Suspects(); len(s) > 0 {
-					t.Fatalf("%s suspects %v", n.name, s)
+					t.Fatalf("%s suspects %v, want no suspects", n.name, s)
 				}
 				for _, m := range n.Members() {
 					if m.State != StateAlive {
-						t.Fatalf("%s sees %s as %v", n.name, m.Name, m.State)
+						t.Fatalf("%s sees %s as %v, want alive", n.name, m.Name, m.State)
 					}
 				}
 			}
@@ -63,13 +63,13 @@ func TestCrashedAgentIsGoneNotSuspect(t *testing.T) {
 				}
 			}
 			return true
-		}, "all nodes see it as gone")
+		}, "all nodes see the crashed node as agent-gone")
 		if got := c.nodes[0].Probe(t.Context(), crashed.name, crashed.addr).Outcome; got != AgentGone {
 			t.Errorf("got outcome %v, want agent gone", got)
 		}
 		// Now power off the host too.
 		c.net.PowerOff(crashed.addr.Addr())
-		c.eventually(3*time.Second, func() bool { return c.nodes[0].state(crashed.name) == StateSuspect }, "it is suspect")
+		c.eventually(3*time.Second, func() bool { return c.nodes[0].state(crashed.name) == StateSuspect }, "the node is suspect")
 		if got := c.nodes[0].Probe(t.Context(), crashed.name, crashed.addr).Outcome; got != Silent {
 			t.Errorf("got outcome %v, want silent", got)
 		}
@@ -83,10 +83,10 @@ func TestSuspectRecovers(t *testing.T) {
 		c.settle()
 		n := c.nodes[2]
 		c.net.PowerOff(n.addr.Addr())
-		c.eventually(600*time.Millisecond, func() bool { return c.nodes[0].state(n.name) == StateSuspect }, "it is suspect")
+		c.eventually(600*time.Millisecond, func() bool { return c.nodes[0].state(n.name) == StateSuspect }, "the node is suspect")
 		changed := c.nodes[0].Changed()
 		c.net.PowerOn(n.addr.Addr())
-		c.eventually(400*time.Millisecond, func() bool { return c.nodes[0].state(n.name) == StateAlive }, "it is alive")
+		c.eventually(400*time.Millisecond, func() bool { return c.nodes[0].state(n.name) == StateAlive }, "the node is alive")
 		select {
 		case <-changed:
 		default:
@@ -99,7 +99,7 @@ func TestSuspectRecovers(t *testing.T) {
 			}
 		}
 		if !cleared {
-			t.Error("no observer reported it cleared")
+			t.Error("no observer reported that the heartbeats resumed")
 		}
 	})
 }
@@ -209,7 +209,7 @@ func TestForgedClaimsAreIgnored(t *testing.T) {
 			}
 			for _, n := range c.nodes {
 				if n != victim && n.state(victim.name) != StateAlive {
-					t.Fatalf("%s sees %s as %v", n.name, victim.name, n.state(victim.name))
+					t.Fatalf("%s sees %s as %v, want alive", n.name, victim.name, n.state(victim.name))
 				}
 				if len(n.Members()) != 6 {
 					t.Fatalf("%s has %d members, want 6", n.name, len(n.Members()))
@@ -354,14 +354,14 @@ func TestGracefulLeave(t *testing.T) {
 		c.nodes[3].stop()
 		for _, n := range c.nodes[:3] {
 			if got := n.state("n4"); got != StateLeft {
-				t.Errorf("%s sees it as %v, want left", n.name, got)
+				t.Errorf("%s sees n4 as %v, want left", n.name, got)
 			}
 			if len(n.reported()) > 0 {
 				t.Errorf("%s suspects a node that announced its shutdown", n.name)
 			}
 		}
 		c.nodes[3] = c.start("n4", nodeIP(3), 2)
-		c.eventually(3*time.Second, func() bool { return c.nodes[1].state("n4") == StateAlive }, "it is back")
+		c.eventually(3*time.Second, func() bool { return c.nodes[1].state("n4") == StateAlive }, "n4 is alive again")
 	})
 }
 

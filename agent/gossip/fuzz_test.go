@@ -33,7 +33,7 @@ func FuzzBeats(f *testing.F) {
 			}
 			data = data[9:]
 			if len(d.peers) > 3 {
-				t.Fatalf("watching %d peers on a ring of four", len(d.peers))
+				t.Fatalf("watching %d peers on a ring of four, want at most 3", len(d.peers))
 			}
 			if at := d.deadline(); !at.IsZero() && at.Before(now.Add(-time.Second)) {
 				t.Fatalf("deadline is %v in the past", now.Sub(at))

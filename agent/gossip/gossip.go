@@ -3,9 +3,9 @@
 // ring of observers that detect missed heartbeats within half a second; and UDP probes that
 // distinguish a dead agent from a dead host.
 //
-// All of this is advisory, because any holder of the gossip key can forge it. Verdicts on nodes are
-// issued by the leader, based on authenticated reports and probes, and are committed to the Raft
-// log.
+// Gossip information is advisory, because any holder of the gossip key can forge it. Only the
+// leader decides that a node is down. It bases the decision on authenticated reports and probes,
+// and commits it to the Raft log.
 package gossip
 
 import (
@@ -43,9 +43,9 @@ type Config struct {
 	Dial func(ctx context.Context, name string, addr netip.AddrPort) (net.Conn, error)
 	// DialPacket opens a connected UDP socket, on which the kernel must report ECONNREFUSED.
 	DialPacket func(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
-	// ProbeTCP reports whether the kernel at addr accepts or refuses a connection, either of which
-	// shows that the host is up. It returns when ctx is done. It may be nil if every datagram to a
-	// closed port is refused.
+	// ProbeTCP reports whether the host at addr accepts or refuses a TCP connection. Either
+	// response shows that the host is up. ProbeTCP must return when ctx is done. It may be nil if
+	// hosts always respond to a datagram for a closed port.
 	ProbeTCP func(ctx context.Context, addr netip.AddrPort) bool
 	// Keys are the gossip keys, of 16, 24 or 32 bytes each. The first is used to encrypt.
 	Keys [][]byte
@@ -56,8 +56,8 @@ type Config struct {
 	Known func(name string) bool
 	// Domain returns a node's failure domain, or "" if it has none. Optional.
 	Domain func(name string) string
-	// Peers returns all nodes of the cluster with their last known addresses, which are used to
-	// reconnect. Optional.
+	// Peers returns all nodes of the cluster with their last known addresses. Gossip uses the
+	// addresses to reconnect. Optional.
 	Peers func() []Peer
 	// Report is called when an observed node's heartbeats stop, every second while they are
 	// missing, and when they resume.
@@ -75,9 +75,9 @@ type Config struct {
 }
 
 // Simulated supplies state that all simulated nodes would otherwise compute separately. A simulated
-// node sends heartbeats and answers probes like any other, but exchanges membership only with real
-// nodes. To those it looks like a real node, except that it relays no broadcasts and reports no
-// suspicions.
+// node sends heartbeats and answers probes like any other node, but exchanges membership only with
+// real nodes. Real nodes cannot tell it from a real one, except that it relays no broadcasts and
+// reports no suspicions.
 type Simulated struct {
 	Ring func() *Ring                             // ring of all nodes; see Refresh
 	Addr func(name string) (netip.AddrPort, bool) // address of any node
@@ -95,9 +95,9 @@ type Report struct {
 	Node        string
 	Incarnation uint64 // the node's last known incarnation
 	Cleared     bool   // heartbeats have resumed
-	// AgentGone is set if the node's kernel still responds.
+	// AgentGone is set if the node's host responded to a probe but its agent did not.
 	AgentGone bool
-	// HostSilent is set if neither the node's agent nor its kernel responded to a probe.
+	// HostSilent is set if neither the node's agent nor its host responded to a probe.
 	HostSilent bool
 	View       uint64        // hash of this node's ring
 	Silent     time.Duration // time since the last heartbeat
@@ -128,7 +128,7 @@ type Gossip struct {
 	mu            sync.Mutex
 	members       map[string]*member
 	unknownPeers  map[string]netip.AddrPort // seen in gossip, but not in the cluster
-	unseen        map[string]bool           // in the cluster, unseen since startup, and not responding
+	unseen        map[string]bool           // cluster nodes not seen since startup whose hosts do not respond
 	ring          *Ring
 	detector      *detector
 	claims        *claims
@@ -140,7 +140,7 @@ type Gossip struct {
 	seeds         []netip.AddrPort
 	meta          []byte
 	exchangeWith  string      // member to exchange membership with, or ""
-	announceUntil time.Time   // keep announcing this node's new address until then
+	announceUntil time.Time   // when to stop announcing this node's new address
 	timer         *time.Timer // fires at the detector's deadline or at ringSyncAt
 	ringSyncAt    time.Time   // next claim expiry or ring rebuild
 	dirty         bool        // the ring may have changed
@@ -217,7 +217,7 @@ func (g *Gossip) Join(ctx context.Context, addrs []string) (int, error) {
 }
 
 const (
-	joinTarget          = 3 // each one sends the full membership
+	joinTarget          = 3 // responses that Join waits for; each has the full membership
 	exchangeConcurrency = 8
 )
 
@@ -281,8 +281,8 @@ func (g *Gossip) Ring() *Ring {
 }
 
 // SetKeys replaces the gossip keys immediately. The first key encrypts, and all keys decrypt. To
-// rotate a cluster's key without interruption, give every node the new key as its last key, then as
-// its first, then as its only key.
+// rotate the key without interruption, take three steps, each on all nodes: add the new key at the
+// end of the list, move it to the front, and remove the other keys.
 func (g *Gossip) SetKeys(keys [][]byte) error {
 	if err := g.sealer.setKeys(keys); err != nil {
 		return err

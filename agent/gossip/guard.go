@@ -29,9 +29,9 @@ const (
 
 var errStream = errors.New("stream is not a valid encrypted memberlist message, or is too long")
 
-// guard validates a message before memberlist reads it. memberlist panics on an empty message and
-// on invalid padding. It also trusts a peer's header for up to a million members and 20 MB, which
-// would allocate about 100 MB per stream.
+// guard is a connection that validates a message before memberlist reads it. memberlist panics on
+// an empty message and on invalid padding. memberlist also trusts a peer's header for up to a
+// million members and 20 MB, so an unchecked stream could make it allocate about 100 MB.
 type guard struct {
 	net.Conn
 	g       *Gossip
@@ -105,7 +105,8 @@ func unseal(message []byte, keys [][]byte) []byte {
 }
 
 // plausible reports whether an exchange is long enough for the number of members in its header, and
-// declares no user state, which is never sent. The header is a msgpack map of three sorted fields.
+// declares no user state. Agents never send user state. The header is a msgpack map of three sorted
+// fields.
 func plausible(exchange []byte) bool {
 	rest, ok := cutPrefix(exchange, "\x83\xa4Join")
 	if !ok || len(rest) == 0 || rest[0] != packedFalse && rest[0] != packedTrue {

@@ -114,7 +114,7 @@ func (g *Gossip) perform(buf *buffers) {
 			}
 		case actExchange:
 			if g.cfg.Simulated != nil {
-				continue // knows few members, and shares its ring with all nodes
+				continue // a simulated node knows few members and uses the shared ring
 			}
 			g.mu.Lock()
 			g.exchangeWith = a.name
@@ -175,8 +175,8 @@ func (g *Gossip) probePeer(name string) {
 	})
 }
 
-// runRing drives the detector from a single timer, which every step resets. In a healthy cluster it
-// wakes no more often than heartbeats are sent.
+// runRing drives the detector from a single timer, which every step resets. In a healthy cluster
+// the timer fires no more often than heartbeats are sent.
 func (g *Gossip) runRing(ctx context.Context) {
 	defer g.timer.Stop()
 	var buf buffers

@@ -17,22 +17,23 @@ const MaxHint = 640
 const maxHints = 10_000
 
 // Topic identifies the subject of a hint. Each node has one hint per topic. The topic is the first
-// byte of a hint's broadcast, where a claim has its version. Builds that do not know the topic
-// therefore drop it as an unreadable claim.
+// byte of a hint's broadcast. A claim has its version number in that position, so builds that do
+// not know the topic drop the hint as a claim with an unknown version.
 type Topic byte
 
 // Hint topics.
 const (
 	Pieces    Topic = 2 // the image pieces that a node has
-	Readiness Topic = 3 // a node's ready Pods, while it cannot reach a leader
+	Readiness Topic = 3 // a node's ready Pods, sent while the node has no leader
 )
 
 // topics lists all topics, in the order in which they are sent.
 var topics = []Topic{Readiness, Pieces}
 
 const (
-	// hintBatchSize is the number of new members that are sent this node's hints in one pass. Each
-	// pass also sends them to one random member, which repairs losses.
+	// hintBatchSize is the maximum number of new members that receive this node's hints in one
+	// pass. Each pass also sends the hints to one random member, in case an earlier datagram was
+	// lost.
 	hintBatchSize = 32
 )
 
@@ -160,7 +161,7 @@ func (g *Gossip) queueHints(name string) {
 		return
 	}
 	if g.hintPending[name] = true; len(g.hintPending) == 1 {
-		g.wakeMaintenance.Notify() // only for the first; the loop repeats while more remain
+		g.wakeMaintenance.Notify() // one wakeup is enough; the loop runs until none are pending
 	}
 }
 
@@ -202,7 +203,7 @@ func (g *Gossip) sendHints() (more bool) {
 func (g *Gossip) sendHint(h hint, to map[string]netip.AddrPort) {
 	plain := appendHint([]byte{kindHint}, h)
 	for _, addr := range to {
-		_, _ = g.transport.write(g.sealer.encrypt(nil, plain), addr) // a later pass repairs losses
+		_, _ = g.transport.write(g.sealer.encrypt(nil, plain), addr) // a later pass resends a lost hint
 	}
 }
 
@@ -217,7 +218,8 @@ func (g *Gossip) forgetHints(names []string) {
 }
 
 // newHintBroadcast wraps a hint for memberlist's broadcast queue. A newer hint from the same node
-// on the same topic replaces it. The name cannot collide with a claim's.
+// on the same topic replaces it. The broadcast's name cannot collide with the name of a claim's
+// broadcast.
 func newHintBroadcast(h hint) *broadcast {
 	return &broadcast{name: "\x00hint\x00" + string(rune(h.topic)) + h.name, data: appendHint(nil, h)}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A hint reaches all members, including later ones, and a newer hint replaces it.
+// A hint reaches all members, including those that join later, and a newer hint replaces it.
 func TestHintsReachAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 8)

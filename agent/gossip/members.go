@@ -24,13 +24,15 @@ type State int
 // Member states. Their order has no meaning.
 const (
 	StateAlive State = iota
-	// StateSuspect means that two observers miss its heartbeats. The member may recover.
+	// StateSuspect means that at least two observers have stopped receiving the member's
+	// heartbeats. The member may recover.
 	StateSuspect
-	// StateGone means that two observers miss its heartbeats, but its kernel responds.
+	// StateGone means that the member's agent is down but its host is up: at least two observers
+	// have stopped receiving heartbeats, but the host responds to their probes.
 	StateGone
-	// StateDead means that memberlist declared it dead, which takes several seconds.
+	// StateDead means that memberlist declared the member dead. Detection takes several seconds.
 	StateDead
-	// StateLeft means that it announced its shutdown.
+	// StateLeft means that the member announced its shutdown.
 	StateLeft
 )
 
@@ -45,16 +47,16 @@ type Member struct {
 	Addr  netip.AddrPort // last known address
 	Meta  Meta           // last published metadata
 	State State
-	Since time.Time // when it entered State
+	Since time.Time // when the member entered State
 }
 
 // member is the internal record of a Member. updateState computes its State.
 type member struct {
 	Member
-	dead    time.Time // when memberlist declared it dead, or zero
-	leaving bool      // it announced its shutdown
-	silent  bool      // while dead: its host does not respond to probes either
-	cleared time.Time // when it last stopped being suspect
+	dead    time.Time // when memberlist declared the member dead, or zero
+	leaving bool      // the member announced its shutdown
+	silent  bool      // the member is dead and its host does not respond to probes
+	cleared time.Time // when the member last stopped being suspect
 }
 
 // Members returns all members, including this node, sorted by name.
@@ -92,9 +94,10 @@ func (g *Gossip) Addr(name string) (netip.AddrPort, bool) {
 	return m.Addr, ok
 }
 
-// Suspects returns the sorted names of the nodes whose hosts appear to be down: those missed by two
-// observers, and absent nodes that do not respond to this node's probes. A node stays listed for as
-// long as that lasts, because there may be no leader to issue a verdict.
+// Suspects returns the sorted names of the nodes whose hosts appear to be down. It includes members
+// in StateSuspect. It also includes nodes that are dead or have not been seen since this agent
+// started, if their hosts do not respond to this node's probes. There is no time limit on being
+// listed, because the cluster may have no leader to mark the node as down.
 func (g *Gossip) Suspects() []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -185,8 +188,9 @@ func (g *Gossip) sizeLocked() int {
 	return n
 }
 
-// claimGap is how long a suspect's claims may lapse before memberlist declares it dead, with the
-// member still counting as silent.
+// claimGap covers a brief lapse of the claims about a suspect. If memberlist declares a member dead
+// less than claimGap after the member stopped being suspect, its host still counts as not
+// responding.
 const claimGap = 2 * time.Second
 
 // events implements memberlist's delegates. memberlist holds its lock during the calls, so they
@@ -209,7 +213,7 @@ func (e events) NotifyLeave(n *memberlist.Node) {
 		return
 	}
 	// Claims lapse briefly when the ring changes, for example when another node is declared dead.
-	// probeAbsent keeps silent up to date from here on.
+	// From now on, probeAbsent updates m.silent.
 	lapsed := m.State == StateAlive && !m.cleared.IsZero() && now.Sub(m.cleared) < claimGap
 	m.dead, m.silent = now, m.State == StateSuspect || lapsed
 	g.dirty = true
@@ -240,7 +244,7 @@ func (g *Gossip) updateMember(n *memberlist.Node) {
 		g.queueHints(n.Name)
 	}
 	if m.Meta.Incarnation != meta.Incarnation {
-		g.queueHints(n.Name) // it restarted and lost its hints
+		g.queueHints(n.Name) // the member restarted and lost the hints it had received
 	}
 	m.Addr, m.Meta = addr, meta
 	delete(g.unknownPeers, n.Name)
@@ -257,7 +261,8 @@ var (
 )
 
 // NotifyAlive decides whether to accept a member. An unknown node may have joined so recently that
-// the cache does not have it yet, so a limited number of them are remembered.
+// the local cache does not have it yet, so NotifyAlive remembers the addresses of up to
+// maxUnknownPeers such nodes.
 func (e events) NotifyAlive(n *memberlist.Node) error {
 	addr, ok := nodeAddr(n)
 	if !ok || n.Name == "" || len(n.Name) > maxName {
@@ -282,8 +287,8 @@ func (e events) NotifyAlive(n *memberlist.Node) error {
 }
 
 // NotifyConflict is called when a member is reported at a different address. memberlist accepts the
-// new address once the old one is dead. If the conflict is about this node, it keeps announcing its
-// address until then.
+// new address only after it has declared the member dead at the old one. If the member is this
+// node, it keeps announcing its new address until the conflicts stop.
 func (e events) NotifyConflict(existing, _ *memberlist.Node) {
 	g := e.g
 	if existing.Name != g.cfg.Name {
@@ -293,7 +298,7 @@ func (e events) NotifyConflict(existing, _ *memberlist.Node) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if now.After(g.announceUntil) {
-		g.wakeMaintenance.Notify() // only for the first; the exchanges cause the later ones
+		g.wakeMaintenance.Notify() // only on the first conflict; the announcements cause the rest
 	}
 	g.announceUntil = now.Add(announceDuration)
 }
@@ -324,8 +329,8 @@ func (e events) GetBroadcasts(overhead, limit int) [][]byte {
 	return e.g.broadcasts.GetBroadcasts(overhead, limit)
 }
 
-// LocalState adds nothing to a membership exchange, because builds that predate hints reject user
-// state.
+// LocalState adds nothing to a membership exchange, because builds that predate hints reject an
+// exchange that contains user state.
 func (e events) LocalState(bool) []byte { return nil }
 
 // MergeRemoteState ignores user state.

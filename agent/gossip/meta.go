@@ -6,9 +6,9 @@ import (
 	"fmt"
 )
 
-// metaVersion is the first byte of an encoded Meta. Newer builds append fields without changing it,
-// so that older builds can read the fields they know. It changes only if an existing field changes
-// its meaning.
+// metaVersion is the first byte of an encoded Meta. Newer builds append fields without changing the
+// version, so that older builds can read the fields they know. The version changes only if an
+// existing field changes its meaning.
 const metaVersion = 1
 
 // maxMeta is the maximum size of an encoded Meta, in bytes.
@@ -35,14 +35,14 @@ type Load struct {
 	Load1    uint32   // one-minute load average, in hundredths
 	Cores    uint32
 	MemoryMB uint32 // total memory, in MiB
-	DiskMB   uint32 // size of that file system, in MiB
+	DiskMB   uint32 // size of the data directory's file system, in MiB
 	Pressure Pressure
 }
 
 // Pressure is the share of the last ten seconds in which some task was stalled on a resource,
 // according to the kernel's pressure stall information.
 type Pressure struct {
-	Known           bool // the kernel provides it
+	Known           bool // the kernel provides pressure information
 	CPU, Memory, IO Permille
 }
 

@@ -18,8 +18,8 @@ const (
 // heartbeat shows an observer that the sender is alive.
 type heartbeat struct {
 	view uint64 // hash of the sender's ring
-	// farewell is set if the receiver is no longer one of the sender's observers, and will stop
-	// receiving its heartbeats.
+	// farewell is set if the receiver is no longer one of the sender's observers. The sender will
+	// soon stop sending heartbeats to it.
 	farewell bool
 }
 
@@ -74,10 +74,10 @@ func parsePong(b []byte) (pong, error) {
 // otherwise forge one.
 type claim struct {
 	observer        string
-	incarnation     uint64 // the observer's; with seq, orders its claims
+	incarnation     uint64 // the observer's incarnation; with seq, orders its claims
 	seq             uint64
 	node            string
-	nodeIncarnation uint64 // as known to the observer
+	nodeIncarnation uint64 // the node's incarnation, as known to the observer
 	kind            claimKind
 	sig             []byte // covers all other fields
 }
@@ -87,8 +87,8 @@ type claimKind byte
 
 const (
 	claimCleared claimKind = iota // heartbeats have resumed
-	claimSilent                   // no heartbeat and no response
-	claimGone                     // no heartbeat, but the kernel responds: only the agent is down
+	claimSilent                   // no heartbeat, and no response to probes
+	claimGone                     // no heartbeat, but the host responds: only the agent is down
 )
 
 const (

@@ -13,9 +13,9 @@ import (
 
 const (
 	probeWindow = 250 * time.Millisecond
-	probeLate   = 75 * time.Millisecond // a longer overrun means that this process was paused
-	probeTries  = 3                     // maximum windows, if this process was paused
-	probePings  = 5                     // per window; a briefly paused host answers the last ones
+	probeLate   = 75 * time.Millisecond // overrunning a window by more means that this process was paused
+	probeTries  = 3                     // maximum number of windows, if this process was paused
+	probePings  = 5                     // pings per window; a briefly paused host answers the last ones
 )
 
 // Outcome is the finding of a probe.
@@ -23,12 +23,12 @@ type Outcome int
 
 // Probe outcomes.
 const (
-	// Unknown means that the probe could not be sent or was canceled. It says nothing about the
-	// node.
+	// Unknown means that the probe could not be sent or was canceled, so the node's state is not
+	// known.
 	Unknown Outcome = iota
 	// Alive means that the node's agent responded.
 	Alive
-	// AgentGone means that the node's kernel responded, but its agent is not running or not
+	// AgentGone means that the node's host responded, but its agent is not running or not
 	// responding.
 	AgentGone
 	// Silent means that there was no response.
@@ -78,8 +78,9 @@ func (p *prober) probe(ctx context.Context, name string, addr netip.AddrPort, wi
 		return Result{Outcome: dialOutcome(err)}
 	}
 	defer func() { _ = conn.Close() }()
-	// Check whether the host is up. Its kernel refuses datagrams to a closed port even if the agent
-	// is stopped or starved. Ports above the usual ephemeral range are normally closed.
+	// Also check whether the host is up, by sending to a closed port. The host's kernel refuses
+	// those datagrams even if the agent is stopped or starved of CPU. Ports above the usual
+	// ephemeral range are normally closed.
 	if closed, err := p.dial(ctx, netip.AddrPortFrom(addr.Addr(), closedPort(addr.Port()))); err == nil {
 		defer func() { _ = closed.Close() }()
 		conn = &hostProbeConn{Conn: conn, closed: closed}
@@ -93,7 +94,7 @@ func (p *prober) probe(ctx context.Context, name string, addr netip.AddrPort, wi
 		end := start.Add(window)
 		var answers []<-chan bool
 		for i := range probePings {
-			if i%2 == 1 { // no response yet, and TCP would retransmit too late
+			if i%2 == 1 { // no response yet; dial anew, because TCP would retransmit too late
 				answers = append(answers, p.startTCPProbe(ctx, addr, end))
 			}
 			if r := p.ping(ctx, conn, name, challenge, start.Add(window*time.Duration(i+1)/probePings)); r.Outcome != Silent {
@@ -113,9 +114,9 @@ func (p *prober) probe(ctx context.Context, name string, addr netip.AddrPort, wi
 	return Result{Outcome: Silent}
 }
 
-// startTCPProbe checks over TCP, until the given time, whether the host is up. A kernel rate-limits
-// ICMP errors to a small burst and then one per second, and observers' heartbeats use up that
-// allowance. Refused connections are not rate-limited.
+// startTCPProbe checks over TCP, until the given time, whether the host is up. UDP alone is not
+// enough: a kernel limits ICMP errors to a small burst and then one per second, and the observers'
+// heartbeats use up that allowance. Refusals of TCP connections are not rate-limited.
 func (p *prober) startTCPProbe(ctx context.Context, addr netip.AddrPort, until time.Time) <-chan bool {
 	answer := make(chan bool, 1)
 	if p.probeTCP == nil {
@@ -134,7 +135,7 @@ func (p *prober) startTCPProbe(ctx context.Context, addr netip.AddrPort, until t
 func (p *prober) ping(ctx context.Context, conn net.Conn, name string, challenge uint64, until time.Time) Result {
 	_ = conn.SetReadDeadline(until)
 	if ctx.Err() != nil {
-		return Result{} // the deadline above may have overwritten the cancellation's
+		return Result{} // SetReadDeadline may have overwritten the deadline set on cancellation
 	}
 	var plain [32]byte
 	out := p.sealer.encrypt(nil, appendPing(plain[:0], ping{challenge: challenge, target: hashString(name)}))
@@ -167,8 +168,8 @@ func (p *prober) ping(ctx context.Context, conn net.Conn, name string, challenge
 	}
 }
 
-// dialOutcome maps a dial error to an outcome. A missing route is a local problem and says nothing
-// about the node.
+// dialOutcome maps a dial error to an outcome. A missing route is a local problem, so its outcome
+// is Unknown.
 func dialOutcome(err error) Outcome {
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
@@ -190,7 +191,7 @@ func closedPort(exclude uint16) uint16 {
 }
 
 // hostProbeConn detects whether the host is up. With every write it also sends a byte to a closed
-// port, until one is refused.
+// port, until the host refuses one of those bytes.
 type hostProbeConn struct {
 	net.Conn
 	closed  net.Conn
@@ -202,8 +203,9 @@ func (c *hostProbeConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// probeClosedPort sends a byte to the closed port. A refusal is returned as the error of the next
-// write. It stops after the first refusal, because kernels rate-limit them.
+// probeClosedPort sends a byte to the closed port. The kernel reports a refusal as the error of the
+// next write. After the first refusal probeClosedPort sends nothing more, because kernels
+// rate-limit refusals.
 func (c *hostProbeConn) probeClosedPort() {
 	if c.refused {
 		return

@@ -70,9 +70,9 @@ func (r *Ring) Names() []string {
 	return names
 }
 
-// Observers returns the min(4, N-1) successors that watch a node. If the labels allow it, no
-// failure domain holds more than half of them, so that losing one domain neither hides a failure
-// nor causes a false one.
+// Observers returns the min(4, N-1) successors that watch a node, where N is the size of the ring.
+// If the nodes' labels allow it, no failure domain holds more than half of the observers. Losing
+// one domain then neither hides a node failure nor causes a false alarm.
 func (r *Ring) Observers(name string) []string {
 	i, ok := r.index[name]
 	if !ok {
@@ -150,8 +150,8 @@ func hashString(s string) uint64 {
 	return mix(h.Sum64())
 }
 
-// mix improves the avalanche of a hash. With FNV alone, "n1" and "n2" would be neighbors and would
-// watch each other.
+// mix scrambles the bits of a hash. With FNV alone, similar names such as "n1" and "n2" would be
+// neighbors on the ring and would watch each other.
 func mix(x uint64) uint64 {
 	x ^= x >> 30
 	x *= 0xbf58476d1ce4e5b9

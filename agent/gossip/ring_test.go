@@ -40,7 +40,7 @@ func TestRingProperties(t *testing.T) {
 		for _, name := range all {
 			observers := r.Observers(name)
 			if len(observers) != want || slices.Contains(observers, name) {
-				t.Fatalf("%s of %d has observers %v", name, len(all), observers)
+				t.Fatalf("%s in a ring of %d has observers %v, want min(4, N-1) other nodes", name, len(all), observers)
 			}
 			slices.Sort(observers)
 			if len(slices.Compact(observers)) != want {

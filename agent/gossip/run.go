@@ -19,18 +19,19 @@ const (
 	minReconnectBackoff = time.Second           // initial backoff for reconnecting while isolated
 	maxReconnectBackoff = 10 * time.Second
 	announceDuration    = 15 * time.Second // keep announcing a new address this long after the last conflict
-	reconnectInterval   = 15 * time.Second // try to reach one absent member
-	probeAbsentInterval = 5 * time.Second  // probe the hosts of some absent members
+	reconnectInterval   = 15 * time.Second // interval between attempts to reach one absent member
+	probeAbsentInterval = 5 * time.Second  // interval between calls of probeAbsent
 	probeInterval       = 500 * time.Millisecond
-	// memberlist's ticker fires even when there is nothing to send. At 100 ms it would account for
-	// a third of the idle cost of gossip. Urgent claims do not wait for it, because they are also
-	// sent directly.
+	// gossipInterval is long because memberlist's ticker fires even when there is nothing to send.
+	// At 100 ms, the ticker would account for a third of the idle cost of gossip. Urgent claims do
+	// not wait for the ticker, because they are also sent directly.
 	gossipInterval = 500 * time.Millisecond
 	leaveTimeout   = 400 * time.Millisecond
 )
 
 // memberlistConfig returns memberlist's LAN configuration with adjusted probe and gossip intervals.
-// memberlist is the slower fallback behind the ring, and carries updates when there is no leader.
+// memberlist detects failures more slowly than the ring of observers and serves as its fallback. It
+// also spreads updates when there is no leader.
 func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.Transport, c.Keyring = g.cfg.Name, t, g.keyring
@@ -48,8 +49,8 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	c.UDPBufferSize = 1400
 	c.DNSConfigPath = "" // no name resolution
 	if g.cfg.Simulated != nil {
-		// A simulated node knows only the few real nodes, and would direct all the probes meant for
-		// the whole cluster at them.
+		// Disable probes and periodic exchanges. A simulated node knows only the few real nodes, so
+		// those would receive all the traffic that a real cluster spreads over every node.
 		c.ProbeInterval, c.PushPullInterval = 0, 0
 	}
 	e := events{g}
@@ -90,7 +91,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 	g.probes.Wait()
 	err = list.Shutdown()
 	sockets.Wait()
-	// Wait for a probe in progress, which gets no reply and ends with its interval.
+	// Wait for any memberlist probe in progress. It gets no reply, so it ends only when the probe
+	// interval does.
 	time.Sleep(time.Duration(list.GetHealthScore()+1) * probeInterval)
 	if err != nil {
 		return fmt.Errorf("stop memberlist: %w", err)
@@ -98,9 +100,9 @@ func (g *Gossip) Run(ctx context.Context) error {
 	return nil
 }
 
-// leave announces this node's departure. Direct datagrams remove it from the ring immediately.
-// memberlist's leave message would wait for the gossip ticker, so leave sends pings for it to
-// piggyback on.
+// leave announces this node's departure. Direct datagrams make the other nodes remove this node
+// from their rings immediately. memberlist's own leave message would wait for the gossip ticker, so
+// leave also sends pings, to which memberlist attaches that message.
 func (g *Gossip) leave() {
 	g.sendToMembers([]byte{kindLeave})
 	left := make(chan error, 1)
@@ -259,8 +261,8 @@ func (g *Gossip) reconnect(ctx context.Context, limit int) {
 	_, _ = g.exchangeMany(ctx, at[:min(limit, len(at))], 1) // retried at the next tick
 }
 
-// announceAddress exchanges membership with a random member while other nodes recently had an old
-// address for this node. It reports whether it did.
+// announceAddress exchanges membership with a random member if another node recently reported an
+// old address for this node. It reports whether it attempted an exchange.
 func (g *Gossip) announceAddress(ctx context.Context) bool {
 	g.mu.Lock()
 	conflicted := time.Now().Before(g.announceUntil)

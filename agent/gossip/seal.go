@@ -20,16 +20,17 @@ const magic = 0xb5
 
 // Datagram layout:
 //
-//		0      magic
-//		1      gossip key ID: the first byte of its SHA-256
-//		2:10   session, random for each run of the sender
-//		10:18  incarnation of the sender
-//		18:26  sequence number
-//		26     length of the sender's name, then the name
-//		…      encrypted kind and payload, then a 16-byte tag
-//	 The header is authenticated as additional data. The key is derived from the gossip key, the
-//	 sender's name and its session. The sequence number can therefore serve as the nonce and never
-//	 repeats, however many nodes share the gossip key.
+//	0      magic
+//	1      gossip key ID: the first byte of its SHA-256
+//	2:10   session, random for each run of the sender
+//	10:18  incarnation of the sender
+//	18:26  sequence number
+//	26     length of the sender's name, then the name
+//	…      encrypted kind and payload, then a 16-byte tag
+//
+// The header is authenticated as additional data. The encryption key is derived from the gossip
+// key, the sender's name and the sender's session. The sequence number can therefore serve as the
+// nonce: it never repeats under one key, however many nodes share the gossip key.
 const (
 	headFixed   = 27
 	maxName     = 253
@@ -60,7 +61,7 @@ type sealer struct {
 	seq         atomic.Uint64
 
 	mu   sync.RWMutex
-	keys []sealKey // the first one encrypts
+	keys []sealKey // the first key encrypts
 	out  cipher.AEAD
 	in   map[string]inbound // by sender; added only after a successful decryption
 }

@@ -20,8 +20,8 @@ const AccountIssuerURL = "https://kubernetes.default.svc.cluster.local"
 // purposeAccounts is the purpose string used to derive an AccountIssuer's key.
 const purposeAccounts = "serviceaccount tokens"
 
-// AccountIssuer signs the tokens with which Pods prove their ServiceAccount to other programs. The
-// cluster itself does not accept these tokens.
+// AccountIssuer signs the tokens that Pods use to authenticate as their ServiceAccount to other
+// programs. The cluster itself does not accept these tokens.
 type AccountIssuer struct {
 	signer jose.Signer
 	public jose.JSONWebKey
@@ -42,8 +42,8 @@ type AccountRef struct {
 	UID  string `json:"uid,omitempty"`
 }
 
-// NewAccountIssuer derives the signing key with mark (see [Mark]), so that every voter has the same
-// key and none is stored.
+// NewAccountIssuer derives the signing key with mark (see [Mark]). Every voter therefore has the
+// same key, and the key never needs to be stored.
 func NewAccountIssuer(mark func(secret []byte, purpose string) ([]byte, error)) (*AccountIssuer, error) {
 	var key *ecdsa.PrivateKey
 	for n := byte(0); key == nil; n++ { // one seed in 2^32 is not a valid P-256 key

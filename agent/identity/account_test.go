@@ -41,7 +41,7 @@ func TestAccountTokenVerifiesAcrossVoters(t *testing.T) {
 	want := jwt.Expected{Issuer: AccountIssuerURL, Subject: "system:serviceaccount:shop:web", AnyAudience: jwt.Audience{"vault"}}
 	for after, valid := range map[time.Duration]bool{0: true, time.Minute: true, 2 * time.Hour: false} {
 		if err := claims.ValidateWithLeeway(want.WithTime(now.Add(after)), 0); (err == nil) != valid {
-			t.Errorf("after %s: %v", after, err)
+			t.Errorf("validate after %s: got %v, want valid = %t", after, err, valid)
 		}
 	}
 	if pod, _ := extra["kubernetes.io"].(map[string]any)["pod"].(map[string]any); pod["name"] != "web-1" || strings.Contains(fmt.Sprint(extra), "secret") {

@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// ServerName is a name that every node certificate is valid for, so that a client needs only the
-// cluster's CA and no node names.
+// ServerName is a name that every node certificate is valid for. A client can therefore verify any
+// node with the cluster's CA alone, without knowing the node's name.
 const ServerName = "skein"
 
 const (
@@ -148,8 +148,8 @@ func (a *Authority) Sign(pub crypto.PublicKey, name string, now time.Time) ([]by
 	return der, nil
 }
 
-// Fingerprint returns the hex SHA-256 of a key's PKIX form. It returns "", which matches no node,
-// if the key has no such form.
+// Fingerprint returns the hex SHA-256 of a key's PKIX encoding. If the key cannot be encoded, it
+// returns "", which matches no node.
 func Fingerprint(pub crypto.PublicKey) string {
 	der, err := x509.MarshalPKIXPublicKey(pub)
 	if err != nil {
@@ -162,8 +162,8 @@ func Fingerprint(pub crypto.PublicKey) string {
 // nodeName matches a lower-case DNS name.
 var nodeName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
 
-// checkName rejects names that cannot be used in a certificate. The 63-byte limit is what a common
-// name can hold and many tools display.
+// checkName rejects names that cannot be used in a certificate. Names are limited to 63 bytes so
+// that they fit in a common name and can be displayed by most tools.
 func checkName(name string) error {
 	if len(name) > 63 || !nodeName.MatchString(name) {
 		return errors.New("a node name must be 1 to 63 characters from a-z, 0-9, '-' and '.', and must start and end " +

@@ -30,7 +30,7 @@ func TestSignedCertificateValidity(t *testing.T) {
 		t.Fatal(err)
 	}
 	if leaf.Subject.CommonName != "n7" || !slices.Equal(leaf.DNSNames, []string{"skein", "n7"}) || !slices.Equal(leaf.Subject.Organization, []string{"c1"}) {
-		t.Errorf("got names %q, %q, %q", leaf.Subject.CommonName, leaf.DNSNames, leaf.Subject.Organization)
+		t.Errorf("got common name %q, DNS names %q and organization %q, want n7, [skein n7] and [c1]", leaf.Subject.CommonName, leaf.DNSNames, leaf.Subject.Organization)
 	}
 	roots := x509.NewCertPool()
 	ca, err := x509.ParseCertificate(c.ca.Certificate())

@@ -13,14 +13,13 @@ type Dialer struct {
 	verify Verify
 	base   DialFunc
 
-	// Refused is called with the address of a peer that responds but rejects this node. The peer
-	// may be in a different generation, or know that this node was removed. Refused must not block.
-	// Optional.
+	// Refused is called with the address of a peer that responds but rejects this node. That
+	// happens if the peer is in a different generation, or if this node was removed from the
+	// cluster. Refused must not block. Optional.
 	Refused func(addr string)
 }
 
-// NewDialer returns a Dialer that connects through base. verify checks the peer, as it checks
-// callers in a Mux.
+// NewDialer returns a Dialer that connects through base and checks each peer with verify.
 func NewDialer(id *Identity, verify Verify, base DialFunc) *Dialer {
 	return &Dialer{id: id, verify: verify, base: base}
 }

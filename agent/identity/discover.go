@@ -40,8 +40,8 @@ func (n Joiner) Probe(ctx context.Context, addr string) error {
 }
 
 // peersFile returns the path of a second copy of the peers' addresses, next to the data directory.
-// If that directory is a separate disk and is replaced by an empty one, the node can still find the
-// cluster.
+// If the data directory is on a separate disk and that disk is replaced, the node can use the copy
+// to find its cluster.
 func peersFile(dataDir string) string { return filepath.Clean(dataDir) + ".peers" }
 
 // savePeersFile writes peersFile, unless it would be on the same device as dataDir.

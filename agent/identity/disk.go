@@ -17,7 +17,7 @@ import (
 )
 
 // Files in the identity directory. identity.json is written last and marks the identity as
-// complete. Without it, only the key is meaningful.
+// complete. If it is missing, all files except the key are ignored.
 const (
 	keyFile     = "node.key"
 	certFile    = "node.crt"
@@ -211,8 +211,8 @@ func removeTempFiles(dir string) error {
 	return nil
 }
 
-// incomplete hides fs.ErrNotExist. A partial identity is corrupt, and must not be mistaken for a
-// missing one and overwritten.
+// incomplete converts fs.ErrNotExist to a different error. An identity with a missing file is
+// corrupt, and callers must not mistake it for an absent identity and overwrite it.
 func incomplete(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New(err.Error() + ": the identity is incomplete")

@@ -104,7 +104,7 @@ func TestLoadRefuses(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := Load(dir); !tt.want(err) {
-				t.Errorf("Load: %v", err)
+				t.Errorf("Load() = %v, want the error that this case expects", err)
 			}
 		})
 	}

@@ -24,9 +24,9 @@ import (
 )
 
 // A Generation identifies one incarnation of a cluster. The first generation is the zero value.
-// Each later one starts when a user recovers a cluster that has permanently lost quorum, and is
-// signed by the cluster's CA, whose key only voters can unseal. A node can therefore accept a newer
-// generation from any source, and only a voter can create one.
+// Each later one starts when a user recovers a cluster that has permanently lost quorum. It is
+// signed with the cluster's CA key, which only voters can unseal. Only a voter can therefore create
+// a generation, and a node can accept a newer generation from any source.
 //
 // Nodes of different generations cannot communicate: the generation is part of every node
 // protocol's name, so both ends reject the connection before reading anything else.
@@ -72,7 +72,7 @@ func (e Generation) Proto() *skeinv1.SignedEpoch {
 	}
 	var out skeinv1.SignedEpoch
 	if err := proto.Unmarshal(e.signed, &out); err != nil {
-		return nil // unreachable: it has been parsed before
+		return nil // unreachable: e.signed is known to be valid
 	}
 	return &out
 }
@@ -155,7 +155,7 @@ func (id *Identity) Generation() Generation {
 // GenerationReply is a peer's response to QueryGeneration.
 type GenerationReply struct {
 	Epoch   Generation // the peer's generation; signature verified
-	Removed bool       // the peer leads and has no node with our name and key
+	Removed bool       // the peer is the leader, and no Node has this node's name and key
 	Leader  string     // the leader's address, if known and not the peer itself
 
 	By  string // the peer's name, from its certificate
@@ -163,9 +163,9 @@ type GenerationReply struct {
 }
 
 // QueryGeneration asks the node at addr for its generation, and whether this node is still in its
-// cluster. Any node of the cluster can be queried, regardless of generation. The peer has presented
-// a certificate signed by the CA, but the caller must check that it is still a member before
-// trusting anything except the generation.
+// cluster. Any node of the cluster can be queried, regardless of generation. QueryGeneration
+// verifies only that the CA signed the peer's certificate. The caller must check that the peer is
+// still a member before trusting any part of the reply except the generation.
 func (id *Identity) QueryGeneration(ctx context.Context, addr string, base DialFunc) (GenerationReply, error) {
 	j := joinAttempt{addr: addr, key: id.key, name: id.name, cert: id.cert.Load(), ca: caSum(id.ca.Raw), now: id.now}
 	conn, err := dialTLS(ctx, base, addr, j.config())

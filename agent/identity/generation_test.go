@@ -98,7 +98,7 @@ func TestNegotiateRequiresSameGeneration(t *testing.T) {
 		} {
 			got, alpn, err := negotiate([]string{tt.offered}, tt.suffix)
 			if agree := err == nil; agree != tt.agree || agree && (got != proto || alpn != tt.offered) {
-				t.Errorf("offered %s to generation %q: got %q, %q, %v, want agreement: %v", tt.offered, tt.suffix, got, alpn, err, tt.agree)
+				t.Errorf("negotiate(%s) in generation %q = %q, %q, %v, want success = %v", tt.offered, tt.suffix, got, alpn, err, tt.agree)
 			}
 		}
 	}

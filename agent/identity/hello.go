@@ -13,7 +13,7 @@ import (
 
 // Verify checks against the current cluster state that the node with this name and key may use a
 // protocol: the key must match its Node object, and only Raft members may use Raft. Both ends call
-// it in every handshake between nodes, after verifying the certificate. It must not block.
+// Verify in every handshake between nodes, after verifying the certificate. It must not block.
 type Verify func(name string, key crypto.PublicKey, proto string) error
 
 var (
@@ -73,7 +73,7 @@ func (id *Identity) serverConfig(proto, alpn string, verify Verify) *tls.Config 
 	}
 	switch {
 	case nodeProto(proto):
-		c.ClientAuth = tls.RequireAnyClientCert // checkPeer verifies it
+		c.ClientAuth = tls.RequireAnyClientCert // checkPeer verifies the certificate
 		c.VerifyConnection = func(s tls.ConnectionState) error {
 			_, err := id.checkPeer(s, x509.ExtKeyUsageClientAuth, proto, verify)
 			return err
@@ -109,7 +109,7 @@ func (id *Identity) checkPeer(s tls.ConnectionState, usage x509.ExtKeyUsage, pro
 func (id *Identity) clientConfig(proto, want string, verify Verify) *tls.Config {
 	c := baseTLSConfig()
 	c.ServerName = ServerName
-	c.InsecureSkipVerify = true // checkPeer verifies it
+	c.InsecureSkipVerify = true // checkPeer verifies the certificate
 	alpn := proto + id.Generation().suffix()
 	c.NextProtos = []string{alpn}
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return id.cert.Load(), nil }
@@ -136,8 +136,8 @@ func checkChain(certs []*x509.Certificate, now time.Time) (*x509.Certificate, er
 }
 
 // checkCertificate verifies a node's certificate against the cluster's CA. It accepts certificates
-// that are not yet valid, because that means the local clock is behind, as on a board that boots
-// without a clock battery.
+// that are not yet valid, because they indicate that the local clock is behind. That happens on
+// hosts that have no battery-backed clock.
 func checkCertificate(leaf, ca *x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
 	for _, c := range []*x509.Certificate{leaf, ca} {
 		if now.Before(c.NotBefore) {

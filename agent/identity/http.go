@@ -45,8 +45,8 @@ func NodeServer(h http.Handler, logger *slog.Logger) *http.Server {
 		MaxHeaderBytes:    16 << 10,
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: 1000,
-			// Ping, so that the requests of a partitioned client get canceled. A live client sends
-			// its own ping before this timeout.
+			// Ping idle clients, so that the requests of a partitioned client get canceled. A live
+			// client sends its own ping before this timeout.
 			SendPingTimeout: 10 * time.Second,
 			PingTimeout:     5 * time.Second,
 		},

@@ -96,7 +96,7 @@ func TestNodeServerRejectsHTTP1(t *testing.T) {
 		defer func() { _ = c.Close() }()
 		_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: n1\r\n\r\n")
 		if got, _ := io.ReadAll(c); strings.Contains(string(got), "from") {
-			t.Errorf("got %q", got)
+			t.Errorf("got response %q to an HTTP/1.1 request, want the handler not to run", got)
 		}
 	})
 }
@@ -151,7 +151,7 @@ func TestPortOnLoopback(t *testing.T) {
 	for name, conn := range map[string]*Conn{"dialed": local, "accepted": accepted} {
 		tcp, ok := conn.raw.(*net.TCPConn)
 		if !ok {
-			t.Fatalf("%s: a %T", name, conn.raw)
+			t.Fatalf("%s: underlying connection is a %T, want *net.TCPConn", name, conn.raw)
 		}
 		raw, err := tcp.SyscallConn()
 		if err != nil {

@@ -1,10 +1,10 @@
-// Package identity implements authentication: the cluster's CA, node keys and certificates and
-// their renewal, tokens, and the single port on which every caller is authenticated before its data
-// is read.
+// Package identity implements authentication: the cluster's CA, node keys, certificates and their
+// renewal, and tokens. It also serves the agent's single port, where every caller is authenticated
+// before its data is read.
 //
 // The package does not depend on objects or the Raft log. Callbacks and handlers decide whether a
 // node is still a member, whether a token is revoked and what a user may do. This package ensures
-// that they are consulted.
+// that those callbacks and handlers are called.
 package identity
 
 import (
@@ -38,7 +38,7 @@ type Material struct {
 	Key         ed25519.PrivateKey
 	Certificate []byte   // DER
 	CA          []byte   // DER
-	GossipKeys  [][]byte // the first one encrypts
+	GossipKeys  [][]byte // the first key encrypts
 	SealingKey  []byte   // empty except on voters
 	Peers       []Peer
 }
@@ -91,7 +91,7 @@ func New(m Material) (*Identity, error) {
 }
 
 // certificate parses der and checks that it was issued to this node. An expired certificate is
-// accepted, but peers reject the node until it renews.
+// accepted, but peers reject the node until it renews the certificate.
 func (id *Identity) certificate(der []byte) (*tls.Certificate, error) {
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {

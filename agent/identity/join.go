@@ -120,8 +120,8 @@ func (j joinAttempt) config() *tls.Config {
 	c.ServerName = ServerName
 	c.NextProtos = []string{ProtoJoin}
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return j.cert, nil }
-	// Only the CA's fingerprint is known at this point. VerifyConnection performs the skipped
-	// checks.
+	// Skip the default verification, because only the CA's fingerprint is known at this point.
+	// VerifyConnection performs the checks instead.
 	c.InsecureSkipVerify = true
 	c.VerifyConnection = func(s tls.ConnectionState) error {
 		if s.NegotiatedProtocol != ProtoJoin {

@@ -177,7 +177,7 @@ func TestJoinRefuses(t *testing.T) {
 					tt.name = "n2"
 				}
 				if _, err := p.join(newKey(t), tt.name, token); err == nil || !tt.want(err) {
-					t.Errorf("got %v", err)
+					t.Errorf("Join() = %v, want the error that this case expects", err)
 				}
 				if got := len(a.requests); got != tt.requests {
 					t.Errorf("got %d join requests, want %d", got, tt.requests)

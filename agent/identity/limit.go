@@ -8,9 +8,9 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Limits on anonymous callers, which can only perform handshakes and send join requests. At this
-// layer every caller without a node certificate is anonymous, including users, whose tokens are
-// checked later.
+// Limits on anonymous callers. At this layer every caller without a node certificate is anonymous.
+// That includes users, because their tokens are checked later. Callers with no credentials at all
+// can only perform handshakes and send join requests.
 const (
 	maxHandshakes        = 512 // in flight, in total
 	maxHandshakesPerHost = 64  // in flight, per host
@@ -54,8 +54,8 @@ func (g *connLimiter) release(host string) {
 	}
 }
 
-// A limitedConn releases its connLimiter slot when closed. It sits below TLS, because net/http
-// needs a *tls.Conn to detect h2.
+// A limitedConn releases its connLimiter slot when closed. It wraps the raw connection rather than
+// the TLS connection, because net/http needs a *tls.Conn to detect h2.
 type limitedConn struct {
 	net.Conn
 	once    sync.Once

@@ -16,7 +16,8 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// handshakeTimeout limits the handshake and the subsequent wait to be accepted.
+// handshakeTimeout limits the time for the TLS handshake and for a listener to accept the
+// connection afterward.
 const handshakeTimeout = 5 * time.Second
 
 // A Mux multiplexes protocols on one port. No client data reaches a listener until TLS 1.3 and a
@@ -173,7 +174,7 @@ func (m *Mux) serve(ctx context.Context, conn net.Conn, host string) {
 	}
 	t := tls.Server(c, config)
 	if err := t.HandshakeContext(ctx); err != nil {
-		if !errors.Is(err, io.EOF) { // an immediate EOF is a liveness probe, such as nodes send
+		if !errors.Is(err, io.EOF) { // an immediate EOF is another node's liveness probe
 			m.logRejected(host, err)
 		}
 		replyToPlainHTTP(err)
@@ -207,7 +208,7 @@ func (m *Mux) serves(proto string) bool {
 	return ok
 }
 
-// deliver waits until the connection is accepted.
+// deliver passes the connection to the protocol's listener and waits until it is accepted.
 func (m *Mux) deliver(ctx context.Context, proto string, t *tls.Conn) error {
 	var c net.Conn = t
 	m.mu.Lock()

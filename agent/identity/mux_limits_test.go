@@ -114,7 +114,7 @@ func TestMuxClosesUnacceptedConnections(t *testing.T) {
 		}
 		start := time.Now()
 		if _, err := c.Read(make([]byte, 1)); err == nil || time.Since(start) != handshakeTimeout {
-			t.Errorf("closed after %v with %v", time.Since(start), err)
+			t.Errorf("connection was closed after %v with %v, want an error after %v", time.Since(start), err, handshakeTimeout)
 		}
 		_ = c.Close()
 	})

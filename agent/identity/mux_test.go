@@ -222,7 +222,7 @@ func TestMuxStopsOnCancel(t *testing.T) {
 			t.Errorf("Run: %v", err)
 		}
 		if d := time.Since(start); d > 0 {
-			t.Errorf("stopping took %v", d)
+			t.Errorf("stopping took %v, want 0", d)
 		}
 		for name, conn := range map[string]net.Conn{"node connection (client end)": c, "node connection (server end)": accepted, "pending handshake": pending} {
 			if _, err := conn.Read(make([]byte, 1)); err == nil {
@@ -344,7 +344,7 @@ func TestMuxDoesNotLogProbes(t *testing.T) {
 			_ = n.Close()
 			<-done
 			if got := strings.Contains(log.String(), "connection refused"); got != logged {
-				t.Errorf("input %q: unexpected log %q", first, log.String())
+				t.Errorf("input %q: got log %q, want a logged refusal = %t", first, log.String(), logged)
 			}
 		})
 	}

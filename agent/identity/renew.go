@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Renewal timing. Renewing after a third of the one-week lifetime leaves two thirds for retries.
+// Renewal timing. A certificate is renewed after a third of its one-week lifetime, so that two
+// thirds remain for retries.
 const (
 	renewAfter   = 3 // 1/3 of the lifetime
 	firstRetry   = 10 * time.Second
@@ -19,7 +20,7 @@ const (
 )
 
 // RenewFunc requests a new DER-encoded certificate for the node's key. It is also called after the
-// old certificate has expired. Peers reject that certificate, so the function must then use
+// old certificate has expired. Peers reject an expired certificate, so the function must then use
 // Identity.Reattest.
 type RenewFunc func(ctx context.Context, pub crypto.PublicKey) ([]byte, error)
 
@@ -59,8 +60,8 @@ func (r *Renewer) Run(ctx context.Context) error {
 	}
 }
 
-// due returns when to renew the current certificate. Jitter spreads nodes that were created
-// together over a twelfth of the lifetime.
+// due returns when to renew the current certificate. It adds jitter of up to a twelfth of the
+// lifetime, so that nodes that were created together do not renew together.
 func (r *Renewer) due() time.Time {
 	leaf := r.id.cert.Load().Leaf
 	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)

@@ -34,11 +34,11 @@ func TestCertificateRenewsWithoutRestart(t *testing.T) {
 				t.Fatalf("day %d: %v", day, err)
 			}
 			if got, err := io.ReadAll(c); string(got) != "skein-node is n2" {
-				t.Fatalf("day %d: got %q, %v", day, got, err)
+				t.Fatalf("day %d: got %q, %v, want n1 to identify the caller as n2", day, got, err)
 			}
 			_ = c.Close()
 			if left := time.Until(n2.Expires()); left < certificateLifetime/2 {
-				t.Fatalf("day %d: the certificate has %v left", day, left)
+				t.Fatalf("day %d: the certificate has %v left, want at least half its lifetime", day, left)
 			}
 			time.Sleep(24 * time.Hour)
 		}
@@ -81,7 +81,7 @@ func TestRenewerRetries(t *testing.T) {
 		}
 		for i, at := range calls[1:] {
 			if d := at.Sub(calls[i]); d < firstRetry/2 || d > maxRetry+renewTimeout {
-				t.Errorf("attempt %d came after %v", i+2, d)
+				t.Errorf("attempt %d came after %v, want between %v and %v", i+2, d, firstRetry/2, maxRetry+renewTimeout)
 			}
 		}
 		cancel()

@@ -57,12 +57,12 @@ func Unseal(key, sealed []byte, purpose string) ([]byte, error) {
 }
 
 // Mark returns a 32-byte keyed hash of a secret. Equal secrets with the same purpose have equal
-// marks. Without the key, a mark neither reveals the secret nor allows testing a guess.
+// marks. Without the key, a mark cannot be used to recover the secret or to check a guess.
 func Mark(key, secret []byte, purpose string) ([]byte, error) {
 	if len(key) != SealingKeySize {
 		return nil, fmt.Errorf("sealing key must be %d bytes, got %d", SealingKeySize, len(key))
 	}
-	macKey, err := hkdf.Key(sha256.New, key, nil, "mark\x00"+purpose, sha256.Size) // key itself is reserved for encryption
+	macKey, err := hkdf.Key(sha256.New, key, nil, "mark\x00"+purpose, sha256.Size) // derive a subkey; key is used only for encryption
 	if err != nil {
 		return nil, fmt.Errorf("derive HMAC key: %w", err)
 	}

@@ -66,7 +66,7 @@ func setUserTimeout(raw syscall.RawConn, d time.Duration) error {
 }
 
 // relaxTimeouts lengthens the timeouts unless the connection is from a node. Errors are ignored,
-// since they only make the connection time out sooner.
+// because the only consequence is that the connection keeps the shorter timeouts.
 func relaxTimeouts(c net.Conn, node bool) {
 	t, ok := c.(*net.TCPConn)
 	if !ok || node {

@@ -31,7 +31,8 @@ const (
 	tokenLen       = tokenIDLen + tokenSecretLen + sha256.Size + tokenExpiryLen + tokenSumLen
 )
 
-// tokenEncoding yields text that a double click selects whole and that survives upper-casing.
+// tokenEncoding is case-insensitive and has no punctuation, so a double click selects the whole
+// encoded text and converting it to uppercase does no harm.
 var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
 var (

@@ -82,7 +82,7 @@ func TestTokenExpires(t *testing.T) {
 	at := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 	token := newToken(t, false, at, nil)
 	if err := token.Usable(at); err != nil {
-		t.Errorf("at the expiry time: %v", err)
+		t.Errorf("Usable() at the expiry time = %v, want nil", err)
 	}
 	var expired *ExpiredError
 	if err := token.Usable(at.Add(time.Second)); !errors.As(err, &expired) || !expired.At.Equal(at) {
@@ -131,7 +131,7 @@ func FuzzParseToken(f *testing.F) {
 			return
 		}
 		if got := token.String(); got != strings.ToLower(strings.TrimSpace(text)) {
-			t.Errorf("%q was parsed as %q", text, got)
+			t.Errorf("ParseToken(%q).String() = %q, want the normalized input", text, got)
 		}
 	})
 }

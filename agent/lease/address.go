@@ -5,31 +5,36 @@ import (
 	"time"
 )
 
-// Floating addresses have their own leases, which are short so that a node that loses power is
-// replaced within a second. The node renews frequently, its kernel stops answering at an address
-// whose lease was not renewed, and the leader waits longer than that before reassigning it.
+// Timing of the leases on floating addresses. These leases are shorter than Pod leases, so that
+// another node can take over within a second when the holder loses power. The holder renews its
+// lease frequently. If a lease is not renewed, the holder's kernel stops answering at the address
+// after AddressExpiry. The leader waits for the longer AddressWait before it grants the address to
+// another node.
 const (
 	AddressRenew = 150 * time.Millisecond // interval between requests
-	// AddressMaxDelay is the longest that a response may take. It is limited because the kernel's
-	// timer starts only when the response is applied.
+	// AddressMaxDelay is the maximum time from a request until its response; later responses are
+	// ignored. The limit is needed because the kernel's timer starts only when the response is
+	// applied.
 	AddressMaxDelay = 230 * time.Millisecond
 	// AddressExpiry is the time from a request until the kernel has stopped answering at the
 	// address.
 	AddressExpiry = 800 * time.Millisecond
 	// AddressWait is the time from a grant until another node may take the address.
 	AddressWait = 850 * time.Millisecond
-	// AddressWaitLegacy replaces AddressWait while a node may run a build older than format 10. On
-	// those builds the kernel answers for as long as the address is assigned to the host.
+	// AddressWaitLegacy replaces AddressWait while any node may run a build that does not support
+	// stored format 10. On those builds the kernel answers for as long as the address is assigned
+	// to the host.
 	AddressWaitLegacy = 1750 * time.Millisecond
 )
 
-// A Claim is a node's request for an address that the Raft log assigns to it.
+// A Claim is a node's request for a lease on an address that the Raft log assigns to the node.
 type Claim struct {
 	Addr netip.Addr
 	// Generation increases whenever the address is assigned to a node. It is never reset.
 	Generation uint64
-	// Held is the generation of the node's last lease, or 0 if it had none. In a request that lease
-	// may have expired. In a release it is still valid.
+	// Held is the generation of the node's last lease, or 0 if it had none. When the Claim is
+	// passed to Grant, that lease may have expired. When it is passed to Release, the lease is
+	// still valid.
 	Held uint64
 	// Conflict is the MAC address of another host that answered the node's last probe, or empty.
 	Conflict string
@@ -78,7 +83,8 @@ func (t *AddressTable) Release(now time.Time, c Claim) {
 	}
 }
 
-// Free reports whether an address's lease has expired, so that its node no longer answers at it.
+// Free reports whether an address's lease has expired. If so, the previous holder no longer answers
+// at the address.
 func (t *AddressTable) Free(now time.Time, addr netip.Addr) bool {
 	last, known := t.granted[addr]
 	if !known {

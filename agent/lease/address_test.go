@@ -55,7 +55,7 @@ func (w *addressWorld) check() {
 		}
 	}
 	if holders > 1 && w.violation == "" {
-		w.violation = fmt.Sprintf("%v: %d nodes hold the address, after %d moves and %d leaders", w.now, holders, w.gen, len(w.leaders))
+		w.violation = fmt.Sprintf("%v: %d nodes hold the address, want at most 1 (after %d moves and %d leaders)", w.now, holders, w.gen, len(w.leaders))
 	}
 }
 
@@ -156,7 +156,7 @@ func TestAddressMutualExclusion(t *testing.T) {
 		grants, releases, moves = grants+w.grants, releases+w.releases, moves+w.gen
 	}
 	if grants < 50*worlds || releases < worlds || moves < uint64(10*worlds) {
-		t.Errorf("only %d grants, %d releases and %d moves in %d simulations", grants, releases, moves, worlds)
+		t.Errorf("got only %d grants, %d releases and %d moves in %d simulations; too few for a meaningful result", grants, releases, moves, worlds)
 	}
 }
 

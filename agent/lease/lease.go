@@ -1,12 +1,14 @@
-// Package lease ensures that a Pod that must never run twice is held by one node at a time. [Table]
-// is the leader's side and [Holder] the node's. Both are pure state machines, driven by the events
-// and times passed to them. Callers transport leases and enforce their expiry.
+// Package lease ensures that certain Pods never run on two nodes at once. [Table] is the leader's
+// side of a lease and [Holder] is the node's side. Both are pure state machines, driven by the
+// events and times passed to them. Callers send the requests and enforce expiry.
 //
-// The algorithm is from Gray and Cheriton (Leases, SOSP 1989). The node measures from when it sent
-// its request, and the leader from its reply, which is later. The leader also waits longer than the
-// node holds the lease. A leader grants only requests that arrived before a quorum confirmed its
-// leadership. Its successor therefore starts after every request that it could still grant, and
-// treats every Pod as leased from that start.
+// The algorithm is from Gray and Cheriton (Leases, SOSP 1989). The node measures a lease from when
+// it sent its request. The leader measures from when it replied, which is later, and also waits
+// longer than the node holds the lease.
+//
+// A leader grants only requests that arrived before a quorum confirmed its leadership. The next
+// leader's term therefore starts after every request that the old leader could still grant. The new
+// leader treats every Pod as if its lease had been granted at the start of the term.
 package lease
 
 import "time"
@@ -27,7 +29,7 @@ const (
 type Table struct {
 	start   time.Time
 	granted map[string]time.Time // by Pod UID
-	revoked map[string]bool      // revoked; never granted again
+	revoked map[string]bool      // Pods whose lease is never granted again
 }
 
 // NewTable returns the table for a term that starts at now. Call it after the Raft barrier. Leases
@@ -39,11 +41,11 @@ func NewTable(now time.Time) *Table {
 // An Event is an input to a Table.
 type Event interface{ event() }
 
-// Request is a lease request from the node that the Raft log binds the Pod to. A quorum must have
-// confirmed the leader after it arrived.
+// Request is a lease request from the node to which the Raft log binds the Pod. A quorum must have
+// confirmed the leader after the request arrived.
 type Request struct{ Pod string }
 
-// Take asks whether a replacement for the Pod may start. Once that is allowed, the Pod's lease is
+// Take asks whether a replacement for the Pod may start. Once a Take succeeds, the Pod's lease is
 // never granted again.
 type Take struct{ Pod string }
 
@@ -56,7 +58,7 @@ func (Deleted) event() {}
 
 // A Result is the outcome of an Event.
 type Result struct {
-	OK bool      // granted, or free to take
+	OK bool      // the Request was granted, or the Take succeeded
 	At time.Time // earliest time to retry a Take that was denied
 }
 

@@ -176,7 +176,7 @@ func (w *world) check() {
 		}
 	}
 	if running > 1 && w.violation == "" {
-		w.violation = fmt.Sprintf("%v: %d holders, after %d moves and %d terms", w.now, running, w.moves, w.term)
+		w.violation = fmt.Sprintf("%v: %d nodes run the Pod, want at most 1 (after %d moves and %d terms)", w.now, running, w.moves, w.term)
 	}
 }
 
@@ -247,7 +247,7 @@ func TestLeaseMutualExclusion(t *testing.T) {
 		moves, events = moves+w.moves, events+w.seq
 	}
 	if moves < worlds || events < 250*worlds {
-		t.Errorf("only %d moves and %d events in %d simulations", moves, events, worlds)
+		t.Errorf("got only %d moves and %d events in %d simulations; too few for a meaningful result", moves, events, worlds)
 	}
 	t.Logf("%d simulations, %d moves, %d events", worlds, moves, events)
 }
@@ -280,10 +280,10 @@ func TestLeaseSimulationDetectsViolation(t *testing.T) {
 func TestNoGrantAfterTake(t *testing.T) {
 	table := NewTable(epoch)
 	if a := table.Step(epoch, Take{"a"}); a.OK || !a.At.Equal(epoch.Add(Wait)) {
-		t.Errorf("new leader did not wait: %+v", a)
+		t.Errorf("Take at the start of the term = %+v, want it denied until Wait has passed", a)
 	}
 	if a := table.Step(epoch.Add(Wait), Take{"a"}); !a.OK {
-		t.Errorf("not free after the wait: %+v", a)
+		t.Errorf("Take after Wait = %+v, want OK", a)
 	}
 	if a := table.Step(epoch.Add(Wait), Request{"a"}); a.OK {
 		t.Error("lease was granted after Take")
@@ -294,10 +294,10 @@ func TestHolderIgnoresStaleGrants(t *testing.T) {
 	h := NewHolder()
 	h.Granted(5*time.Second, 4*time.Second, []string{"a"})
 	if l := h.Granted(6*time.Second, 3*time.Second, []string{"a"}); l != nil {
-		t.Errorf("out-of-order response returned %+v", l)
+		t.Errorf("Granted() for an out-of-order response = %+v, want nil", l)
 	}
 	if l := h.Granted(20*time.Second, 9*time.Second, []string{"a"}); l != nil {
-		t.Errorf("late response returned %+v", l)
+		t.Errorf("Granted() for a late response = %+v, want nil", l)
 	}
 	if !h.MayStart(8*time.Second, "a") || h.MayStart(9*time.Second, "a") {
 		t.Error("MayStart should be true until 5s after the request, and false from then on")
