@@ -123,7 +123,7 @@ func (d *Disk) Kill() {
 }
 
 // endProcess ends the current process. Its remaining goroutines keep their view of the files,
-// because raft retries forever if its snapshots disappear.
+// because raft retries forever if a snapshot disappears.
 func (d *Disk) endProcess() {
 	d.dead[d.generation] = maps.Clone(d.names)
 	d.generation++
@@ -149,9 +149,9 @@ func (d *Disk) PowerLoss() {
 	d.durable = maps.Clone(d.names)
 }
 
-// tear returns what survives of f: all synced data, followed by none, all or a prefix of the rest,
-// in which some pages may be zeros or garbage. It does not modify f, which the dead process may
-// still read.
+// tear returns what survives of f in a power loss. All synced data survives. Of the unsynced data,
+// none, all or a prefix survives, and some of its pages may be zeros or garbage. tear does not
+// modify f, because the dead process may still read it.
 func (d *Disk) tear(f *file) *file {
 	end := len(f.data)
 	damaged := false

@@ -146,7 +146,7 @@ func TestDiskFaults(t *testing.T) {
 		start := time.Now()
 		store(t, s, 1, 2)
 		if took := time.Since(start); took != 500*time.Millisecond {
-			t.Errorf("a slow write took %v", took)
+			t.Errorf("a slow write took %v, want 500ms", took)
 		}
 		d.Heal()
 		for want, fault := range map[error]func(){syscall.ENOSPC: d.Full, syscall.EROFS: d.ReadOnly} {
@@ -196,8 +196,8 @@ func TestDiskFaults(t *testing.T) {
 	})
 }
 
-// The goroutines of a killed process keep running for a while, and raft would spin or panic if its
-// snapshots disappeared.
+// The goroutines of a killed process keep running for a while. They must still see the process's
+// snapshots, or raft would spin or panic.
 func TestDeadProcessKeepsItsView(t *testing.T) {
 	d := NewDisk(1)
 	stores, err := d.Open()

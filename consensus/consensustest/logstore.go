@@ -59,7 +59,7 @@ func (s *Stores) Probe() error {
 type logStore struct {
 	process       *process
 	journal, keys journal
-	writing       chan struct{} // writer lock; waiting for a mutex would stop the synctest clock
+	writing       chan struct{} // writer lock; a channel, because waiting for a mutex stops the synctest clock
 
 	mu     sync.Mutex
 	closed bool
@@ -224,7 +224,7 @@ func (s *logStore) DeleteRange(from, to uint64) error {
 }
 
 // Set durably stores a value. In a dead process it returns nil, because raft would panic on an
-// error and nothing that the process does is visible anymore.
+// error. That is harmless, since a dead process has no visible effects.
 func (s *logStore) Set(key, value []byte) error {
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()

@@ -14,7 +14,7 @@ import (
 const retransmitDelay = 200 * time.Millisecond
 
 // Network connects hosts with simulated streams. As with TCP, data sent over a cut link arrives
-// once the link is restored, and peers are not notified of a cut link or a host that lost power.
+// once the link is restored. Peers are not notified when a link is cut or a host loses power.
 type Network struct {
 	mu      sync.Mutex
 	random  *rand.Rand
@@ -33,7 +33,8 @@ func NewNetwork(seed uint64) *Network {
 	}
 }
 
-// Host is a host for the lifetime of one process. It is that process's net.Listener.
+// Host represents a simulated host for the lifetime of one process. It also serves as that
+// process's net.Listener.
 type Host struct {
 	net        *Network
 	name       string

@@ -220,7 +220,7 @@ func values(t *testing.T, p Fixture) {
 			t.Errorf("term is %d, %v, want %d", v, err, term)
 		}
 		if v, err := s.Stable.Get([]byte("LastVoteCand")); string(v) != fmt.Sprint("n", term) || err != nil {
-			t.Errorf("vote is %q, %v", v, err)
+			t.Errorf("vote = %q, %v; want n%d", v, err, term)
 		}
 	}
 }

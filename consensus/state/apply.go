@@ -119,8 +119,8 @@ func (s *Store) advance(index uint64) {
 	s.releaseWaits(index)
 }
 
-// newGeneration forces every stream to restart with a snapshot, because the followers' state no
-// longer precedes this store's.
+// newGeneration forces every stream to restart with a snapshot. It is called when the store's
+// history is replaced, so that followers can no longer catch up by applying changes.
 func (s *Store) newGeneration() {
 	s.generation++
 	s.watches.all()

@@ -48,7 +48,7 @@ func TestApplyPreconditions(t *testing.T) {
 				t.Errorf("rows (-want +got):\n%s", diff)
 			}
 			if s.Index() != 2 {
-				t.Errorf("index is %d after entry 2", s.Index())
+				t.Errorf("Index() = %d after entry 2, want 2", s.Index())
 			}
 			s.Verify()
 		})
@@ -78,7 +78,7 @@ func TestTxnsInEntryFailIndependently(t *testing.T) {
 		t.Errorf("results = %v, want only the second to fail", errs)
 	}
 	if row, _ := s.Get(pod("a")); string(row.Body) != "1" || row.Version != 5 {
-		t.Errorf("a is %q at version %d", row.Body, row.Version)
+		t.Errorf(`a = %q at version %d, want "1" at version 5`, row.Body, row.Version)
 	}
 	if s.StoreID() != "e" {
 		t.Errorf("store ID = %q, want e", s.StoreID())

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// ApplyBatch applies b, which must be a complete step (see Whole) of the stream that the store
-// follows. The rows are shared with the sender. It reports whether any row or the store ID changed.
+// ApplyBatch applies b and reports whether any row or the store ID changed. b must be a complete
+// step (see Whole) of the stream that the store follows. The store shares the rows with the sender.
 //
 // A Reset updates only the rows that differ, so that watchers are not woken for unchanged rows. All
 // watchers are woken if the store ID changes or the index decreases.

@@ -9,9 +9,10 @@ import (
 // partBytes limits the size of the rows in one Batch. A single row may exceed it.
 const partBytes = 256 << 10
 
-// Batch is a step of a stream, or part of one: rows that match the selectors, and keys of rows that
-// no longer do. Batches with the same Index form one step. While More is set, the step is
-// incomplete and must not be made visible.
+// Batch is all or part of one step of a stream. A step advances the follower to a new index. It
+// holds the rows that match the selectors, and the keys of rows that no longer match. Batches with
+// the same Index form one step. While More is set, the step is incomplete and must not be made
+// visible.
 type Batch struct {
 	Index   uint64 // the stream is complete up to here once More is false
 	StoreID string // the store ID that Index belongs to
@@ -21,16 +22,17 @@ type Batch struct {
 	Deletes []Key
 }
 
-// Follow streams the rows that match any of the selectors. It starts with the changes after index
-// since of the given store ID, and then sends each further change. It starts with a snapshot
-// (Reset) instead if since is 0, the store ID differs, or the changes are no longer in the ring.
-// Changes to one object are coalesced if the consumer falls behind.
+// Follow streams the rows that match any of the selectors. The follower passes its position: the
+// last index that it received (since) and the store ID that the index belongs to (epoch). The
+// stream starts with the changes after since, and then sends each further change. It starts with a
+// snapshot (Reset) instead if since is 0, the store ID differs, or the changes are no longer in the
+// ring. Changes to one object are coalesced if the consumer falls behind.
 //
 // The first step is sent immediately, even if it is empty, so that the follower can tell that it is
 // up to date. Later steps may be empty too. If since is ahead of this store, or the follower has a
 // store ID and this store has none yet, the stream starts once the store has caught up.
 //
-// When ctx is done, the stream ends with its cause as the error.
+// When ctx is done, the stream ends with the context's cause as the error.
 func (s *Store) Follow(ctx context.Context, since uint64, epoch string, selectors []Selector) iter.Seq2[Batch, error] {
 	return s.FollowLate(ctx, since, epoch, selectors, func() <-chan time.Time { return immediately })
 }
@@ -39,8 +41,8 @@ func (s *Store) Follow(ctx context.Context, since uint64, epoch string, selector
 var immediately = func() chan time.Time { c := make(chan time.Time); close(c); return c }()
 
 // FollowLate is like Follow, but delays changes that match only Late selectors. When such a change
-// occurs, it calls late, and sends the change when the returned channel is ready or together with
-// the next regular change. Each step is still complete up to its Index.
+// occurs, FollowLate calls late. It sends the change once the channel that late returned is ready,
+// or earlier if a regular change must be sent. Each step is still complete up to its Index.
 func (s *Store) FollowLate(ctx context.Context, since uint64, epoch string, selectors []Selector, late func() <-chan time.Time) iter.Seq2[Batch, error] {
 	return func(yield func(Batch, error) bool) {
 		f := &stream{store: s, watch: s.watch(selectors, true)}
@@ -97,10 +99,10 @@ func sendParts(ctx context.Context, b Batch, yield func(Batch, error) bool) bool
 type stream struct {
 	store      *Store
 	watch      *Watch
-	generation uint64 // store generation in which at is valid
+	generation uint64 // store generation in which the position at is valid
 	index      uint64 // last index sent
 	at         uint64 // ring position of the first unsent change; 0 means send a snapshot
-	started    bool   // the watch has seen every change from at onward
+	started    bool   // the first step was taken, so the watch covers all unsent changes
 }
 
 // resume positions the stream after since, waiting for the store to catch up if necessary.
@@ -129,8 +131,9 @@ func (f *stream) resume(ctx context.Context, since uint64, epoch string) error {
 	}
 }
 
-// step returns the unsent changes and advances the stream. It reports whether the batch should be
-// sent, which is the case for the first step, a reset or a higher index.
+// step returns the unsent changes and advances the stream. It also reports whether to send the
+// batch. A batch is sent if it is the first one, is a reset, or has a higher index than the
+// previous one.
 func (f *stream) step() (Batch, bool) {
 	s := f.store
 	s.mu.RLock()

@@ -206,7 +206,7 @@ func TestFollowSplitsSnapshots(t *testing.T) {
 			t.Errorf("part has %d bytes, want at most %d", size, partBytes)
 		}
 		if b.Reset != (parts == 0) {
-			t.Errorf("part %d has Reset %v", parts, b.Reset)
+			t.Errorf("part %d has Reset = %v, want it set only on the first part", parts, b.Reset)
 		}
 		parts++
 		if rows += len(b.Puts); !b.More {
@@ -245,7 +245,7 @@ func TestFollowReturnsContextCause(t *testing.T) {
 		}
 		<-done
 		if len(s.watches) != 0 {
-			t.Errorf("%d kinds are still watched", len(s.watches))
+			t.Errorf("%d kinds are still watched, want 0", len(s.watches))
 		}
 	})
 }
@@ -281,7 +281,7 @@ func TestWatchSelectors(t *testing.T) {
 				t.Errorf("woken: %v, want %v", got, tt.want)
 			}
 			if w.Close(); len(s.watches) != 0 {
-				t.Errorf("%d kinds are still watched", len(s.watches))
+				t.Errorf("%d kinds are still watched, want 0", len(s.watches))
 			}
 		})
 	}
@@ -316,8 +316,8 @@ func TestWait(t *testing.T) {
 	})
 }
 
-// A follower that lost its position may be reset by a store that is behind it. The follower's own
-// followers must be reset too.
+// A follower that lost its position may be reset by a source with a lower index. Streams that read
+// from that follower's store must then be reset too.
 func TestApplyBatchWithLowerIndexResetsFollowers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := checked(t)

@@ -6,9 +6,10 @@ import (
 	"hash/fnv"
 )
 
-// Checked makes the store fingerprint each row and verify it whenever the row is read, streamed or
-// replaced, and in Verify. fail is called for each row that was modified. It may run with the store
-// locked, so it must not call the store. Checked is for tests: every check hashes the body.
+// Checked makes the store detect rows that are modified in place. The store fingerprints each row,
+// and verifies the fingerprint in Verify and whenever the row is read, streamed or replaced. fail
+// is called for each modified row. It may run with the store locked, so it must not call the store.
+// Checked is only for tests, because every check hashes the row's body.
 func Checked(fail func(problem string)) Option {
 	return func(s *Store) { s.guard = &guard{sums: make(map[*Row]uint64), fail: fail} }
 }

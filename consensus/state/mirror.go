@@ -24,9 +24,9 @@ func (m *Mirror) C() <-chan struct{} { return m.stream.watch.C() }
 // Close stops the mirror.
 func (m *Mirror) Close() { m.stream.watch.Close() }
 
-// Update catches up with the store. It returns the rows that were removed, as last seen, and the
-// rows that are new or changed, sorted by key. If an object was replaced by another with the same
-// key, the old one is in removed and the new one in put.
+// Update catches up with the store. It returns the last seen versions of the rows that were
+// removed, and the rows that are new or changed. The latter are sorted by key. If an object was
+// replaced by another with the same key, the old one is in removed and the new one in put.
 func (m *Mirror) Update() (removed, put []*Row) {
 	b, _ := m.stream.step()
 	before := m.rows

@@ -13,9 +13,9 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Applying a Mirror's updates must reproduce the selected rows by UID, even with small rings,
-// across restores, and on a follower's store. The mirror must signal every change and never repeat
-// a row.
+// Applying a Mirror's updates in order must reproduce the selected rows, identified by key and UID.
+// This must hold with a small ring, across restores, and on a follower's store. The Mirror must
+// signal every change and never report a row twice.
 func TestMirrorReportsEveryChange(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		ring := RingBytes(rapid.SampledFrom([]int{0, 400, 16 << 20}).Draw(t, "ring"))

@@ -49,7 +49,7 @@ func (w *modelState) put(name, node string, expect *uint64) string {
 	err := w.store.Apply(index, txn(op))
 	version := w.model[name].version
 	if conflict := expect != nil && *expect != version; conflict != (err != nil) {
-		return fmt.Sprintf("put %s with expected version %v at version %d: %v", name, expect, version, err)
+		return fmt.Sprintf("put %s at version %d = %v, want conflict = %t", name, version, err, conflict)
 	} else if !conflict {
 		w.model[name] = modelRow{index, node}
 	}

@@ -168,8 +168,8 @@ func TestCorruptSnapshotIsRejected(t *testing.T) {
 	})
 }
 
-// A follower must equal the selected part of the store, even if it reconnects or loses its state,
-// or the store is restored. The same holds for a follower of that follower.
+// A follower must hold exactly the selected rows of the store, even if the follower reconnects or
+// loses its state, or the store is restored. The same holds for a follower of that follower.
 func TestFollowerMatchesStore(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		s := checked(t, RingBytes(rapid.SampledFrom([]int{0, 400, 2000, 16 << 20}).Draw(t, "ring")))

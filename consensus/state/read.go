@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// View is a consistent view of the store. It is valid only within the function passed to Read,
-// which must not call the store directly.
+// View is a consistent view of the store. It is valid only within the function passed to Read. That
+// function must not call the Store's methods.
 type View struct{ store *Store }
 
 // Read calls fn with a consistent view of the store. Writes are blocked until fn returns, so fn

@@ -25,8 +25,8 @@ func newRing(maxBytes int) ring {
 	return ring{first: 1, max: maxBytes}
 }
 
-// cost counts only the old row. The new one is either in the store or the old row of a later
-// change.
+// cost returns the memory that the change keeps alive. It counts only the old row, because the new
+// row is either still in the store or counted as the old row of a later change.
 func (c change) cost() int {
 	n := 64
 	if c.old != nil {
@@ -85,8 +85,9 @@ func (r *ring) reset(index uint64) {
 	r.floor = index
 }
 
-// lap returns true once for each quarter of the ring's capacity that was pushed. Followers without
-// matching changes must then advance, or they would fall out of the ring.
+// lap reports whether another quarter of the ring's capacity has been pushed since it last returned
+// true. Followers with no matching changes must then advance, or their positions would be evicted
+// from the ring.
 func (r *ring) lap() bool {
 	if r.sinceLap < r.max/4 {
 		return false

@@ -28,8 +28,8 @@ type Snapshot struct {
 	rows    []*Row
 }
 
-// Snapshot takes references to all rows, which blocks writers for about 15 ns per row. Writing the
-// snapshot does not block them.
+// Snapshot takes references to all rows. That blocks the store's writer for about 15 ns per row.
+// Writing the snapshot afterward does not block the writer.
 func (s *Store) Snapshot() *Snapshot {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

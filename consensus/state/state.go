@@ -1,7 +1,8 @@
 // Package state holds the cluster's committed objects as immutable rows in maps with a few indexes.
-// It has one writer and many readers and followers. It implements transactions, the ring of recent
-// changes that feeds followers, and the snapshot format. Rows are opaque here: their writers define
-// what they mean, and package consensus decides when they are committed.
+// A Store has one writer and many readers and followers. The package implements transactions, the
+// ring of recent changes that feeds followers, and the snapshot format. It does not interpret rows:
+// the code that writes a row defines its meaning, and package consensus decides when it is
+// committed.
 //
 // The log is replayed on every node, so this package must be deterministic. It never reads a clock,
 // generates a random number or accesses a file.
@@ -144,8 +145,8 @@ type Store struct {
 // Option configures a new Store.
 type Option func(*Store)
 
-// RingBytes limits the memory held by the ring of recent changes. The default is 8 MB. A follower
-// that falls further behind gets a Reset.
+// RingBytes limits the memory held by the ring of recent changes. The default is 8 MiB. A follower
+// that needs changes that were evicted from the ring gets a Reset.
 func RingBytes(n int) Option {
 	return func(s *Store) { s.ring.max = n }
 }

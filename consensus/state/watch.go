@@ -9,8 +9,9 @@ type Watch struct {
 	c         notify.Signal
 	late      notify.Signal // like c, for Late selectors
 
-	// The fields below are guarded by the store's mutex. The store's writer sets pending, and only
-	// the watch's single reader clears it, so that reader needs only the read lock.
+	// The fields below are guarded by the store's mutex. The store's writer sets pending under the
+	// write lock. The watch's single reader clears it under the read lock, which is safe because no
+	// other reader accesses it.
 	pending uint64 // ring position of the first unread change; 0 if none
 	laps    bool   // also signal on each lap of the ring
 }

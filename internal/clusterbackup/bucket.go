@@ -23,7 +23,7 @@ type Bucket struct {
 func OpenBucket(location string, cfg s3bucket.Config) (*Bucket, error) {
 	u, err := url.Parse(location)
 	if err != nil || u.Scheme != "s3" || u.Host == "" || u.Port() != "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return nil, errors.New("a bucket must be given as s3://BUCKET/PREFIX; the server's address belongs in AWS_ENDPOINT_URL")
+		return nil, errors.New("a bucket must be given as s3://BUCKET/PREFIX; set the server's address in AWS_ENDPOINT_URL")
 	}
 	cfg.Bucket = u.Host
 	client, err := s3bucket.Open(cfg)
@@ -71,9 +71,10 @@ func (b *Bucket) Remove(ctx context.Context, name string) error {
 	return b.client.Remove(ctx, b.prefix+name)
 }
 
-// Reclaim frees space that List does not show: uploads that a crash interrupted, and the versions
-// of removed backups that are older than keep, whose Object Lock may have expired. It purges only
-// backups of the schedule that created latest.
+// Reclaim frees space that List does not show. It aborts uploads that a crash interrupted. It also
+// deletes the object versions that remain of removed backups, because their Object Lock may have
+// expired by now. It deletes versions only of backups that are older than keep and belong to the
+// same schedule as the backup latest.
 func (b *Bucket) Reclaim(ctx context.Context, latest string, now time.Time, keep time.Duration) error {
 	olderThan := func(key string, age time.Duration) bool {
 		id := path.Dir(strings.TrimPrefix(key, b.prefix))

@@ -186,7 +186,7 @@ func TestInterruptedBackupIsNeverListed(t *testing.T) {
 		}
 	}
 	if ids := f.good(); len(ids) > 0 {
-		t.Errorf("listed as good: %v", ids)
+		t.Errorf("List() reports %v as complete, want none", ids)
 	}
 }
 
@@ -230,10 +230,10 @@ func TestDamageIsFound(t *testing.T) {
 			flipped[at] ^= 1
 			os.WriteFile(path, flipped, 0o600)
 			if err := Check(t.Context(), f.dir, r); !isDamaged(err) {
-				t.Errorf("Check, byte %d of %s flipped: %v", at, file.Name, err)
+				t.Errorf("Check() with byte %d of %s flipped = %v, want a DamagedError", at, file.Name, err)
 			}
 			if err := f.verify(r); !isDamaged(err) {
-				t.Errorf("Verify, byte %d of %s flipped: %v", at, file.Name, err)
+				t.Errorf("Verify() with byte %d of %s flipped = %v, want a DamagedError", at, file.Name, err)
 			}
 		}
 		os.WriteFile(path, data[:len(data)-1], 0o600)
@@ -245,11 +245,12 @@ func TestDamageIsFound(t *testing.T) {
 		os.WriteFile(path, data, 0o600)
 	}
 	if err := f.verify(f.create(export("c1", "LAYER"))); !isDamaged(err) {
-		t.Errorf("a blob with the wrong digest: %v", err)
+		t.Errorf("Verify() of a blob with the wrong digest = %v, want a DamagedError", err)
 	}
 }
 
-// The backups of a schedule share their key, and anyone who can write to the store can edit a record.
+// A part that was moved from one backup into another must be detected. The backups of a schedule
+// share their key, and anyone who can write to the store can edit a record.
 func TestPartOfAnotherBackupIsRefused(t *testing.T) {
 	f := newFixture(t)
 	first, second := f.create(export("c1", "layer")), f.create(export("c1", "other"))
@@ -260,7 +261,7 @@ func TestPartOfAnotherBackupIsRefused(t *testing.T) {
 	i := slices.IndexFunc(second.Files, func(f File) bool { return f.Name == name })
 	second.Files[i] = first.Files[i]
 	if err := f.verify(second); !isDamaged(err) {
-		t.Errorf("got %v, want a DamagedError", err)
+		t.Errorf("Verify() = %v, want a DamagedError", err)
 	}
 }
 
@@ -287,7 +288,7 @@ func TestPrune(t *testing.T) {
 	expired := []string{add(8*day, "c1", "nightly", recordFile), add(31*day, "c1", "nightly")}
 
 	if removed, err := Prune(t.Context(), f.dir, broken, time.Second); !isDamaged(err) || len(removed) > 0 {
-		t.Fatalf("with a damaged latest backup: removed %v, error %v", removed, err)
+		t.Fatalf("Prune() with a damaged latest backup = %v, %v, want nothing removed and a DamagedError", removed, err)
 	}
 	removed, err := Prune(t.Context(), f.dir, latest, 30*day)
 	if err != nil {
@@ -297,7 +298,7 @@ func TestPrune(t *testing.T) {
 		t.Errorf("removed and kept (-want +got):\n%s", diff)
 	}
 	if _, err := Prune(t.Context(), f.dir, latest, 0); err != nil || !slices.Contains(f.good(), latest) {
-		t.Errorf("keep 0: error %v, left %v", err, f.good())
+		t.Errorf("Prune() with keep = 0 returned %v and left %v, want the latest backup to remain", err, f.good())
 	}
 }
 

@@ -96,7 +96,8 @@ func (w *writer) receive(ctx context.Context, m *skeinv1.ExportClusterResponse) 
 	switch m := m.GetMessage().(type) {
 	case *skeinv1.ExportClusterResponse_Start:
 		w.record.Cluster, w.contents.Version = m.Start.GetClusterId(), m.Start.GetVersion()
-		// The key comes first: a store that refuses writes fails before any Pod is frozen.
+		// Write the key first, so that an unwritable store fails the backup before any Pod is
+		// frozen.
 		f, err := w.put(ctx, keyFile, bytes.NewReader(w.opt.Key.Encrypted), int64(len(w.opt.Key.Encrypted)))
 		w.record.Files = append(w.record.Files, f)
 		return err
@@ -181,7 +182,7 @@ func (w *writer) put(ctx context.Context, name string, r io.Reader, sizeHint int
 	return sum.file(name), nil
 }
 
-// abort removes the files of a failed backup, the record first.
+// abort removes the files of a failed backup, starting with the record.
 func (w *writer) abort(ctx context.Context, cause error) {
 	if w.upload != nil {
 		w.upload.cancel(cause)
@@ -232,7 +233,7 @@ func (u *upload) finish() (File, error) {
 // cancel ends the data with an error, or with EOF if cause is nil, and waits for the store.
 func (u *upload) cancel(cause error) {
 	if cause != nil {
-		cause = errors.New("backup aborted") // a store must not mistake a wrapped EOF for the end
+		cause = errors.New("backup aborted") // the store could mistake a wrapped EOF for the end of the data
 	}
 	u.pipe.CloseWithError(cause)
 	<-u.finished

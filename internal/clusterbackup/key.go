@@ -9,7 +9,8 @@ import (
 	"filippo.io/age"
 )
 
-// A Key is enough to write a backup, but not to decrypt one.
+// A Key is the backup key in the form that is needed to write a backup. It cannot decrypt a backup
+// without the user's passphrase or identity.
 type Key struct {
 	Recipient string `json:"recipient"` // the public key
 	Encrypted []byte `json:"encrypted"` // the encrypted private key, as stored in key.txt.age

@@ -67,7 +67,8 @@ func newestFirst(a, b *Listed) int {
 	return cmp.Or(strings.Compare(second(b), second(a)), started(b).Compare(started(a)), strings.Compare(b.ID, a.ID))
 }
 
-// load sets Record and Err. It returns only errors of the store.
+// load sets b.Record and b.Err. It returns an error only if the store fails; problems with the
+// backup itself go in b.Err.
 func (b *Listed) load(ctx context.Context, store Store) error {
 	if _, ok := b.files[recordFile]; !ok {
 		b.Err = fmt.Errorf("backup %s is incomplete: %w", b.ID, ErrIncomplete)
@@ -103,10 +104,12 @@ func (b *Listed) checkSizes() error {
 // abandonedAfter is how long an incomplete backup must be unchanged before it is removed.
 const abandonedAfter = 7 * 24 * time.Hour
 
-// Prune removes the backups of latest's cluster and schedule that are older than latest by more
-// than keep, and abandoned incomplete backups. It returns their IDs. Ages come from the store's
-// clock, so a node with a wrong clock cannot expire backups early. It removes nothing unless latest
-// is intact.
+// Prune removes old backups and returns their IDs. latest is the ID of the newest backup. Prune
+// removes backups of the same cluster and schedule that are older than that backup by more than
+// keep. It also removes incomplete backups that were abandoned. It removes nothing unless the
+// newest backup is intact.
+//
+// Ages come from the store's clock, so a node with a wrong clock cannot expire backups early.
 func Prune(ctx context.Context, store Store, latest string, keep time.Duration) (removed []string, err error) {
 	all, err := List(ctx, store)
 	if err != nil {

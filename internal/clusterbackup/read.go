@@ -143,14 +143,15 @@ func (r *partReader) Read(b []byte) (int, error) {
 	_, _ = r.sum.Write(b[:n])
 	switch {
 	case err == io.EOF && r.want != "" && r.sum.file("").SHA256 != r.want:
-		return 0, r.explain(errors.New("it belongs to another backup"))
+		return 0, r.explain(errors.New("the file belongs to another backup"))
 	case err != nil && err != io.EOF:
 		return 0, r.explain(err)
 	}
 	return n, err
 }
 
-// explain distinguishes an error of the store from data that cannot be decrypted.
+// explain returns the store's error if reading the file failed. Otherwise it reports err as damage
+// to the backup.
 func (r *partReader) explain(err error) error {
 	if r.stored.err != nil {
 		return r.stored.err

@@ -50,8 +50,8 @@ var (
 func IsID(name string) bool { return idPattern.MatchString(name) }
 
 // newID returns a backup ID. A suffix keeps backups that start in the same second from colliding.
-// The suffix is random, except that all backups of a schedule share one, which is how Reclaim
-// recognizes them.
+// The suffix is random for manual backups. All backups of one schedule have the same suffix, so
+// that Reclaim can recognize them.
 func newID(opt Options) string {
 	now := opt.Time
 	var suffix [3]byte
@@ -63,8 +63,8 @@ func newID(opt Options) string {
 	return fmt.Sprintf("%s-%x", now.UTC().Format(idTime), suffix)
 }
 
-// A Record is the only file of a backup that is not encrypted. It has what listing, retention and
-// checksum verification need.
+// A Record is the only file of a backup that is not encrypted. It holds the information that is
+// needed to list backups, apply retention and verify checksums.
 type Record struct {
 	Format    int       `json:"format"`
 	ID        string    `json:"id"`
@@ -122,13 +122,14 @@ func parseRecord(id string, data []byte) (*Record, error) {
 	return &r, nil
 }
 
-// Contents describes the parts of a backup. It is encrypted, and so authenticates them.
+// Contents lists the parts of a backup with their checksums. Because it is encrypted, those
+// checksums authenticate the parts.
 type Contents struct {
 	ID        string   `json:"id"`
 	Namespace string   `json:"namespace,omitempty"`
 	Version   string   `json:"version"` // version of the agent that exported the data
 	Parts     []Part   `json:"parts"`
-	Warnings  []string `json:"warnings,omitempty"` // describe data that is missing from the backup
+	Warnings  []string `json:"warnings,omitempty"` // descriptions of data missing from the backup
 }
 
 // A PartKind is the type of a part's data.

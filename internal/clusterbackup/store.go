@@ -83,7 +83,7 @@ func (d Dir) List(context.Context) ([]Entry, error) {
 	return out, nil
 }
 
-// Remove implements Store. It removes a backup's directory with its last file.
+// Remove implements Store. When it removes a backup's last file, it also removes the directory.
 func (d Dir) Remove(_ context.Context, name string) error {
 	if err := os.Remove(d.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

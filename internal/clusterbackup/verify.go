@@ -12,7 +12,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Verify decrypts a part, compares it with the checksum that its node computed, and parses it.
+// Verify decrypts a part, checks it against the checksum that the exporting node computed, and
+// parses it.
 func (b *Backup) Verify(ctx context.Context, p Part) error {
 	r, err := b.Read(ctx, p)
 	if err != nil {
@@ -31,7 +32,8 @@ func (b *Backup) Verify(ctx context.Context, p Part) error {
 	default:
 		return fmt.Errorf("backup %s has a part of unknown kind %q; upgrade skein", b.Record.ID, p.Kind)
 	}
-	// Errors of the reader are sticky, and explain a parse error better than the parser.
+	// Drain the reader first. If reading failed, the reader repeats that error, and it is more
+	// informative than the parse error that it caused.
 	if _, err := io.Copy(io.Discard, r); err != nil {
 		return err
 	}

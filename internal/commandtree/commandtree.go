@@ -10,8 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// Facts returns one line for each command and alias, and for each flag's type and default, short
-// names and environment variables. Adding a line is compatible; removing one is not.
+// Facts returns one line for each command and alias. For each flag it returns lines with the type
+// and default, the short names and the environment variables. A build that only adds lines is
+// compatible with earlier builds; one that removes a line is not.
 func Facts(app *cli.App) []string {
 	facts := flagFacts(app.Name, app.Flags)
 	var walk func(parent string, commands []*cli.Command)

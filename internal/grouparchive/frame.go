@@ -17,7 +17,7 @@ const (
 )
 
 // A frameReader returns the bytes of one zstd frame, still compressed, and consumes nothing after
-// it. The decoder cannot do this: it continues with the next frame.
+// the frame. The zstd decoder cannot be used for this, because it continues with the next frame.
 type frameReader struct {
 	in      *bufio.Reader
 	started bool // the frame header has been parsed
@@ -43,7 +43,7 @@ func (f *frameReader) Read(b []byte) (int, error) {
 // advance determines the length of the frame header or of the next block.
 func (f *frameReader) advance() error {
 	if !f.started {
-		head, err := f.in.Peek(zstd.HeaderMaxSize) // an archive follows every frame
+		head, err := f.in.Peek(zstd.HeaderMaxSize) // safe: more data always follows a frame header
 		if err != nil {
 			return err
 		}

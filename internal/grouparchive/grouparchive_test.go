@@ -80,7 +80,7 @@ func TestRoundTrip(t *testing.T) {
 		}
 	}
 	if _, err := readArchives(bytes.NewReader(file), "logs", "wal"); err == nil {
-		t.Error("members were opened out of order")
+		t.Error("opening members out of order succeeded, want an error")
 	}
 }
 
@@ -124,7 +124,7 @@ func TestOtherFilesPassThrough(t *testing.T) {
 		}
 		archive, _ := r.Open(r.Main)
 		if got, _ := io.ReadAll(archive); r.Main.Claim != claim || len(r.Others) > 0 || !bytes.Equal(got, file) {
-			t.Errorf("claim %q: index %+v, %d of %d bytes", claim, r.Index, len(got), len(file))
+			t.Errorf("claim %q: got index %+v and %d of %d bytes, want that claim alone and the whole file", claim, r.Index, len(got), len(file))
 		}
 	}
 }
@@ -163,7 +163,7 @@ func TestInvalidIndex(t *testing.T) {
 		var file bytes.Buffer
 		writeFrame(&file, func(t *tar.Writer) error { return writeEntry(t, indexFile, []byte(body), Member{}.Moment) })
 		if _, err := NewReader(&file); err == nil {
-			t.Errorf("accepted %s", body)
+			t.Errorf("NewReader accepted the index %s, want an error", body)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// HeadSize is how much of a file Describe reads at most.
+	// HeadSize is the maximum number of bytes that Describe reads.
 	HeadSize = 1 << 20
 	// windowSize is the zstd window of the frames that this package writes.
 	windowSize = 128 << 10
@@ -67,8 +67,8 @@ type Reader struct {
 }
 
 // NewReader reads the index of a file. A file that is not a group archive is passed through as the
-// main archive, so that the code which unpacks it reports what is wrong with it. Its index is empty
-// if the file is unrecognized.
+// main archive, so that any error is reported by the code that unpacks it. The Reader's index is
+// empty if the file is not recognized at all.
 func NewReader(r io.Reader) (*Reader, error) {
 	source := &stickyReader{r: r}
 	var head bytes.Buffer
@@ -91,8 +91,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 // File returns the whole file. It must not be combined with Open.
 func (r *Reader) File() io.Reader { return r.in }
 
-// Open returns the archive of a member and invalidates the previous one. Members may be skipped,
-// but must be opened in file order.
+// Open returns the archive of a member and invalidates the archive that it returned before. Members
+// may be skipped, but must be opened in file order.
 func (r *Reader) Open(m Member) (io.Reader, error) {
 	after := 0 // the number of frames that are left once m's frame has been opened
 	i := slices.IndexFunc(r.Others, func(o Member) bool { return o.Claim == m.Claim })
@@ -158,7 +158,8 @@ func (p *partReader) Read(b []byte) (int, error) {
 	}
 }
 
-// wrap distinguishes a failure to read the file from damage in it.
+// wrap returns the underlying error if reading the file failed. Otherwise it reports err as
+// ErrDamaged.
 func (p *partReader) wrap(err error) error {
 	if failure := p.frame.failure(); failure != nil {
 		return failure

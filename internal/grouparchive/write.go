@@ -14,8 +14,8 @@ import (
 // partSize is the size of the parts of an archive. Write holds one part in memory.
 const partSize = 4 << 20
 
-// Write writes a group archive to w. It calls archive for each member, in file order, to write
-// that member's archive. Without other members the result is the main archive alone.
+// Write writes a group archive to w. It calls archive for each member, in file order, to write that
+// member's archive. If index has no other members, Write writes only the main archive.
 func Write(w io.Writer, index Index, archive func(Member, io.Writer) error) error {
 	if len(index.Others) == 0 {
 		return archive(index.Main, w)

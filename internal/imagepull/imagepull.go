@@ -31,8 +31,9 @@ type Watcher interface {
 // An Error explains why an image is not present.
 type Error struct {
 	Reason string // as in Kubernetes: ErrImagePull, ErrImageNeverPull or InvalidImageName
-	// Temporary is true for a failure such as an unreachable registry or a full disk. A rollout
-	// waits for a temporary failure to end, and fails on any other.
+	// Temporary is true for a failure that may resolve itself, such as an unreachable registry or a
+	// full disk. A rollout keeps waiting after a temporary failure. Any other failure makes the
+	// rollout fail.
 	Temporary bool
 	Err       error
 }

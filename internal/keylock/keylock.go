@@ -33,7 +33,8 @@ func (s *Set) Lock(ctx context.Context, keys []string) (unlock func(), err error
 	}), nil
 }
 
-// tryLock locks all keys and returns nil, or returns the channel of a holder.
+// tryLock locks all keys and returns nil. If a key is already locked, it locks nothing and returns
+// a channel that is closed when that key is released.
 func (s *Set) tryLock(keys []string, released chan struct{}) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()

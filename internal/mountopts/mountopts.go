@@ -1,6 +1,6 @@
-// Package mountopts defines the annotations through which a Compose service gets the volume
-// behaviour of Docker where the Kubernetes API has no field for it. The Compose converter writes
-// them, and the leader and the nodes read them. Builds of format 11 and older ignore them.
+// Package mountopts defines annotations that give a Compose service Docker's volume behavior where
+// the Kubernetes API has no field for it. The Compose converter writes the annotations, and the
+// leader and the nodes read them. Builds that support only stored format 11 or older ignore them.
 package mountopts
 
 import (
@@ -14,8 +14,9 @@ import (
 const (
 	// Annotation holds the options of a Pod's volumes: "tmp:tmpfs,mode=1770;data:populate".
 	Annotation = "compose.skein.dev/mount-options"
-	// AnnotationReplica is the replica index of a Pod with per-replica volumes, and of the claims
-	// created for it. It is absent for index 0, which uses the claims in the template.
+	// AnnotationReplica holds the replica index of a Pod with per-replica volumes. It is also set
+	// on the claims created for that Pod. The Pod with index 0 has no such annotation and uses the
+	// claims named in the template.
 	AnnotationReplica = "compose.skein.dev/replica"
 	// AnnotationReserve limits the disk space that is reserved for a claim with a default size.
 	AnnotationReserve = "compose.skein.dev/reserve"

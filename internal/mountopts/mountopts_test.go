@@ -18,7 +18,7 @@ func TestParse(t *testing.T) {
 	}
 	for _, value := range []string{"a", "a:", "a:suid", "a:mode=9", "a:mode=10000", "a:uid=-1", "a:tmpfs;"} {
 		if _, err := Parse(value); err == nil {
-			t.Errorf("Parse(%q) succeeded", value)
+			t.Errorf("Parse(%q) succeeded, want an error", value)
 		}
 	}
 }

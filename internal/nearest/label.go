@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Key returns the label key in sets that key is probably a typo of. It returns "" if a set contains
-// key itself or if no key is similar.
+// Key returns the label key in sets that the given key is probably a misspelling of. It returns ""
+// if a set contains the given key or if no key is similar.
 func Key(key string, sets iter.Seq[map[string]string]) string {
 	return keyWith(key, sets, func(string) bool { return true })
 }
@@ -37,8 +37,8 @@ func keyWith(key string, sets iter.Seq[map[string]string], match func(value stri
 	return ""
 }
 
-// Label returns the label in sets, as KEY=VALUE, that key=value is probably a typo of. It returns
-// "" if a set contains that exact label or if no label is similar.
+// Label returns the label in sets, as KEY=VALUE, that the given label is probably a misspelling of.
+// It returns "" if a set contains the given label or if no label is similar.
 func Label(key, value string, sets iter.Seq[map[string]string]) string {
 	values := map[string]bool{}
 	for set := range sets {

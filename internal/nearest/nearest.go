@@ -1,5 +1,5 @@
 // Package nearest finds the existing name or label that a mistyped one most likely refers to.
-// Callers word the suggestion.
+// Callers use the result to build a suggestion.
 package nearest
 
 import (

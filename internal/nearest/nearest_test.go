@@ -13,13 +13,13 @@ func TestEditDistance(t *testing.T) {
 		a, b := rapid.StringMatching(`[a-z]{0,8}`).Draw(t, "a"), rapid.StringMatching(`[a-z]{0,8}`).Draw(t, "b")
 		d := editDistance(a, b)
 		if d != editDistance(b, a) || d > max(len(a), len(b)) || (d == 0) != (a == b) {
-			t.Fatalf("editDistance(%q, %q) = %d", a, b, d)
+			t.Fatalf("editDistance(%q, %q) = %d, want a symmetric distance of at most the longer length, and 0 only for equal strings", a, b, d)
 		}
 	})
 	if got := editDistance("replcas", "replicas"); got != 1 {
-		t.Errorf("got %d, want 1", got)
+		t.Errorf("editDistance() for a single typo = %d, want 1", got)
 	}
 	if got := editDistance("deploymnet", "deployment"); got != 1 {
-		t.Errorf("got %d, want 1", got)
+		t.Errorf("editDistance() for a single typo = %d, want 1", got)
 	}
 }

@@ -25,7 +25,8 @@ type pattern struct {
 
 // Compile compiles the path of a Regexp rule.
 func Compile(expr string) (*regexp.Regexp, error) {
-	// Check the expression alone first: "a)|(b" would otherwise escape the anchor.
+	// Compile the expression by itself first. Otherwise "a)|(b" would close the group early and
+	// escape the anchor.
 	if _, err := regexp.Compile(expr); err != nil {
 		return nil, err
 	}
@@ -56,8 +57,9 @@ func NewMatcher(rules []Rule) *Matcher {
 	return m
 }
 
-// Match cleans a percent-decoded path and returns the index of its rule, or -1. An Exact rule
-// comes first, then the Prefix or Regexp rule with the longest path, and then the Default rule.
+// Match cleans a percent-decoded path and returns the index of the matching rule, or -1. An Exact
+// rule takes precedence, then the Prefix or Regexp rule with the longest path, and then the Default
+// rule.
 func (m *Matcher) Match(decodedPath string) int {
 	p := Clean(decodedPath)
 	if i, ok := m.exact[p]; ok {

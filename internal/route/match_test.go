@@ -49,7 +49,7 @@ func TestLookup(t *testing.T) {
 		}
 	}
 	if got := HostName("[::1]"); got != "[::1]" {
-		t.Errorf("HostName([::1]) = %q", got)
+		t.Errorf("HostName([::1]) = %q, want it unchanged", got)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// AnyHost is the host of rules that apply to requests for which no other host has rules.
+// AnyHost is the host of rules that apply when no other host matches the request.
 const AnyHost = ""
 
 // A PathType defines how a rule's path is compared with the decoded and cleaned request path.
@@ -36,7 +36,7 @@ type Rule struct {
 	Service string `json:"service,omitempty"`
 	Port    string `json:"port,omitempty"`
 	// Problem explains why the rule is unusable. If it is set, matching requests get status 503.
-	// It is never sent to clients.
+	// The text is never sent to clients.
 	Problem string  `json:"problem,omitempty"`
 	Options Options `json:"options,omitzero"`
 }
@@ -65,8 +65,9 @@ type Options struct {
 	ReadTimeout time.Duration `json:"readTimeout,omitempty"`
 	SendTimeout time.Duration `json:"sendTimeout,omitempty"`
 
-	// RedirectToHTTPS redirects plain HTTP requests once the host has a certificate.
-	// ForceHTTPS always does, for hosts whose TLS is terminated by another proxy.
+	// RedirectToHTTPS redirects plain HTTP requests to HTTPS once the host has a certificate.
+	// ForceHTTPS redirects them even without a certificate, for hosts whose TLS is terminated by
+	// another proxy.
 	RedirectToHTTPS bool      `json:"redirectToHTTPS,omitempty"`
 	ForceHTTPS      bool      `json:"forceHTTPS,omitempty"`
 	Redirect        *Redirect `json:"redirect,omitempty"`
@@ -104,7 +105,8 @@ type Affinity struct {
 
 // CORS makes the router answer preflight requests and add CORS headers to responses.
 type CORS struct {
-	// Origins holds "*", origins, and origins whose first label is "*".
+	// Origins lists the allowed origins. An entry is "*", an exact origin, or an origin whose first
+	// label is "*".
 	Origins       []string      `json:"origins"`
 	Methods       string        `json:"methods,omitempty"`
 	Headers       string        `json:"headers,omitempty"`
@@ -116,8 +118,8 @@ type CORS struct {
 // BasicAuth requires HTTP basic authentication.
 type BasicAuth struct {
 	Secret string `json:"secret"` // namespace/name
-	// Map is true if each key of the Secret is a user and its value a password hash. Otherwise the
-	// key "auth" holds an htpasswd file.
+	// Map is true if each key of the Secret is a user name and each value is a password hash.
+	// Otherwise the key "auth" holds an htpasswd file.
 	Map   bool   `json:"map,omitempty"`
 	Realm string `json:"realm,omitempty"`
 }

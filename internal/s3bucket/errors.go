@@ -53,7 +53,7 @@ func (e *Error) Remedy() string {
 		return "free up space in the bucket, or keep backups for fewer days"
 	}
 	if errors.Is(e.Err, ErrStalled) {
-		return "check the store and any proxy in front of it"
+		return "check the S3 server and any proxy in front of it"
 	}
 	return ""
 }

@@ -24,7 +24,7 @@ type progressTransport struct{ next http.RoundTripper }
 func (t progressTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	w := &watchdog{ctx: ctx, cancel: cancel}
-	w.timer = time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("%w: the store stopped responding", ErrStalled)) })
+	w.timer = time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("%w: the S3 server stopped responding", ErrStalled)) })
 	req = req.WithContext(ctx)
 	if req.Body != nil && req.Body != http.NoBody {
 		req.Body = &requestBody{ReadCloser: req.Body, watchdog: w, left: req.ContentLength}
@@ -47,7 +47,7 @@ type watchdog struct {
 	timer  *time.Timer
 
 	mu        sync.Mutex
-	responded bool // the transport may read the request body after it has returned a response
+	responded bool // set once RoundTrip returns; the request body may still be read
 }
 
 func (w *watchdog) extendRequest(d time.Duration) {
@@ -65,7 +65,7 @@ func (w *watchdog) endRequest() {
 	w.timer.Stop()
 }
 
-// explain replaces the error of a request that the watchdog cancelled.
+// explain returns the stall error if the watchdog canceled the request, and err otherwise.
 func (w *watchdog) explain(err error) error {
 	if cause := context.Cause(w.ctx); errors.Is(cause, ErrStalled) {
 		return cause

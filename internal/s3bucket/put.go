@@ -19,8 +19,9 @@ import (
 const (
 	minPartSize      = 16 << 20
 	maxFirstPartSize = 128 << 20 // the size hint may be far too large
-	// Stores accept 10,000 parts. Some require them to have equal size, so the size grows only
-	// after plannedParts, when the size hint has turned out too small.
+	// Stores accept at most 10,000 parts, and some require the parts to have equal size. The part
+	// size therefore grows only after plannedParts parts, which means that the size hint was too
+	// small.
 	plannedParts  = 8000
 	partsPerSize  = 500
 	firstReadSize = 64 << 10
@@ -28,11 +29,12 @@ const (
 )
 
 // Put stores the contents of r under key, completely or not at all. sizeHint is an estimate of the
-// length, or 0; without it the limit is 360 GiB. Put holds one part in memory, which is 16 MiB for
-// objects of up to 125 GiB. An error from r is returned as it is.
+// length, or 0 if it is unknown. Without a hint, an object can be at most 360 GiB. Put holds one
+// part in memory. A part is 16 MiB for objects of up to 125 GiB. An error from r is returned
+// unwrapped.
 //
-// Each request has a known length and a Content-MD5 header. Buckets with Object Lock require a
-// checksum, and Google's endpoint rejects streaming signatures and trailing checksums.
+// Each request has a known length and a Content-MD5 header, because buckets with Object Lock
+// require a checksum, and Google's endpoint rejects streaming signatures and trailing checksums.
 func (b *Bucket) Put(ctx context.Context, key string, r io.Reader, sizeHint int64) error {
 	partSize := int(min(max(minPartSize, sizeHint/plannedParts), maxFirstPartSize))
 	part, err := readPart(r, nil, partSize)
@@ -84,8 +86,9 @@ func (b *Bucket) putParts(ctx context.Context, key, upload string, part []byte, 
 	return b.wrap("write", key, err)
 }
 
-// readPart reads size bytes, or fewer at the end of r, reusing buf. Unlike io.ReadFull it does not
-// confuse a reader that fails with io.ErrUnexpectedEOF with one that has ended.
+// readPart reads size bytes, or fewer at the end of r, reusing buf. It does not use io.ReadFull,
+// because that function returns io.ErrUnexpectedEOF both at the end of r and when r fails with that
+// error.
 func readPart(r io.Reader, buf []byte, size int) ([]byte, error) {
 	if buf == nil {
 		buf = make([]byte, 0, firstReadSize) // most objects are small
@@ -112,8 +115,8 @@ func checksums(data []byte) (md5Base64, sha256Hex string) {
 }
 
 // AbortUploads aborts the unfinished multipart uploads under prefix for which stale returns true.
-// Stores charge for their parts but do not list them as objects. It does nothing if the store does
-// not support or permit listing uploads.
+// Stores charge for the parts of such uploads but do not list them as objects. AbortUploads does
+// nothing if the store does not support or permit listing uploads.
 func (b *Bucket) AbortUploads(ctx context.Context, prefix string, stale func(key string, started time.Time) bool) error {
 	const pageSize = 1000
 	for keyMarker, idMarker := "", ""; ; {

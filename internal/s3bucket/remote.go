@@ -22,9 +22,9 @@ func checkRemote(address string) error {
 	return nil
 }
 
-// RemoteTransport returns a transport that refuses loopback and link-local addresses. An endpoint
-// from a user's Secret must not let an agent reach services of its own host, or a cloud's metadata
-// service.
+// RemoteTransport returns a transport that refuses loopback and link-local addresses. The endpoint
+// comes from a user's Secret, so it must not be able to direct an agent to services on the agent's
+// own host or to a cloud metadata service.
 func RemoteTransport() http.RoundTripper {
 	const dialTimeout = 15 * time.Second
 	dialer := &net.Dialer{Timeout: dialTimeout, Control: func(_, address string, _ syscall.RawConn) error { return checkRemote(address) }}

@@ -8,7 +8,7 @@ func TestLocalAddressesAreRefused(t *testing.T) {
 		"127.0.0.1:9000": false, "[::1]:80": false, "[::ffff:127.0.0.1]:80": false, "169.254.1.1:80": false, "[fe80::1]:80": false, "0.0.0.0:80": false,
 	} {
 		if err := checkRemote(address); (err == nil) != ok {
-			t.Errorf("%s: %v", address, err)
+			t.Errorf("checkRemote(%s) = %v, want allowed = %t", address, err, ok)
 		}
 	}
 }

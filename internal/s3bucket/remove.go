@@ -13,9 +13,9 @@ import (
 
 // Remove deletes an object with all its versions. A missing object is not an error.
 //
-// If Object Lock or the key's permissions protect a version, Remove hides the object behind a delete
-// marker, and Purge can free it later. If the store does not allow that either because the object is
-// locked, the error matches ErrLocked.
+// If Object Lock or the access key's permissions prevent deleting a version, Remove hides the
+// object behind a delete marker, and Purge can free it later. If the store also refuses the delete
+// marker because the object is locked, the error matches ErrLocked.
 func (b *Bucket) Remove(ctx context.Context, key string) error {
 	if versions := b.versions(ctx, key)[key]; len(versions) > 0 {
 		if removed, err := b.removeVersions(ctx, versions); removed || err != nil {
@@ -55,8 +55,8 @@ func (b *Bucket) Purge(ctx context.Context, prefix string, expired func(key stri
 	return nil
 }
 
-// versions returns the versions under prefix by key, newest first. It returns nil if they cannot be
-// listed: many stores and access keys do not support that.
+// versions returns the versions under prefix by key, newest first. It returns nil if listing fails,
+// because many stores and access keys do not allow listing versions.
 func (b *Bucket) versions(ctx context.Context, prefix string) map[string][]minio.ObjectInfo {
 	all := map[string][]minio.ObjectInfo{}
 	for v := range b.core.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, Recursive: true, WithVersions: true}) {
@@ -70,8 +70,9 @@ func (b *Bucket) versions(ctx context.Context, prefix string) map[string][]minio
 	return all
 }
 
-// removeVersions deletes the versions of one object, and reports false if the store refuses one. It
-// deletes the current version last, so that no older one becomes visible.
+// removeVersions deletes the versions of one object. It returns false if the store refuses to
+// delete any of them. It deletes the current version last, so that no older version becomes
+// visible.
 func (b *Bucket) removeVersions(ctx context.Context, versions []minio.ObjectInfo) (removed bool, err error) {
 	for _, latest := range []bool{false, true} {
 		for _, v := range versions {

@@ -81,7 +81,7 @@ func (b *Bucket) List(ctx context.Context, prefix string) ([]Object, error) {
 		}
 		objects = append(objects, toObject(o))
 	}
-	// The iterator ends without an error when ctx is cancelled.
+	// The iterator ends without an error when ctx is canceled.
 	if err := ctx.Err(); err != nil {
 		return nil, b.wrap("list", prefix, err)
 	}

@@ -87,17 +87,17 @@ func testRoundTrip(t *testing.T, b *Bucket) {
 		want := bytes.Repeat([]byte("0123456"), size/7+1)[:size]
 		put(t, b, "trip/object", want)
 		if got, err := get(t, b, "trip/object"); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("read %d of %d bytes: %v", len(got), size, err)
+			t.Errorf("Get() read %d of %d bytes with error %v, want the stored data", len(got), size, err)
 		}
 		if list, err := b.List(t.Context(), "trip/"); err != nil || len(list) != 1 || list[0].Size != int64(size) {
-			t.Errorf("List = %v, %v", list, err)
+			t.Errorf("List() = %v, %v, want one object of the stored size", list, err)
 		}
 	}
 	if err := b.Remove(t.Context(), "trip/object"); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := get(t, b, "trip/object"); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("Get after Remove: %v", err)
+		t.Errorf("Get() after Remove = %v, want fs.ErrNotExist", err)
 	}
 }
 
@@ -115,10 +115,10 @@ func TestUploadsHaveALengthAndAChecksum(t *testing.T) {
 func testAbortUploads(t *testing.T, b *Bucket) {
 	broken := io.MultiReader(bytes.NewReader(make([]byte, minPartSize+1)), iotest.ErrReader(io.ErrUnexpectedEOF))
 	if err := b.Put(t.Context(), "up/broken", broken, 0); !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("Put of a failing reader: %v", err)
+		t.Errorf("Put() of a failing reader = %v, want io.ErrUnexpectedEOF", err)
 	}
 	if _, err := b.Stat(t.Context(), "up/broken"); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("Stat of a failed upload: %v", err)
+		t.Errorf("Stat() of a failed upload = %v, want fs.ErrNotExist", err)
 	}
 	for _, key := range []string{"up/stale", "other/running"} {
 		if _, err := b.core.NewMultipartUpload(t.Context(), b.name, key, minio.PutObjectOptions{}); err != nil {
@@ -155,7 +155,7 @@ func testRemoveVersions(t *testing.T, b *Bucket) {
 		t.Fatal(err)
 	}
 	if left := b.versions(t.Context(), "v/"); len(left) != 1 || len(left["v/a.sum"]) != 1 {
-		t.Errorf("versions after Remove: %v", left)
+		t.Errorf("versions after Remove = %v, want only one version of v/a.sum", left)
 	}
 }
 
@@ -177,7 +177,7 @@ func testLocked(t *testing.T, b *Bucket, unlock func()) {
 		t.Fatal(err)
 	}
 	if list, err := b.List(t.Context(), "lock/"); err != nil || len(list) != 0 {
-		t.Errorf("List after Remove = %v, %v", list, err)
+		t.Errorf("List() after Remove = %v, %v, want no objects", list, err)
 	}
 	if purge(true); count() != 2 {
 		t.Errorf("%d versions while locked, want the data and a delete marker", count())
@@ -185,10 +185,10 @@ func testLocked(t *testing.T, b *Bucket, unlock func()) {
 	unlock()
 	put(t, b, "lock/live", []byte("data"))
 	if purge(false); count() != 2 {
-		t.Errorf("Purge left %d versions of an object that has not expired", count())
+		t.Errorf("Purge left %d versions of an object that has not expired, want 2", count())
 	}
 	if purge(true); count() != 0 {
-		t.Errorf("%d versions after the lock has ended", count())
+		t.Errorf("Purge left %d versions after the lock expired, want 0", count())
 	}
 	if _, err := get(t, b, "lock/live"); err != nil {
 		t.Errorf("Purge removed a live object: %v", err)
@@ -224,7 +224,7 @@ func TestOptionalRequestsMayBeRefused(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := get(t, b, "a"); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("Get after Remove: %v", err)
+		t.Errorf("Get() after Remove = %v, want fs.ErrNotExist", err)
 	}
 }
 

@@ -28,7 +28,7 @@ func TestRoundTrip(t *testing.T) {
 	}()
 	got, err := io.ReadAll(b)
 	if err != nil || !bytes.Equal(got, want) {
-		t.Errorf("read %d bytes of %d, %v", len(got), len(want), err)
+		t.Errorf("ReadAll() returned %d of %d bytes and error %v, want the written data", len(got), len(want), err)
 	}
 }
 
@@ -48,6 +48,6 @@ func TestWriteReturnsCloseReason(t *testing.T) {
 	}
 	got, err := io.ReadAll(c)
 	if string(got) != "so far" || !errors.Is(err, refused) {
-		t.Errorf("read %q, %v", got, err)
+		t.Errorf("ReadAll() = %q, %v, want the buffered data and the close reason", got, err)
 	}
 }

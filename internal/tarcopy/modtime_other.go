@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// setDistantModTime sets the closest time that package os can.
+// setDistantModTime sets the time closest to t that package os supports.
 func setDistantModTime(root *os.Root, name string, t time.Time) error {
 	closest := time.Unix(0, math.MaxInt64)
 	if t.Unix() < 0 {

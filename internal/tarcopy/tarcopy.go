@@ -1,8 +1,9 @@
 // Package tarcopy has the parts of "skein cp" that the CLI and the node share: the limits and
 // extensions of the tar stream, and the reading and writing of file contents.
 //
-// Each side walks directories and handles links itself, because their threats differ. The node
-// reads files that a container can swap at any time, and the CLI unpacks an untrusted stream.
+// The CLI and the node each have their own code for walking directories and handling links, because
+// they face different threats. The node reads files that a container can swap at any time, and the
+// CLI unpacks an untrusted stream.
 package tarcopy
 
 import (
@@ -17,7 +18,7 @@ import (
 	"strings"
 )
 
-// Limits of one stream. A container can present an endless directory tree.
+// Limits of one stream. They are needed because a container can present an endless directory tree.
 const (
 	MaxEntries = 1 << 20
 	MaxDepth   = 256  // nested directories
@@ -58,8 +59,8 @@ func Rename(name, first string) string {
 	return path.Join(first, rest)
 }
 
-// perm returns the permissions of an entry without the setuid, setgid and sticky bits, which
-// were set for a different owner.
+// perm returns the permissions of an entry. It drops the setuid, setgid and sticky bits, because
+// the copy has a different owner than the original.
 func perm(h *tar.Header) fs.FileMode { return h.FileInfo().Mode().Perm() }
 
 // WriteFile writes an entry's content to the empty file f, sets its permissions and closes it.
@@ -84,7 +85,8 @@ func writeSparse(f *os.File, r io.Reader) error {
 		if errors.Is(err, io.EOF) {
 			return f.Truncate(size)
 		}
-		// After a short block, the next read distinguishes the end from a truncated stream.
+		// After a short block, read again: the next read returns io.EOF at the end of the content,
+		// and another error if the stream was truncated.
 		if err != nil && (!errors.Is(err, io.ErrUnexpectedEOF) || n == 0) {
 			return err
 		}

@@ -29,7 +29,7 @@ func TestContentCorrectsSize(t *testing.T) {
 		}
 		n, err := io.Copy(io.Discard, r)
 		if err != nil || n != tt.want || h.Size != tt.want || truncated != tt.truncated {
-			t.Errorf("%+v: read %d bytes, size %d, truncated %t, error %v", tt, n, h.Size, truncated, err)
+			t.Errorf("Content(%+v): read %d bytes, size %d, truncated %t, error %v; want the values of the test case", tt, n, h.Size, truncated, err)
 		}
 	}
 }

@@ -1,5 +1,6 @@
-// Package testtier sizes tests for the tier that runs them: -short (under the race detector), the
-// default, or the build tag "long". Only tests import it.
+// Package testtier scales the size of tests to the test tier. There are three tiers: -short, which
+// runs under the race detector; the default; and the build tag "long". Only tests import this
+// package.
 package testtier
 
 import (
@@ -23,7 +24,7 @@ func Size[T any](short, normal, long T) T {
 }
 
 // Check is rapid.Check with a fixed seed, so that a result depends only on the code. The long tier
-// uses a random seed. In every tier, -rapid.seed selects another one.
+// uses a random seed instead. In every tier, the -rapid.seed flag overrides the seed.
 func Check(t *testing.T, property func(*rapid.T)) {
 	t.Helper()
 	if err := seedRapid(); err != nil {
@@ -32,7 +33,7 @@ func Check(t *testing.T, property func(*rapid.T)) {
 	rapid.Check(t, property)
 }
 
-// seedRapid sets the flag, because rapid has no API for its seed.
+// seedRapid sets the -rapid.seed flag, because rapid has no API for its seed.
 var seedRapid = sync.OnceValue(func() error {
 	if f := flag.Lookup("rapid.seed"); isLong || f != nil && f.Value.String() != "0" {
 		return nil

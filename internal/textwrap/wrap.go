@@ -8,14 +8,15 @@ import (
 	"strings"
 )
 
-// minWidth is the least room that a hanging indent must leave for text.
+// minWidth is the minimum number of columns that a hanging indent must leave for text.
 const minWidth = 28
 
 var (
 	// word matches a quoted string or a run of characters other than spaces.
 	word = regexp.MustCompile(`[^ "]*"[^"]*"[^ ]*|[^ ]+`)
-	// command matches an unquoted command at the start of a line or after a colon. The command
-	// extends to the end of the line, so text that continues with ": " or ", " is prose.
+	// command matches an unquoted command at the start of a line or after a colon. A command
+	// extends to the end of the line. If the rest of the line contains ": " or ", ", it is treated
+	// as prose instead.
 	command = regexp.MustCompile(
 		`(?:^ *|: +)((?:skeind?|sudo|ufw|firewall-cmd|iptables|nft|systemctl) (?:[^:,]|[:,][^ ])+)$`)
 )

@@ -54,7 +54,7 @@ type Host struct {
 	net       *Network
 	addr      netip.Addr
 	off       bool // powered off
-	frozen    bool // its processes are paused, but its kernel is not
+	frozen    bool // the host's processes are paused, but its kernel is not
 	packets   map[uint16]*packetConn
 	listeners map[uint16]*listener
 	next      uint16

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// StallLengths are the pause durations used in false-alarm simulations: shorter than the suspicion
-// timeout, longer than it, and longer than an election.
+// StallLengths are the pause durations used in false-alarm simulations. The first is shorter than
+// the suspicion timeout, the second is longer than that timeout, and the third is longer than an
+// election.
 var StallLengths = []time.Duration{300 * time.Millisecond, 600 * time.Millisecond, 1500 * time.Millisecond}
 
 // Stall is a pause of a process, as after SIGSTOP, during which its kernel keeps running.
@@ -17,8 +18,9 @@ type Stall struct {
 	For  time.Duration
 }
 
-// Stalls returns an endless sequence of stalls in time order. Each node stalls independently, with
-// a mean interval of every, for one of StallLengths. The same seed gives the same sequence.
+// Stalls returns an endless sequence of stalls in time order. Each node stalls independently. The
+// parameter every is the mean interval between one node's stalls, and each stall lasts for one of
+// StallLengths. The same seed gives the same sequence.
 func Stalls(seed uint64, nodes int, every time.Duration) iter.Seq[Stall] {
 	return func(yield func(Stall) bool) {
 		random := rand.New(rand.NewPCG(seed, 0x57a11)) //nolint:gosec // must be reproducible

@@ -26,8 +26,8 @@ type Stream struct {
 	name    string
 }
 
-// NewStream returns an empty stream. If agreed is not nil, the stream is compared with others
-// through it.
+// NewStream returns an empty stream. If agreed is not nil, Observe uses it to compare the stream's
+// rows with those of other streams.
 func NewStream(name string, agreed *Agreement) *Stream {
 	return &Stream{name: name, rows: map[state.Key]*state.Row{}, agreed: agreed}
 }

@@ -153,8 +153,8 @@ func (d *Disk) Kept(dir string) error {
 
 // Torn writes to dir a state in which a random subset of the unsynced changes reached the disk.
 func (d *Disk) Torn(dir string, rng *rand.Rand) error {
-	// Choose a probability per write. With a single one for all sectors, a large write would almost
-	// never survive intact.
+	// Choose a separate probability for each write. If all sectors shared one probability, a large
+	// write would almost never survive intact.
 	each := func() func() bool {
 		share := []float64{0, 0.1, 0.5, 0.9, 1}[rng.IntN(5)]
 		return func() bool { return rng.Float64() < share }
@@ -162,8 +162,9 @@ func (d *Disk) Torn(dir string, rng *rand.Rand) error {
 	return d.root.put(dir, func(n int) int { return rng.IntN(n + 1) }, each)
 }
 
-// put writes n to path. renames chooses how many unsynced changes of each directory survive. For
-// each unsynced write, each returns a function that chooses the surviving sectors.
+// put writes n to path. The renames function chooses how many of a directory's unsynced changes
+// survive. The each function is called once per unsynced write, and returns a function that chooses
+// which sectors of that write survive.
 func (n *node) put(path string, renames func(total int) int, each func() func() bool) error {
 	if !n.dir {
 		content := append([]byte(nil), n.durable...)

@@ -15,8 +15,9 @@ import (
 type Check func(dir, output string) error
 
 // Survives runs a program and simulates a power loss at each of its syncs and after it exits. At
-// each point it calls check with no unsynced data, with all of it, and with torn random subsets of
-// it. It returns the crash points and the errors from check.
+// each of those points it calls check on several disk states: with none of the unsynced data, with
+// all of it, and with a number of random subsets given by torn. It returns the crash points and the
+// errors from check.
 func Survives(workload Workload, torn int, check Check) (cuts []string, failures []error, err error) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup

@@ -22,8 +22,8 @@ type Workload struct {
 	Root string // an empty directory; changes outside it are ignored
 
 	// OnSync, if not nil, is called before and after each sync under Root with the state that a
-	// power loss would leave. The program is paused during the call, and the Crash is valid only
-	// until it returns.
+	// power loss would leave. The program is paused during the call. The Crash is valid only until
+	// OnSync returns.
 	OnSync func(*Crash)
 	// Skip, if not nil, reports whether to ignore a sync of the given path, relative to Root, as if
 	// the program had omitted it.
@@ -49,7 +49,7 @@ func Run(workload Workload) (*Crash, error) {
 	t := &tracer{workload: workload, disk: &Disk{root: newDir()}, calls: make(map[int]*call), pipe: out}
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // ptrace requires a single thread; it exits with the goroutine
+		runtime.LockOSThread() // ptrace needs a fixed thread, which exits with the goroutine
 		err := t.run(in)
 		done <- errors.Join(err, in.Close())
 	}()
