@@ -214,7 +214,8 @@ type ApplyRequest struct {
 	Allow bool `protobuf:"varint,17,opt,name=allow,proto3" json:"allow,omitempty"`
 	// Skip unsupported parts of the manifest, provided that nothing else depends on them.
 	AllowUnsupported bool `protobuf:"varint,18,opt,name=allow_unsupported,json=allowUnsupported,proto3" json:"allow_unsupported,omitempty"`
-	// More parts of the same set will be applied next, so missing objects may be in those.
+	// The client will apply more manifests of the same set next. Objects that this manifest refers to
+	// but does not contain may be in those manifests.
 	MoreFollows   bool `protobuf:"varint,19,opt,name=more_follows,json=moreFollows,proto3" json:"more_follows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1165,7 +1166,7 @@ type DeleteRequest struct {
 	GraceSeconds     int64                  `protobuf:"varint,5,opt,name=grace_seconds,json=graceSeconds,proto3" json:"grace_seconds,omitempty"`   // -1 uses the Pod's grace period
 	LabelSelector    string                 `protobuf:"bytes,6,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"` // for entries in objects that have no name
 	IgnoreNotFound   bool                   `protobuf:"varint,7,opt,name=ignore_not_found,json=ignoreNotFound,proto3" json:"ignore_not_found,omitempty"`
-	FileLines        []int32                `protobuf:"varint,8,rep,packed,name=file_lines,json=fileLines,proto3" json:"file_lines,omitempty"` // this field and the next are as in ApplyRequest
+	FileLines        []int32                `protobuf:"varint,8,rep,packed,name=file_lines,json=fileLines,proto3" json:"file_lines,omitempty"` // file_lines and enforce_namespace are as in ApplyRequest
 	EnforceNamespace bool                   `protobuf:"varint,9,opt,name=enforce_namespace,json=enforceNamespace,proto3" json:"enforce_namespace,omitempty"`
 	// Continue after errors and return them in failures. Otherwise the first error ends the call.
 	KeepGoing     bool `protobuf:"varint,10,opt,name=keep_going,json=keepGoing,proto3" json:"keep_going,omitempty"`
@@ -1512,10 +1513,10 @@ type AwaitRequest struct {
 	Generation int64                  `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // generation to wait for; 0 means the current one
 	Gone       bool                   `protobuf:"varint,3,opt,name=gone,proto3" json:"gone,omitempty"`             // wait for the object to be deleted
 	TimeoutMs  int64                  `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
-	// Only the replica count changed, so the Pods' revision is reported but never treated as a
-	// failure.
+	// Only the replica count changed. Await reports the state of the Pods' revision, but does not
+	// fail because of it.
 	Scaled        bool   `protobuf:"varint,8,opt,name=scaled,proto3" json:"scaled,omitempty"`
-	Uid           string `protobuf:"bytes,9,opt,name=uid,proto3" json:"uid,omitempty"` // with gone, a different object of the same name counts as deleted; empty matches any
+	Uid           string `protobuf:"bytes,9,opt,name=uid,proto3" json:"uid,omitempty"` // with gone, wait only for the object with this UID; empty matches any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1959,7 +1960,7 @@ type LogsResponse struct {
 	Line          []byte                 `protobuf:"bytes,5,opt,name=line,proto3" json:"line,omitempty"`        // without the trailing newline
 	Partial       bool                   `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"` // the line continues in the next message
 	Notice        string                 `protobuf:"bytes,7,opt,name=notice,proto3" json:"notice,omitempty"`    // message for the user, not part of the log
-	Batch         []*LogsResponse        `protobuf:"bytes,8,rep,name=batch,proto3" json:"batch,omitempty"`      // if set, no other field is
+	Batch         []*LogsResponse        `protobuf:"bytes,8,rep,name=batch,proto3" json:"batch,omitempty"`      // if set, no other field is set
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2167,8 +2168,8 @@ type ExecRequest_Resize struct {
 }
 
 type ExecRequest_StartExactly struct {
-	// Replaces start when it uses a field numbered 8 or higher. Older builds would ignore those
-	// fields and run the program as the wrong user or in the wrong Pod.
+	// Sent instead of start if the ExecStart sets a field numbered 8 or higher. Older builds would
+	// ignore those fields and run the program as the wrong user or in the wrong Pod.
 	StartExactly *ExecStart `protobuf:"bytes,5,opt,name=start_exactly,json=startExactly,proto3,oneof"`
 }
 
@@ -2453,8 +2454,8 @@ type DrainRequest struct {
 	Node      string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	TimeoutMs int64                  `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"` // Pods that have not moved by then stay on the node
 	Force     bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`                          // also evict Pods that no controller would recreate
-	// The host is shutting down, and the node accepts Pods again once its agent is back. Root on the
-	// host may request this over the local socket, without naming the node.
+	// The node is drained because its host is shutting down, and accepts Pods again once its agent is
+	// back. The host's root user may request this over the local socket, without naming the node.
 	Shutdown      bool `protobuf:"varint,4,opt,name=shutdown,proto3" json:"shutdown,omitempty"`
 	Volumes       bool `protobuf:"varint,5,opt,name=volumes,proto3" json:"volumes,omitempty"` // also move the data of PersistentVolumeClaims
 	unknownFields protoimpl.UnknownFields
@@ -2530,7 +2531,7 @@ type RemoveNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
-	Volumes       bool                   `protobuf:"varint,3,opt,name=volumes,proto3" json:"volumes,omitempty"` // even if the node has the only copy of a volume's data
+	Volumes       bool                   `protobuf:"varint,3,opt,name=volumes,proto3" json:"volumes,omitempty"` // remove the node even if it has the only copy of a volume's data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3300,7 +3301,7 @@ func (x *ImageLayer) GetSize() int64 {
 
 type SaveSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Passphrase    string                 `protobuf:"bytes,1,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // decrypts the Secrets on any cluster; if empty, only this cluster can
+	Passphrase    string                 `protobuf:"bytes,1,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // lets any cluster decrypt the Secrets; if empty, only this cluster can decrypt them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3653,7 +3654,7 @@ type SnapshotSeal struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Salt          []byte                 `protobuf:"bytes,1,opt,name=salt,proto3" json:"salt,omitempty"`
 	Rounds        uint32                 `protobuf:"varint,2,opt,name=rounds,proto3" json:"rounds,omitempty"`
-	Key           []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"` // the derived key, encrypted so that the same cluster needs no passphrase
+	Key           []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"` // the derived key, encrypted for the original cluster, which then needs no passphrase
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

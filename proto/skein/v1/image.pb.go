@@ -143,7 +143,7 @@ type ImageEntry struct {
 	Nodes         []string               `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	UsedUnix      int64                  `protobuf:"varint,6,opt,name=used_unix,json=usedUnix,proto3" json:"used_unix,omitempty"`   // time of last use on any of the nodes
 	Pushed        bool                   `protobuf:"varint,7,opt,name=pushed,proto3" json:"pushed,omitempty"`                       // pushed or imported, so it is not in any registry
-	DownNodes     []string               `protobuf:"bytes,8,rep,name=down_nodes,json=downNodes,proto3" json:"down_nodes,omitempty"` // nodes that have a pushed image and are down
+	DownNodes     []string               `protobuf:"bytes,8,rep,name=down_nodes,json=downNodes,proto3" json:"down_nodes,omitempty"` // nodes that store this pushed image but are down
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -238,7 +238,7 @@ type PullImageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
 	Nodes         []string               `protobuf:"bytes,2,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"` // pull on every ready node; by default, with no nodes listed, pull on one
+	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"` // pull on every ready node; without this or nodes, pull on one node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -341,7 +341,7 @@ func (x *PullImageResponse) GetPull() *ImagePull {
 type RemoveImageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
-	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // even if Pods use it; they keep the image they are running
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // remove it even if Pods use it; running Pods keep their image
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -969,7 +969,7 @@ func (*CopyImageResponse) Descriptor() ([]byte, []int) {
 
 type GiveUpImagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	References    []string               `protobuf:"bytes,1,rep,name=references,proto3" json:"references,omitempty"` // references to remove; empty means all except keep
+	References    []string               `protobuf:"bytes,1,rep,name=references,proto3" json:"references,omitempty"` // references to remove; empty means all that are not in keep
 	Keep          []string               `protobuf:"bytes,2,rep,name=keep,proto3" json:"keep,omitempty"`             // references that are in use
 	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
 	OlderThanMs   int64                  `protobuf:"varint,4,opt,name=older_than_ms,json=olderThanMs,proto3" json:"older_than_ms,omitempty"`

@@ -27,7 +27,7 @@ type PullPolicy int32
 
 const (
 	PullPolicy_PULL_POLICY_UNSPECIFIED PullPolicy = 0 // same as PULL_POLICY_MISSING
-	PullPolicy_PULL_POLICY_MISSING     PullPolicy = 1 // if the cluster has not recorded a digest
+	PullPolicy_PULL_POLICY_MISSING     PullPolicy = 1 // query only if the cluster has not recorded a digest
 	PullPolicy_PULL_POLICY_ALWAYS      PullPolicy = 2
 	PullPolicy_PULL_POLICY_NEVER       PullPolicy = 3
 )

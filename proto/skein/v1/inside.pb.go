@@ -357,7 +357,8 @@ type CopyInStart struct {
 	Container string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"` // empty selects the first container
 	Path      string                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
 	// Extract the whole archive into the directory at path. Otherwise the archive contains a single
-	// file or directory, which is placed inside path if that is a directory, and at path if not.
+	// file or directory, and that entry is placed inside path if path is a directory, and at path
+	// otherwise.
 	Archive       bool `protobuf:"varint,4,opt,name=archive,proto3" json:"archive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -832,7 +833,7 @@ type ContainerUsage struct {
 	CpuMilli          int64                  `protobuf:"varint,3,opt,name=cpu_milli,json=cpuMilli,proto3" json:"cpu_milli,omitempty"` // millicores, averaged over the last few seconds at most
 	MemoryBytes       int64                  `protobuf:"varint,4,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	Pids              int64                  `protobuf:"varint,5,opt,name=pids,proto3" json:"pids,omitempty"`
-	ThrottledPermille int64                  `protobuf:"varint,6,opt,name=throttled_permille,json=throttledPermille,proto3" json:"throttled_permille,omitempty"` // share of its running time in which the CPU limit throttled it
+	ThrottledPermille int64                  `protobuf:"varint,6,opt,name=throttled_permille,json=throttledPermille,proto3" json:"throttled_permille,omitempty"` // share of the container's running time spent throttled by its CPU limit
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1007,7 +1008,7 @@ type ContainerSample struct {
 	AgeNs            int64                  `protobuf:"varint,4,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"` // age of the sample when the response was sent
 	CpuNs            int64                  `protobuf:"varint,5,opt,name=cpu_ns,json=cpuNs,proto3" json:"cpu_ns,omitempty"`
 	Periods          int64                  `protobuf:"varint,6,opt,name=periods,proto3" json:"periods,omitempty"`     // CPU limit enforcement periods; 0 without a limit
-	Throttled        int64                  `protobuf:"varint,7,opt,name=throttled,proto3" json:"throttled,omitempty"` // periods in which it was throttled
+	Throttled        int64                  `protobuf:"varint,7,opt,name=throttled,proto3" json:"throttled,omitempty"` // periods in which the container was throttled
 	ThrottledNs      int64                  `protobuf:"varint,8,opt,name=throttled_ns,json=throttledNs,proto3" json:"throttled_ns,omitempty"`
 	WorkingSetBytes  int64                  `protobuf:"varint,9,opt,name=working_set_bytes,json=workingSetBytes,proto3" json:"working_set_bytes,omitempty"` // memory excluding inactive file pages
 	ChargedBytes     int64                  `protobuf:"varint,10,opt,name=charged_bytes,json=chargedBytes,proto3" json:"charged_bytes,omitempty"`           // all memory charged to the container

@@ -27,7 +27,7 @@ type ProbeResult int32
 const (
 	ProbeResult_PROBE_RESULT_UNSPECIFIED ProbeResult = 0
 	ProbeResult_PROBE_RESULT_ALIVE       ProbeResult = 1
-	ProbeResult_PROBE_RESULT_AGENT_GONE  ProbeResult = 2 // the kernel responds but the agent does not
+	ProbeResult_PROBE_RESULT_AGENT_GONE  ProbeResult = 2 // the host responds but the agent does not
 	ProbeResult_PROBE_RESULT_SILENT      ProbeResult = 3
 )
 
@@ -82,7 +82,7 @@ const (
 	BlobState_BLOB_STATE_WANTED      BlobState = 1
 	BlobState_BLOB_STATE_FETCHING    BlobState = 2 // downloading from the registry, as the coordinator instructed
 	BlobState_BLOB_STATE_HELD        BlobState = 3
-	BlobState_BLOB_STATE_GIVEN_UP    BlobState = 4 // abandoned its download from the registry
+	BlobState_BLOB_STATE_GIVEN_UP    BlobState = 4 // the caller abandoned its download from the registry
 )
 
 // Enum value maps for BlobState.
@@ -1338,7 +1338,7 @@ type ReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pods          []*PodStatus           `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty"`
 	NodeStatus    []byte                 `protobuf:"bytes,2,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"` // JSON of v1.NodeStatus; empty if unchanged
-	Events        [][]byte               `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`                           // JSON of v1.Event about the caller's Pods or the caller
+	Events        [][]byte               `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`                           // JSON of v1.Event about the calling node or its Pods
 	NodeLabels    []byte                 `protobuf:"bytes,4,opt,name=node_labels,json=nodeLabels,proto3" json:"node_labels,omitempty"` // JSON object of the labels that the node sets on itself
 	Advertise     string                 `protobuf:"bytes,5,opt,name=advertise,proto3" json:"advertise,omitempty"`                     // the node's current ip:port; empty if unchanged
 	TunnelKey     []byte                 `protobuf:"bytes,6,opt,name=tunnel_key,json=tunnelKey,proto3" json:"tunnel_key,omitempty"`    // the node's 32-byte WireGuard public key; empty if it does not encrypt
@@ -1642,7 +1642,7 @@ type SuspectRequest struct {
 	Cleared       bool                   `protobuf:"varint,3,opt,name=cleared,proto3" json:"cleared,omitempty"` // heartbeats have resumed
 	View          uint64                 `protobuf:"varint,4,opt,name=view,proto3" json:"view,omitempty"`       // hash of the observer's view of the ring
 	SilentMs      int64                  `protobuf:"varint,5,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"`
-	MachineSilent bool                   `protobuf:"varint,6,opt,name=machine_silent,json=machineSilent,proto3" json:"machine_silent,omitempty"` // neither the agent nor its kernel responds to the observer
+	MachineSilent bool                   `protobuf:"varint,6,opt,name=machine_silent,json=machineSilent,proto3" json:"machine_silent,omitempty"` // neither the node's agent nor its host responds to the observer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2301,9 +2301,9 @@ func (x *FindBlobRequest) GetFailed() []string {
 
 type FindBlobResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Fetch         bool                   `protobuf:"varint,1,opt,name=fetch,proto3" json:"fetch,omitempty"` // the caller should download it from the registry
+	Fetch         bool                   `protobuf:"varint,1,opt,name=fetch,proto3" json:"fetch,omitempty"` // the caller should download the blob from the registry
 	Holders       []string               `protobuf:"bytes,2,rep,name=holders,proto3" json:"holders,omitempty"`
-	Fetching      string                 `protobuf:"bytes,3,opt,name=fetching,proto3" json:"fetching,omitempty"` // node that is downloading it and can serve the part it has
+	Fetching      string                 `protobuf:"bytes,3,opt,name=fetching,proto3" json:"fetching,omitempty"` // node that is downloading the blob and can serve what it has so far
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

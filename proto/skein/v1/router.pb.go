@@ -25,7 +25,7 @@ type RouterStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Stats bool                   `protobuf:"varint,1,opt,name=stats,proto3" json:"stats,omitempty"` // include the router's counters
 	// If set, the response is delayed until the router has applied this index, for at most five
-	// seconds. It must not exceed the version of the newest Router, Site or TLSCertificate.
+	// seconds. The index must not exceed the version of the newest Router, Site or TLSCertificate.
 	WaitIndex     uint64 `protobuf:"varint,2,opt,name=wait_index,json=waitIndex,proto3" json:"wait_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -77,7 +77,8 @@ func (x *RouterStatusRequest) GetWaitIndex() uint64 {
 
 type RouterStatusResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in the Node condition RouterReady. All three are unset if the node has no Sites.
+	// As in the Node condition RouterReady. The fields ready, reason and message are unset if the
+	// node has no Sites.
 	Ready     bool              `protobuf:"varint,1,opt,name=ready,proto3" json:"ready,omitempty"`
 	Reason    string            `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	Message   string            `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
@@ -87,7 +88,7 @@ type RouterStatusResponse struct {
 	// that they reference.
 	Index uint64 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`
 	Stats []byte `protobuf:"bytes,7,opt,name=stats,proto3" json:"stats,omitempty"` // JSON of router.Stats; empty if not requested or no router is running
-	// Hosts whose certificate is missing or invalid, and that still use their previous one.
+	// Hosts that still use their previous certificate because the current one is missing or invalid.
 	PreviousCertificates []string `protobuf:"bytes,8,rep,name=previous_certificates,json=previousCertificates,proto3" json:"previous_certificates,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
@@ -184,7 +185,7 @@ type RouterListener struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"` // ip:port
 	Tls           bool                   `protobuf:"varint,2,opt,name=tls,proto3" json:"tls,omitempty"`
-	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"` // why it is not open; empty if it is
+	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"` // why the listener is not open; empty if it is open
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -276,8 +277,8 @@ func (*RouterSecretsRequest) Descriptor() ([]byte, []int) {
 	return file_skein_v1_router_proto_rawDescGZIP(), []int{3}
 }
 
-// RouterSecretsResponse is one part of an update. An update takes effect when its last part, the
-// one without more, arrives.
+// RouterSecretsResponse is one part of an update. An update takes effect when its last part
+// arrives. The last part has more set to false.
 type RouterSecretsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reset_        bool                   `protobuf:"varint,1,opt,name=reset,proto3" json:"reset,omitempty"` // the update replaces all Secrets; set on its first part

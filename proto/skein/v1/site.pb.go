@@ -151,7 +151,7 @@ type CheckSitesResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Sites     []*SiteReport          `protobuf:"bytes,1,rep,name=sites,proto3" json:"sites,omitempty"`         // one for each host
 	Omitted   int32                  `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"`    // number of hosts that were not checked because there are too many
-	Addresses []string               `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"` // where the router is meant to answer
+	Addresses []string               `protobuf:"bytes,3,rep,name=addresses,proto3" json:"addresses,omitempty"` // addresses at which the router should answer
 	// All addresses of the nodes, including those at which the router does not answer. The value is
 	// the node's name.
 	NodeAddresses map[string]string `protobuf:"bytes,4,rep,name=node_addresses,json=nodeAddresses,proto3" json:"node_addresses,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
@@ -240,11 +240,11 @@ type SiteReport struct {
 	Host     string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`         // a name, an address, a wildcard, or empty for rules without a host
 	Checks   []*SiteCheck           `protobuf:"bytes,3,rep,name=checks,proto3" json:"checks,omitempty"`     // in the order in which a request depends on them
 	Resolved []string               `protobuf:"bytes,4,rep,name=resolved,proto3" json:"resolved,omitempty"` // the addresses of host in the cluster's DNS, if requested
-	// SHA-256 of the certificate that the routers present for host. It identifies the cluster at an
-	// address that is not one of its own.
+	// SHA-256 of the certificate that the routers present for host. A client can use it to recognize
+	// the cluster at an address that does not belong to a node.
 	CertificateSha256 []byte `protobuf:"bytes,5,opt,name=certificate_sha256,json=certificateSha256,proto3" json:"certificate_sha256,omitempty"`
 	LocalCa           bool   `protobuf:"varint,6,opt,name=local_ca,json=localCa,proto3" json:"local_ca,omitempty"` // the cluster's own CA issues the host's certificate
-	Acme              bool   `protobuf:"varint,7,opt,name=acme,proto3" json:"acme,omitempty"`                      // a public CA issues it, so the name must resolve to the cluster
+	Acme              bool   `protobuf:"varint,7,opt,name=acme,proto3" json:"acme,omitempty"`                      // a public CA issues the certificate, so host must resolve to the cluster
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -444,7 +444,7 @@ func (*ListRoutersRequest) Descriptor() ([]byte, []int) {
 type ListRoutersResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Routers       []*NodeRouter          `protobuf:"bytes,1,rep,name=routers,proto3" json:"routers,omitempty"`
-	Sites         int32                  `protobuf:"varint,2,opt,name=sites,proto3" json:"sites,omitempty"`              // number of hosts; without any, no router runs
+	Sites         int32                  `protobuf:"varint,2,opt,name=sites,proto3" json:"sites,omitempty"`              // number of hosts; no router runs if it is 0
 	AgeMs         int64                  `protobuf:"varint,3,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"` // as in GetResponse
 	Note          string                 `protobuf:"bytes,4,opt,name=note,proto3" json:"note,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -516,9 +516,9 @@ type NodeRouter struct {
 	Status        string                 `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"` // a reason of the Node condition RouterReady, Stopped or Unreachable
 	Message       string                 `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
 	Pid           int64                  `protobuf:"varint,4,opt,name=pid,proto3" json:"pid,omitempty"`
-	Listeners     []string               `protobuf:"bytes,5,rep,name=listeners,proto3" json:"listeners,omitempty"` // the open ones, as ip:port
+	Listeners     []string               `protobuf:"bytes,5,rep,name=listeners,proto3" json:"listeners,omitempty"` // open listeners, as ip:port
 	Connections   int64                  `protobuf:"varint,6,opt,name=connections,proto3" json:"connections,omitempty"`
-	Requests      uint64                 `protobuf:"varint,7,opt,name=requests,proto3" json:"requests,omitempty"` // finished since the process started
+	Requests      uint64                 `protobuf:"varint,7,opt,name=requests,proto3" json:"requests,omitempty"` // requests finished since the process started
 	Errors        uint64                 `protobuf:"varint,8,opt,name=errors,proto3" json:"errors,omitempty"`     // requests that got a status of 500 or above
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -438,7 +438,8 @@ func (x *VolumeBackupInfo) GetRestoreTested() bool {
 	return false
 }
 
-// VolumeRemains is the data on a lost node that returned after the volume had failed over.
+// VolumeRemains is the old data of a volume on a node that was lost and returned after the volume
+// had failed over.
 type VolumeRemains struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -949,8 +950,8 @@ func (x *RemovedVolume) GetAtRisk() bool {
 
 type VolumeUsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Size limits of the callee's volumes in bytes, by ID. The leader sets this field, which also
-	// makes the callee measure volumes again when that is due. Without it, the callee returns its
+	// Size limits of the callee's volumes in bytes, by ID. Only the leader sets this field. If it is
+	// set, the callee also repeats any measurements that are due. Otherwise the callee returns its
 	// latest measurements.
 	Sizes         map[string]int64 `protobuf:"bytes,1,rep,name=sizes,proto3" json:"sizes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields

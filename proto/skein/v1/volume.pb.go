@@ -76,7 +76,7 @@ func (x *CopyVolumeRequest) GetClaim() string {
 // CopyVolumeResponse is the progress of one replica.
 type CopyVolumeResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	Node       string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`                                 // node that will store the image
+	Node       string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`                                 // node that stores the replica
 	BytesSent  int64                  `protobuf:"varint,2,opt,name=bytes_sent,json=bytesSent,proto3" json:"bytes_sent,omitempty"`     // bytes sent over the connection
 	BytesRead  int64                  `protobuf:"varint,3,opt,name=bytes_read,json=bytesRead,proto3" json:"bytes_read,omitempty"`     // bytes read from the volume's files since the last scan
 	BytesTotal int64                  `protobuf:"varint,10,opt,name=bytes_total,json=bytesTotal,proto3" json:"bytes_total,omitempty"` // total size of the files as far as known; 0 if not known yet
@@ -196,8 +196,8 @@ type TakeCopyRequest struct {
 	Volume     string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`          // volume ID, set in the first message
 	Generation int64                  `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"` // generation of the caller's data, set in the first message
 	Data       []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
-	// The images of the Pods that use the volume, set in the first message. It maps each reference to
-	// its digest, which is empty if the Pod runs whatever the reference resolves to.
+	// The images of the Pods that use the volume, set in the first message. The map gives the digest
+	// for each reference. The digest is empty if the Pod runs whatever the reference resolves to.
 	Images        map[string]string `protobuf:"bytes,4,rep,name=images,proto3" json:"images,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -396,7 +396,8 @@ type CopyReport struct {
 	Files      int64                  `protobuf:"varint,6,opt,name=files,proto3" json:"files,omitempty"`
 	Problem    string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                       // why the replica could not be updated
 	BytesSent  int64                  `protobuf:"varint,8,opt,name=bytes_sent,json=bytesSent,proto3" json:"bytes_sent,omitempty"` // bytes sent for the last update
-	// The volume is moving: no container had it mounted during the update, and none will mount it.
+	// The volume is being moved. No container had it mounted during the update, and none will mount
+	// it on this node again.
 	Stopped       bool   `protobuf:"varint,9,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	MoveNs        int64  `protobuf:"varint,10,opt,name=move_ns,json=moveNs,proto3" json:"move_ns,omitempty"` // when the move that this update serves was requested, in Unix nanoseconds
 	Warning       string `protobuf:"bytes,11,opt,name=warning,proto3" json:"warning,omitempty"`              // metadata that the replica lacks, although it is usable

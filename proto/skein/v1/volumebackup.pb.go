@@ -367,11 +367,13 @@ type RestoreVolumeStart struct {
 	Archives  int32                  `protobuf:"varint,7,opt,name=archives,proto3" json:"archives,omitempty"`           // number of archives that follow: a full one and optionally an incremental one
 	WaitMs    int64                  `protobuf:"varint,8,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"` // how long to wait for restarted Pods; 0 means a minute, negative means no wait
 	// If the backup is of a consistency group that includes the claim, restore all of the group's
-	// claims on one node and bind them in one transaction. Otherwise only one claim is restored. From
-	// a group archive, that is the claim with the same name, or else the archive's main claim.
+	// claims on one node and bind them in one transaction. Otherwise only one claim is restored. If
+	// the source is a group archive, the restored data is that of the claim with the same name, or
+	// else that of the archive's main claim.
 	Group bool `protobuf:"varint,9,opt,name=group,proto3" json:"group,omitempty"`
-	// Whether the user confirms that a lost node that ran the claim's Pods is off. If false, a
-	// restore that cannot replace those Pods is rejected. If absent, it proceeds with a warning.
+	// Applies if the claim's Pods ran on a node that is now lost. True means that the user confirms
+	// that the node is powered off. If false, a restore that cannot replace those Pods is rejected.
+	// If absent, it proceeds with a warning.
 	NodeIsOff     *bool  `protobuf:"varint,10,opt,name=node_is_off,json=nodeIsOff,proto3,oneof" json:"node_is_off,omitempty"`
 	Passphrase    string `protobuf:"bytes,11,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // with from, overrides the passphrase in the claim's Secret
 	unknownFields protoimpl.UnknownFields
@@ -895,7 +897,7 @@ type StoredBackup struct {
 	Volume        string                 `protobuf:"bytes,5,opt,name=volume,proto3" json:"volume,omitempty"`
 	Group         []string               `protobuf:"bytes,6,rep,name=group,proto3" json:"group,omitempty"`          // the other claims of the namespace that have a backup with this ID from the same freeze
 	Problem       string                 `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`      // why the backup cannot be restored; empty if no problem is known
-	Unchecked     bool                   `protobuf:"varint,8,opt,name=unchecked,proto3" json:"unchecked,omitempty"` // the listing could not establish that the archives are unchanged
+	Unchecked     bool                   `protobuf:"varint,8,opt,name=unchecked,proto3" json:"unchecked,omitempty"` // ListBackups could not verify that the archives are unchanged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1704,8 +1706,9 @@ type StoreVolumeRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Source *BackupSource          `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
 	Target *BackupTarget          `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
-	// The time at which the backup was due. A repeated request returns the existing backup. The ID of
-	// the backup is the time of its data; older builds use this value instead.
+	// The time at which the backup was due. A repeated request with the same value returns the
+	// existing backup. Older builds use this value as the backup's ID. Current builds use the time of
+	// the backup's data as its ID.
 	Id     string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	Full   bool   `protobuf:"varint,4,opt,name=full,proto3" json:"full,omitempty"`
 	KeepMs int64  `protobuf:"varint,5,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"` // delete older backups, but never the latest; 0 keeps all

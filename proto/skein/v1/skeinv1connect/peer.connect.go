@@ -218,7 +218,7 @@ type PeerServiceClient interface {
 	// Inspect returns the callee's view of the network, and tests its connectivity to Pods on other
 	// nodes.
 	Inspect(context.Context, *v1.InspectRequest) (*v1.InspectResponse, error)
-	// Suspect reports to the leader that the caller is missing a node's heartbeats.
+	// Suspect reports to the leader that the caller has stopped receiving a node's heartbeats.
 	Suspect(context.Context, *v1.SuspectRequest) (*v1.SuspectResponse, error)
 	// Probe asks the callee to probe a node with new datagrams.
 	Probe(context.Context, *v1.ProbeRequest) (*v1.ProbeResponse, error)
@@ -234,8 +234,8 @@ type PeerServiceClient interface {
 	// Blob streams an image blob that is stored on the callee.
 	Blob(context.Context, *v1.BlobRequest) (PeerServiceBlobClientStream, error)
 	PeerImport(context.Context) (PeerServicePeerImportClientStream, error)
-	// FindBlob asks the callee, which coordinates downloads of the blob, where to get it. It also
-	// reports what the caller has.
+	// FindBlob asks where to download a blob from. The callee is the node that coordinates downloads
+	// of that blob. The request also reports the state of the blob on the caller.
 	FindBlob(context.Context, *v1.FindBlobRequest) (*v1.FindBlobResponse, error)
 	// NameImage reports to the leader the digest that a reference resolved to at its registry.
 	NameImage(context.Context, *v1.NameImageRequest) (*v1.NameImageResponse, error)
@@ -393,7 +393,7 @@ type PeerServiceHandler interface {
 	// Inspect returns the callee's view of the network, and tests its connectivity to Pods on other
 	// nodes.
 	Inspect(context.Context, *v1.InspectRequest) (*v1.InspectResponse, error)
-	// Suspect reports to the leader that the caller is missing a node's heartbeats.
+	// Suspect reports to the leader that the caller has stopped receiving a node's heartbeats.
 	Suspect(context.Context, *v1.SuspectRequest) (*v1.SuspectResponse, error)
 	// Probe asks the callee to probe a node with new datagrams.
 	Probe(context.Context, *v1.ProbeRequest) (*v1.ProbeResponse, error)
@@ -409,8 +409,8 @@ type PeerServiceHandler interface {
 	// Blob streams an image blob that is stored on the callee.
 	Blob(context.Context, *v1.BlobRequest, PeerServiceBlobServerStream) error
 	PeerImport(context.Context, PeerServicePeerImportServerStream) (*v1.ImportImageResponse, error)
-	// FindBlob asks the callee, which coordinates downloads of the blob, where to get it. It also
-	// reports what the caller has.
+	// FindBlob asks where to download a blob from. The callee is the node that coordinates downloads
+	// of that blob. The request also reports the state of the blob on the caller.
 	FindBlob(context.Context, *v1.FindBlobRequest) (*v1.FindBlobResponse, error)
 	// NameImage reports to the leader the digest that a reference resolved to at its registry.
 	NameImage(context.Context, *v1.NameImageRequest) (*v1.NameImageResponse, error)

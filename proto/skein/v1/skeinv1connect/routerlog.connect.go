@@ -46,8 +46,8 @@ var (
 
 // RouterLogServiceClient is a client for the skein.v1.RouterLogService service.
 type RouterLogServiceClient interface {
-	// RouterLogs streams the log of each selected node. Without follow, it sends one node after
-	// another.
+	// RouterLogs streams the log of each selected node. Without follow, it sends the logs one node at
+	// a time.
 	RouterLogs(context.Context, *v1.RouterLogsRequest) (RouterLogServiceRouterLogsClientStream, error)
 }
 
@@ -80,8 +80,8 @@ func (s RouterLogServiceRouterLogsClientStream) Close() error {
 
 // RouterLogServiceHandler is an implementation of the skein.v1.RouterLogService service.
 type RouterLogServiceHandler interface {
-	// RouterLogs streams the log of each selected node. Without follow, it sends one node after
-	// another.
+	// RouterLogs streams the log of each selected node. Without follow, it sends the logs one node at
+	// a time.
 	RouterLogs(context.Context, *v1.RouterLogsRequest, RouterLogServiceRouterLogsServerStream) error
 }
 
