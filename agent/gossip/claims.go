@@ -65,10 +65,10 @@ func (t *claims) prune(now time.Time, ring *Ring) (next time.Time, dropped bool)
 	return next, dropped
 }
 
-// agreed returns the claim that a node's observers agree on: claimSilent or claimGone if at least
-// two of them currently receive no heartbeats from the node, otherwise claimCleared. Claims about
-// an incarnation older than nodeIncarnation are ignored.
-func (t *claims) agreed(now time.Time, node string, nodeIncarnation uint64) claimKind {
+// quorumClaim returns the claim that a node's observers agree on: claimSilent or claimGone if at
+// least two of them currently receive no heartbeats from the node, otherwise claimCleared. Claims
+// about an incarnation older than nodeIncarnation are ignored.
+func (t *claims) quorumClaim(now time.Time, node string, nodeIncarnation uint64) claimKind {
 	var silent, gone int
 	for _, c := range t.by[node] {
 		if !now.Before(c.until) || c.nodeIncarnation < nodeIncarnation {

@@ -309,13 +309,13 @@ func TestClaimsRequireTwoObservers(t *testing.T) {
 					table.put(now, c)
 				}
 			}
-			if got := table.agreed(now, "n1", 5); got != tt.want {
-				t.Errorf("agreed() = %v, want %v", got, tt.want)
+			if got := table.quorumClaim(now, "n1", 5); got != tt.want {
+				t.Errorf("quorumClaim() = %v, want %v", got, tt.want)
 			}
-			if got := table.agreed(now, "n1", 6); got != claimCleared {
+			if got := table.quorumClaim(now, "n1", 6); got != claimCleared {
 				t.Errorf("next incarnation: got %v, want claimCleared", got)
 			}
-			if got := table.agreed(now.Add(claimTTL), "n1", 5); got != claimCleared {
+			if got := table.quorumClaim(now.Add(claimTTL), "n1", 5); got != claimCleared {
 				t.Errorf("after expiry: got %v, want claimCleared", got)
 			}
 			if table.prune(now.Add(claimTTL), ring); len(table.by) > 0 {

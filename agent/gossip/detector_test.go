@@ -324,7 +324,7 @@ func TestDetectorSimulation(t *testing.T) {
 			case actAnnounce:
 				seq[self]++
 				claims.put(now, claim{observer: self, incarnation: 1, seq: seq[self], node: a.name, nodeIncarnation: a.incarnation, kind: a.claim})
-				if claims.agreed(now, a.name, 1) == claimSilent && dead[a.name].IsZero() {
+				if claims.quorumClaim(now, a.name, 1) == claimSilent && dead[a.name].IsZero() {
 					falseAlarms++
 				}
 			}
@@ -340,7 +340,7 @@ func TestDetectorSimulation(t *testing.T) {
 	for now := start; now.Sub(start) < duration; now = now.Add(time.Millisecond) {
 		for _, name := range ring.Names() {
 			if !dead[name].IsZero() {
-				if claims.agreed(now, name, 1) == claimSilent && found[name] == 0 {
+				if claims.quorumClaim(now, name, 1) == claimSilent && found[name] == 0 {
 					found[name] = now.Sub(dead[name])
 				}
 				continue

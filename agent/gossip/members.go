@@ -138,7 +138,7 @@ func (g *Gossip) updateState(now time.Time, m *member) bool {
 		incarnation = max(incarnation, p.incarnation)
 	}
 	state := StateAlive
-	switch agreed := g.claims.agreed(now, m.Name, incarnation); {
+	switch agreed := g.claims.quorumClaim(now, m.Name, incarnation); {
 	case !m.dead.IsZero() && m.leaving:
 		state = StateLeft
 	case !m.dead.IsZero():
@@ -188,10 +188,10 @@ func (g *Gossip) sizeLocked() int {
 	return n
 }
 
-// claimGap covers a brief lapse of the claims about a suspect. If memberlist declares a member dead
-// less than claimGap after the member stopped being suspect, its host still counts as not
-// responding.
-const claimGap = 2 * time.Second
+// suspicionGrace covers a brief lapse of the claims about a suspect. If memberlist declares a
+// member dead less than suspicionGrace after the member stopped being suspect, its host still
+// counts as not responding.
+const suspicionGrace = 2 * time.Second
 
 // events implements memberlist's delegates. memberlist holds its lock during the calls, so they
 // must not block or call back into it.
@@ -214,7 +214,7 @@ func (e events) NotifyLeave(n *memberlist.Node) {
 	}
 	// Claims lapse briefly when the ring changes, for example when another node is declared dead.
 	// From now on, probeAbsent updates m.silent.
-	lapsed := m.State == StateAlive && !m.cleared.IsZero() && now.Sub(m.cleared) < claimGap
+	lapsed := m.State == StateAlive && !m.cleared.IsZero() && now.Sub(m.cleared) < suspicionGrace
 	m.dead, m.silent = now, m.State == StateSuspect || lapsed
 	g.dirty = true
 	if g.updateState(now, m) {
