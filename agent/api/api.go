@@ -43,7 +43,8 @@ type Server struct {
 	roles                   roleCache
 }
 
-// New returns a Server. Each of its handlers must be served on the listener it is named after.
+// New returns a Server. Serve ClientHandler, SocketHandler, NodeHandler and JoinHandler each on its
+// own listener, because they authenticate callers differently.
 func New(cfg backend.Config, pages ...Page) *Server {
 	b := backend.New(cfg)
 	c, i := streaming.New(b), images.New(b)
@@ -59,8 +60,8 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	}
 }
 
-// maxMessage is the maximum size of a message in bytes. Manifests have a lower limit of 4 MiB,
-// which is reported with a more helpful error.
+// maxMessage is the maximum size of an RPC message in bytes. It is above the 4 MiB limit on
+// manifests, so that an oversized manifest gets the more helpful error for that limit.
 const maxMessage = 8 << 20
 
 // ClientHandler returns the handler for the client port. Callers authenticate with a bearer token.
@@ -116,7 +117,7 @@ func (s *Server) NodeHandler() http.Handler {
 	s.RegisterPeerImages(server)
 	s.RegisterPeerVolumes(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),
-		connecthttp.WithCompressors()) // compressing per node would dominate the cost with 1,000 nodes
+		connecthttp.WithCompressors()) // compressing for each of 1,000 nodes would dominate the CPU cost
 
 	forwarded := http.NewServeMux()
 	clientServer := connect.NewServer(s.translated)

@@ -86,8 +86,9 @@ func (s *Server) tokenCaller(text string) (backend.Caller, error) {
 }
 
 // forwardedCaller authenticates a call forwarded by another agent. A client token is verified
-// again. A call from root on the other agent's local socket gets the admin role only if that agent
-// is a voter, which holds all of the cluster's secrets anyway. Otherwise it gets the view role.
+// again. A call from root on the other agent's local socket gets the admin role if that agent is a
+// voter, because a voter holds all of the cluster's secrets anyway. If the agent is not a voter,
+// the call gets the view role.
 func (s *Server) forwardedCaller(r *http.Request) (backend.Caller, error) {
 	node := identity.PeerName(r.Context())
 	if node == "" {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// bodyTimeout limits the total time a handler spends waiting for the request body. A 4 MiB body
-// must arrive at 140 KB/s or more.
+// bodyTimeout limits the total time a handler spends waiting for the request body. It allows a 4
+// MiB body to arrive at 140 KB/s.
 const bodyTimeout = 30 * time.Second
 
 // withBodyTimeout applies bodyTimeout to the request body. It does not limit the response.

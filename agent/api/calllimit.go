@@ -4,9 +4,9 @@ import (
 	"sync"
 )
 
-// Limits on the concurrent calls of one identity on one agent, which bound the cost of a runaway
-// script. Each type of call is counted separately, so that forgotten watches or a busy port-forward
-// do not block ordinary requests.
+// Limits on the concurrent calls of one identity on one agent. They bound the load that a runaway
+// script can cause. Each type of call is counted separately, so that forgotten watches or a busy
+// port-forward do not block ordinary requests.
 const (
 	maxCalls   = 256  // short-lived calls
 	maxStreams = 256  // watches, logs, terminals, copies and waits
@@ -47,8 +47,8 @@ func (s *Server) limitFor(req call) (c *callLimit, hint string) {
 	switch {
 	case req.tunnel:
 		return s.tunnels, `stop an unused "skein port-forward" or close some of its connections`
-	case req.verb == follow || req.verb == enter:
+	case req.verb == follow || req.verb == podAccess:
 		return s.streams, `stop an unused watch, "logs -f" or "exec"`
 	}
-	return s.calls, "wait for some of them to finish"
+	return s.calls, "wait for some of the open calls to finish"
 }

@@ -33,7 +33,7 @@ func TestCallLimitPerIdentity(t *testing.T) {
 	}
 	for range api.MaxCalls {
 		if !w.Server.CallLimit().Acquire(c.Name) {
-			t.Fatal("rejected below the limit")
+			t.Fatal("Acquire() = false below the limit, want true")
 		}
 	}
 	_, err = greedy.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"})
@@ -45,7 +45,7 @@ func TestCallLimitPerIdentity(t *testing.T) {
 		w.Server.CallLimit().Release(c.Name)
 	}
 	if _, err := greedy.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"}); err != nil {
-		t.Errorf("after all calls finished: %v", err)
+		t.Errorf("Get() after all calls finished: %v, want success", err)
 	}
 	if n := w.Server.CallLimit().Identities(); n > 1 {
 		t.Errorf("%d identities are still tracked, want at most 1", n)
@@ -81,11 +81,11 @@ func TestCallLimitsAreIndependent(t *testing.T) {
 	}
 	for range api.MaxTunnels {
 		if !w.Server.TunnelLimit().Acquire("root@n1") {
-			t.Fatal("rejected below the limit")
+			t.Fatal("Acquire() = false below the limit, want true")
 		}
 	}
 	if w.Server.TunnelLimit().Acquire("root@n1") {
-		t.Error("the limit was not enforced")
+		t.Error("Acquire() = true at the limit, want false")
 	}
 	if _, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "pods"}); err != nil {
 		t.Errorf("%d port-forward connections block other calls: %v", api.MaxTunnels, err)

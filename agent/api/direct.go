@@ -10,14 +10,15 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// catchUpTimeout limits how long a direct call waits to catch up with the leader.
+// catchUpTimeout limits how long servesDirect waits for this agent to catch up with the leader.
 const catchUpTimeout = time.Second
 
-// servesDirect reports whether this agent can serve a call into a Pod without being the leader.
-// Before returning true it catches up with the leader, so that clients see their own writes. If the
-// leader does not respond, the call is served from local state.
+// servesDirect reports whether this agent can serve a call that accesses a Pod, such as exec,
+// instead of forwarding it to the leader. Before returning true, servesDirect waits for the store
+// to catch up with the leader, so that clients see their own writes. If the leader does not
+// respond, the call is served from local state.
 func (s *Server) servesDirect(r *http.Request) bool {
-	if requestCall(r).verb != enter || backend.CallerFrom(r.Context()).Unverified || !s.IsVoter() || !s.Cfg.Consensus.CaughtUp() {
+	if requestCall(r).verb != podAccess || backend.CallerFrom(r.Context()).Unverified || !s.IsVoter() || !s.Cfg.Consensus.CaughtUp() {
 		return false
 	}
 	if leader := s.Cfg.Consensus.Leader(); leader != "" && leader != s.Cfg.Name {

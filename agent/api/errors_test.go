@@ -19,13 +19,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// faulty is a Consensus whose Commit runs a test hook instead.
-type faulty struct {
+// faultyConsensus is a Consensus whose Commit runs a test hook instead of committing.
+type faultyConsensus struct {
 	*apitest.Consensus
 	commit func() error
 }
 
-func (f faulty) Commit(context.Context, *logv1.Txn) (uint64, error) { return 0, f.commit() }
+func (f faultyConsensus) Commit(context.Context, *logv1.Txn) (uint64, error) { return 0, f.commit() }
 
 func TestCommitErrorsReportOutcome(t *testing.T) {
 	w := apitest.New(t)
@@ -39,7 +39,7 @@ func TestCommitErrorsReportOutcome(t *testing.T) {
 		"too large":      {fmt.Errorf("%w: 5000000 bytes, at most 4194304 fit", consensus.ErrInvalid), connect.CodeInvalidArgument, backend.ExitUsage, "nothing was changed"},
 		"voters changed": {consensus.ErrMembersChanged, connect.CodeAborted, backend.ExitFailed, "nothing was changed"},
 	} {
-		w.Server.Cfg.Consensus = faulty{w.Consensus, func() error { return tt.err }}
+		w.Server.Cfg.Consensus = faultyConsensus{w.Consensus, func() error { return tt.err }}
 		w.Server.Store = w.Server.NewStore()
 		_, err := w.Client(w.Server.SocketHandler(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest)})
 		info := apitest.WantError(t, err, tt.code, tt.exit)
@@ -53,7 +53,7 @@ func TestPanicIsReportedAndLogged(t *testing.T) {
 	w := apitest.New(t)
 	var log bytes.Buffer
 	w.Server.Log = slog.New(slog.NewTextHandler(&log, nil))
-	w.Server.Cfg.Consensus = faulty{w.Consensus, func() error { panic("a bug") }}
+	w.Server.Cfg.Consensus = faultyConsensus{w.Consensus, func() error { panic("a bug") }}
 	w.Server.Store = w.Server.NewStore()
 	_, err := w.Client(w.Server.SocketHandler(), "").Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(apitest.WebManifest)})
 	apitest.WantError(t, err, connect.CodeInternal, backend.ExitFailed)

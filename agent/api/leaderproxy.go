@@ -17,12 +17,12 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// maxHops limits how often a call is forwarded while leadership changes.
+// maxHops limits how many times a call is forwarded while leadership changes.
 const maxHops = 3
 
 // routed serves a call locally if this agent is the leader, and otherwise forwards it to the
-// leader. Without a leader the call goes to a voter, which may be this agent, and responses to
-// reads include the age of the state.
+// leader. If there is no leader, a voter (possibly this agent) serves the call, and responses to
+// reads report how stale the data may be.
 func (s *Server) routed(next http.Handler) http.Handler {
 	var routed http.Handler
 	fallback, next := s.replicaHandler(), s.whileTokenValid(next)
@@ -38,7 +38,7 @@ func (s *Server) routed(next http.Handler) http.Handler {
 		switch {
 		case leader == s.Cfg.Name || (leader == "" && s.IsVoter()):
 			next.ServeHTTP(w, r)
-		case leader != "" && requestCall(r).verb == enter && !s.IsVoter():
+		case leader != "" && requestCall(r).verb == podAccess && !s.IsVoter():
 			s.forward(w, r, cmp.Or(s.otherVoter(leader), leader), routed, fallback)
 		case leader != "":
 			s.forward(w, r, leader, routed, fallback)
@@ -82,7 +82,7 @@ const maxRead = 64 << 10
 // forward proxies a call to another agent. A call to the leader is canceled as soon as that node
 // loses leadership, so that the client does not wait for a dead connection to time out. A canceled
 // read is then passed to retry, which routes it to the next leader. If a read gets no response and
-// this agent is not a voter, it is served from local state by fallback, which may be nil.
+// this agent is not a voter, fallback serves the read from local state. fallback may be nil.
 func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, retry, fallback http.Handler) {
 	hops, _ := strconv.Atoi(r.Header.Get(backend.HeaderHops))
 	var body []byte

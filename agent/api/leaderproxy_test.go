@@ -48,17 +48,18 @@ func newFollower(w *apitest.World) *apitest.World {
 	return follower
 }
 
-// The error must arrive while the client's request stream is still open.
+// The leader's error must reach the client while the client's request stream is still open.
 func TestForwardedStreamReturnsError(t *testing.T) {
 	follower := newFollower(apitest.New(t))
-	follower.Consensus.Behind = true // otherwise it serves the call directly
+	follower.Consensus.Behind = true // otherwise the follower serves the call itself
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	_, err := follower.Exec(ctx, follower.Root, "nobody").Receive()
 	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
 }
 
-// The leader is only asked for its commit index, and the call succeeds even if that fails.
+// A follower serves exec itself. It only asks the leader for the commit index, and exec succeeds
+// even if that request fails.
 func TestExecWithoutLeader(t *testing.T) {
 	leader := apitest.New(t)
 	follower := newFollower(leader)
@@ -72,14 +73,14 @@ func TestExecWithoutLeader(t *testing.T) {
 		stream := follower.Exec(ctx, follower.Client(follower.Server.SocketHandler(), ""), "web")
 		msg, err := stream.Receive()
 		if err != nil || string(msg.GetStdout()) != "hello" {
-			t.Errorf("leader down = %t: got %v, %v", leaderDown, msg, err)
+			t.Errorf("Receive() with leader down = %t: got %v, %v; want output hello", leaderDown, msg, err)
 		}
 		follower.Consensus.SetLeader("n3") // must not interrupt the call
 		if err := stream.Send(&skeinv1.ExecRequest{Message: &skeinv1.ExecRequest_Stdin{Stdin: []byte("x")}}); err != nil {
 			t.Fatal(err)
 		}
 		if msg, err := stream.Receive(); err != nil || string(msg.GetStdout()) != "x" {
-			t.Errorf("after leader change: got %v, %v", msg, err)
+			t.Errorf("Receive() after a leader change: got %v, %v; want output x", msg, err)
 		}
 		follower.Consensus.SetLeader("n2")
 		cancel()

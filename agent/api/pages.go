@@ -19,7 +19,7 @@ import (
 type Page struct {
 	Path    string       // an http.ServeMux pattern
 	Role    backend.Role // the minimum role required
-	Leader  bool         // served by the leader; otherwise by the agent that is asked
+	Leader  bool         // served by the leader instead of the receiving agent
 	Handler http.Handler
 }
 
@@ -63,8 +63,8 @@ func (s *Server) serveCallerRole(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.WriteString(w, c.Role.String()) // the peer may have disconnected
 }
 
-// A cached role is used for roleCacheTTL, and for up to roleCacheMaxStale if no voter responds,
-// because metrics matter most when nodes are down.
+// A cached role is normally used for roleCacheTTL. If no voter responds, it is used for up to
+// roleCacheMaxStale, because metrics matter most when nodes are down.
 const (
 	roleCacheTTL      = 30 * time.Second
 	roleCacheMaxStale = 10 * time.Minute

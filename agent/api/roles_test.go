@@ -195,7 +195,7 @@ func TestRolePermissions(t *testing.T) {
 				apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
 			case c.fail && (err == nil || code == connect.CodePermissionDenied || code == connect.CodeUnauthenticated),
 				!c.fail && err != nil:
-				t.Errorf("%s as %s: %v", name, role, err)
+				t.Errorf("%s as %s: unexpected result for an authorized caller: %v", name, role, err)
 			}
 		}
 	}

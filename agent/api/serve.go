@@ -65,8 +65,8 @@ func (s *Server) ServeNodes(ctx context.Context, nodes, join net.Listener) error
 	return group.Wait()
 }
 
-// ServeClients serves clients until ctx is done, on port and on the local socket that socket opens.
-// If socket is nil, there is no local socket.
+// ServeClients serves clients on port and on the local socket until ctx is done. The socket
+// function opens the local socket; if it is nil, only port is served.
 func (s *Server) ServeClients(ctx context.Context, port net.Listener, socket func(context.Context) (net.Listener, error)) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error {

@@ -77,7 +77,7 @@ func (s *Server) watchToken(ctx context.Context, token *identity.Token, cancel c
 		var expired <-chan time.Time
 		if exp := stored.Spec.Expires; exp != nil {
 			timer := time.NewTimer(exp.Sub(s.Cfg.Now()) + time.Millisecond)
-			defer timer.Stop() // a token changes at most once
+			defer timer.Stop() // timers do not pile up: a token changes at most once
 			expired = timer.C
 		}
 		select {

@@ -12,11 +12,11 @@ import (
 type verb int
 
 const (
-	write  verb = iota // served by the leader; never retried
-	read               // read-only; served from possibly stale state if there is no leader
-	follow             // a long-lived read served by the leader
-	enter              // a call into a Pod; any voter connects the client to the Pod's node
-	local              // concerns only this agent
+	write     verb = iota // served by the leader; never retried
+	read                  // read-only; served from possibly stale state if there is no leader
+	follow                // a long-lived read served by the leader
+	podAccess             // accesses a Pod; any voter connects the client to the Pod's node
+	local                 // served by the agent that receives it
 )
 
 // call holds the protocol-independent properties of a request that authentication and routing need.
@@ -50,21 +50,21 @@ var connectCalls = map[string]call{
 	skeinv1connect.VolumeServiceCopyVolumeProcedure: {verb: follow},
 	skeinv1connect.VolumeServiceMoveVolumeProcedure: {verb: follow},
 
-	skeinv1connect.ClusterServiceLogsProcedure:       {verb: enter},
-	skeinv1connect.ClusterServiceExecProcedure:       {verb: enter, upload: true},
-	skeinv1connect.InsideServiceAttachProcedure:      {verb: enter, upload: true},
-	skeinv1connect.InsideServiceCopyInProcedure:      {verb: enter, upload: true},
-	skeinv1connect.InsideServiceCopyOutProcedure:     {verb: enter},
-	skeinv1connect.InsideServicePortForwardProcedure: {verb: enter, upload: true, tunnel: true},
+	skeinv1connect.ClusterServiceLogsProcedure:       {verb: podAccess},
+	skeinv1connect.ClusterServiceExecProcedure:       {verb: podAccess, upload: true},
+	skeinv1connect.InsideServiceAttachProcedure:      {verb: podAccess, upload: true},
+	skeinv1connect.InsideServiceCopyInProcedure:      {verb: podAccess, upload: true},
+	skeinv1connect.InsideServiceCopyOutProcedure:     {verb: podAccess},
+	skeinv1connect.InsideServicePortForwardProcedure: {verb: podAccess, upload: true, tunnel: true},
 
-	skeinv1connect.RouterLogServiceRouterLogsProcedure: {verb: enter},
+	skeinv1connect.RouterLogServiceRouterLogsProcedure: {verb: podAccess},
 
-	skeinv1connect.VolumeBackupServiceSaveVolumeProcedure:    {verb: enter},
+	skeinv1connect.VolumeBackupServiceSaveVolumeProcedure:    {verb: podAccess},
 	skeinv1connect.VolumeBackupServiceRestoreVolumeProcedure: {upload: true},
 	skeinv1connect.VolumeBackupServiceRunBackupProcedure:     {upload: true},
 	skeinv1connect.VolumeBackupServiceVerifyBackupProcedure:  {upload: true},
 
-	skeinv1connect.ClusterBackupServiceExportClusterProcedure:       {verb: enter},
+	skeinv1connect.ClusterBackupServiceExportClusterProcedure:       {verb: podAccess},
 	skeinv1connect.ClusterBackupServiceRestoreClusterProcedure:      {upload: true},
 	skeinv1connect.ClusterBackupServiceListBackupSchedulesProcedure: {verb: read},
 

@@ -23,7 +23,7 @@ import (
 
 // Consensus is a fake cluster of one voter, n1, that applies transactions directly to its store.
 type Consensus struct {
-	NoQuorum    bool                 // no quorum confirms the leader
+	NoQuorum    bool                 // if set, Confirm fails as it would without a quorum
 	Behind      bool                 // this node has not caught up with the log
 	OtherVoters map[string]time.Time // last contact with each other voter; zero means never
 
@@ -193,7 +193,8 @@ func (v Vault) Mark(secret []byte, purpose string) ([]byte, error) {
 	return identity.Mark(v.key(), secret, purpose)
 }
 
-// echoPods runs commands that print "hello", echo one byte and then wait for the call to end.
+// echoPods runs fake commands that print "hello", echo one byte of input and then wait for the call
+// to end.
 type echoPods struct{ backend.Pods }
 
 func (echoPods) PodExec(ctx context.Context, req backend.ExecRequest) (int, error) {

@@ -63,7 +63,7 @@ func (s *Images) Copy(_ context.Context, img object.ImageSpec, _ []string) error
 	return s.CopyErr
 }
 
-// push is an upload that lacks every entry except "sha256:here".
+// push is an upload for which every entry except "sha256:here" must be sent.
 type push struct {
 	images   *Images
 	entries  []*skeinv1.PushEntry

@@ -86,7 +86,7 @@ func (p *Rollout) SetProgress(reason, message string) {
 // Healthy marks a Revision as healthy.
 func Healthy(r *object.Revision) { r.Status.Healthy = &metav1.Time{Time: time.Now()} }
 
-// Failed marks a Revision as failed by a crash loop.
+// Failed marks a Revision as having failed because of a crash loop.
 func Failed(r *object.Revision) {
 	r.Status.Failure = &object.RevisionFailure{
 		Reason: "CrashLoopBackOff", Message: "container web has ended twice, last with exit code 1 (Error)", Pod: "web-x", Node: "n1", Container: "web",
@@ -94,7 +94,8 @@ func Failed(r *object.Revision) {
 	}
 }
 
-// RollBack adds two healthy Revisions and a failed third, which is rolled back to the second.
+// RollBack adds two healthy Revisions and a failed third, and records a rollback from the third to
+// the second.
 func (p *Rollout) RollBack(reason string) {
 	p.AddRevision(1, "web:1", Healthy)
 	good := p.AddRevision(2, "web:2", Healthy)

@@ -1,7 +1,7 @@
 // Package apitest runs an API server on a fake one-node cluster, for tests of its handlers.
 //
-// No controllers run: a test writes the objects that they would with [World.Put], and calls the
-// server through a real client over loopback.
+// No controllers run. A test uses [World.Put] to write the objects that controllers would create,
+// and calls the server through a real client over loopback.
 package apitest
 
 import (
@@ -81,8 +81,8 @@ func (w *World) UseOtherSealingKey() {
 	w.Backend.Store = w.Backend.NewStore()
 }
 
-// StopClock stops the server's wall clock, by which tokens expire, and returns a function that
-// advances it. Call it before the first request.
+// StopClock stops the wall clock that the server uses for token expiry, and returns a function that
+// advances the clock. Call StopClock before the first request.
 func (w *World) StopClock() (advance func(time.Duration)) {
 	start := time.Now()
 	var elapsed atomic.Int64
@@ -90,7 +90,8 @@ func (w *World) StopClock() (advance func(time.Duration)) {
 	return func(d time.Duration) { elapsed.Add(int64(d)) }
 }
 
-// Client serves h and returns a client of it, which sends token unless it is empty.
+// Client serves h and returns a client connected to it. The client sends token as its bearer token,
+// unless token is empty.
 func (w *World) Client(h http.Handler, token string) skeinv1connect.ClusterServiceClient {
 	return skeinv1connect.NewClusterServiceClient(w.Dial(h, token))
 }

@@ -9,7 +9,8 @@ import (
 
 // Backups backs up and restores the volumes of this node. Its errors are suitable for users.
 type Backups interface {
-	// Archive writes a snapshot of a volume to w. With other volumes it writes a group archive.
+	// Archive writes a snapshot of a volume to w. If others is not empty, it writes a group archive
+	// that includes those volumes too.
 	Archive(ctx context.Context, src *skeinv1.BackupSource, w io.Writer, others ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error)
 	// Fill creates a volume from a sequence of archives or from a backup in a bucket.
 	Fill(ctx context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error)

@@ -106,9 +106,10 @@ func (s *Server) NodeIsVoter(name string) bool {
 	return false
 }
 
-// Verify checks the key of a node certificate against the Node object. The first node of a cluster
-// and nodes that have not caught up have no Node objects yet, but they also hold nothing that an
-// unknown peer with a valid certificate could obtain.
+// Verify checks that the key of a node's certificate matches the fingerprint in its Node object.
+//
+// The first node of a cluster and nodes that have not caught up have no Node objects yet. However,
+// such nodes also hold no data that an unknown peer with a valid certificate could obtain.
 func (s *Server) Verify(name string, key crypto.PublicKey) error {
 	row, ok := s.Node(name)
 	if !ok {

@@ -37,8 +37,8 @@ type Consensus interface {
 	TransferLeadership(ctx context.Context, name string) error
 }
 
-// Duties is the leader side of this agent. It receives what nodes report about themselves and each
-// other.
+// Duties is the part of this agent that acts as the leader. It receives the reports that nodes send
+// about themselves and each other.
 type Duties interface {
 	Suspect(reporter string, report *skeinv1.SuspectRequest)
 	StreamOpened(node string)
@@ -49,7 +49,7 @@ type Duties interface {
 	// LeaseAddresses grants a node addresses from pools and reclaims those it has released.
 	LeaseAddresses(ctx context.Context, node string, claims []*skeinv1.AddressClaim) (granted []string, err error)
 	// EndpointsAcked records the log index up to which a node has removed terminating endpoints.
-	// DrainEndpoint waits until all nodes have removed those of one Pod.
+	// DrainEndpoint waits until all nodes have removed the endpoints of one Pod.
 	EndpointsAcked(node string, index uint64)
 	DrainEndpoint(ctx context.Context, key state.Key, uid string) (late []string, err error)
 	RecordEvent(event *corev1.Event) // records an event about one of a node's Pods
@@ -81,7 +81,7 @@ type Health struct {
 	CPU      float64
 	Memory   float64 // fraction in use, from 0 to 1
 	Disk     float64
-	Pressure string // the resource it is low on, if any
+	Pressure string // the resource that the node is low on, if any
 	Seen     time.Time
 }
 
@@ -113,7 +113,8 @@ type Images interface {
 	Import(ctx context.Context, r io.Reader) ([]object.ImageSpec, error)
 	// Blob reads a blob from offset onwards, even while it is still being downloaded.
 	Blob(ctx context.Context, digest string, offset int64) (r io.ReadCloser, size int64, err error)
-	// Find serves a request to locate a blob whose downloads this node coordinates.
+	// Find answers a node's request to locate a blob. This node coordinates the downloads of that
+	// blob.
 	Find(node string, req *skeinv1.FindBlobRequest) *skeinv1.FindBlobResponse
 }
 
@@ -151,21 +152,23 @@ type Config struct {
 	Voting Voting
 	Sealer object.Sealer // encrypts Secrets; if nil, Secrets are unsupported
 	Format func() uint32 // newest writable format, see object.Format; nil means any
-	// FormatHeldBack names the nodes that keep Format below this build's format. It returns "" if
-	// there are none. It may be nil.
+	// FormatHeldBack names the nodes that prevent the cluster from using this build's stored
+	// format, or returns "" if there are none. The function may be nil.
 	FormatHeldBack func() string
 	Replica        Replica           // nil if the agent has no local state
 	Throttles      func() []Throttle // throttles in effect while this node leads; may be nil
 	// Records provides this node's Pod records. It may be nil.
 	Records Records
-	// Refusal returns why a Pod cannot be scheduled, if this node is the leader. It may be nil.
+	// Refusal returns the reason that a Pod cannot be scheduled, if this node is the leader. The
+	// function may be nil.
 	Refusal func(state.Key) (refusal *scheduling.Refusal, known bool)
-	// Simulate returns where the leader would place groups of Pods that do not exist. The Pods of
-	// groups[i] share volumes[i].
+	// Simulate returns the nodes on which the leader would place groups of hypothetical Pods. The
+	// Pods of groups[i] share volumes[i].
 	Simulate func(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([]scheduling.Choice, error)
 	// LookupIP resolves the names of sites. It may be nil.
 	LookupIP func(ctx context.Context, network, host string) ([]netip.Addr, error)
-	// Pressure describes the resources that this node is low on, by condition type. It may be nil.
+	// Pressure describes the resources that this node is low on, by condition type. The function
+	// may be nil.
 	Pressure func() map[string]string
 	Cluster  Cluster
 	Now      func() time.Time // wall clock for reported times; defaults to time.Now
@@ -176,8 +179,8 @@ type Config struct {
 
 // Volumes provides access to the persistent volumes on this node.
 type Volumes interface {
-	// VolumeUsage returns the disk usage of the volumes. The leader passes their maximum sizes, by
-	// ID.
+	// VolumeUsage returns the disk usage of the volumes. The leader passes each volume's maximum
+	// size in sizes, keyed by volume ID.
 	VolumeUsage(ctx context.Context, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error)
 }
 
@@ -187,7 +190,7 @@ type Throttle struct {
 	Node  string    `json:"node,omitempty"` // the affected node
 	Since time.Time `json:"since"`
 	Until time.Time `json:"until"`
-	Open  bool      `json:"open"` // Until may be extended
+	Open  bool      `json:"open"` // if set, Until may be extended
 	Why   string    `json:"why"`
 }
 
@@ -262,11 +265,11 @@ type ImageManager interface {
 	PullLocal(ctx context.Context, ref string, progress func(*skeinv1.ImagePull) error) error
 	// Inspect resolves a reference and returns the image's configuration.
 	Inspect(ctx context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error)
-	// Copy stores a complete copy of a pushed image that the nodes in sources have.
+	// Copy fetches a complete copy of a pushed image from the nodes in sources.
 	Copy(ctx context.Context, img object.ImageSpec, sources []string) error
 	// Remove deletes images and returns them. A dry run only returns them.
 	Remove(ctx context.Context, req *skeinv1.GiveUpImagesRequest) ([]*skeinv1.ImageEntry, error)
-	// BeginPush starts receiving an archive, parts of which this node may already have.
+	// BeginPush starts receiving an image archive. This node may already have some of its entries.
 	BeginPush(ctx context.Context, entries []*skeinv1.PushEntry) (Push, error)
 	// NodesWithBlob lists other nodes that may have a blob. ReadFrom reads the blob from one of
 	// them.
@@ -274,7 +277,7 @@ type ImageManager interface {
 	ReadFrom(ctx context.Context, node, digest string) (io.ReadCloser, error)
 	// NotifyChanged signals that this node's images have changed.
 	NotifyChanged()
-	// Familiar returns the short form of a reference, under which images are listed.
+	// Familiar returns the short form of a reference. Images are listed under this form.
 	Familiar(ref string) (string, error)
 }
 
@@ -291,5 +294,5 @@ type Push interface {
 // Replica is the local state of a non-voter: the Nodes, the Images and its own Pods.
 type Replica interface {
 	Store() *state.Store
-	Contact() time.Time // when it was last up to date; zero if never since startup
+	Contact() time.Time // time of the last sync; zero if there was none since startup
 }

@@ -44,8 +44,8 @@ func (s *Server) AnyVoter() string {
 	return ""
 }
 
-// LeaderClient returns a client that calls the leader as this node's root, which is an
-// administrator if this node is a voter.
+// LeaderClient returns a client that calls the leader as this node's root user. That user is an
+// administrator only if this node is a voter.
 func (s *Server) LeaderClient(leader string) skeinv1connect.ClusterServiceClient {
 	transport := connecthttp.NewTransport(&http.Client{Transport: asRoot{s.Cfg.Peers.Transport()}}, "http://"+leader)
 	return skeinv1connect.NewClusterServiceClient(connect.NewClient(transport))
@@ -85,7 +85,7 @@ func (s *Server) UntilLeaderChange(ctx context.Context) (context.Context, contex
 // unknownAge is the age of a response whose staleness is unknown.
 const unknownAge = -time.Millisecond
 
-// Freshness returns zero if a read will see every write acknowledged before it. Otherwise it
+// Freshness returns zero if a read will see every write acknowledged before the read. Otherwise it
 // returns how stale the read may be.
 func (s *Server) Freshness(ctx context.Context) (time.Duration, error) {
 	start := time.Now()
@@ -103,7 +103,7 @@ func (s *Server) Freshness(ctx context.Context) (time.Duration, error) {
 	if contact.IsZero() {
 		return unknownAge, nil // no contact with a leader since startup
 	}
-	if contact.After(start) { // an unconfirmed leader's contact with itself proves nothing
+	if contact.After(start) { // the leader's contact with itself does not prove freshness
 		contact = start
 	}
 	return max(time.Since(contact), time.Millisecond), nil

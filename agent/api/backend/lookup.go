@@ -236,5 +236,5 @@ func (s *Server) PodsOfService(svc *corev1.Service) ([]*corev1.Pod, error) {
 	})
 }
 
-// ConflictRetries is how often a read-modify-write is retried after a conflict.
+// ConflictRetries is the number of times that a read-modify-write is retried after a conflict.
 const ConflictRetries = 10

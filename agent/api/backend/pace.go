@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// maxPaceDelay limits how far Pace lets a watching call lag behind.
+// maxPaceDelay is the longest delay that Pace imposes.
 const maxPaceDelay = 200 * time.Millisecond
 
-// Pace delays the next evaluation of a call that reacts to every change, in proportion to how long
-// the last one took. Each evaluation reads all Pods, so without a delay the cost of starting many
-// Pods at once would be quadratic.
+// Pace delays a call that reevaluates the cluster's state on every change. The delay is
+// proportional to took, the duration of the last evaluation. Each evaluation reads all Pods, so
+// without a delay the cost of starting many Pods at once would be quadratic.
 func Pace(ctx context.Context, took time.Duration) {
 	select {
 	case <-ctx.Done():

@@ -12,7 +12,7 @@ type RestoreRequest struct {
 	Namespace string
 	Claims    map[string]int64 // sizes in bytes, by name; 0 if unknown
 	Node      string           // the user's choice, if any
-	Room      map[string]int64 // free bytes by node, less the amount by which its volumes may grow
+	Room      map[string]int64 // free bytes by node, minus the space reserved for volume growth
 }
 
 // RestorePlacement is the response to a RestoreRequest.

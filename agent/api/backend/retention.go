@@ -20,9 +20,9 @@ const (
 	diskUsageTimeout = 2 * time.Second
 )
 
-// RetentionRisk reports whether a nearly full disk may shorten the retention of the named
-// PersistentVolumes after deletion. It returns "" or a phrase such as "may be removed at any time:
-// …". It ignores volumes that do not exist.
+// RetentionRisk checks whether a nearly full disk may shorten the time for which the named
+// PersistentVolumes are retained after deletion. If so, it returns a phrase such as "may be removed
+// at any time: …", and otherwise "". It ignores volumes that do not exist.
 func (s *Server) RetentionRisk(ctx context.Context, volumes ...string) string {
 	ctx, cancel := context.WithTimeout(ctx, diskUsageTimeout)
 	defer cancel()

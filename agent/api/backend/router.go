@@ -12,7 +12,8 @@ type Router interface {
 	Status(ctx context.Context, req *skeinv1.RouterStatusRequest) (*skeinv1.RouterStatusResponse, error)
 }
 
-// routerCallTimeout bounds a request for a router's status, including its wait for an index.
+// routerCallTimeout bounds a request for a router's status, including the time that the router
+// waits to reach the requested log index.
 const routerCallTimeout = 8 * time.Second
 
 // RouterOn returns the status of the router on any node, including this one.

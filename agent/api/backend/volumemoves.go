@@ -9,13 +9,13 @@ import (
 
 // VolumeMoves moves volume data between nodes while this agent is the leader.
 type VolumeMoves interface {
-	// MoveVolume starts moving a claim's data to a node, or to the best fit if to is empty. It
-	// returns the chosen node.
+	// MoveVolume starts moving a claim's data to the node named to, or to the most suitable node if
+	// to is empty. It returns the chosen node.
 	MoveVolume(ctx context.Context, claim state.Key, to string) (string, error)
-	// FailoverVolume fails a claim over to its replica, or to the data of an earlier owner. It
-	// returns a description of what is lost.
+	// FailoverVolume fails a claim over to its replica, or to the data on a node that owned the
+	// volume earlier. It returns a description of the writes that are lost.
 	FailoverVolume(ctx context.Context, claim state.Key, req *skeinv1.FailoverVolumeRequest) (string, error)
-	// PlaceVolumes takes a node's report of the volumes on its disk, and returns the generations of
-	// those that other nodes own.
+	// PlaceVolumes takes a node's report of the volumes on its disk. It returns the generation of
+	// each reported volume that another node now owns.
 	PlaceVolumes(ctx context.Context, node string, report *skeinv1.PlaceVolumesRequest) (others map[string]int64, err error)
 }

@@ -15,7 +15,8 @@ type VolumeCopies interface {
 	// RecordReports stores a node's report on the replicas of its volumes. This agent must be the
 	// leader.
 	RecordReports(ctx context.Context, node string, copies []*skeinv1.CopyReport) error
-	// RemoveQuarantined deletes data that this node kept from when it owned the volume.
+	// RemoveQuarantined deletes data that this node has kept from the time when it owned the
+	// volume.
 	RemoveQuarantined(ctx context.Context, volume, name string) error
 	// CopyNow updates the replicas of a volume owned by node immediately, and reports the progress
 	// of each.

@@ -43,8 +43,8 @@ func ClaimOf(v *corev1.PersistentVolume) state.Key {
 	return state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name}
 }
 
-// NewestCopy returns the newest replica that is not on one of the excluded nodes. Its time is zero
-// if none is complete.
+// NewestCopy returns the newest replica that is not on one of the excluded nodes. If there is no
+// complete replica, the result's At field is zero.
 func NewestCopy(copies []storage.VolumeReplica, excluded []string) (newest storage.VolumeReplica) {
 	for _, c := range copies {
 		if c.At.After(newest.At) && !slices.Contains(excluded, c.Node) {

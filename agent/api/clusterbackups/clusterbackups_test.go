@@ -26,8 +26,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
@@ -90,7 +90,7 @@ func (b blobs) Blob(_ context.Context, d string, _ int64) (io.ReadCloser, int64,
 	return io.NopCloser(strings.NewReader(data)), int64(len(data)), nil
 }
 
-// archiver writes a claim's name as its archive.
+// archiver is a fake that writes the claim's name as the content of each archive.
 type archiver struct{ backend.Backups }
 
 func (archiver) Archive(_ context.Context, src *skeinv1.BackupSource, w io.Writer, _ ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
@@ -117,7 +117,8 @@ func start(t *testing.T) *world {
 	return w
 }
 
-// startShop returns a cluster in which the claims data and wal have data, and db:1 was pushed.
+// startShop returns a cluster in which the claims "data" and "wal" have volumes with data, and the
+// image db:1 has been pushed.
 func startShop(t *testing.T) *world {
 	t.Parallel()
 	w := start(t)
@@ -349,14 +350,14 @@ func TestWorkloadsAreRestoredAfterTheirData(t *testing.T) {
 		t.Error("the plan changed the cluster")
 	}
 	if g := out.GetGroups(); len(g) != 2 || g[0].GetNode() != "new1" || g[1].GetNode() != "new1" || !slices.Equal(out.GetImages(), []string{"db:1"}) {
-		t.Fatalf("want both claims of the Pod on one node, and the image: %v", out)
+		t.Fatalf("plan = %v, want both of the Pod's claims on node new1 and the image db:1", out)
 	}
 	w.mustRestore(b, &request{Phase: prepare})
 	if got := w.get(object.KindSecret, "login").(*corev1.Secret).Data["password"]; string(got) != "hunter2" {
-		t.Errorf("password = %q", got)
+		t.Errorf("restored password = %q, want hunter2", got)
 	}
 	if data, unused := w.claim("data").Spec.VolumeName, w.claim("unused").Spec.VolumeName; data == "" || unused != "" {
-		t.Errorf("volume names are %q and %q; only the claim with data must wait for a volume", data, unused)
+		t.Errorf("volume names of claims data and unused = %q and %q; want a name only for data, which must wait for its volume", data, unused)
 	}
 	w.bind("data", "n1")
 	if _, err := w.restore(b, &request{Phase: workloads}); err == nil || w.get(object.KindDeployment, "db") != nil {
@@ -366,7 +367,7 @@ func TestWorkloadsAreRestoredAfterTheirData(t *testing.T) {
 	// Repeat the restore, as after an interruption.
 	out = w.mustRestore(b, &request{Phase: plan})
 	if g := out.GetGroups(); len(g) != 1 || g[0].GetClaims()[0] != "wal" || len(out.GetKept()) != 1 || len(out.GetWarnings()) > 0 {
-		t.Fatalf("want only wal to be restored: %v", out)
+		t.Fatalf("repeated plan = %v, want only wal to be restored", out)
 	}
 	w.mustRestore(b, &request{Phase: prepare})
 	w.bind("wal", "n1")
@@ -386,12 +387,12 @@ func TestRestoreOverwritesNothingWithoutReplace(t *testing.T) {
 	}
 	out := w.mustRestore(b, &request{Phase: prepare, SkipExisting: true})
 	if len(out.GetGroups()) > 0 || password() != "changed" || !strings.Contains(fmt.Sprint(out.GetWarnings()), "secret shop/login") {
-		t.Errorf("with SkipExisting: password %q, %v", password(), out)
+		t.Errorf("with SkipExisting: got password %q and response %v; want the changed password, no groups and a warning", password(), out)
 	}
 	volume := w.claim("data").Spec.VolumeName
 	out = w.mustRestore(b, &request{Phase: prepare, Replace: true})
 	if len(out.GetGroups()) != 2 || password() != "hunter2" || w.claim("data").Spec.VolumeName != volume {
-		t.Errorf("with Replace: password %q, %v", password(), out)
+		t.Errorf("with Replace: got password %q and response %v; want the backed-up password, two groups and the same volume", password(), out)
 	}
 	if _, err := w.restore(b, &request{Phase: plan}); err == nil {
 		t.Error("after an interrupted Replace, the old data was treated as restored")
@@ -409,10 +410,10 @@ func TestRestoreReportsMissingNodes(t *testing.T) {
 	old.MustApply(strings.Replace(shop, "priorityClassName: high", "nodeSelector: {kubernetes.io/hostname: old7}", 1))
 	out := start(t).mustRestore(old.mustExport(""), &request{Phase: plan, Namespace: "shop"})
 	if u := out.GetUnschedulable(); len(u) != 1 || !strings.Contains(u[0].GetReason(), "shop/db is tied to node old7") {
-		t.Errorf("unschedulable = %v", u)
+		t.Errorf("unschedulable workloads = %v, want shop/db, tied to node old7", u)
 	}
 	if g := out.GetGroups(); len(g) != 2 || g[0].GetNode() == "" {
-		t.Errorf("the data must still be restored: %v", g)
+		t.Errorf("planned groups = %v, want two groups with a node although the workload is unschedulable", g)
 	}
 }
 
@@ -485,7 +486,10 @@ func TestOnlyAdministratorsUseClusterBackups(t *testing.T) {
 		t.Fatal(err)
 	}
 	if text := editor.GetText(); !strings.Contains(text, "nightly: the last backup failed") || strings.Contains(text, "s3://private") || !strings.Contains(admin.GetText(), "s3://private") {
-		t.Errorf("status for an editor:\n%s\nfor an administrator:\n%s", text, admin.GetText())
+		t.Errorf("want the failure in both statuses, and the bucket name only for the administrator; editor:\n"+
+			"%s\n"+
+			"administrator:\n"+
+			"%s", text, admin.GetText())
 	}
 }
 
@@ -503,7 +507,7 @@ func TestReplaceStopsChangedWorkloadsFirst(t *testing.T) {
 	}
 	w.mustRestore(b, &request{Phase: workloads, Replace: true})
 	if replicas, image := db(); replicas != 1 || image != "db:1" {
-		t.Errorf("afterwards: %d replicas of %s, want one of db:1", replicas, image)
+		t.Errorf("after the restore: %d replicas of %s, want one of db:1", replicas, image)
 	}
 }
 

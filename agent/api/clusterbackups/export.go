@@ -52,7 +52,8 @@ func (s *Server) export(ctx context.Context, namespace string, send func(*export
 	if err != nil {
 		return err
 	}
-	// Volumes come before images, so that their data is close in time to the objects.
+	// Export volumes before images, so that the volume data is saved as soon as possible after the
+	// objects.
 	if err := s.exportVolumes(ctx, inv, send); err != nil {
 		return err
 	}
@@ -102,7 +103,7 @@ func (s *Server) exportVolumes(ctx context.Context, inv *inventory, send func(*e
 	return nil
 }
 
-// withContext prefixes an error that may come from another node.
+// withContext prefixes err with the name of an operation. err may come from another node.
 func (s *Server) withContext(ctx context.Context, operation string, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -124,7 +125,8 @@ func (s *Server) saveGroup(ctx context.Context, w io.Writer, claim *corev1.Persi
 	return result, nil
 }
 
-// sendPart sends the data that write produces as one part. write may fill in the part's end.
+// sendPart sends the data that write produces as one part. write may set fields of the message that
+// ends the part.
 func sendPart(send func(*exportMessage) error, part *skeinv1.ExportPart, write func(io.Writer, *skeinv1.ExportPartEnd) error) error {
 	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Part{Part: part}}); err != nil {
 		return err

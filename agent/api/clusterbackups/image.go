@@ -40,8 +40,9 @@ type locatedBlob struct {
 	node string // a node that has the blob
 }
 
-// archiveName returns the name under which an image is imported again. Archives cannot name an
-// image by digest, so the earlier push TAG@sha256:HEX becomes TAG-HEX, with HEX shortened.
+// archiveName returns the name under which an image is imported during a restore. Archives cannot
+// name an image by digest, so an earlier push named TAG@sha256:HEX becomes TAG-HEX, with HEX
+// shortened.
 func archiveName(reference string) string {
 	tag, hex, earlier := strings.Cut(reference, "@sha256:")
 	if !earlier {
@@ -60,7 +61,7 @@ func (s *Server) locateImage(ctx context.Context, spec object.ImageSpec) (*image
 	return &imageLayout{spec: spec, root: blobs[0].Descriptor, blobs: blobs}, nil
 }
 
-// locateTree returns a manifest or index, followed by the blobs below it.
+// locateTree returns a manifest or index, followed by all blobs that it refers to.
 func (s *Server) locateTree(ctx context.Context, spec object.ImageSpec, d ocispec.Descriptor, depth int) ([]locatedBlob, error) {
 	r, node, err := s.findBlob(ctx, d.Digest, "")
 	if err != nil {
@@ -114,7 +115,7 @@ func (s *Server) findBlob(ctx context.Context, d digest.Digest, preferred string
 		return nil, "", fmt.Errorf("blob %.80q: %w", d, err)
 	}
 	nodes := append([]string{preferred, s.Cfg.Name}, s.Cfg.ImageManager.NodesWithBlob(d.String())...)
-	for name, health := range s.Cfg.Peers.Health() { // hints lag behind a push
+	for name, health := range s.Cfg.Peers.Health() { // NodesWithBlob may lag behind a push
 		if health.State == "alive" {
 			nodes = append(nodes, name)
 		}

@@ -24,9 +24,9 @@ type inventory struct {
 	objects  objects
 	images   []*imageLayout
 	claims   []*corev1.PersistentVolumeClaim // claims whose data is backed up
-	warnings []string                        // data that skein does not manage or back up
+	warnings []string                        // about data that skein does not manage or back up
 
-	problems []string // data that skein manages but cannot read
+	problems []string // about data that skein manages but cannot read
 	hint     string   // hint for the first problem
 }
 
@@ -156,7 +156,7 @@ func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.Pers
 		case storage.IsManual(volume):
 			inv.warn("the data of %s is not in the backup: skein does not manage its %s volume %s", describe(claim), sourceOf(volume), volume.Name)
 		case volume.Annotations[storage.AnnotationVolumeNew] != "" && !mounted[claim.Namespace+"/"+claim.Name]:
-			// No container has used it, so it is restored without data.
+			// No container has used the claim, so it is restored without data.
 		default:
 			name := storage.VolumeNode(volume)
 			if node, ok := s.Node(name); !ok || core.NodeStatus(node) == "Lost" {
@@ -196,10 +196,10 @@ func (inv *inventory) warnDeletedClaims(volumes []*corev1.PersistentVolume, name
 	}
 }
 
-// addImages locates the pushed images. An image whose tag was pushed again is included only while
-// a Pod runs it or a template names its digest.
+// addImages locates the pushed images. If a tag was pushed again, the earlier image is included
+// only while a Pod runs it or a Pod template names its digest.
 func (s *Server) addImages(ctx context.Context, inv *inventory, pods []*corev1.Pod) {
-	used := needs{keys: map[state.Key]bool{}, images: map[string]bool{}}
+	used := dependencies{keys: map[state.Key]bool{}, images: map[string]bool{}}
 	for _, obj := range inv.objects {
 		if object.KindOf(obj).Manifest {
 			used.add(obj)
@@ -217,7 +217,8 @@ func (s *Server) addImages(ctx context.Context, inv *inventory, pods []*corev1.P
 			if current := tags[ref]; digest != "" && current != "" && current != digest && tags[object.EarlierImage(ref, digest)] != "" {
 				used.images[digest] = true
 				kind, name := object.WorkloadOf(pod)
-				inv.warn("%s %s/%s runs an earlier push of %s, and will run the latest after a restore; the earlier one is saved as %s",
+				inv.warn("%s %s/%s runs an earlier push of %s, and will run the latest push after a restore; the "+
+					"earlier push is saved as %s",
 					strings.ToLower(kind), pod.Namespace, name, ref, archiveName(object.EarlierImage(ref, digest)))
 			}
 		}

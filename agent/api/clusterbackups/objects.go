@@ -85,7 +85,7 @@ func (list objects) inNamespace(namespace string) objects {
 	if !slices.ContainsFunc(all[*corev1.Namespace](list), func(n *corev1.Namespace) bool { return n.Name == namespace }) {
 		return nil
 	}
-	n := needs{keys: map[state.Key]bool{{Kind: object.KindNamespace, Name: namespace}: true}, images: map[string]bool{}}
+	n := dependencies{keys: map[state.Key]bool{{Kind: object.KindNamespace, Name: namespace}: true}, images: map[string]bool{}}
 	for _, obj := range list {
 		if obj.GetNamespace() == namespace || bindsAccountOf(obj, namespace) {
 			n.add(obj)
@@ -102,15 +102,15 @@ func bindsAccountOf(obj object.Object, namespace string) bool {
 	})
 }
 
-// needs is a set of objects together with the cluster-scoped objects that they refer to.
-type needs struct {
+// dependencies is a set of objects, together with the cluster-scoped objects that they refer to.
+type dependencies struct {
 	keys   map[state.Key]bool
 	images map[string]bool // references and digests
 
 	defaultStorage, defaultPriority, addressPools bool
 }
 
-func (n *needs) add(obj object.Object) {
+func (n *dependencies) add(obj object.Object) {
 	n.keys[object.KeyOf(obj)] = true
 	switch obj := obj.(type) {
 	case *corev1.PersistentVolumeClaim:
@@ -153,7 +153,7 @@ func (n *needs) add(obj object.Object) {
 	}
 }
 
-func (n *needs) addClaim(spec *corev1.PersistentVolumeClaimSpec) {
+func (n *dependencies) addClaim(spec *corev1.PersistentVolumeClaimSpec) {
 	n.keys[state.Key{Kind: object.KindPersistentVolume, Name: spec.VolumeName}] = true
 	if spec.StorageClassName == nil {
 		n.defaultStorage = true
@@ -162,7 +162,7 @@ func (n *needs) addClaim(spec *corev1.PersistentVolumeClaimSpec) {
 	n.keys[state.Key{Kind: object.KindStorageClass, Name: *spec.StorageClassName}] = true
 }
 
-func (n *needs) has(obj object.Object) bool {
+func (n *dependencies) has(obj object.Object) bool {
 	if n.keys[object.KeyOf(obj)] {
 		return true
 	}

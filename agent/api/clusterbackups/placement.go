@@ -24,19 +24,21 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Data is restored before its workloads exist, and its location then determines where their Pods
-// run. This file therefore asks the scheduler in advance where those Pods can run.
+// Data is restored before its workloads exist, and the location of the data then determines where
+// their Pods run. The code in this file therefore asks the scheduler in advance where those Pods
+// can run.
 
 // futurePod is a Pod that a workload in the backup will create.
 type futurePod struct {
 	*corev1.Pod
 	workload *manifest.Saved
-	// volumes are the Pod's volumes that skein does not manage. They may restrict where it runs.
+	// volumes are the Pod's volumes that skein does not manage. They may restrict where the Pod can
+	// run.
 	volumes []*corev1.PersistentVolume
 }
 
-// unit is data that must be on one node, together with the Pods that use it.
-type unit struct {
+// placementUnit is data that must be restored to one node, together with the Pods that use it.
+type placementUnit struct {
 	groups []*skeinv1.RestoreGroup
 	pods   []futurePod
 	size   int64
@@ -64,7 +66,8 @@ func (r *restore) place(saved []*manifest.Saved) error {
 	return r.findUnschedulable(pods, dataNodes)
 }
 
-// futurePods returns one Pod for each workload, and for a StatefulSet one for each set of claims.
+// futurePods returns one Pod for each workload. For a StatefulSet, it returns one Pod for each
+// ordinal that has claims.
 func (r *restore) futurePods(saved []*manifest.Saved) []futurePod {
 	claims := all[*corev1.PersistentVolumeClaim](r.objects)
 	external := map[state.Key]*corev1.PersistentVolume{}
@@ -115,13 +118,13 @@ func (r *restore) futurePods(saved []*manifest.Saved) []futurePod {
 	return out
 }
 
-// relaxation is the level to which the constraints of an unschedulable Pod are dropped.
+// relaxation specifies which scheduling constraints of an unschedulable Pod are ignored.
 type relaxation int
 
 const (
 	exact         relaxation = iota
-	noPodAffinity            // the Pods that it must be near do not exist yet
-	nodeRulesOnly            // only selectors, node affinity and tolerations
+	noPodAffinity            // the Pods that the affinity refers to do not exist yet
+	nodeRulesOnly            // keep only selectors, node affinity and tolerations
 	anyNode
 )
 
@@ -142,8 +145,9 @@ func (p futurePod) relaxed(level relaxation) *corev1.Pod {
 	return pod
 }
 
-// reach returns the nodes that can mount the unmanaged volumes of all the Pods; nil means all.
-func reach(pods ...futurePod) *scheduling.Reach {
+// mountableNodes returns the nodes that can mount the unmanaged volumes of all the Pods. A nil
+// result means that every node can.
+func mountableNodes(pods ...futurePod) *scheduling.Reach {
 	var volumes []*corev1.PersistentVolume
 	for _, p := range pods {
 		volumes = append(volumes, p.volumes...)
@@ -163,7 +167,7 @@ func (r *restore) findUnschedulable(pods []futurePod, dataNodes map[*corev1.Pod]
 		if reported[p.workload] {
 			continue
 		}
-		choices, err := r.Cfg.Simulate([][]*corev1.Pod{{p.relaxed(nodeRulesOnly)}}, []scheduling.Claim{{Reach: reach(p)}})
+		choices, err := r.Cfg.Simulate([][]*corev1.Pod{{p.relaxed(nodeRulesOnly)}}, []scheduling.Claim{{Reach: mountableNodes(p)}})
 		if err != nil {
 			return err
 		}
@@ -180,7 +184,8 @@ func (r *restore) findUnschedulable(pods []futurePod, dataNodes map[*corev1.Pod]
 			hint = "join a node with that name, or name another node with " + edit
 		}
 		if node := dataNodes[p.Pod]; node != "" {
-			hint = fmt.Sprintf("its data is on node %s: let it run there with %s, or move the data with \"skein volume move\"", node, edit)
+			hint = fmt.Sprintf("the workload's data is on node %s; allow the workload to run there with %s, or move the "+
+				"data with \"skein volume move\"", node, edit)
 		}
 		if !needsNode(p.workload) {
 			r.warn("%s", reason)
@@ -202,7 +207,8 @@ func needsNode(s *manifest.Saved) bool {
 	return becomesReady(s) && s.Kind.OnDrain != kind.DrainLeaves
 }
 
-// missingNodes returns the node names that a Pod or its volumes require and this cluster lacks.
+// missingNodes returns the names of the nodes that a Pod or its volumes require but that are not in
+// this cluster.
 func (r *restore) missingNodes(p futurePod) []string {
 	names := []string{p.Spec.NodeSelector[corev1.LabelHostname]}
 	if a := p.Spec.Affinity; a != nil && a.NodeAffinity != nil && a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution != nil {
@@ -224,16 +230,17 @@ func (r *restore) missingNodes(p futurePod) []string {
 	})
 }
 
-// units merges the groups that a Pod uses together. A unit that already has data stays on its node.
-func (r *restore) units(pods []futurePod) ([]*unit, error) {
+// units merges the groups that a Pod uses together into placement units. A unit that already has
+// data stays on the node that holds the data.
+func (r *restore) units(pods []futurePod) ([]*placementUnit, error) {
 	sizes := map[state.Key]int64{}
 	for _, c := range all[*corev1.PersistentVolumeClaim](r.objects) {
 		sizes[object.KeyOf(c)] = c.Spec.Resources.Requests.Storage().Value()
 	}
-	var units []*unit
-	byClaim := map[state.Key]*unit{}
+	var units []*placementUnit
+	byClaim := map[state.Key]*placementUnit{}
 	for _, g := range r.groups {
-		u := &unit{groups: []*skeinv1.RestoreGroup{g}}
+		u := &placementUnit{groups: []*skeinv1.RestoreGroup{g}}
 		units = append(units, u)
 		for _, name := range g.GetClaims() {
 			key := claimKey(g.GetNamespace(), name)
@@ -250,7 +257,7 @@ func (r *restore) units(pods []futurePod) ([]*unit, error) {
 		}
 	}
 	for _, p := range pods {
-		var into *unit
+		var into *placementUnit
 		for _, name := range podspec.Claims(&p.Spec) {
 			u := byClaim[claimKey(p.Namespace, name)]
 			switch {
@@ -263,10 +270,10 @@ func (r *restore) units(pods []futurePod) ([]*unit, error) {
 			}
 		}
 	}
-	return slices.DeleteFunc(units, func(u *unit) bool { return len(u.groups) == 0 }), nil
+	return slices.DeleteFunc(units, func(u *placementUnit) bool { return len(u.groups) == 0 }), nil
 }
 
-func (u *unit) absorb(other *unit, byClaim map[state.Key]*unit) {
+func (u *placementUnit) absorb(other *placementUnit, byClaim map[state.Key]*placementUnit) {
 	for _, g := range other.groups {
 		for _, name := range g.GetClaims() {
 			byClaim[claimKey(g.GetNamespace(), name)] = u
@@ -276,14 +283,15 @@ func (u *unit) absorb(other *unit, byClaim map[state.Key]*unit) {
 	if u.node == "" {
 		u.node = other.node
 	}
-	*other = unit{}
+	*other = placementUnit{}
 }
 
 // chooseNodes assigns a node to every unit. It relaxes the constraints of units that fit nowhere,
-// because data on the wrong node can be moved later and is better than no data.
-func (r *restore) chooseNodes(units []*unit) error {
+// because restoring data to the wrong node is better than not restoring it, and the data can be
+// moved later.
+func (r *restore) chooseNodes(units []*placementUnit) error {
 	// The scheduler already counts the Pods of workloads that exist.
-	units = slices.DeleteFunc(slices.Clone(units), func(u *unit) bool {
+	units = slices.DeleteFunc(slices.Clone(units), func(u *placementUnit) bool {
 		return u.node != "" && slices.ContainsFunc(u.pods, func(p futurePod) bool {
 			_, exists := r.Cfg.Consensus.Store().Get(p.workload.Key())
 			return exists
@@ -306,8 +314,8 @@ func (r *restore) chooseNodes(units []*unit) error {
 			case u.node != "":
 			case choices[i].Refused == nil:
 				if u.node = choices[i].Node; levels[i] == anyNode {
-					r.warn("no node matches the Pods that use %s; restoring its data to %s, from where \"skein volume "+
-						"move\" can move it later", data, u.node)
+					r.warn("no node matches the Pods that use %s; restoring the data to node %s (you can move it "+
+						"later with \"skein volume move\")", data, u.node)
 				}
 			case levels[i] == anyNode:
 				return refuse("see \"skein node ls\"", "no node can store the data of %s: %s; nothing was changed", data, choices[i].Refused)
@@ -322,13 +330,13 @@ func (r *restore) chooseNodes(units []*unit) error {
 	}
 }
 
-func (u *unit) request(level relaxation) ([]*corev1.Pod, scheduling.Claim) {
+func (u *placementUnit) request(level relaxation) ([]*corev1.Pod, scheduling.Claim) {
 	volume := scheduling.Claim{Node: u.node}
-	if level < nodeRulesOnly { // the data may be much smaller than its claims
+	if level < nodeRulesOnly { // the data may be much smaller than the claims request
 		volume.Size = u.size
 	}
 	if level < anyNode {
-		volume.Reach = reach(u.pods...)
+		volume.Reach = mountableNodes(u.pods...)
 	}
 	if len(u.pods) == 0 {
 		return []*corev1.Pod{{}}, volume

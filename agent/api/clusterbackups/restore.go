@@ -22,8 +22,8 @@ import (
 )
 
 // annotationRestoredFrom marks a claim that a restore has prepared. Its value is the backup ID. The
-// claim names a volume that does not exist, so its Pods wait and no empty volume is provisioned.
-// Once the volume exists, a repeated restore treats the claim as done.
+// claim names a volume that does not exist yet, so the claim's Pods wait and no empty volume is
+// provisioned. Once the volume exists, a repeated restore treats the claim as restored.
 const annotationRestoredFrom = "backup.skein.dev/restored-from"
 
 // restore runs one phase of a restore. It keeps no state between phases. Each phase compares the
@@ -105,8 +105,9 @@ func (r *restore) run(ctx context.Context) error {
 	return backend.BadRequest("unknown restore phase %d", phase)
 }
 
-// restoreRank orders objects. Services and NetworkPolicies precede the Pods that depend on them.
-// Quotas come last, because a namespace may have been over its quota.
+// restoreRank returns an object's position in the restore order. Services and NetworkPolicies
+// precede the Pods that depend on them. Quotas come last, because a namespace may have been over
+// its quota.
 func restoreRank(s *manifest.Saved) int {
 	rank := 3 * int(s.Kind.Restore)
 	switch {
@@ -150,7 +151,8 @@ func (r *restore) selectScope() error {
 	return nil
 }
 
-// current returns a claim of this cluster and its volume. The volume is nil if it has no data.
+// current returns a claim of this cluster and its volume. The volume is nil if the claim has no
+// data.
 func (s *Server) current(key state.Key) (claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume, err error) {
 	row, ok := s.Cfg.Consensus.Store().Get(key)
 	if !ok {
@@ -165,7 +167,8 @@ func (s *Server) current(key state.Key) (claim *corev1.PersistentVolumeClaim, vo
 	return claim, volume, err
 }
 
-// classifyGroups decides which archives to restore. It fails if that would overwrite data.
+// classifyGroups decides which archives to restore. It fails if restoring would overwrite existing
+// data and the request specifies neither Replace nor SkipExisting.
 func (r *restore) classifyGroups() error {
 	var conflicts []string
 	for _, g := range r.groups {
@@ -225,7 +228,8 @@ func (r *restore) checkReplaceable(g *skeinv1.RestoreGroup) error {
 	return err
 }
 
-// requireData keeps workloads from being created before all data is restored.
+// requireData returns an error unless all data is restored, so that no workload is created without
+// its data.
 func (r *restore) requireData() error {
 	for _, g := range r.groups {
 		for _, name := range g.GetClaims() {
@@ -251,7 +255,7 @@ func (r *restore) prepareClaims() {
 		delete(claim.Annotations, annotationRestoredFrom)
 		switch {
 		case r.awaitingData[object.KeyOf(claim)]:
-			// The old name would bind the claim to data that this cluster may have kept.
+			// The old volume name would bind the claim to data that this cluster may have kept.
 			claim.Spec.VolumeName = "pvc-" + r.Cfg.UID()
 			if claim.Annotations == nil {
 				claim.Annotations = map[string]string{}
@@ -297,12 +301,13 @@ func (r *restore) imageDigest(reference string) (string, error) {
 	return img.Spec.Digest, nil
 }
 
-// nameImages restores the digests that references resolved to, so that the data is opened by the
-// same version of its application even if a registry tag has moved.
+// nameImages restores the digests that image references resolved to at the time of the backup.
+// Restored data is then opened by the application version that wrote it, even if a registry tag has
+// since moved.
 func (r *restore) nameImages(ctx context.Context) error {
 	for _, img := range all[*object.Image](r.objects) {
 		existing, err := r.imageDigest(img.Spec.Reference)
-		if err == nil && (existing == "" || r.req.GetReplace() && img.Spec.Registry) { // pushed images were named by their import
+		if err == nil && (existing == "" || r.req.GetReplace() && img.Spec.Registry) { // importing a pushed image has already named it
 			err = r.images.Name(ctx, img.Spec)
 		}
 		if err != nil {
@@ -312,7 +317,7 @@ func (r *restore) nameImages(ctx context.Context) error {
 	return nil
 }
 
-// Actions in the response, besides those of package manifest.
+// Actions reported in the response, in addition to those defined by package manifest.
 const actionKept = "kept" // the object exists and differs from the backup
 
 // action returns what the restore does with an object.
@@ -332,14 +337,14 @@ func (r *restore) action(s *manifest.Saved) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	// Every cluster starts with the default namespace, which must still get the policies in the
-	// backup.
+	// Every cluster starts with a default namespace. As long as that namespace is unmodified, it is
+	// overwritten so that it gets the policies in the backup.
 	pristine := s.Kind.Name == object.KindNamespace && len(old.GetManagedFields())+len(old.GetAnnotations()) == 0
 	_, action, err := s.Update(unsealed)
 	switch {
 	case err == nil && action == manifest.Unchanged, r.req.GetReplace(), pristine, r.awaitingData[s.Key()]:
 		return action, err
-	default: // an update that would be invalid is a difference, too
+	default: // an invalid update also counts as a difference
 		return actionKept, nil
 	}
 }
@@ -394,7 +399,7 @@ func becomesReady(s *manifest.Saved) bool { return s.Kind.Pods.Serve == object.Y
 func (r *restore) warnCreated(s *manifest.Saved) {
 	switch {
 	case s.Start != nil:
-		r.warn("%s starts with revision %d, because revision %d was not complete at the time of the backup", describe(s.Object), s.Start.Revision.Spec.Number, s.Start.Requested)
+		r.warn("%s is restored to revision %d, because the rollout of revision %d was not complete at the time of the backup", describe(s.Object), s.Start.Revision.Spec.Number, s.Start.Requested)
 	case s.Kind.Ended != nil && s.Kind.Pods.Serve != object.Yes && !hasEnded(s):
 		r.warn("%s had not finished at the time of the backup and will run again", describe(s.Object))
 	}

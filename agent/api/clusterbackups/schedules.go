@@ -82,12 +82,12 @@ func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupS
 	return out, nil
 }
 
-// newSchedule validates a request, including that this node can list the bucket. The schedule has
-// a new UID and no status, so that a backup with the new settings is due at once.
+// newSchedule validates a request and checks that this node can list the bucket. The returned
+// schedule has a new UID and no status, so that a backup with the new settings is due at once.
 func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupScheduleRequest) (*cluster.BackupSchedule, error) {
 	if s.Cfg.Format != nil && s.Cfg.Format() < cluster.FormatBackupSchedule {
 		return nil, refuse("upgrade every node (\"skein get nodes -o wide\" shows their versions)",
-			"backup schedules need format %d, and the cluster has %d; nothing was changed", cluster.FormatBackupSchedule, s.Cfg.Format())
+			"backup schedules need stored format %d, but the cluster uses format %d; nothing was changed", cluster.FormatBackupSchedule, s.Cfg.Format())
 	}
 	if s.Cfg.Sealer == nil {
 		return nil, store.ErrNoSealer
@@ -190,7 +190,7 @@ func (h *handler) DeleteBackupSchedule(ctx context.Context, req *skeinv1.DeleteB
 	_, err := h.Store.Commit(ctx, func() (*logv1.Txn, error) {
 		row, ok := h.Cfg.Consensus.Store().Get(state.Key{Kind: cluster.KindBackupSchedule, Name: req.GetName()})
 		if !ok {
-			return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "list them with \"skein backup schedules\"", "backup schedule %q not found", req.GetName())
+			return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the schedules with "skein backup schedules"`, "backup schedule %q not found", req.GetName())
 		}
 		return &logv1.Txn{Ops: []*logv1.Op{object.Delete(row.Key, row.Version)}}, nil
 	})
@@ -213,15 +213,15 @@ func (s *Server) openSchedule(b *cluster.BackupSchedule) (*clusterbackup.Bucket,
 	return bucket, keys.Backup, err
 }
 
-// CreateBackup writes one backup of a schedule. It returns the backup's ID, and warnings about data
-// that is not in it.
+// CreateBackup writes one backup for a schedule. It returns the backup's ID, and warnings about
+// data that the backup omits.
 func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (id string, warnings []string, err error) {
 	bucket, key, err := s.openSchedule(b)
 	if err != nil {
 		return "", nil, err
 	}
 	source := func(ctx context.Context, send func(*exportMessage) error) error {
-		var storeErr error // export would report it as an error of the part being sent
+		var storeErr error // kept separately: export would attribute it to the current part
 		err := s.export(ctx, b.Spec.Namespace, func(m *exportMessage) error {
 			storeErr = send(m)
 			return storeErr
@@ -247,14 +247,15 @@ func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (i
 	return "", nil, err
 }
 
-// PruneBackups applies the retention of a schedule whose newest backup is latest.
+// PruneBackups deletes the backups that a schedule no longer retains. latest is the ID of the
+// schedule's newest backup.
 func (s *Server) PruneBackups(ctx context.Context, b *cluster.BackupSchedule, latest string) (removed []string, err error) {
 	bucket, _, err := s.openSchedule(b)
 	if err != nil {
 		return nil, err
 	}
 	removed, err = clusterbackup.Prune(ctx, bucket, latest, b.Spec.Keep.Duration)
-	if errors.Is(err, s3bucket.ErrLocked) { // a later run removes it
+	if errors.Is(err, s3bucket.ErrLocked) { // a later run removes the locked backup
 		err = nil
 	}
 	return removed, errors.Join(err, bucket.Reclaim(ctx, latest, s.Cfg.Now(), b.Spec.Keep.Duration))

@@ -1,6 +1,6 @@
-// Package clusterbackups serves ClusterBackupService. It decides what a backup of the cluster
-// contains and in which order it is restored, and it stores and runs backup schedules. The layout
-// and encryption of a backup belong to internal/clusterbackup.
+// Package clusterbackups serves ClusterBackupService. It decides what a cluster backup contains and
+// in which order the contents are restored. It also stores and runs backup schedules. Package
+// internal/clusterbackup defines the layout and encryption of a backup.
 package clusterbackups
 
 import (

@@ -15,9 +15,9 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// stopChanged scales to zero the workloads whose data is about to be replaced and that differ from
-// the backup. Otherwise the current version would start on the restored data, and might migrate it.
-// The last phase restores their templates and replica counts.
+// stopChanged scales a workload to zero if it differs from the backup and its data is about to be
+// replaced. Otherwise the workload's current version would start on the restored data, and might
+// migrate that data. The last phase of the restore brings back the templates and replica counts.
 func (r *restore) stopChanged(ctx context.Context, workloads []*manifest.Saved) error {
 	for _, s := range workloads {
 		if s.Kind.Scale == nil {

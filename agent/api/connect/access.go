@@ -43,8 +43,8 @@ func (c *ClusterHandler) ReviewAccess(ctx context.Context, req *skeinv1.ReviewAc
 	return out, nil
 }
 
-// callerAs returns a caller with the given role or token ID. Only administrators may look up a
-// token.
+// callerAs returns a caller for as, which is either a role or a token ID. Only administrators may
+// look up a token.
 func (s *Server) callerAs(ctx context.Context, as string) (backend.Caller, error) {
 	if role := backend.ParseRole(as); role != backend.RoleNone {
 		return backend.Caller{Name: "role " + as, Role: role}, nil

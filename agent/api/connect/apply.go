@@ -70,7 +70,8 @@ func (c *ClusterHandler) Apply(ctx context.Context, req *skeinv1.ApplyRequest) (
 	return out, err
 }
 
-// previews describes the effects of objects, for the kinds that support it.
+// previews describes the effects that applying the objects would have, for the kinds that define a
+// preview.
 func previews(objects []object.Object, now time.Time) (out []string) {
 	for _, obj := range objects {
 		if preview := object.KindOf(obj).Preview; preview != nil {
@@ -82,8 +83,8 @@ func previews(objects []object.Object, now time.Time) (out []string) {
 	return out
 }
 
-// toApply parses the manifests of a request and reports what it skipped. If they are invalid, it
-// also runs the store's checks, so that the user sees all errors at once.
+// toApply parses the manifests of a request and reports the objects that it skipped. If the
+// manifests are invalid, it also runs the store's checks, so that the user sees all errors at once.
 func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest) (list []manifest.Manifest, skipped int, warnings []string, err error) {
 	namespace := backend.NamespaceOrDefault(req.GetNamespace())
 	parse := manifest.ParseApplied

@@ -54,13 +54,13 @@ func TestPatchDryRun(t *testing.T) {
 	req := &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}, MergePatch: []byte(`{"spec":{"replicas":7}}`), Format: skeinv1.Format_FORMAT_YAML}
 	out, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: req.GetObject(), DryRun: req})
 	if err != nil || out.GetApplied().GetAction() != "configured" || !strings.Contains(string(out.GetDocument()), "\n  replicas: 7\n") {
-		t.Errorf("got %v, %v", out, err)
+		t.Errorf("dry-run Patch() = %v, %v; want action configured and a document with 7 replicas", out, err)
 	}
 	req.MergePatch = []byte(`{"spec":{"replicsa":7}}`)
 	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: req.GetObject(), DryRun: req}); err == nil || !strings.Contains(err.Error(), "did you mean replicas?") {
-		t.Errorf("misspelled field: got %v", err)
+		t.Errorf("Patch() with a misspelled field = %v, want an error that suggests replicas", err)
 	}
-	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: req.GetObject()}); err == nil { // how an older build sees a dry run
+	if _, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: req.GetObject()}); err == nil { // an older build sees a dry run as a request without a patch
 		t.Error("a request without a patch was accepted")
 	}
 	if after := w.Consensus.Store().Index(); after != before {
@@ -103,13 +103,13 @@ func TestApplyConflictsWithScale(t *testing.T) {
 	}
 
 	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(apitest.WebManifest, "  replicas: 2\n", "", 1)); err != nil || got != "deployment/web unchanged" || w.Replicas("web") != 5 {
-		t.Errorf("without the field: %s, %v, %d replicas", got, err, w.Replicas("web"))
+		t.Errorf("apply without spec.replicas: got %s, %v, %d replicas; want unchanged with 5", got, err, w.Replicas("web"))
 	}
 	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{Force: true}, apitest.WebManifest); err != nil || got != "deployment/web configured" || w.Replicas("web") != 2 {
-		t.Errorf("with force: %s, %v, %d replicas", got, err, w.Replicas("web"))
+		t.Errorf("apply with Force: got %s, %v, %d replicas; want configured with 2", got, err, w.Replicas("web"))
 	}
 	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(apitest.WebManifest, "replicas: 2", "replicas: 4", 1)); err != nil || got != "deployment/web configured" {
-		t.Errorf("after force: %s, %v", got, err)
+		t.Errorf("apply after a forced apply: got %s, %v; want configured", got, err)
 	}
 }
 
@@ -120,7 +120,7 @@ func TestApplyWarnsAboutCurlyQuotes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if all := out.GetWarnings(); len(all) != 1 || !strings.Contains(all[0], "data.a: keeps its curly quotes") {
-		t.Errorf("warnings: %q", all)
+		t.Errorf("got warnings %q, want one about the curly quotes", all)
 	}
 }
 
@@ -133,12 +133,12 @@ func TestApplyMatchingValueResolvesConflict(t *testing.T) {
 	} {
 		got, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(apitest.WebManifest, "replicas: 2", "replicas: "+step.replicas, 1))
 		if err != nil || got != step.want {
-			t.Errorf("replicas %s: %s, %v; want %s", step.replicas, got, err, step.want)
+			t.Errorf("apply with replicas %s: got %s, %v; want %s", step.replicas, got, err, step.want)
 		}
 	}
 	index := w.Consensus.Store().Index()
 	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(apitest.WebManifest, "replicas: 2", "replicas: 3", 1)); err != nil || w.Consensus.Store().Index() != index {
-		t.Errorf("repeated apply: error %v, wrote to the store: %t", err, w.Consensus.Store().Index() != index)
+		t.Errorf("repeated apply: got error %v and store modified = %t; want no error and no write", err, w.Consensus.Store().Index() != index)
 	}
 }
 
@@ -148,7 +148,7 @@ func TestManagedFieldsShownOnRequest(t *testing.T) {
 	for _, show := range []bool{false, true} {
 		got, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "deploy", Name: "web", Format: skeinv1.Format_FORMAT_YAML, ManagedFields: show})
 		if err != nil || strings.Contains(string(got.GetDocument()), "managedFields") != show {
-			t.Errorf("ManagedFields = %t: %v\n%s", show, err, got.GetDocument())
+			t.Errorf("Get() with ManagedFields = %t: got error %v; want managedFields in the document only on request:\n%s", show, err, got.GetDocument())
 		}
 	}
 }
@@ -170,10 +170,10 @@ func TestDiff(t *testing.T) {
 		}
 	}
 	if len(web.GetConflicts()) != 1 || !strings.Contains(web.GetConflicts()[0], "spec.replicas: is 5 (set by root@n1 (skein scale)") {
-		t.Errorf("conflicts: %q", web.GetConflicts())
+		t.Errorf("got conflicts %q, want one for spec.replicas that names skein scale", web.GetConflicts())
 	}
 	if got := secret.GetDiff(); !strings.Contains(got, "-  password: (19 bytes)\n+  password: (changed, 17 bytes)\n") || strings.Contains(got, "canary") {
-		t.Errorf("unexpected Secret diff:\n%s", got)
+		t.Errorf("want a Secret diff that shows sizes but no values, got:\n%s", got)
 	}
 	if w.Consensus.Store().Index() != index {
 		t.Error("the store was modified")
@@ -234,7 +234,7 @@ func TestApplyDryRun(t *testing.T) {
 	index := w.Consensus.Store().Index()
 	got, out, err := applyAll(w, &skeinv1.ApplyRequest{DryRun: true, Format: skeinv1.Format_FORMAT_YAML}, apitest.WebManifest+"---\n"+apitest.SecretManifest)
 	if err != nil || got != "deployment/web created, secret/db created" {
-		t.Fatalf("%s, %v", got, err)
+		t.Fatalf("dry-run apply = %s, %v; want both objects created", got, err)
 	}
 	for _, want := range []string{"kind: List", "progressDeadlineSeconds: 600", canary64} {
 		if !strings.Contains(string(out.GetDocument()), want) {
@@ -285,14 +285,14 @@ func TestPruneDeletesRemovedObjects(t *testing.T) {
 		req.PruneSelector = "app=shop"
 		got, out, err := applyAll(w, req, configMap("stays", "shop"))
 		if err != nil || got != "configmap/stays unchanged, configmap/goes pruned" || !out.GetApplied()[1].GetAwaitable() {
-			t.Errorf("%s, %v", got, err)
+			t.Errorf("apply with prune = %s, %v; want stays unchanged and goes pruned", got, err)
 		}
 		if req.GetDryRun() && remaining() != all {
-			t.Errorf("after a dry run only %s remain", remaining())
+			t.Errorf("a dry run deleted ConfigMaps; only %s remain", remaining())
 		}
 	}
 	if got := remaining(); got != "alone elsewhere labelled other stays" {
-		t.Errorf("remaining ConfigMaps: %s", got)
+		t.Errorf(`remaining ConfigMaps = %s, want all except "goes"`, got)
 	}
 	if _, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindNamespace, Name: "shop"}); !ok {
 		t.Error("a namespace was pruned")
@@ -319,7 +319,7 @@ func TestApplyAcceptsAnyOrder(t *testing.T) {
 	got, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(fmt.Sprintf(shop, "a", "shop"), "name:", "namespace: late, name:", 1)+
 		"---\napiVersion: v1\nkind: Namespace\nmetadata: {name: late}\n")
 	if err != nil || got != "configmap/a created, namespace/late created" {
-		t.Errorf("%s, %v", got, err)
+		t.Errorf("apply with the namespace last = %s, %v; want both objects created", got, err)
 	}
 }
 
@@ -329,7 +329,7 @@ func TestNamespaceIsDeletedLast(t *testing.T) {
 	w.MustApply(text)
 	out, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Manifest: []byte(text)})
 	if err != nil || len(out.GetDeleted()) != 2 || out.GetDeleted()[1].GetObject().GetKind() != "namespace" {
-		t.Errorf("%v, %v", out, err)
+		t.Errorf("Delete() = %v, %v; want two objects deleted, the namespace last", out, err)
 	}
 }
 
@@ -390,14 +390,14 @@ func TestWriterNameIsTokenDescription(t *testing.T) {
 	}
 	description, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "deploy", Name: "web"}})
 	if err != nil || !strings.Contains(description.GetText(), " by anna (skein scale)\n") {
-		t.Errorf("%v\n%s", err, description.GetText())
+		t.Errorf("Describe(): error %v; want the writer anna (skein scale) in:\n%s", err, description.GetText())
 	}
 }
 
-// justNow returns the text of err with its elapsed time set to 0s, which can be more on a busy
-// host.
+// justNow returns the text of err with the elapsed time replaced by 0s, because a second or more
+// may pass on a busy host.
 func justNow(err error) string {
-	return regexp.MustCompile(`set it \d+s ago`).ReplaceAllString(err.Error(), "set it 0s ago")
+	return regexp.MustCompile(`, \d+s ago`).ReplaceAllString(err.Error(), ", 0s ago")
 }
 
 func TestCronJobDryRunShowsScheduleAndWarnings(t *testing.T) {

@@ -174,7 +174,7 @@ func TestAwaitWaitsForConfigMapChange(t *testing.T) {
 func TestRollbackAppliesOnlyToItsTemplate(t *testing.T) {
 	p := apitest.NewRollout(t)
 	p.RollBack(object.ReasonRolledBack)
-	p.Web.Spec.Template.Spec.Containers[0].Image = "web:1" // as if a ConfigMap had been reverted to that of revision 1
+	p.Web.Spec.Template.Spec.Containers[0].Image = "web:1" // as if a ConfigMap had been reverted to its content in revision 1
 	p.Put(p.Web)
 	if last, _ := p.Await(&skeinv1.AwaitRequest{Object: p.Ref, TimeoutMs: 50}); last.GetExitCode() != backend.ExitPending {
 		t.Errorf("got %v, want the wait to be pending", last)

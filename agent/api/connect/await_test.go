@@ -16,7 +16,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A Revision stands in for any kind that owns Pods.
+// Await uses the Progress function of the object's kind. A Revision stands in for any kind that
+// owns Pods.
 func TestAwaitUsesKindProgress(t *testing.T) {
 	w := apitest.New(t)
 	owner := &object.Revision{ObjectMeta: metav1.ObjectMeta{Name: "db", Namespace: "default", UID: "u1"}}
@@ -44,11 +45,11 @@ func TestAwaitUsesKindProgress(t *testing.T) {
 		return s
 	}
 	if s := progress(); s.Summary != "1 of 2 ready" || s.Done || len(s.Lines) == 0 {
-		t.Errorf("one Pod not ready: got %+v", s)
+		t.Errorf("progress with one Pod not ready = %+v, want 1 of 2 ready, not done, with progress lines", s)
 	}
 	putPod(w, "db-1", 80, true, func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(owner)} })
 	if s := progress(); s.Summary != "2 of 2 ready" || !s.Done {
-		t.Errorf("both Pods ready: got %+v", s)
+		t.Errorf("progress with both Pods ready = %+v, want 2 of 2 ready and done", s)
 	}
 	k.Progress = func(object.Object, []*corev1.Pod) kind.Progress { return kind.Progress{Failure: "it gave up"} }
 	var sent []*skeinv1.AwaitResponse
@@ -57,7 +58,7 @@ func TestAwaitUsesKindProgress(t *testing.T) {
 		t.Fatal(err)
 	}
 	if last := sent[len(sent)-1]; !last.GetDone() || last.GetExitCode() != backend.ExitFailed || last.GetError() != "revision/db failed: it gave up" {
-		t.Errorf("failure: got %v", last)
+		t.Errorf("last response after a failure = %v, want done with exit code 1 and the reason", last)
 	}
 	k.Progress = func(object.Object, []*corev1.Pod) kind.Progress {
 		return kind.Progress{Failure: "it went back", RolledBack: true}

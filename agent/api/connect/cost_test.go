@@ -24,8 +24,9 @@ func deleteByPrefix(w *apitest.World, kind, prefix string) {
 	}
 }
 
-// Allocations show how many objects were read, regardless of the host's load. They are counted for
-// the whole process, so this test must not be parallel.
+// The test uses the number of allocations as a measure of how many objects were read, because it
+// does not depend on the host's load. Allocations are counted for the whole process, so this test
+// must not be parallel.
 func TestWriteCostIsIndependentOfObjectCount(t *testing.T) {
 	apitest.ForWritableKinds(func(kind string) {
 		if testing.Short() && kind != object.KindService {
@@ -44,7 +45,8 @@ func TestWriteCostIsIndependentOfObjectCount(t *testing.T) {
 		empty := cost()
 		w.ApplyMany(t, kind, "old", 1000, 500)
 		if full := cost(); full > 2*empty {
-			t.Errorf("applying 20 objects of kind %s takes %d allocations in an empty store and %d with 1000 others", kind, empty, full)
+			t.Errorf("applying 20 objects of kind %s takes %d allocations in an empty store and %d with 1000 "+
+				"others; want at most twice as many", kind, empty, full)
 		}
 	})
 }

@@ -19,6 +19,6 @@ func TestDescribeClaimListsPods(t *testing.T) {
 	w.Put(pod)
 	text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "pvc", Name: "data"}})
 	if err != nil || !regexp.MustCompile(`Used by:? +pod/db`).MatchString(text.GetText()) {
-		t.Errorf("got description %s, %v", text.GetText(), err)
+		t.Errorf(`Describe() = %s, %v; want pod/db under "Used by"`, text.GetText(), err)
 	}
 }

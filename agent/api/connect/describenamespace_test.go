@@ -21,6 +21,6 @@ func TestDescribeNamespaceListsQuotasAndLimitRanges(t *testing.T) {
 	got, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "ns", Name: "shop"}})
 	want := regexp.MustCompile(`(?s)ResourceQuota team:\s+Request:\s+resourcequotas: 1/2\s+Limit:\s+limits.memory: 0/4Gi\s+LimitRange usual:.*Max:\s+memory: 1Gi`)
 	if err != nil || !want.MatchString(got.GetText()) {
-		t.Errorf("%v, want %s in:\n%s", err, want, got.GetText())
+		t.Errorf("Describe(): error %v; want a match for %s in:\n%s", err, want, got.GetText())
 	}
 }

@@ -76,7 +76,7 @@ func (x *explainHandler) Explain(ctx context.Context, req *skeinv1.ExplainReques
 	return out, err
 }
 
-// CheckSites checks what the requests for a URL, or for the hosts of Ingresses, depend on.
+// CheckSites checks everything that is needed to serve a URL, or the hosts of Ingresses.
 func (x *explainHandler) CheckSites(ctx context.Context, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
 	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err

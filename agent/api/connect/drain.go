@@ -24,9 +24,9 @@ import (
 )
 
 // Drain cordons a node and has its Pods replaced on other nodes. The request is stored in the Node
-// and carried out by the leader, so it survives a leader change or a client disconnect, and
-// repeating the call only follows its progress. Pods that have not moved by the deadline stay on
-// the node.
+// and carried out by the leader, so the drain survives a leader change or a client disconnect.
+// Repeating the call only follows the drain's progress. Pods that have not moved by the deadline
+// stay on the node.
 func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, stream skeinv1connect.ClusterServiceDrainServerStream) error {
 	name := req.GetNode()
 	if self, ok := strings.CutPrefix(backend.CallerFrom(ctx).Name, "root@"); req.GetShutdown() && backend.CallerFrom(ctx).Local && ok && (name == "" || name == self) {
@@ -83,21 +83,22 @@ func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, s
 }
 
 // drainGrace extends the leader's deadline beyond the caller's, so that the caller can still report
-// why Pods remain.
+// why Pods remain on the node.
 const drainGrace = 2 * time.Second
 
 // hasOtherNode reports whether any other node accepts Pods.
 func (s *Server) hasOtherNode(name string) bool {
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		if n, err := object.Decode[corev1.Node](row); err == nil && n.Name != name && core.NodeStatus(n) == "Ready" && s.unfit(n.Name) == 0 {
+		if n, err := object.Decode[corev1.Node](row); err == nil && n.Name != name && core.NodeStatus(n) == "Ready" && s.drainPenalty(n.Name) == 0 {
 			return true
 		}
 	}
 	return false
 }
 
-// checkAllManaged returns an error if the node runs a Pod that no controller would recreate. A Pod
-// that moves with its volumes is recreated.
+// checkAllManaged returns an error if the node runs a Pod that no controller would recreate. If
+// volumes is set, a Pod that moves together with its volumes is accepted, because the move
+// recreates it.
 func (c *ClusterHandler) checkAllManaged(node string, volumes bool) error { //nolint:revive // volumes mirrors the request
 	pods, err := c.Pods("", object.NodeIndex(node), nil)
 	if err != nil {
@@ -121,7 +122,7 @@ func (s *Server) transferLeadership(ctx context.Context) string {
 		return ""
 	}
 	health := s.Cfg.Peers.Health()
-	slices.SortStableFunc(members, func(a, b consensus.Member) int { return s.unfit(a.Name) - s.unfit(b.Name) })
+	slices.SortStableFunc(members, func(a, b consensus.Member) int { return s.drainPenalty(a.Name) - s.drainPenalty(b.Name) })
 	for _, m := range members {
 		if !m.Voter || m.Name == s.Cfg.Name || health[m.Name].State != "alive" || s.Diagnoser.Unresponsive(m.Name) {
 			continue
@@ -135,8 +136,9 @@ func (s *Server) transferLeadership(ctx context.Context) string {
 	return ""
 }
 
-// unfit returns 1 for a node that is cordoned or being drained, and 0 otherwise.
-func (s *Server) unfit(name string) int {
+// drainPenalty returns 1 for a node that is unknown, cordoned or being drained, and 0 otherwise.
+// Such nodes sort last as candidates for leadership.
+func (s *Server) drainPenalty(name string) int {
 	if n, ok := s.Node(name); !ok || n.Spec.Unschedulable || n.Annotations[object.AnnotationDrain] != "" {
 		return 1
 	}
@@ -154,8 +156,8 @@ type drain struct {
 	deployments      map[state.Key]cachedDeployment
 	remaining        []*corev1.Pod
 	daemonPods       int        // Pods that belong on the node, such as DaemonSet Pods
-	pinned           pinnedPods // remaining Pods that are pinned by their data
-	stuckSince       time.Time  // since when no remaining Pod can move; otherwise zero
+	pinned           pinnedPods // remaining Pods that cannot move because their data is here
+	stuckSince       time.Time  // when all remaining Pods became stuck; zero if any can move
 	reporter         *diagnose.Reporter
 }
 
@@ -295,7 +297,7 @@ func (d *drain) progress() (diagnose.Progress, error) {
 		s.Done, s.ExitCode = true, backend.ExitFailed
 		s.Error = fmt.Sprintf("node %s was uncordoned during the drain; %s on it", d.node, podsRemain(len(d.remaining)))
 	case d.request.Reason == object.ReasonShutdown && !d.stuckSince.IsZero() && (d.pinned.count() == len(d.remaining) && volumes == "" || time.Since(d.stuckSince) > stuckTimeout):
-		s.Done, s.Summary = true, fmt.Sprintf("%s on %s and will stop when it shuts down: no other node can take over", podsRemain(len(d.remaining)), d.node)
+		s.Done, s.Summary = true, fmt.Sprintf("%s on %s and will stop when the node shuts down: no other node can take over", podsRemain(len(d.remaining)), d.node)
 	case permanent == len(d.remaining) && volumes == "":
 		s.Done, s.ExitCode = true, backend.ExitUnsafe
 		s.Error = fmt.Sprintf("%s on %s, which is cordoned: %s", podsRemain(len(d.remaining)), d.node, strings.Join(append(d.pinned.reasons(d.node), blocked...), "; "))
@@ -337,8 +339,8 @@ func (d *drain) awaitsVoteTransfer() bool {
 	return eligible >= voters
 }
 
-// stuckTimeout is how long a node that is shutting down waits when none of its remaining Pods can
-// run elsewhere.
+// stuckTimeout is how long the drain of a node that is shutting down waits when none of the
+// remaining Pods can run elsewhere.
 const stuckTimeout = 3 * time.Second
 
 func podsRemain(n int) string {
@@ -348,9 +350,9 @@ func podsRemain(n int) string {
 	return fmt.Sprintf("%d Pods remain", n)
 }
 
-// blockers describes what blocks each remaining Pod, except for pinned Pods, which it records in
-// d.pinned. It also counts the Pods that are blocked permanently, and all Pods that cannot run
-// elsewhere now.
+// blockers describes what blocks each remaining Pod. Pinned Pods are recorded in d.pinned instead.
+// permanent counts the Pods that are blocked permanently, and stuck counts all Pods that cannot
+// currently run elsewhere.
 func (d *drain) blockers() (lines []string, permanent, stuck int) {
 	d.pinned = pinnedPods{}
 	for _, p := range d.remaining {
@@ -435,8 +437,8 @@ func (d *drain) timeoutResponse(s diagnose.Progress, timeout time.Duration) *ske
 	return out
 }
 
-// degradedDeployments lists the Deployments of pods that have fewer available replicas than before
-// the drain.
+// degradedDeployments lists the Deployments that own any of pods and have fewer available replicas
+// than before the drain.
 func (d *drain) degradedDeployments(pods []*corev1.Pod) ([]string, error) {
 	var out []string
 	seen := map[state.Key]bool{}

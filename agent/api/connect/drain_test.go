@@ -91,16 +91,16 @@ func TestDrain(t *testing.T) {
 	last, output, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, func() {
 		n := nodeNamed(w, "n2")
 		if l, err := core.DrainRequestOf(n); err != nil || l == nil || l.Reason != object.ReasonDrain || !n.Spec.Unschedulable || time.Until(l.Until) < 50*time.Second {
-			t.Errorf("unexpected node annotations %v", n.Annotations)
+			t.Errorf("node annotations during the drain = %v, want a drain request with a deadline, on a cordoned node", n.Annotations)
 		}
 		pod.Spec.NodeName = "n1"
 		w.Put(pod)
 	})
 	if err != nil || last.GetExitCode() != 0 || !strings.Contains(output, "pod/web-1 evicted") {
-		t.Errorf("got %v, %v after output\n%s", last, err, output)
+		t.Errorf("Drain() = %v, %v; want exit code 0 and the eviction of web-1 in the output:\n%s", last, err, output)
 	}
 	if n := nodeNamed(w, "n2"); n.Annotations[object.AnnotationDrain] != "" || !n.Spec.Unschedulable {
-		t.Errorf("after the drain: annotations %v, cordoned %t", n.Annotations, n.Spec.Unschedulable)
+		t.Errorf("after the drain: annotations %v, cordoned %t; want no drain request and a cordoned node", n.Annotations, n.Spec.Unschedulable)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestDrainReportsBlockers(t *testing.T) {
 				t.Errorf("got %v, %v, want exit code %d and %q", last, err, tt.exit, tt.wantErr)
 			}
 			if n := nodeNamed(w, "n2"); n.Annotations[object.AnnotationDrain] != "" || !n.Spec.Unschedulable {
-				t.Errorf("after the drain: annotations %v, cordoned %t", n.Annotations, n.Spec.Unschedulable)
+				t.Errorf("after the drain: annotations %v, cordoned %t; want no drain request and a cordoned node", n.Annotations, n.Spec.Unschedulable)
 			}
 		})
 	}
@@ -163,7 +163,7 @@ func TestUncordonEndsDrain(t *testing.T) {
 		w.Put(n)
 	})
 	if err != nil || last.GetExitCode() != backend.ExitFailed || !strings.Contains(last.GetError(), "was uncordoned during the drain") {
-		t.Errorf("got %v, %v", last, err)
+		t.Errorf("Drain() = %v, %v; want exit code 1 and an error about the uncordon", last, err)
 	}
 }
 
@@ -177,12 +177,12 @@ func TestDrainUnmanagedPodsRequiresForce(t *testing.T) {
 	}
 	last, _, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000, Force: true}, func() {
 		if l, err := core.DrainRequestOf(nodeNamed(w, "n2")); err != nil || !l.Force {
-			t.Errorf("got drain request %v, %v", l, err)
+			t.Errorf("drain request = %v, %v; want one with Force set", l, err)
 		}
 		pod.Status.Phase = corev1.PodSucceeded // finished Pods may stay, so that their result can be read
 		w.Put(pod)
 	})
 	if err != nil || last.GetExitCode() != 0 {
-		t.Errorf("got %v, %v", last, err)
+		t.Errorf("forced Drain() = %v, %v; want exit code 0", last, err)
 	}
 }

@@ -37,16 +37,16 @@ func TestEndpointsAreComputedOnRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		if rows := table.GetTable().GetRows(); len(rows) != 1 || rows[0].GetCells()[1] != "10.64.0.4:8080" {
-			t.Errorf("table for %q: got %v", name, rows)
+			t.Errorf("table for %q = %v, want one row with only the ready address", name, rows)
 		}
 	}
 	doc, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "ep", Name: "web", Format: skeinv1.Format_FORMAT_YAML})
 	if err != nil || !strings.Contains(string(doc.GetDocument()), "notReadyAddresses:") || !strings.Contains(string(doc.GetDocument()), "name: web-a") {
-		t.Errorf("got %v and manifest\n%s", err, doc.GetDocument())
+		t.Errorf("Get() as YAML: error %v; want notReadyAddresses and web-a in:\n%s", err, doc.GetDocument())
 	}
 	text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "endpoints", Name: "web"}})
 	if err != nil || !strings.Contains(text.GetText(), "web-a") {
-		t.Errorf("got %v and description\n%s", err, text.GetText())
+		t.Errorf("Describe(): error %v; want web-a in:\n%s", err, text.GetText())
 	}
 	if n := len(w.Consensus.Store().List(object.KindEndpoints, "", "")); n != 0 {
 		t.Errorf("%d Endpoints are stored, want 0", n)

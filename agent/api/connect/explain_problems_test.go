@@ -65,7 +65,7 @@ func TestExplainReportsCurrentControllerFailure(t *testing.T) {
 		})
 		text, err := p.Explain("deploy", "web")
 		if err != nil || strings.Contains(text, "too many bytes") != step.want || strings.Contains(text, "No problems found") == step.want {
-			t.Errorf("after %+v: got %v and\n%s", step, err, text)
+			t.Errorf("explain after %+v: error %v; want the failure reported only while it is current:\n%s", step, err, text)
 		}
 	}
 }

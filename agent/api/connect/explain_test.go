@@ -56,7 +56,7 @@ func TestExplainUsesPodRecord(t *testing.T) {
 	wantExplanation(w, "pod", "unwritten", "pod/unwritten is running on n1")
 }
 
-// The size of a record from a node is limited.
+// Explain limits the size of the Pod record that it accepts from a node.
 func TestOversizedRecordIsOmitted(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Records = fakeRecords{"u-web": `{"runs":{"c":[{"output":["` + strings.Repeat("x", diagnose.MaxRecord) + `"]}]}}`}
@@ -144,7 +144,7 @@ func TestExplainJSONAndUnsupportedKind(t *testing.T) {
 	}
 	var explanation printer.Explanation
 	if err := json.Unmarshal(out.GetJson(), &explanation); err != nil || explanation.Object != "node/n1" {
-		t.Errorf("%s: %v", out.GetJson(), err)
+		t.Errorf("Explain() as JSON = %s, decode error %v; want the object node/n1", out.GetJson(), err)
 	}
 	_, err = w.Explain("namespace", "default")
 	apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)

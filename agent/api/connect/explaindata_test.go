@@ -39,14 +39,14 @@ func TestExplainSuggestsUndelete(t *testing.T) {
 	w.Put(deploy)
 	const undelete = "skein volume undelete data -n default"
 	if text, err := w.Explain("pod", "db"); err != nil || strings.Contains(text, "undelete") {
-		t.Errorf("without retained data: %s, %v", text, err)
+		t.Errorf("explain without retained data = %s, %v; want no suggestion to undelete", text, err)
 	}
 	metav1.SetMetaDataAnnotation(&v.ObjectMeta, storage.AnnotationKeptUntil, time.Now().Add(time.Hour).UTC().Format(time.RFC3339))
 	w.Put(v)
 	for _, kind := range []string{"pod", "deployment"} {
 		text, err := w.Explain(kind, "db")
 		if text = strings.Join(strings.Fields(text), " "); err != nil || !strings.Contains(text, undelete) {
-			t.Errorf("%s: %s, %v", kind, text, err)
+			t.Errorf("explain %s = %s, %v; want a suggestion to undelete", kind, text, err)
 		}
 	}
 }

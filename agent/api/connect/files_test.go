@@ -22,14 +22,14 @@ func TestManifestInsideProseFilePrunesNothing(t *testing.T) {
 	}
 	text, starts = text+"---\n"+files[2], append(starts, 9)
 	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop"}, text); err == nil {
-		t.Errorf("sent as one file: %s", got)
+		t.Errorf("apply without FileLines = %s, want an error", got)
 	}
 	got, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop", FileLines: starts}, text)
 	if want := "configmap/a unchanged, configmap/b unchanged, configmap/mail created"; err != nil || got != want {
 		t.Errorf("got %s, %v\nwant %s", got, err, want)
 	}
 	if got, _, err := applyAll(w, &skeinv1.ApplyRequest{PruneSelector: "app=shop", FileLines: append(starts, 17)}, text+"---\n"+"kind: {\n"); err == nil {
-		t.Errorf("with a broken file: %s", got)
+		t.Errorf("apply with a broken file = %s, want an error", got)
 	}
 }
 
@@ -41,15 +41,15 @@ func TestEnforceNamespace(t *testing.T) {
 	const want = `the namespace from the provided object "default" does not match the namespace "staging"`
 	_, _, err := applyAll(w, &skeinv1.ApplyRequest{Namespace: "staging", EnforceNamespace: true}, shopMap("a")+"---\n"+named)
 	if err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("apply: got %v", err)
+		t.Errorf("Apply() = %v, want a namespace mismatch", err)
 	}
 	_, err = w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Manifest: []byte(named), Namespace: "staging", EnforceNamespace: true, KeepGoing: true})
 	if err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("delete: got %v", err)
+		t.Errorf("Delete() = %v, want a namespace mismatch", err)
 	}
 	for text, namespace := range map[string]string{named: "default", shopMap("a") + "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: staging}\n": "staging"} {
 		if _, _, err := applyAll(w, &skeinv1.ApplyRequest{Namespace: namespace, EnforceNamespace: true}, text); err != nil {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("apply of %s in a matching namespace: %v", text, err)
 		}
 	}
 	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{Namespace: "staging"}, named); err != nil {
@@ -84,6 +84,6 @@ func TestDeleteKeepGoing(t *testing.T) {
 	}
 	w.MustApply(shopMap("a"))
 	if _, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: refs("cm/ghost", "cm/a")}); err == nil {
-		t.Error("without KeepGoing: got no error")
+		t.Error("Delete() of a missing object without KeepGoing succeeded, want an error")
 	}
 }

@@ -68,8 +68,8 @@ func (sel *selection) matches(row *state.Row) bool {
 	return sel.req.GetFieldSelector() == "" || sel.fields(row)
 }
 
-// withoutCopies removes the revisions' copies of ConfigMaps and Secrets, if the request asks for
-// that and names no object.
+// withoutCopies filters out the copies of ConfigMaps and Secrets that belong to revisions, if the
+// request sets WithoutCopies and does not name an object.
 func (sel *selection) withoutCopies(rows []*state.Row) []*state.Row {
 	if !sel.req.GetWithoutCopies() || sel.name != "" || sel.kind.Name != object.KindConfigMap && sel.kind.Name != object.KindSecret {
 		return rows

@@ -27,7 +27,7 @@ func TestReadOnlyVoterDoesNotCount(t *testing.T) {
 	n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: core.NodeDiskReadOnly, Status: corev1.ConditionTrue})
 	w.Put(n)
 	if text := statusText(w); !strings.Contains(text, "tolerates no further failures; n1: its disk is read-only") {
-		t.Errorf("unexpected status:\n%s", text)
+		t.Errorf("want status to report the read-only disk of n1:\n%s", text)
 	}
 }
 
@@ -41,8 +41,8 @@ func (threeUp) Health() map[string]backend.Health {
 
 func (threeUp) Votes(string) bool { return true }
 
-// threeVoters returns a cluster in which n3 last responded to the leader at answered. If reason is
-// set, n3 has a DiskSlow condition with that reason.
+// threeVoters returns a cluster of three voters. answered is the time at which n3 last responded to
+// the leader. If reason is set, n3 has a DiskSlow condition with that reason.
 func threeVoters(t *testing.T, answered time.Time, reason string) *apitest.World {
 	t.Helper()
 	w := apitest.Start(t)
@@ -102,7 +102,7 @@ func TestStatusWithoutLeaderNamesHungDisk(t *testing.T) {
 	w := threeVoters(t, time.Time{}, core.ReasonDiskHangs)
 	w.Consensus.SetLeader("")
 	if text := statusText(w); !strings.Contains(text, "(no quorum: too few voters are reachable and able to write; n3: its disk is hung)") {
-		t.Errorf("unexpected status:\n%s", text)
+		t.Errorf("want status to report the lost quorum and the hung disk of n3:\n%s", text)
 	}
 }
 
@@ -113,7 +113,7 @@ func TestRemoveOnlyVoterFails(t *testing.T) {
 		t.Helper()
 		_, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n1", Force: true})
 		if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), want) || !strings.Contains(info.GetHint(), hint) {
-			t.Errorf("got %v with hint %q", err, info.GetHint())
+			t.Errorf("RemoveNode() = %v with hint %q; want an error containing %q and a hint containing %q", err, info.GetHint(), want, hint)
 		}
 	}
 	remove("the only node in the cluster", "skeind cleanup")
@@ -127,11 +127,11 @@ func TestTerminatingPodOnLostNode(t *testing.T) {
 	now := metav1.Now()
 	putWebPod(w, "db-0", func(p *corev1.Pod) { p.Spec.NodeName, p.DeletionTimestamp = "n2", &now })
 	if text := statusText(w); !strings.Contains(text, "pod default/db-0 is terminating: its node n2 is lost") {
-		t.Errorf("unexpected status:\n%s", text)
+		t.Errorf("want status to report that the node of the terminating Pod is lost:\n%s", text)
 	}
 	_, lines := w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "pod", Name: "db-0"}, Gone: true, TimeoutMs: 50})
 	if text := strings.Join(lines, "\n"); !strings.Contains(text, "pod/db-0 is still terminating: its node n2 is lost") {
-		t.Errorf("got Await output %q", text)
+		t.Errorf("Await() printed %q, want it to report the lost node", text)
 	}
 }
 
@@ -148,7 +148,7 @@ func TestStatusReportsVolumeRemains(t *testing.T) {
 	w.Put(v)
 	w.Put(claim)
 	if text := statusText(w); !strings.Contains(text, `save that data with "skein volume backup data FILE -n default --remains n2"`) {
-		t.Errorf("unexpected status:\n%s", text)
+		t.Errorf("want status to suggest saving the leftover data on n2:\n%s", text)
 	}
 }
 

@@ -15,8 +15,9 @@ import (
 // removalCopyTimeout limits how long the removal of a node waits for its images to be copied.
 const removalCopyTimeout = 20 * time.Second
 
-// saveImages copies the pushed images that only the node to be removed has. If that fails, it refuses
-// the removal; with force it returns a line that names the lost images instead.
+// saveImages copies to other nodes the pushed images that exist only on the node being removed. If
+// copying fails, it refuses the removal. If the request is forced, it instead returns a line that
+// names the lost images.
 func (c *ClusterHandler) saveImages(ctx context.Context, req *skeinv1.RemoveNodeRequest) (lost string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, removalCopyTimeout)
 	defer cancel()
@@ -25,14 +26,15 @@ func (c *ClusterHandler) saveImages(ctx context.Context, req *skeinv1.RemoveNode
 	case err != nil || len(remaining) == 0:
 		return "", err
 	case req.GetForce():
-		return "\nwarning: it had the only reachable copy of these pushed images; push them again: " + imagecopies.References(remaining), nil
+		return "\nwarning: the node had the only reachable copy of these pushed images; push them again: " + imagecopies.References(remaining), nil
 	}
 	return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe,
-		"push the images again or delete them with \"skein image rm\"; --force removes the node and loses them",
+		`push the images again or delete them with "skein image rm"; --force removes the node and loses the images`,
 		"node %s has the only copy of pushed images: %s (%s); nothing was changed", req.GetNode(), imagecopies.References(remaining), reason)
 }
 
-// copyImages copies the pushed images that only the drained node has, and reports the result.
+// copyImages copies to other nodes the pushed images that exist only on the drained node, and
+// reports the result.
 func (d *drain) copyImages(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -16,7 +16,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// imageOnlyOnN2 returns a cluster of the leader n1 and n2, which has the only copy of app:1.
+// imageOnlyOnN2 returns a cluster of two nodes: the leader n1, and n2, which has the only copy of
+// app:1.
 func imageOnlyOnN2(t *testing.T, n2Ready corev1.ConditionStatus) *apitest.World {
 	w := apitest.New(t)
 	w.Put(&object.Image{

@@ -65,7 +65,7 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 	for _, row := range c.Cfg.Consensus.Store().List(object.KindPod, "", object.NodeIndex(name)) {
 		pod, err := object.Decode[corev1.Pod](row)
 		if err == nil && core.Exclusive(pod.Annotations) {
-			continue // the leader waits for its lease to expire
+			continue // the leader waits for the Pod's lease to expire
 		}
 		txn.Ops = append(txn.Ops, object.Delete(row.Key, row.Version))
 	}
@@ -100,8 +100,8 @@ func (c *ClusterHandler) fewNodesWarning() string {
 	return "\nonly " + backend.Plural(remaining, "node") + " left; the cluster cannot tolerate a voter failure until it has three again"
 }
 
-// removeLeaderError explains how to remove the node that is the leader. If it is the only voter,
-// another node must take over first, or the cluster could no longer commit changes.
+// removeLeaderError explains how to remove the node that is the leader. If that node is the only
+// voter, another node must take over first, or the cluster could no longer commit changes.
 func (c *ClusterHandler) removeLeaderError(name string, otherVoters bool) error { //nolint:revive // otherVoters is data, not a mode flag
 	hint, text := "stop its agent first, so that another node becomes the leader", "node %s is the leader; nothing was changed"
 	switch nodes := len(c.Cfg.Consensus.Store().List(object.KindNode, "", "")); {

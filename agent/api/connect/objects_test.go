@@ -21,7 +21,7 @@ func TestSelectNodesByLeaderLabel(t *testing.T) {
 	for selector, want := range map[string]string{"skein.dev/leader=true": "node/n1\n", "!skein.dev/leader": ""} {
 		got, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "nodes", LabelSelector: selector, Format: skeinv1.Format_FORMAT_NAME})
 		if err != nil || string(got.GetDocument()) != want {
-			t.Errorf("%s: %v, %q, want %q", selector, err, got.GetDocument(), want)
+			t.Errorf("Get() with selector %s: got error %v and %q, want %q", selector, err, got.GetDocument(), want)
 		}
 	}
 }
@@ -85,7 +85,7 @@ func TestUnconfirmedLeaderReportsAge(t *testing.T) {
 			t.Fatal(err)
 		}
 		if stale := out.GetAgeMs() != 0; stale != noQuorum {
-			t.Errorf("confirmed = %v: got age %d ms", !noQuorum, out.GetAgeMs())
+			t.Errorf("leadership confirmed = %v: got age %d ms, want 0 only if confirmed", !noQuorum, out.GetAgeMs())
 		}
 	}
 }
@@ -113,7 +113,7 @@ func TestDeleteDeploymentCascades(t *testing.T) {
 	}
 	for _, kind := range []string{object.KindDeployment, object.KindRevision} {
 		if rows := w.Consensus.Store().List(kind, "", ""); len(rows) != 0 {
-			t.Errorf("%d %ss remain", len(rows), kind)
+			t.Errorf("%d %ss remain, want 0", len(rows), kind)
 		}
 	}
 	pods := w.Consensus.Store().List(object.KindPod, "", "")
@@ -196,10 +196,10 @@ func TestGetImageByReference(t *testing.T) {
 	w.Put(&object.Image{ObjectMeta: metav1.ObjectMeta{Name: object.ImageName("skein/demo:v1"), UID: "i"}, Spec: object.ImageSpec{Reference: "skein/demo:v1"}})
 	out, err := w.Root.Get(t.Context(), &skeinv1.GetRequest{Kind: "img", Name: "skein/demo:v1"})
 	if err != nil || len(out.GetTable().GetRows()) != 1 {
-		t.Errorf("get: %v, %v", out, err)
+		t.Errorf("Get() by reference = %v, %v; want one row", out, err)
 	}
 	if _, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "image", Name: "skein/demo:v1"}}); err != nil {
-		t.Errorf("describe: %v", err)
+		t.Errorf("Describe() by reference: %v", err)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestAwaitDeletionIgnoresRecreatedObject(t *testing.T) {
 	apply()
 	last, _ := w.Await(&skeinv1.AwaitRequest{Object: ref, Gone: true, Uid: deleted.GetDeleted()[0].GetUid(), TimeoutMs: 50})
 	if !last.GetDone() || last.GetExitCode() != 0 {
-		t.Errorf("waiting for the old Pod: got %v", last)
+		t.Errorf("Await() for the deletion of the old Pod = %v, want done with exit code 0", last)
 	}
 	if last, _ = w.Await(&skeinv1.AwaitRequest{Object: ref, Gone: true, TimeoutMs: 50}); last.GetExitCode() == 0 {
 		t.Error("an existing Pod was reported as deleted")

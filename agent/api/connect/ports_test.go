@@ -42,7 +42,7 @@ func TestApplyWarnsAboutUnknownTargetPort(t *testing.T) {
 		}
 		text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "service", Name: "web"}})
 		if err != nil || strings.Contains(text.GetText(), "Warnings:") != (problem != "") || !strings.Contains(text.GetText(), problem) {
-			t.Errorf("target port %s: got %v and description\n%s", target, err, text.GetText())
+			t.Errorf("target port %s: got error %v; want the description to warn only about an unknown port:\n%s", target, err, text.GetText())
 		}
 	}
 }
@@ -54,7 +54,7 @@ func TestApplyWarnsWhenDeploymentRemovesPort(t *testing.T) {
 	_, deployment, _ := strings.Cut(good, "---\n")
 	out, err := w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(strings.Replace(deployment, "name: http, ", "", 1))})
 	if err != nil || len(out.GetWarnings()) != 1 || !strings.Contains(out.GetWarnings()[0], "service/web: port 80 targets port http") {
-		t.Errorf("got %v and warnings %q", err, out.GetWarnings())
+		t.Errorf("Apply(): got error %v and warnings %q; want one warning about the Service's port", err, out.GetWarnings())
 	}
 }
 

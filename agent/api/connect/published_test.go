@@ -29,7 +29,8 @@ spec:
 {apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: nowhere}}
 `
 
-// The manifest has both errors that the parser finds and errors that depend on the cluster's state.
+// The manifest has two types of errors: those that the parser finds, and those that depend on the
+// cluster's state.
 func TestApplyReportsAllErrorsAtOnce(t *testing.T) {
 	w := apitest.New(t)
 	before := w.Consensus.Store().Index()
@@ -51,7 +52,7 @@ func TestApplyAllowUnsupported(t *testing.T) {
 	text := monitorManifest[:strings.LastIndex(monitorManifest, "---")]
 	result, out, err := applyAll(w, &skeinv1.ApplyRequest{AllowUnsupported: true}, text)
 	if err != nil || result != "daemonset/monitor created" {
-		t.Fatalf("got %q, %v", result, err)
+		t.Fatalf("apply with AllowUnsupported = %q, %v; want daemonset/monitor created", result, err)
 	}
 	warnings := strings.Join(out.GetWarnings(), "\n")
 	for _, want := range []string{"m was skipped", "spec.schedulerName: is not supported and was skipped"} {
@@ -70,9 +71,9 @@ func TestOneBadFieldRejectsWholeManifest(t *testing.T) {
 	before := w.Consensus.Store().Index()
 	_, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(text.String(), "{name: c700}, data", "{name: c700}, dta", 1))
 	if err == nil || !strings.Contains(err.Error(), `t.yaml:1402: configmap "c700": dta: unknown field; did you mean data?`) || w.Consensus.Store().Index() != before {
-		t.Errorf("store index went from %d to %d; error: %v", before, w.Consensus.Store().Index(), err)
+		t.Errorf("store index went from %d to %d with error %v; want no write and an error that names the bad field", before, w.Consensus.Store().Index(), err)
 	}
 	if _, out, err := applyAll(w, &skeinv1.ApplyRequest{}, text.String()); err != nil || len(out.GetApplied()) != 1000 {
-		t.Errorf("without the bad field: %d applied, %v", len(out.GetApplied()), err)
+		t.Errorf("apply without the bad field: got %d objects, %v; want 1000", len(out.GetApplied()), err)
 	}
 }

@@ -45,10 +45,10 @@ func TestGetOutputCanBeReapplied(t *testing.T) {
 	}
 	got, out, err := applyAll(w, &skeinv1.ApplyRequest{}, backup)
 	if err != nil || got != "configmap/a created" {
-		t.Errorf("got %s, %v\n%s", got, err, backup)
+		t.Errorf("reapply = %s, %v; want only configmap/a created from:\n%s", got, err, backup)
 	}
 	if all := out.GetWarnings(); len(all) != 1 || !strings.Contains(all[0], "that Deployments manage (3)") {
-		t.Errorf("warnings: %q", all)
+		t.Errorf("got warnings %q, want one about the 3 skipped objects", all)
 	}
 	if _, _, err := applyAll(w, &skeinv1.ApplyRequest{}, strings.Replace(shopMap("b"), "app: shop", "skein.dev/copy: 'true'", 1)); err == nil {
 		t.Error("the copy label was accepted outside a List")

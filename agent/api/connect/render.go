@@ -142,11 +142,11 @@ func (s *Server) changedDocument(ctx context.Context, sel *selection, row *state
 	return doc, err
 }
 
-// CompressMinBytes is the size from which responses to clients are compressed.
+// CompressMinBytes is the minimum size at which responses to clients are compressed.
 const CompressMinBytes = 4 << 10
 
-// compressor compresses responses to clients. That costs more than rendering them, so it uses the
-// fastest level and the renderer's slots.
+// compressor compresses responses to clients. Compressing costs more CPU than rendering, so
+// compressor uses the fastest level and shares the renderer's slots.
 type compressor struct {
 	*connectgzip.Compressor
 	renderer *renderer
@@ -156,8 +156,8 @@ func (s *Server) Compressor() connect.Compressor {
 	return compressor{connectgzip.New(connectgzip.WithLevel(gzip.BestSpeed)), s.renderer}
 }
 
-// Compress holds a slot until the writer is closed. Connect writes a complete message and closes it
-// immediately.
+// Compress holds a slot until the returned writer is closed. This is brief, because Connect writes
+// one complete message and then closes the writer.
 func (p compressor) Compress(dst io.Writer) (io.WriteCloser, error) {
 	p.renderer.Slots <- struct{}{}
 	w, err := p.Compressor.Compress(dst)

@@ -31,14 +31,14 @@ func TestChangeIsRenderedOnce(t *testing.T) {
 					return fmt.Sprint("version ", version), nil
 				})
 				if err != nil || got != fmt.Sprint("version ", version) {
-					t.Errorf("got %q, %v", got, err)
+					t.Errorf("Once() = %q, %v; want the rendering of the requested version", got, err)
 				}
 			})
 		}
 	}
 	watchers.Wait()
 	if renders.Load() != 3 || int(peak.Load()) > cap(r.Slots) {
-		t.Errorf("3 changes were rendered %d times, %d at once (limit %d)", renders.Load(), peak.Load(), cap(r.Slots))
+		t.Errorf("3 changes were rendered %d times, %d at once; want 3 times and at most %d at once", renders.Load(), peak.Load(), cap(r.Slots))
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	for range cap(r.Slots) {
@@ -46,7 +46,7 @@ func TestChangeIsRenderedOnce(t *testing.T) {
 	}
 	cancel()
 	if err := r.Do(ctx, func() error { return nil }); err == nil {
-		t.Error("rendered for a canceled caller")
+		t.Error("Do() with a canceled context and no free slot succeeded, want an error")
 	}
 }
 
@@ -74,7 +74,7 @@ func TestWatchersGetTheirOwnFormat(t *testing.T) {
 			case i%3 == 2 && len(msg.GetDocument()) < 100_000:
 				t.Errorf("the document has only %d bytes", len(msg.GetDocument()))
 			case i%3 < 2 && (len(rows) != 1 || len(rows[0].GetCells()) != len(msg.GetTable().GetColumns()) || strings.Contains(strings.Join(rows[0].GetCells(), " "), "app=web") != (i%3 == 1)):
-				t.Errorf("labels %t: %v", i%3 == 1, msg.GetTable())
+				t.Errorf("ShowLabels = %t: got table %v, want one row with labels only on request", i%3 == 1, msg.GetTable())
 			}
 		})
 	}

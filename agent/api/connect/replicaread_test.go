@@ -155,7 +155,7 @@ func TestSilentNodesAreNamedWithoutLeader(t *testing.T) {
 		}
 		const silent = "no contact with n9"
 		if !strings.Contains(status.GetText(), ready) || strings.Contains(status.GetText(), silent) != (leader == "") || strings.Contains(pods.GetNote(), silent) != (leader == "") {
-			t.Errorf("leader %q: got note %q and status\n%s", leader, pods.GetNote(), status.GetText())
+			t.Errorf("leader %q: want n9 named as unreachable only without a leader; got note %q and status\n%s", leader, pods.GetNote(), status.GetText())
 		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// unsealSecrets decrypts Secrets that will be rendered as documents, which requires the edit role.
-// Tables and descriptions never show Secret values. Only administrators may read the Secrets of the
-// system namespace; lists across all namespaces omit them for other users.
+// unsealSecrets decrypts Secrets that will be rendered as documents. Reading them requires the edit
+// role. Tables and descriptions never show Secret values. Only administrators may read the Secrets
+// of the system namespace; for other users, lists across all namespaces omit those Secrets.
 func (s *Server) unsealSecrets(ctx context.Context, sel *selection, rows []*state.Row) ([]*state.Row, error) {
 	if sel.kind.Name != object.KindSecret || isTable(sel.req.GetFormat()) || sel.req.GetFormat() == skeinv1.Format_FORMAT_NAME {
 		return rows, nil

@@ -36,7 +36,7 @@ func TestSecretValuesRequireEditRole(t *testing.T) {
 	}
 	row, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
 	if !ok || bytes.Contains(row.Body, []byte(apitest.SecretValue)) || bytes.Contains(row.Body, []byte(canary64)) {
-		t.Fatalf("stored: %v %s", ok, row.Body)
+		t.Fatalf("stored Secret: exists = %v, body %s; want it to exist without the plaintext value", ok, row.Body)
 	}
 	reapplied, err := w.Apply(apitest.SecretManifest)
 	if err != nil || reapplied.GetApplied()[0].GetAction() != manifest.Unchanged {
@@ -58,19 +58,19 @@ func TestSecretValuesRequireEditRole(t *testing.T) {
 				continue
 			}
 			if err != nil || !strings.Contains(string(got.GetDocument()), canary64) {
-				t.Errorf("%s as %s: %s, %v", f, role, got.GetDocument(), err)
+				t.Errorf("Get() in format %s as %s = %s, %v; want the Secret's value", f, role, got.GetDocument(), err)
 			}
 			if werr != nil || !strings.Contains(string(seen.GetDocument()), canary64) {
-				t.Errorf("watch of %s as %s: %s, %v", f, role, seen.GetDocument(), werr)
+				t.Errorf("Watch() in format %s as %s = %s, %v; want the Secret's value", f, role, seen.GetDocument(), werr)
 			}
 		}
 		table, err := c.Get(t.Context(), &skeinv1.GetRequest{Kind: "secrets", Format: skeinv1.Format_FORMAT_WIDE})
 		if err != nil || strings.Contains(table.String(), apitest.SecretValue) || len(table.GetTable().GetRows()) != 1 {
-			t.Errorf("table as %s: %v, %v", role, table, err)
+			t.Errorf("table as %s = %v, %v; want one row without the Secret's value", role, table, err)
 		}
 		description, err := c.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "secret", Name: "db"}})
 		if err != nil || strings.Contains(description.GetText(), apitest.SecretValue) || !strings.Contains(description.GetText(), "password: 19 bytes") {
-			t.Errorf("description as %s: %s, %v", role, description.GetText(), err)
+			t.Errorf("Describe() as %s = %s, %v; want the size of the Secret's value but not the value", role, description.GetText(), err)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func TestPatchedSecretIsEncrypted(t *testing.T) {
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
 	s, err := object.OpenSecret(row, apitest.Vault{})
 	if err != nil || string(s.Data["token"]) != other || string(s.Data["password"]) != apitest.SecretValue || bytes.Contains(row.Body, []byte(other)) {
-		t.Errorf("got %v, %v", s, err)
+		t.Errorf("OpenSecret() = %v, %v; want both values, stored encrypted", s, err)
 	}
 }
 
@@ -111,7 +111,7 @@ func TestNamespacePoliciesRequireAdmin(t *testing.T) {
 		_, err := edit.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: more, annotations: {" + value + "}}\n")})
 		apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
 	}
-	// Nor may an editor extend an existing policy.
+	// An editor may not extend an existing policy either.
 	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: more, annotations: {skein.dev/capabilities: NET_ADMIN}}\n"); err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +136,7 @@ func TestNamespacePoliciesGateHostAccess(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := w.Apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: bad, annotations: {skein.dev/capabilities: \"CAP_NET_ADMIN\"}}\n"); err == nil || !strings.Contains(err.Error(), "NET_ADMIN") {
-		t.Errorf("capability with CAP_ prefix: got %v", err)
+		t.Errorf("Apply() of a capability with the CAP_ prefix = %v, want an error that names NET_ADMIN", err)
 	}
 	for name, tt := range map[string]struct{ manifest, want string }{
 		"elsewhere":                     {pod("default", privileged), "spec.containers[0].securityContext.privileged"},
@@ -174,7 +174,7 @@ func TestNewKindsRequireFormatUpgrade(t *testing.T) {
 	_, err := w.Apply(apitest.SecretManifest)
 	info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
 	if !strings.Contains(err.Error(), "the kind Secret") || info.GetHint() == "" {
-		t.Errorf("got %v (%s)", err, info.GetHint())
+		t.Errorf(`Apply() = %v with hint "%s"; want an error that names the kind, and a hint`, err, info.GetHint())
 	}
 	format = object.FormatReleased
 	if _, err := w.Apply(apitest.SecretManifest); err != nil {

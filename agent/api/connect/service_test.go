@@ -31,7 +31,8 @@ spec:
   - {name: dns, port: 53, protocol: UDP}
 `
 
-// putPod stores a Pod of the Service web, with number as its port "http".
+// putPod stores a Pod that the Service web selects. number is the Pod's container port named
+// "http".
 func putPod(w *apitest.World, name string, number int32, ready bool, change func(*corev1.Pod)) {
 	w.T.Helper()
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("u-" + name), Labels: map[string]string{"app": "web"}}}
@@ -79,7 +80,7 @@ func TestForwardToServicePicksReadyPod(t *testing.T) {
 		found[got] = true
 	}
 	if len(found) != 2 || !found["old:8080"] || !found["new:9090"] {
-		t.Errorf("named target port: got %v", found)
+		t.Errorf("targets for a named target port = %v, want old:8080 and new:9090", found)
 	}
 	clear(found)
 	for range 200 {
@@ -87,7 +88,7 @@ func TestForwardToServicePicksReadyPod(t *testing.T) {
 		found[got] = true
 	}
 	if len(found) != 3 || !found["nameless:9000"] {
-		t.Errorf("numeric target port: got %v", found)
+		t.Errorf("targets for a numeric target port = %v, want three Pods, including nameless:9000", found)
 	}
 	wantError("web", 82, connect.CodeInvalidArgument, "available ports: 80, 81")
 	wantError("web", 53, connect.CodeInvalidArgument, "available ports: 80, 81")
@@ -96,7 +97,8 @@ func TestForwardToServicePicksReadyPod(t *testing.T) {
 	wantError("bare", 81, connect.CodeFailedPrecondition, "")
 }
 
-// Await waits for a Service's address, and for an endpoint if it has Pods.
+// Await waits until a Service has an address and, if the Service selects any Pods, a ready
+// endpoint.
 func TestAwaitService(t *testing.T) {
 	t.Parallel()
 	endpoints := func(states ...bool) *discoveryv1.EndpointSlice {
@@ -140,7 +142,7 @@ func TestAwaitService(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got.Done != tt.want {
-				t.Errorf("got done = %v (%s)", got.Done, got.Summary)
+				t.Errorf("got done = %v (%s), want %v", got.Done, got.Summary, tt.want)
 			}
 		})
 	}
@@ -161,7 +163,7 @@ func TestAwaitServiceWatchesEndpoints(t *testing.T) {
 		Endpoints:  []discoveryv1.Endpoint{{Addresses: []string{"10.64.0.2"}, Conditions: discoveryv1.EndpointConditions{Ready: &ready}}},
 	})
 	if last := <-done; last.GetExitCode() != 0 || !last.GetDone() || last.GetSummary() != "1 endpoint" {
-		t.Errorf("got %v", last)
+		t.Errorf("Await() = %v, want done with 1 endpoint", last)
 	}
 }
 
@@ -178,7 +180,7 @@ func TestDescribeServiceListsEndpoints(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !strings.Contains(out.GetText(), "Endpoints:    10.64.0.2:9000\n") {
-		t.Errorf("got\n%s", out.GetText())
+		t.Errorf("want the endpoint 10.64.0.2:9000 in the description:\n%s", out.GetText())
 	}
 }
 
@@ -188,6 +190,6 @@ func TestAwaitDeletionOfUndeletedObject(t *testing.T) {
 	ref := &skeinv1.ObjectRef{Kind: "deployment", Name: "web"}
 	last, _ := w.Await(&skeinv1.AwaitRequest{Object: ref, Gone: true, TimeoutMs: 100})
 	if last.GetError() != "deployment/web still exists after 100ms and is not being deleted" || last.GetSummary() != "not deleted" || last.GetExitCode() == 0 {
-		t.Errorf("got %v", last)
+		t.Errorf("Await() = %v, want an error that the Deployment is not being deleted", last)
 	}
 }

@@ -76,6 +76,6 @@ func TestStatusOmitsUnusedService(t *testing.T) {
 	w.MustApply(strings.Replace(portsManifest, "TARGET", "http", 1))
 	w.MustApply("{apiVersion: v1, kind: Service, metadata: {name: removed}, spec: {selector: {app: something-else}, ports: [{port: 80}]}}")
 	if got := statusLater(w); strings.Contains(got, "default/removed") {
-		t.Errorf("unexpected status:\n%s", got)
+		t.Errorf("want status not to mention default/removed:\n%s", got)
 	}
 }

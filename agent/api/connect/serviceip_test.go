@@ -34,12 +34,12 @@ func TestServiceAddressesAndPortsAreUnique(t *testing.T) {
 	for _, s := range w.Services() {
 		addr, err := netip.ParseAddr(s.Spec.ClusterIP)
 		if err != nil || !object.ServiceRange.Contains(addr) || len(s.Spec.ClusterIPs) != 1 {
-			t.Errorf("%s has the address %q", s.Name, s.Spec.ClusterIP)
+			t.Errorf("%s has the address %q, want exactly one address in the Service range", s.Name, s.Spec.ClusterIP)
 		}
 		keys := []string{s.Spec.ClusterIP}
 		for _, p := range s.Spec.Ports {
 			if p.NodePort < object.NodePortFirst || p.NodePort > object.NodePortLast {
-				t.Errorf("%s has the node port %d", s.Name, p.NodePort)
+				t.Errorf("%s has the node port %d, want one in the node port range", s.Name, p.NodePort)
 			}
 			keys = append(keys, fmt.Sprintf("%d/%s", p.NodePort, p.Protocol))
 		}
@@ -58,7 +58,7 @@ func TestServiceAddressesAndPortsAreUnique(t *testing.T) {
 	for _, s := range w.Services() {
 		keys := []string{s.Spec.ClusterIP, fmt.Sprintf("%d/%s", s.Spec.Ports[0].NodePort, "TCP"), fmt.Sprintf("%d/%s", s.Spec.Ports[1].NodePort, "UDP")}
 		if before[s.Name] != fmt.Sprint(keys) {
-			t.Errorf("%s had %s and has %v", s.Name, before[s.Name], keys)
+			t.Errorf("reapplying changed the address and ports of %s from %s to %v", s.Name, before[s.Name], keys)
 		}
 	}
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "one"})
@@ -67,7 +67,7 @@ func TestServiceAddressesAndPortsAreUnique(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := w.Apply(apitest.NodePortService("thief", ", clusterIP: "+one.Spec.ClusterIP)); err == nil || !strings.Contains(err.Error(), "is already used by service default/one") {
-		t.Errorf("address in use: got %v", err)
+		t.Errorf("Apply() with an address in use = %v, want an error that names its Service", err)
 	}
 }
 
@@ -78,12 +78,12 @@ func TestNodePortCannotBeAgentPort(t *testing.T) {
 	}
 	manifest := "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, nodePort: 30021}]}}"
 	if _, err := w.Apply(manifest); err == nil || !strings.Contains(err.Error(), "node port 30021/TCP is already used by node n2") {
-		t.Errorf("agent port: got %v", err)
+		t.Errorf("Apply() with an agent's port = %v, want an error that names node n2", err)
 	}
 	for _, name := range []string{"n2", "n3"} {
 		deleteByPrefix(w, object.KindNode, name)
 		if _, err := w.Apply(manifest); (err == nil) != (name == "n3") {
-			t.Errorf("after %s was removed: %v", name, err)
+			t.Errorf("Apply() after %s was removed = %v, want success only once both nodes are removed", name, err)
 		}
 	}
 }

@@ -68,7 +68,7 @@ func newSiteWorld(t *testing.T) *siteWorld {
 	return w
 }
 
-// storeSite does the work of the leader's controller.
+// storeSite stores the Site for shop.test, as the leader's controller would.
 func (w *siteWorld) storeSite() {
 	spec, _ := sites.New(w.Consensus.Store(), nil, time.Now()).Site("shop.test")
 	w.Put(&ingress.Site{ObjectMeta: metav1.ObjectMeta{Name: "shop.test", UID: "site"}, Spec: *spec})
@@ -181,7 +181,7 @@ func TestCheckSites(t *testing.T) {
 				t.Errorf("got %q with the hint %q, want %q and %q", got, hint, tt.want, tt.hint)
 			}
 			if tt.want == "" && (!strings.HasPrefix(report.GetUrl(), "https://shop.test/app") || len(report.GetResolved()) != 1) {
-				t.Errorf("report = %v", report)
+				t.Errorf("report = %v, want the site's URL and one resolved address", report)
 			}
 		})
 	}
@@ -196,11 +196,11 @@ func TestListRouters(t *testing.T) {
 		t.Fatal(err)
 	}
 	if r := resp.GetRouters()[0]; resp.GetSites() != 1 || r.GetConnections() != 2 || r.GetRequests() != 9 || r.GetErrors() != 3 || len(r.GetListeners()) != 2 {
-		t.Errorf("got %v", resp)
+		t.Errorf("ListRouters() = %v, want 1 site, 2 connections, 9 requests, 3 errors and 2 listeners", resp)
 	}
 	w.Backend.Cfg.Format = func() uint32 { return ingress.Format - 1 }
 	if _, err := client.ListRouters(t.Context(), &skeinv1.ListRoutersRequest{}); err == nil || !strings.Contains(err.Error(), "older version") {
-		t.Errorf("with an older node: %v", err)
+		t.Errorf("ListRouters() with an older node = %v, want an error about the older version", err)
 	}
 }
 

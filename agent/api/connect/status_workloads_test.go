@@ -20,7 +20,7 @@ func inDefault(name string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)}
 }
 
-// readyPods stores an object with ready Pods on n1, and returns them.
+// readyPods stores owner together with n ready Pods on n1, and returns the Pods.
 func readyPods(w *apitest.World, owner object.Object, n int) (out []*corev1.Pod) {
 	w.T.Helper()
 	w.Put(owner)
@@ -149,6 +149,6 @@ func TestApplyWarnsAboutIneffectiveFields(t *testing.T) {
 func TestMilliByteMemoryLimitIsRejected(t *testing.T) {
 	_, err := apitest.New(t).Apply("{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: c, image: i, resources: {limits: {memory: 256m}}}]}}")
 	if got := apitest.Hint(err); !strings.Contains(got, "the suffix m means thousandths of a byte; use 256Mi") {
-		t.Errorf("got %v, with the hint %q", err, got)
+		t.Errorf("Apply() = %v with hint %q; want a hint about the suffix m", err, got)
 	}
 }

@@ -24,8 +24,8 @@ func statusText(w *apitest.World) string {
 	return out.GetText()
 }
 
-// putRevisionPod stores a Pod of a revision whose one container is waiting for waitReason, or is
-// ready if that is empty.
+// putRevisionPod stores a Pod that belongs to rev. The Pod's only container is waiting for
+// waitReason, or is ready if waitReason is empty.
 func putRevisionPod(w *apitest.World, rev *object.Revision, name, waitReason string) {
 	w.T.Helper()
 	p := &corev1.Pod{
@@ -70,13 +70,13 @@ func TestStatusReportsStuckRollout(t *testing.T) {
 				want = "deployment default/web: rollout is stuck; new-a: container web has exited once, most recently with exit code 1 (Error)"
 			}
 			if strings.Contains(got, want) != stuck || strings.Contains(got, "deployment default/web: ") != stuck {
-				t.Errorf("want reported = %t:\n%s", stuck, got)
+				t.Errorf("want the rollout reported as stuck = %t, got status:\n%s", stuck, got)
 			}
 		})
 	}
 }
 
-// setConfigMissing sets the condition with which the leader reports that it cannot create a
+// setConfigMissing sets the ConfigMissing condition, as the leader does when it cannot create a
 // revision.
 func setConfigMissing(p *apitest.Rollout, ready int32) {
 	p.Web.Generation++

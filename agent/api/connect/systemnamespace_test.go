@@ -38,10 +38,10 @@ func TestSystemNamespaceRequiresAdmin(t *testing.T) {
 	denied(editor.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "namespace", Name: "skein-system"}}}))
 	all, err := editor.Get(ctx, &skeinv1.GetRequest{Kind: "secrets", AllNamespaces: true, Format: asJSON})
 	if err != nil || strings.Contains(string(all.GetDocument()), canary64) {
-		t.Errorf("all Secrets as an editor: %s, %v", all.GetDocument(), err)
+		t.Errorf("listing all Secrets as an editor = %s, %v; want the system namespace's Secret omitted", all.GetDocument(), err)
 	}
 	if got, err := w.Root.Get(ctx, get); err != nil || !strings.Contains(string(got.GetDocument()), canary64) {
-		t.Errorf("get as an administrator: %s, %v", got.GetDocument(), err)
+		t.Errorf("Get() as an administrator = %s, %v; want the Secret's value", got.GetDocument(), err)
 	}
 }
 
@@ -64,6 +64,6 @@ func TestEditorCanOnlyRequestRenewal(t *testing.T) {
 		}
 	}
 	if _, err := editor.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{ref}}); err == nil {
-		t.Error("deleting a certificate, which holds the order counts, succeeded")
+		t.Error("an editor deleted a certificate, which would reset its order counts")
 	}
 }

@@ -27,8 +27,8 @@ const (
 	clientTTL = 365 * 24 * time.Hour
 )
 
-// CreateToken creates a token and returns it. It cannot be retrieved later, because only its hash
-// is stored.
+// CreateToken creates a token and returns it. The token cannot be retrieved later, because only its
+// hash is stored.
 func (c *ClusterHandler) CreateToken(ctx context.Context, req *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
 	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
 		return nil, err

@@ -54,7 +54,7 @@ func (c *ClusterHandler) claimDataWarning(ctx context.Context, key state.Key) st
 	}
 	for _, p := range users {
 		if p.Spec.NodeName != "" && !core.PodFinished(p) && slices.Contains(core.Claims(p), key.Name) && v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain {
-			period = "for seven days after the last Pod stops using it, such as pod/" + p.Name
+			period = "for seven days after the last Pod stops using it; it is in use by pod/" + p.Name
 			break
 		}
 	}
@@ -78,8 +78,8 @@ func (c *ClusterHandler) volumesOn(node string) ([]*corev1.PersistentVolume, err
 	return out, nil
 }
 
-// claimNames lists the first few claims of volumes. Existing claims come first, followed by one
-// entry for each name of a deleted claim.
+// claimNames lists the names of the first few claims that the volumes are bound to. Existing claims
+// come first. Deleted claims follow, with one entry per name.
 func claimNames(volumes []*corev1.PersistentVolume) string {
 	const limit = 5
 	var names, deleted []string
@@ -108,7 +108,7 @@ func claimNames(volumes []*corev1.PersistentVolume) string {
 }
 
 // loseVolumes returns operations that delete volumes whose data is lost and mark their claims as
-// Lost, so that no Pod starts with an empty volume instead.
+// Lost. This prevents a Pod from starting with a new, empty volume.
 func (c *ClusterHandler) loseVolumes(volumes []*corev1.PersistentVolume) ([]*logv1.Op, error) {
 	var ops []*logv1.Op
 	for _, v := range volumes {
@@ -134,8 +134,8 @@ func (c *ClusterHandler) loseVolumes(volumes []*corev1.PersistentVolume) ([]*log
 	return ops, nil
 }
 
-// authorizeDelete checks that the caller may delete an object. Kinds that only administrators may
-// write also require that role to delete, except for the provisioned volumes of deleted claims.
+// authorizeDelete checks that the caller may delete an object. If only administrators may write a
+// kind, only they may delete it. The exception is the provisioned volume of a deleted claim.
 func (c *ClusterHandler) authorizeDelete(ctx context.Context, kind object.Kind, namespace, name string) error {
 	if kind.Writer != object.RoleAdmin && !store.IsSystem(state.Key{Kind: kind.Name, Namespace: namespace, Name: name}) {
 		return nil

@@ -27,18 +27,18 @@ func TestRemoveNodeWithOnlyCopyOfVolume(t *testing.T) {
 	w.Put(claim)
 	_, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
 	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), "default/data") || !strings.Contains(info.GetHint(), "--volumes") {
-		t.Errorf("got %v with hint %q", err, info.GetHint())
+		t.Errorf("RemoveNode() = %v with hint %q; want the claim named and a hint about --volumes", err, info.GetHint())
 	}
 	if _, exists := w.Consensus.Store().Get(object.KeyOf(v)); !exists {
 		t.Fatal("a rejected removal deleted the volume")
 	}
 	done, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2", Volumes: true})
 	if err != nil || !strings.Contains(done.GetMessage(), "default/data") {
-		t.Fatalf("got %v, %v", done, err)
+		t.Fatalf("RemoveNode() with Volumes = %v, %v; want a message that names the lost claim", done, err)
 	}
 	row, _ := w.Consensus.Store().Get(object.KeyOf(claim))
 	if claim, err = object.Decode[corev1.PersistentVolumeClaim](row); err != nil || claim.Status.Phase != corev1.ClaimLost || claim.Spec.VolumeName == "" {
-		t.Errorf("got claim phase %s and volume %q, %v", claim.Status.Phase, claim.Spec.VolumeName, err)
+		t.Errorf("got claim phase %s and volume %q, %v; want phase Lost with the volume name kept", claim.Status.Phase, claim.Spec.VolumeName, err)
 	}
 	if _, exists := w.Consensus.Store().Get(object.KeyOf(v)); exists {
 		t.Error("the volume is still listed")
@@ -76,10 +76,10 @@ func TestDeleteVolumeSuggestsUndelete(t *testing.T) {
 		t.Fatal(err)
 	}
 	if warnings := strings.Join(done.GetWarnings(), "\n"); !strings.Contains(warnings, "skein volume undelete data -n default --volume "+v.Name) {
-		t.Errorf("unexpected output %q", warnings)
+		t.Errorf("got warnings %q, want one that suggests undelete", warnings)
 	}
 	request.GraceSeconds = 0
 	if done, err = w.Root.Delete(t.Context(), request); err != nil || len(done.GetWarnings()) > 0 {
-		t.Errorf("with force: got warnings %q, %v", done.GetWarnings(), err)
+		t.Errorf("forced Delete(): got warnings %q, %v; want none", done.GetWarnings(), err)
 	}
 }

@@ -55,21 +55,21 @@ func (s *Server) dataOnNode(name string) (h nodeData, err error) {
 	return h, nil
 }
 
-// checkRemovable returns an error if removing the node would lose data. For a lost node it ignores
-// volumes that have a replica elsewhere and the data of deleted claims.
+// checkRemovable returns an error if removing the node would lose data. If the node is lost, it
+// ignores the data of deleted claims, and volumes that have a replica elsewhere.
 func (h nodeData) checkRemovable(node *corev1.Node) error {
 	onlyCopy := slices.Clone(h.onlyCopy)
 	hint := "copy the data elsewhere first, or discard it with --volumes"
 	switch {
 	case core.NodeStatus(node) == "Lost":
-		onlyCopy = slices.DeleteFunc(onlyCopy, deleted)
+		onlyCopy = slices.DeleteFunc(onlyCopy, claimDeleted)
 		hint = "start the node again if you can; --volumes discards the data permanently"
 	case orphanedReplica(onlyCopy, node.Name) != nil:
 		v := orphanedReplica(onlyCopy, node.Name)
 		hint = fmt.Sprintf("if node %s is permanently off, fail over to this replica with \"skein volume failover %s "+
 			"-n %s --node-is-off\" and then move the volume; --volumes discards the data",
 			storage.VolumeNode(v), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
-	case !slices.ContainsFunc(onlyCopy, func(v *corev1.PersistentVolume) bool { return !deleted(v) }):
+	case !slices.ContainsFunc(onlyCopy, func(v *corev1.PersistentVolume) bool { return !claimDeleted(v) }):
 		hint = `recover what you need with "skein volume undelete"; --volumes discards the data permanently`
 	}
 	if len(onlyCopy) > 0 {
@@ -87,15 +87,16 @@ func (h nodeData) checkRemovable(node *corev1.Node) error {
 // Such a replica cannot be moved.
 func orphanedReplica(volumes []*corev1.PersistentVolume, node string) *corev1.PersistentVolume {
 	for _, v := range volumes {
-		if !deleted(v) && storage.VolumeNode(v) != node {
+		if !claimDeleted(v) && storage.VolumeNode(v) != node {
 			return v
 		}
 	}
 	return nil
 }
 
-// deleted reports whether a volume's claim was deleted, so that its data is kept only temporarily.
-func deleted(v *corev1.PersistentVolume) bool {
+// claimDeleted reports whether a volume's claim was deleted, so that its data is kept only
+// temporarily.
+func claimDeleted(v *corev1.PersistentVolume) bool {
 	_, released := storage.KeptUntil(v)
 	return released && v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimRetain
 }
@@ -105,8 +106,8 @@ func (h nodeData) owned(node string) []*corev1.PersistentVolume {
 	return slices.DeleteFunc(slices.Clone(h.onlyCopy), func(v *corev1.PersistentVolume) bool { return storage.VolumeNode(v) != node })
 }
 
-// nextSteps explains how to fail over the volumes of a removed node. Claims that Pods use together
-// share a line.
+// nextSteps explains how to fail over the volumes of a removed node. Claims that a Pod uses
+// together are listed on one line.
 func (s *Server) nextSteps(h nodeData, node *corev1.Node) (string, error) {
 	var out strings.Builder
 	listed := map[state.Key]bool{}
@@ -115,7 +116,8 @@ func (s *Server) nextSteps(h nodeData, node *corev1.Node) (string, error) {
 		if _, released := storage.KeptUntil(v); released || listed[claim] {
 			continue
 		}
-		// Read all Pods, because those of a lost node may have been replaced by Pending ones.
+		// Read all Pods in the namespace, because the Pods of a lost node may have been replaced by
+		// Pending Pods.
 		pods, err := s.Pods(claim.Namespace, "", nil)
 		if err != nil {
 			return "", err

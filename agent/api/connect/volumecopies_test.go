@@ -45,27 +45,27 @@ func TestRemoveNodeConsidersReplicas(t *testing.T) {
 
 	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 	if err != nil || !strings.Contains(status.GetText(), "default/data (the newest is 120m old: it failed)") {
-		t.Errorf("got status %v, %v", status.GetText(), err)
+		t.Errorf("Status() = %v, %v; want the stale replica reported", status.GetText(), err)
 	}
 	text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "pvc", Name: "data"}})
 	if err != nil || !strings.Contains(text.GetText(), "n3: 120m old") {
-		t.Errorf("got description %v, %v", text.GetText(), err)
+		t.Errorf("Describe() = %v, %v; want the age of the replica on n3", text.GetText(), err)
 	}
 
 	_, err = remove("n2")
 	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), "newer data for persistentvolumeclaim default/data") || !strings.Contains(info.GetHint(), "--move-volumes") {
-		t.Errorf("node with the newest data: got %v with hint %q", err, info.GetHint())
+		t.Errorf("removing the node with the newest data: got %v with hint %q; want a hint about --move-volumes", err, info.GetHint())
 	}
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
 	_, err = remove("n3")
 	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), "only copy of the data of persistentvolumeclaim default/data") ||
 		!strings.Contains(info.GetHint(), "if node n2 is permanently off, fail over to this replica with \"skein volume failover data "+
 			"-n default --node-is-off\"") {
-		t.Errorf("node with the last replica: got %v with hint %q", err, info.GetHint())
+		t.Errorf("removing the node with the last replica: got %v with hint %q; want a hint to fail over", err, info.GetHint())
 	}
 	done, err := remove("n2")
 	if err != nil || !strings.Contains(done.GetMessage(), "skein volume failover data -n default --node-is-off") || !strings.Contains(done.GetMessage(), "the replica on n3 is from ") {
-		t.Errorf("lost node: got %v, %v", done.GetMessage(), err)
+		t.Errorf("removing the lost node = %v, %v; want failover instructions", done.GetMessage(), err)
 	}
 	if _, exists := w.Consensus.Store().Get(object.KeyOf(v)); !exists {
 		t.Error("the volume was deleted with its node although it has a replica")
@@ -84,12 +84,12 @@ func TestDeletedDataDoesNotBlockRemovingLostNode(t *testing.T) {
 	}
 	_, err := remove()
 	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(info.GetHint(), "skein volume undelete") {
-		t.Errorf("ready node: got %v with hint %q", err, info.GetHint())
+		t.Errorf("removing a ready node: got %v with hint %q; want a hint about undelete", err, info.GetHint())
 	}
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
 	done, err := remove()
 	if err != nil || !strings.Contains(done.GetMessage(), "the data of persistentvolumeclaim default/old (deleted) is lost") {
-		t.Errorf("lost node: got %v, %v", done.GetMessage(), err)
+		t.Errorf("removing the lost node = %v, %v; want the deleted claim's data reported as lost", done.GetMessage(), err)
 	}
 }
 
@@ -117,7 +117,7 @@ func TestGroupFailoverSuggestsOneCommand(t *testing.T) {
 		t.Fatal(err)
 	}
 	if text := strings.Join(strings.Fields(status.GetText()), " "); strings.Count(text, "skein volume failover") != 2 || !strings.Contains(text, "it fails over together with persistentvolumeclaim/") {
-		t.Errorf("unexpected status: %s", text)
+		t.Errorf("want status to suggest one failover command per group: %s", text)
 	}
 	done, err := w.Root.RemoveNode(t.Context(), &skeinv1.RemoveNodeRequest{Node: "n2"})
 	if err != nil {
@@ -125,7 +125,7 @@ func TestGroupFailoverSuggestsOneCommand(t *testing.T) {
 	}
 	text := done.GetMessage()
 	if !strings.Contains(text, "fail over default/data, default/log with") || strings.Count(text, "skein volume failover") != 2 {
-		t.Errorf("unexpected output %q", text)
+		t.Errorf("RemoveNode() message = %q, want one failover command per group", text)
 	}
 	if !strings.Contains(text, "cannot tolerate a voter failure") {
 		t.Errorf("no warning that too few nodes remain: %q", text)

@@ -38,14 +38,14 @@ func (s *Server) movesWithData(p *corev1.Pod) bool {
 
 // pinnedPods lists the Pods that stay on a drained node because their data is there.
 type pinnedPods struct {
-	movable []string // would move with --move-volumes
-	static  []string // use a manually created volume, which cannot move
+	movable []string // Pods that would move with --move-volumes
+	static  []string // Pods whose volume was created manually and cannot move
 	lines   []string // one message per Pod
 }
 
 func (a *pinnedPods) count() int { return len(a.movable) + len(a.static) }
 
-// add records that v pins p.
+// add records that p cannot move because its data is in v.
 func (a *pinnedPods) add(p *corev1.Pod, v *corev1.PersistentVolume) {
 	name, claim := "pod/"+p.Name, "persistentvolumeclaim/"+v.Spec.ClaimRef.Name
 	if storage.IsManual(v) {
@@ -111,7 +111,7 @@ func (d *drain) remainingVolumes() (string, error) {
 		if _, released := storage.KeptUntil(v); released && !d.movesDeleted(v) {
 			continue
 		}
-		if storage.IsManaged(v) && v.Annotations[storage.AnnotationVolumeNew] == "" && !d.tied(v) {
+		if storage.IsManaged(v) && v.Annotations[storage.AnnotationVolumeNew] == "" && !d.usedByPinnedPod(v) {
 			remaining = append(remaining, v)
 		}
 	}
@@ -121,16 +121,17 @@ func (d *drain) remainingVolumes() (string, error) {
 	return claimNames(remaining), nil
 }
 
-// movesDeleted reports whether the data of a deleted claim moves too. It stays if the node is
-// shutting down or lost, or if no other node has room.
+// movesDeleted reports whether the drain also moves v, the volume of a deleted claim. The volume
+// stays if the node is shutting down or lost, or if no other node has room for it.
 func (d *drain) movesDeleted(v *corev1.PersistentVolume) bool {
 	node, ok := d.ClusterHandler.Node(d.node)
 	move := d.VolumeState(v).Move
 	return ok && core.NodeStatus(node) != "Lost" && d.request.Reason == object.ReasonDrain && v.DeletionTimestamp == nil && (move == nil || move.To != "")
 }
 
-// tied reports whether v is used by a Pod that another volume pins to the node.
-func (d *drain) tied(v *corev1.PersistentVolume) bool {
+// usedByPinnedPod reports whether v is used by a Pod that cannot leave the node because of another
+// volume.
+func (d *drain) usedByPinnedPod(v *corev1.PersistentVolume) bool {
 	return slices.ContainsFunc(d.remaining, func(p *corev1.Pod) bool {
 		return p.Namespace == v.Spec.ClaimRef.Namespace && slices.Contains(podspec.Claims(&p.Spec), v.Spec.ClaimRef.Name) && !d.movesWithData(p)
 	})

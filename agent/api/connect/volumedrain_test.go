@@ -52,7 +52,7 @@ func TestDrainReportsPodsPinnedByData(t *testing.T) {
 			putWebPod(w, "web-2", using("data"))
 			last, output, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000, Volumes: tt.volumes}, nil)
 			if err != nil || last.GetExitCode() != backend.ExitUnsafe || strings.Count(last.GetError(), tt.want) != 1 || strings.Contains(last.GetError()+output, tt.unwanted) {
-				t.Errorf("got %v, %v after output\n%swant %q", last, err, output, tt.want)
+				t.Errorf("Drain() = %v, %v with output\n%swant the error to contain %q once", last, err, output, tt.want)
 			}
 			if !strings.Contains(output, "pod/web-2 cannot move: the data of persistentvolumeclaim/data ") {
 				t.Errorf("the output does not say why each Pod stays:\n%s", output)

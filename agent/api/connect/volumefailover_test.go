@@ -16,8 +16,9 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// putGroup stores the claims data and wal on n2 with replicas on n3, and a Pending Pod that uses
-// both. Only data has copy-after. Both volumes get the other fields of recorded.
+// putGroup stores the claims "data" and "wal" on n2 with replicas on n3, and a Pending Pod that
+// uses both. Only "data" has the copy-after policy. The state of each volume is a copy of recorded,
+// with the names, group and replicas filled in.
 func putGroup(t *testing.T, w *apitest.World, recorded storage.VolumeState) {
 	t.Helper()
 	putNode(w, "n3", corev1.ConditionTrue, "")
@@ -58,7 +59,7 @@ func TestNoAutomaticFailoverForPartialGroup(t *testing.T) {
 		t.Fatal(err)
 	}
 	if text := strings.Join(strings.Fields(status.GetText()), " "); strings.Contains(text, "it fails over automatically") || !strings.Contains(text, "--node-is-off") {
-		t.Errorf("status: %s", text)
+		t.Errorf("want status to suggest a manual failover, not announce an automatic one: %s", text)
 	}
 }
 
@@ -72,7 +73,7 @@ func TestRemoveNodeReportsFailoverProblem(t *testing.T) {
 		t.Fatal(err)
 	}
 	if text := removed.GetMessage(); !strings.Contains(text, "default/data, default/wal cannot fail over yet: no room") || strings.Contains(text, "--node-is-off") {
-		t.Errorf("message: %s", text)
+		t.Errorf("RemoveNode() message = %s, want the failover problem and no --node-is-off command", text)
 	}
 }
 
@@ -86,6 +87,6 @@ func TestVolumeListShowsMissingData(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(got) != 2 || got[0].GetNodeStatus() != "no data" {
-		t.Errorf("volumes: %v", got)
+		t.Errorf(`List() = %v, want two volumes, the first with node status "no data"`, got)
 	}
 }

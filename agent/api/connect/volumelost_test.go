@@ -59,7 +59,7 @@ func TestDataOnLostNodeReportsReplica(t *testing.T) {
 
 func TestEmptyReplicaIsReported(t *testing.T) {
 	t.Parallel()
-	for files, want := range map[int64]bool{0: false, 1: true, 2: false} { // 0 means not counted
+	for files, want := range map[int64]bool{0: false, 1: true, 2: false} { // 0 means that files were not counted
 		w := apitest.Start(t)
 		putNode(w, "n3", corev1.ConditionUnknown, object.ReasonNodeLost)
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
@@ -184,7 +184,7 @@ func TestNoFailoverHintWithoutReachableReplica(t *testing.T) {
 	}
 	putNode(w, "n4", corev1.ConditionUnknown, object.ReasonNodeLost)
 	if text := status(); strings.Contains(text, "volume failover") || !strings.Contains(text, "bring back node n2 or n3 or n4, or restore a backup") {
-		t.Errorf("no reachable replica: got\n%s", text)
+		t.Errorf("without a reachable replica, want status to suggest bringing back a node instead of a failover:\n%s", text)
 	}
 }
 
@@ -206,7 +206,7 @@ func TestExplainWorkloadShowsNodeProblems(t *testing.T) {
 		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "u"}, Status: corev1.NodeStatus{Conditions: conditions}})
 		text, err := w.Explain("deployment", "web")
 		if text = strings.Join(strings.Fields(text), " "); err != nil || !strings.Contains(text, want) {
-			t.Errorf("%v: %v, want %q in\n%s", conditions, err, want, text)
+			t.Errorf("explain with conditions %v: error %v; want %q in\n%s", conditions, err, want, text)
 		}
 	}
 }

@@ -57,7 +57,7 @@ func TestClaimRestoredWithoutDataSuggestsRestore(t *testing.T) {
 	client := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 	list, err := client.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{Claims: []string{"data"}})
 	if err != nil || len(list.GetVolumes()) != 1 || list.GetVolumes()[0].GetPhase() != "Lost" || !list.GetVolumes()[0].GetMine() {
-		t.Errorf("got listing %v, %v", list.GetVolumes(), err)
+		t.Errorf("ListVolumes() = %v, %v; want one Lost volume that belongs to the claim", list.GetVolumes(), err)
 	}
 }
 
@@ -74,6 +74,6 @@ func TestStatusGroupsClaimsWithoutData(t *testing.T) {
 	}
 	text := strings.Join(strings.Fields(status.GetText()), " ")
 	if strings.Count(text, "skein volume restore") != 1 || !strings.Contains(text, "default/a, default/b, default/c, default/d, default/e and 2 more have no data") {
-		t.Errorf("unexpected status: %s", text)
+		t.Errorf("want status to list the claims without data in one message: %s", text)
 	}
 }

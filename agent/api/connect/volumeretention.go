@@ -35,8 +35,8 @@ func (c *ClusterHandler) namespaceDataWarning(ctx context.Context, namespace str
 		listed, c.retention(ctx, "for seven days", volumes...), names[0], namespace)
 }
 
-// retention returns "is kept " followed by period, or a warning if a nearly full disk may shorten
-// that period for one of the volumes.
+// retention returns "is kept " followed by period. If a nearly full disk may shorten that period
+// for one of the volumes, it returns a warning instead.
 func (c *ClusterHandler) retention(ctx context.Context, period string, volumes ...string) string {
 	if risk := c.RetentionRisk(ctx, volumes...); risk != "" {
 		return risk
@@ -64,8 +64,8 @@ func (c *ClusterHandler) volumeDataWarning(ctx context.Context, key state.Key, g
 		v.Name, c.retention(ctx, "until "+until.UTC().Format("2006-01-02 15:04 MST"), v.Name), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, v.Name, v.Name)
 }
 
-// isStaticVolume reports whether a PersistentVolume was created manually. Its files are never
-// removed, so undelete does not apply.
+// isStaticVolume reports whether a PersistentVolume was created manually. The files of such a
+// volume are never removed, so "volume undelete" does not apply.
 func (c *ClusterHandler) isStaticVolume(volume string) bool {
 	row, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: volume})
 	if !ok {

@@ -105,8 +105,8 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 	return out, nil
 }
 
-// failure describes the error for one of several objects, without the suffix that applies to the
-// whole request.
+// failure describes the error for one of several objects. It strips "; nothing was changed",
+// because that suffix refers to the whole request.
 func (c *ClusterHandler) failure(ctx context.Context, ref *skeinv1.ObjectRef, err error) *skeinv1.Failure {
 	_, text, info := c.Explain(ctx, err)
 	return &skeinv1.Failure{Object: ref, Message: strings.TrimSuffix(text, "; nothing was changed"), Info: info}

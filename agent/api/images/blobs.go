@@ -47,7 +47,8 @@ func (s *Server) Blob(ctx context.Context, req *skeinv1.BlobRequest, stream skei
 // maxFailed limits the number of failed nodes that a FindBlob request may list.
 const maxFailed = 1000
 
-// FindBlob locates a blob whose downloads this node coordinates.
+// FindBlob tells the calling node where to get a blob. This node coordinates the downloads of that
+// blob.
 func (s *Server) FindBlob(ctx context.Context, req *skeinv1.FindBlobRequest) (*skeinv1.FindBlobResponse, error) {
 	if len(req.GetDigest()) > 128 || len(req.GetFailed()) > maxFailed {
 		return nil, backend.BadRequest("blob lookup request is too large")

@@ -249,8 +249,9 @@ func (c *imageHandler) pullNodes(req *skeinv1.PullImageRequest) ([]string, error
 	return ready[:1], nil
 }
 
-// imageUsers returns the objects that use each image, keyed by reference and by the digests they
-// have run. It covers Pods and all Pod templates, including those of Revisions kept for rollback.
+// imageUsers returns the objects that use each image. An object is listed under the image's
+// reference and under each digest that the object has run. The result covers Pods and all Pod
+// templates, including those of Revisions kept for rollback.
 func (s *Server) imageUsers() (map[string][]string, error) {
 	out := map[string][]string{}
 	note := func(spec *corev1.PodSpec, user string) {
@@ -305,7 +306,7 @@ func (c *imageHandler) RemoveImage(ctx context.Context, req *skeinv1.RemoveImage
 		users = append(users, used[digest]...)
 	}
 	if len(users) > 0 && !req.GetForce() {
-		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "delete the objects that use it first, or remove it anyway with --force",
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "first delete the objects that use the image, or remove it anyway with --force",
 			"image %s is used by %s", ref, joinFirst(users, 3))
 	}
 	known, err := c.deleteReference(ctx, ref)
@@ -430,7 +431,7 @@ func (p *imagePeerHandler) HeldImages(ctx context.Context, _ *skeinv1.HeldImages
 	return &skeinv1.HeldImagesResponse{Images: list}, err
 }
 
-// PullHere pulls an image on this node for a client that a voter has authorized.
+// PullHere pulls an image on this node. The calling voter has already authorized the client.
 func (p *imagePeerHandler) PullHere(ctx context.Context, req *skeinv1.PullHereRequest, stream skeinv1connect.ImagePeerServicePullHereServerStream) error {
 	if err := p.RequireVoter(ctx); err != nil {
 		return err

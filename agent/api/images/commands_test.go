@@ -84,11 +84,11 @@ func TestImagesInUseAreNotRemoved(t *testing.T) {
 		t.Errorf("nodes were asked to remove %v", w.Images.Removals)
 	}
 	if _, err := imageClient(w).RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "init:1", Force: true}); err != nil {
-		t.Errorf("with force: %v", err)
+		t.Errorf("RemoveImage() with force: %v", err)
 	}
 	out, err := imageClient(w).PruneImages(t.Context(), &skeinv1.PruneImagesRequest{DryRun: true})
 	if err != nil || len(out.GetNodes()) != 1 || len(w.Images.Held) != 2 {
-		t.Fatalf("dry run: got %v, %v with %d images left", out, err, len(w.Images.Held))
+		t.Fatalf("dry-run PruneImages() = %v, %v with %d images left; want one node reported and 2 images left", out, err, len(w.Images.Held))
 	}
 	if _, err = imageClient(w).PruneImages(t.Context(), &skeinv1.PruneImagesRequest{}); err != nil || len(w.Images.Held) != 1 {
 		t.Errorf("prune left %v, %v; want the one in use", w.Images.Held, err)
@@ -97,8 +97,8 @@ func TestImagesInUseAreNotRemoved(t *testing.T) {
 	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
 }
 
-// A pushed image is in no registry, so it must stay recorded after its tag moves, for as long as a
-// Revision runs it.
+// A pushed image is not in any registry. After its tag moves, the image must stay recorded for as
+// long as a Revision runs it.
 func TestReplacedPushedImageIsKeptWhileInUse(t *testing.T) {
 	w := apitest.New(t)
 	digest := func(s string) string { return "sha256:" + strings.Repeat(s, 64) }
@@ -214,7 +214,7 @@ func TestPushImageUploadsOnlyMissingEntries(t *testing.T) {
 			}
 			done := last.GetDone()
 			if err != nil || done.GetBytes() != 13 || done.GetImages()[0].GetMediaType() != "map[1:0123456789 2:from n2 3:abc]" {
-				t.Errorf("got %v, %v", done, err)
+				t.Errorf("PushImage() = %v, %v; want 13 bytes uploaded and entry 2 fetched from n2", done, err)
 			}
 		})
 	}

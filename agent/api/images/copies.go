@@ -18,7 +18,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// ReplicateImages keeps each pushed image on two nodes until ctx is done. It is a consensus.Duty.
+// ReplicateImages ensures that each pushed image is stored on two nodes, until ctx is done. It is a
+// consensus.Duty.
 func (s *Server) ReplicateImages(ctx context.Context, _ uint64) error { return s.replicator.Run(ctx) }
 
 // CopyImage stores a copy of a pushed image on this node, at the leader's request.
@@ -56,7 +57,7 @@ func (s *Server) copyToPeer(ctx context.Context, node string, img object.ImageSp
 	case err == nil:
 		return nil
 	case connect.CodeOf(err) == connect.CodeUnimplemented:
-		// PullHere is not a substitute: a node that has not seen the Image yet would query a
+		// Do not fall back to PullHere: a node that has not seen the Image yet would query a
 		// registry.
 		return errors.New("the node runs an older version; upgrade it")
 	}
@@ -89,7 +90,7 @@ func (s *Server) register(ctx context.Context, upload *skeinv1.ImportImageRespon
 }
 
 // EvacuateImages copies the pushed images that exist only on node to another node. It returns the
-// images that it copied, those that it could not, and the reason for the first failure.
+// images that it copied, those that it could not copy, and the reason for the first failure.
 func (s *Server) EvacuateImages(ctx context.Context, node string) (copied, remaining []object.ImageSpec, reason string, err error) {
 	inv, err := imagecopies.Read(s.Cfg.Consensus.Store())
 	if err != nil {
@@ -117,7 +118,8 @@ func (s *Server) ImageStatus() (problems, notes []string, err error) {
 	})
 }
 
-// markPushed marks the pushed images in a listing, and adds those that no responding node has.
+// markPushed marks the pushed images in a listing. It also adds the pushed images that none of the
+// responding nodes has.
 func (s *Server) markPushed(list []*skeinv1.ImageEntry) ([]*skeinv1.ImageEntry, error) {
 	inv, err := imagecopies.Read(s.Cfg.Consensus.Store())
 	if err != nil {

@@ -100,8 +100,8 @@ func (s *Server) storeArchive(ctx context.Context, first *skeinv1.ImportImageReq
 	return imported(s.Cfg.Name, r.BytesRead, list), nil
 }
 
-// NameImage records what a node resolved a reference to at its registry, and returns the image that
-// the cluster uses for that reference.
+// NameImage records the digest to which a node resolved a reference at its registry, and returns
+// the image that the cluster uses for that reference.
 func (s *Server) NameImage(ctx context.Context, req *skeinv1.NameImageRequest) (*skeinv1.NameImageResponse, error) {
 	if !s.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
@@ -155,8 +155,8 @@ func validDigest(s string) bool {
 	return ok && len(hex) == 64 && strings.Trim(hex, "0123456789abcdef") == ""
 }
 
-// Name binds a reference to a digest throughout the cluster. Pushing an image that was pulled
-// before turns it into a pushed image.
+// Name binds a reference to a digest throughout the cluster. If an image that was pulled from a
+// registry is later pushed, it is recorded as a pushed image from then on.
 func (s *Server) Name(ctx context.Context, img object.ImageSpec) error {
 	_, err := s.putImage(ctx, img, func(existing object.ImageSpec) bool {
 		return existing.Digest != img.Digest || addsLayers(img, existing) ||
@@ -165,8 +165,8 @@ func (s *Server) Name(ctx context.Context, img object.ImageSpec) error {
 	return err
 }
 
-// putImage stores img under its reference, unless an Image exists and replace rejects it. It
-// returns the image that is stored afterwards.
+// putImage stores img under its reference. If an Image already exists, it is overwritten only if
+// replace returns true. putImage returns the image that is stored afterwards.
 func (s *Server) putImage(ctx context.Context, img object.ImageSpec, replace func(existing object.ImageSpec) bool) (object.ImageSpec, error) {
 	for range backend.ConflictRetries {
 		obj := &object.Image{
@@ -207,9 +207,10 @@ func (s *Server) putImage(ctx context.Context, img object.ImageSpec, replace fun
 	return object.ImageSpec{}, backend.Errorf(connect.CodeAborted, backend.ExitFailed, "try again", "image %s keeps being modified concurrently", img.Reference)
 }
 
-// keepEarlier returns the operations to run when the tag of a pushed image is about to move. If a
-// Revision or Pod still runs the old image, they record it by digest, so that nodes do not look for
-// it in a registry. They also delete such records for this tag that are no longer in use.
+// keepEarlier returns the operations to commit when the tag of the pushed image img is about to
+// move to a new digest. If a Revision or Pod still runs img, the operations record it under its
+// digest, so that nodes do not look for it in a registry. They also delete the tag's older records
+// of this type that are no longer in use.
 func (s *Server) keepEarlier(img object.ImageSpec) ([]*logv1.Op, error) {
 	if img.Registry {
 		return nil, nil

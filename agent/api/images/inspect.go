@@ -27,8 +27,8 @@ const (
 	annotationResolved = "compose.skein.dev/resolved"
 )
 
-// InspectImage returns the digest and the configuration of an image. Unless the request is a dry
-// run, it records a digest that the registry returned, as a pull does.
+// InspectImage returns the digest and the configuration of an image. If the registry resolved the
+// digest, InspectImage records it as a pull would, unless the request is a dry run.
 func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectImageRequest) (*skeinv1.InspectImageResponse, error) {
 	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
@@ -36,8 +36,8 @@ func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectIma
 	if !c.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}
-	// Respond as older builds do, so that a project converts the same way whichever node is the
-	// leader.
+	// Respond as older builds do, so that a Compose project is converted the same way whichever
+	// node is the leader.
 	if c.Cfg.Format != nil && c.Cfg.Format() < object.FormatCompose {
 		return nil, backend.Errorf(connect.CodeUnimplemented, backend.ExitFailed, "upgrade all nodes", "some nodes run an older version that cannot inspect images")
 	}
@@ -64,8 +64,8 @@ func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectIma
 	return out, nil
 }
 
-// inspect asks one node after another, because nodes differ in architecture, registry credentials
-// and connectivity. It returns the error of the first node.
+// inspect asks one node after another to inspect an image, because nodes differ in architecture,
+// registry credentials and connectivity. If all attempts fail, it returns the first node's error.
 func (s *Server) inspect(ctx context.Context, req *skeinv1.InspectImageRequest, arch string) (*skeinv1.InspectImageResponse, error) {
 	var first error
 	for _, node := range s.inspectors(arch) {
@@ -159,7 +159,8 @@ func resolvedAt(img *object.Image) time.Time {
 }
 
 // recordResolved records the digest that a registry returned for a tag, unless an image was pushed
-// under that tag in the meantime. With stamp it also records the time, for periodic pull policies.
+// under that tag in the meantime. If stamp is set, it also records the current time, which periodic
+// pull policies need.
 func (s *Server) recordResolved(ctx context.Context, spec object.ImageSpec, stamp bool) error {
 	_, err := s.putImage(ctx, spec, func(existing object.ImageSpec) bool { return existing.Registry && existing.Digest != spec.Digest })
 	if err != nil || !stamp {

@@ -85,7 +85,7 @@ func samePulls(a, b *skeinv1.FollowPullsResponse) bool {
 // pullWatcher follows the image pulls of a set of Pods on their nodes.
 type pullWatcher struct {
 	server     *Server
-	ctx        context.Context //nolint:containedctx // the Await's context, which stops everything
+	ctx        context.Context //nolint:containedctx // the Await's context; canceling it stops all listeners
 	stop       context.CancelFunc
 	done       sync.WaitGroup
 	updated    notify.Signal
@@ -159,7 +159,8 @@ func (p *pullWatcher) Last(done bool, send func(*skeinv1.AwaitResponse) error) e
 	return nil
 }
 
-// follow replaces the set of followed Pods with those of pods that may be waiting for an image.
+// follow replaces the set of followed Pods. It selects from pods those that may be waiting for an
+// image.
 func (p *pullWatcher) follow(pods []*corev1.Pod) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -174,7 +175,7 @@ func (p *pullWatcher) follow(pods []*corev1.Pod) {
 	for node, cancel := range p.cancels {
 		if !want[node] {
 			cancel()
-			delete(p.cancels, node) // keep its last report, which may show the result
+			delete(p.cancels, node) // keep the node's last report, which may show the result
 		}
 	}
 	for node := range want {
@@ -200,8 +201,8 @@ func waitsForImage(pod *corev1.Pod) bool {
 	return started < len(pod.Spec.Containers)
 }
 
-// listen follows one node and reconnects until ctx is done. The node's agent may restart, or be too
-// old to support the call.
+// listen receives pull progress from one node until ctx is done. It reconnects with backoff,
+// because the node's agent may restart or be too old to support the call.
 func (p *pullWatcher) listen(ctx context.Context, node string) {
 	receive := func(res *skeinv1.FollowPullsResponse) error {
 		p.mu.Lock()
@@ -257,8 +258,8 @@ func (p *pullWatcher) message() *skeinv1.AwaitResponse {
 	return &skeinv1.AwaitResponse{Pulls: list}
 }
 
-// finishesReported reports whether pull has finished and was in the last message, so that the user
-// should see its result.
+// finishesReported reports whether pull has finished and was included in the last message. If so,
+// the user should also see its result.
 func (p *pullWatcher) finishesReported(node string, pull *skeinv1.ImagePull) bool {
 	return pull.GetDone() && slices.ContainsFunc(p.reported, func(t *skeinv1.ImagePull) bool {
 		return t.GetNode() == node && t.GetImage() == pull.GetImage()

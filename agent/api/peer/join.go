@@ -64,7 +64,7 @@ func (s *Server) findLeader(ctx context.Context) string {
 }
 
 // Epoch lets an isolated node find out whether the cluster was recovered without it or has removed
-// it. The response is not secret, and the epoch is signed.
+// it. The response contains no secrets, and the epoch is signed.
 func (j *JoinHandler) Epoch(ctx context.Context, req *skeinv1.EpochRequest) (*skeinv1.EpochResponse, error) {
 	out := &skeinv1.EpochResponse{}
 	if j.Cfg.Cluster.Epoch != nil {
@@ -88,8 +88,8 @@ func (j *JoinHandler) Epoch(ctx context.Context, req *skeinv1.EpochRequest) (*sk
 const confirmTimeout = 2 * time.Second
 
 // Removed reports whether the cluster has no node with this name and key. It returns false unless a
-// quorum confirms this leader. A joining node is never reported as removed, because its Node is
-// created before it gets the certificate it needs to ask.
+// quorum confirms that this node is the leader. A joining node is never reported as removed,
+// because its Node is created before the node gets the certificate that this call requires.
 func (j *JoinHandler) Removed(ctx context.Context, name, fingerprint string) bool {
 	if j.attest(name, fingerprint) == nil {
 		return false
@@ -151,7 +151,7 @@ func (s *Server) admit(ctx context.Context, text, name, fingerprint string, addr
 	if s.attest(name, fingerprint) == nil {
 		return nil // an earlier attempt used up the token, and its response was lost
 	}
-	// A rejection stops the agent permanently, so it must not be based on a stale store.
+	// A rejection stops the joining agent permanently, so confirm that the store is not stale.
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	if confirmErr := s.Cfg.Consensus.Confirm(ctx); confirmErr != nil {
@@ -163,8 +163,9 @@ func (s *Server) admit(ctx context.Context, text, name, fingerprint string, addr
 // joinQueueTimeout limits how long a join waits for its turn. The node retries after that.
 const joinQueueTimeout = 5 * time.Second
 
-// enrollInTurn commits one join at a time. Each join updates its token, so of n concurrent joins all
-// but one would conflict, and together they would write about n²/2 entries to the log.
+// enrollInTurn commits one join at a time. Each join updates its token, so all but one of n
+// concurrent joins would conflict and retry, and together they would write about n²/2 entries to
+// the log.
 func (s *Server) enrollInTurn(ctx context.Context, token identity.Token, name, fingerprint string, addr netip.AddrPort) error {
 	select {
 	case s.joining <- struct{}{}:
@@ -188,12 +189,12 @@ func (s *Server) enrollInTurn(ctx context.Context, token identity.Token, name, f
 	return err
 }
 
-// attest admits a node by its enrolled key alone. This lets a node rejoin after being off for
-// longer than its certificate's lifetime.
+// attest returns an error unless a node with this name and key is enrolled. Admitting a node by its
+// key alone lets it rejoin after being off for longer than its certificate's lifetime.
 func (s *Server) attest(name, fingerprint string) error {
 	node, known := s.Node(name)
 	if !known || node.Annotations[object.AnnotationKey] != fingerprint {
-		return denied("no node %q with this key is in the cluster", name)
+		return denied("the cluster has no node %q with this key", name)
 	}
 	return nil
 }
@@ -202,7 +203,7 @@ func denied(format string, args ...any) error {
 	return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, `create a new token on a voter with "skein token create"`, format, args...)
 }
 
-// enrollWithToken checks the token, and enrolls the key and counts the token's use in one
+// enrollWithToken checks the token. It then enrolls the key and counts the use of the token in one
 // transaction. A repeated request with the same key succeeds.
 func (s *Server) enrollWithToken(ctx context.Context, token identity.Token, name, fingerprint string, addr netip.AddrPort) error {
 	stored, version, err := s.Token(token.ID)
@@ -251,8 +252,8 @@ func (s *Server) enrollWithToken(ctx context.Context, token identity.Token, name
 // maxJoinConflicts limits the attempts to commit a join while its Node or token is being changed.
 const maxJoinConflicts = 5
 
-// useToken returns the token's operation in the join transaction. It makes the join fail if the
-// token was revoked or used up in the meantime.
+// useToken returns the operation on the token for the join transaction. The operation makes the
+// join fail if the token was revoked or used up in the meantime.
 func useToken(stored *object.Token, version uint64, counted bool) (*logv1.Op, error) {
 	if !counted {
 		return object.Check(object.KeyOf(stored), version), nil
@@ -260,7 +261,7 @@ func useToken(stored *object.Token, version uint64, counted bool) (*logv1.Op, er
 	return object.Put(stored, version)
 }
 
-// NewNode returns the Node for a node that has just joined. It is not ready until its agent
+// NewNode returns the Node for a node that has just joined. The Node is not ready until its agent
 // reports.
 func NewNode(name, fingerprint string, addr netip.AddrPort, uid string, now time.Time) *corev1.Node {
 	at := metav1.Time{Time: now.Truncate(time.Second)}

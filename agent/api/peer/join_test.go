@@ -38,7 +38,7 @@ func FuzzEnroll(f *testing.F) {
 		w := peer.New(&backend.Server{Cfg: backend.Config{Name: "n1", Consensus: apitest.NewConsensus()}}, nil, nil)
 		res, err := w.Enroll(t.Context(), &skeinv1.JoinRequest{PublicKey: public, Name: name, Advertise: addr, Token: token})
 		if err == nil || res != nil {
-			t.Fatalf("%q joined", name)
+			t.Fatalf("Enroll() of %q succeeded, want an error", name)
 		}
 		if at := w.Cfg.Consensus.Store().Index(); at != 0 {
 			t.Fatalf("log index is %d, want 0", at)

@@ -26,8 +26,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// Follow streams the objects that a node needs. On the leader it also reports the stream's opening
-// and closing, as a sign of whether the node's agent is up.
+// Follow streams the objects that a node needs. On the leader, it also records when the stream
+// opens and closes, because an open stream indicates that the node's agent is up.
 func (p *peerHandler) Follow(ctx context.Context, req *skeinv1.FollowRequest, stream skeinv1connect.PeerServiceFollowServerStream) error {
 	if !p.IsVoter() || !p.Cfg.Consensus.CaughtUp() {
 		return backend.ErrNotLeader // missing rows would look like deletions
@@ -74,7 +74,8 @@ func (p *peerHandler) batchDelay() <-chan time.Time {
 	return time.After(min(time.Duration(p.followers.Load())*batchDelayPerFollower, maxBatchDelay))
 }
 
-// MayFollow allows a node to follow the kinds that all nodes need, and its own Pods and volumes.
+// MayFollow returns an error unless sel selects a kind that all nodes need, or the node's own Pods
+// or volumes.
 func MayFollow(node string, sel *skeinv1.Selector) error {
 	switch sel.GetKind() {
 	case object.KindNode, object.KindImage, object.KindKeyring, object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy, object.KindAddressPool,
@@ -135,8 +136,8 @@ func (s *Server) ApplyReport(ctx context.Context, name string, req *skeinv1.Repo
 	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "the reported objects keep being modified concurrently")
 }
 
-// commitReport commits the changes in a report, in one transaction unless its Pods are too large
-// for that.
+// commitReport commits the changes in a report. It uses one transaction, unless the reported Pods
+// are too large to fit in one.
 func (s *Server) commitReport(ctx context.Context, name string, req *skeinv1.ReportRequest) error {
 	txns, bytes := []*logv1.Txn{{}}, 0
 	add := func(op *logv1.Op, err error) error {
@@ -188,7 +189,7 @@ func (s *Server) podReport(node string, report *skeinv1.PodStatus) (*logv1.Op, e
 		return object.Delete(key, row.Version), nil
 	}
 	if pod.Status.Phase == corev1.PodFailed && pod.Status.Reason == object.ReasonNodeLost {
-		return nil, nil // a Pod that failed with its lost node stays failed
+		return nil, nil // a Pod that was failed because its node was lost stays failed
 	}
 	var status corev1.PodStatus
 	if err := json.Unmarshal(report.GetStatus(), &status); err != nil {
@@ -283,7 +284,7 @@ func (s *Server) nodeReport(name string, req *skeinv1.ReportRequest) (*logv1.Op,
 			}
 		}
 		if c.Type == corev1.NodeNetworkUnavailable && core.PodNetworkOf(&corev1.Node{Status: status}) == "" {
-			continue // the node was downgraded and would never clear it
+			continue // a downgraded node would never clear this condition
 		}
 		// The node clears its own conditions by omitting them.
 		if !found && !core.BlocksNewPods(c.Type) && c.Reason != core.ReasonPrerequisiteMissing && c.Type != core.NodeRouterReady {
@@ -292,7 +293,7 @@ func (s *Server) nodeReport(name string, req *skeinv1.ReportRequest) (*logv1.Op,
 	}
 	rebooted := node.Status.NodeInfo.BootID != "" && status.NodeInfo.BootID != "" && node.Status.NodeInfo.BootID != status.NodeInfo.BootID
 	node.Status = status
-	if rebooted { // the only trace of a power cut that also hit the leader
+	if rebooted { // the only record of a power failure that also hit the leader
 		node.Annotations = maps.Clone(node.Annotations) // never nil: it holds the node's key
 		node.Annotations[object.AnnotationRebooted] = s.Cfg.Now().UTC().Format(time.RFC3339)
 	}
@@ -336,8 +337,8 @@ func (s *Server) setTunnelKey(node *corev1.Node, key []byte) error {
 	return nil
 }
 
-// addNodeLabels adds the labels that a node reports. It does not overwrite existing labels, which a
-// user may have set, and ignores those that the leader manages.
+// addNodeLabels adds the labels that a node reports. It does not overwrite existing labels, because
+// a user may have set them. It ignores the labels that the leader manages.
 func addNodeLabels(node *corev1.Node, body []byte) error {
 	if len(body) == 0 {
 		return nil
@@ -361,7 +362,7 @@ func addNodeLabels(node *corev1.Node, body []byte) error {
 	return nil
 }
 
-// Suspect records that a node is missing another node's heartbeats.
+// Suspect records that the calling node has stopped receiving another node's heartbeats.
 func (p *peerHandler) Suspect(ctx context.Context, req *skeinv1.SuspectRequest) (*skeinv1.SuspectResponse, error) {
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// sourceHandler serves nodes the configuration that their Pods reference.
+// sourceHandler serves each node the ConfigMaps and Secrets that its Pods reference.
 type sourceHandler struct {
 	*Server
 	skeinv1connect.UnimplementedSourceServiceHandler
@@ -33,9 +33,9 @@ func (s *sourceHandler) Sources(ctx context.Context, _ *skeinv1.SourcesRequest, 
 	return s.SourcesOf(ctx, identity.PeerName(ctx), stream.Send)
 }
 
-// SourcesOf sends the configuration that a node's Pods reference, and changes to it, until ctx is
-// done. The set of Pods comes from this agent's store, not from the caller. A voter calls it
-// directly for its own node.
+// SourcesOf sends the configuration that a node's Pods reference, followed by changes to it, until
+// ctx is done. The set of Pods comes from this agent's store, not from the caller. A voter calls
+// SourcesOf directly for its own node.
 func (s *Server) SourcesOf(ctx context.Context, node string, send func(*skeinv1.SourcesResponse) error) error {
 	store := s.Cfg.Consensus.Store()
 	pods := store.Mirror(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(node)})
@@ -139,7 +139,7 @@ func (t *podConfigStream) update() (changed bool, err error) {
 		src, err := t.server.sourceOf(row)
 		if err != nil {
 			t.server.Log.Error("failed to read Pod configuration", "kind", key.Kind, "name", key.Namespace+"/"+key.Name, "err", err)
-			continue // block only the Pods that need it
+			continue // block only the Pods that need this object
 		}
 		t.sent[key] = row.Version
 		emit(&skeinv1.SourcesResponse{Put: src})
@@ -189,7 +189,8 @@ func sourceKey(key state.Key) *skeinv1.SourceKey {
 	return &skeinv1.SourceKey{Kind: key.Kind, Namespace: key.Namespace, Name: key.Name}
 }
 
-// sourceOf opens a row for the node that may have it.
+// sourceOf converts a ConfigMap or Secret row to a message for a node, decrypting a Secret. The
+// caller must have checked that the node may read the row.
 func (s *Server) sourceOf(row *state.Row) (*skeinv1.Source, error) {
 	out := &skeinv1.Source{Key: sourceKey(row.Key), Uid: row.UID, Version: row.Version, Data: map[string][]byte{}}
 	if row.Key.Kind == object.KindConfigMap {

@@ -46,7 +46,8 @@ func podWithSources(name, node string) *corev1.Pod {
 	return p
 }
 
-// listener records what is sent to a node, and ends the stream once enough returns true.
+// listener records what is sent to a node, and ends the stream once the function enough returns
+// true.
 type listener struct {
 	sources map[string]string
 	puts    int
@@ -148,7 +149,7 @@ func TestNamespacePolicyIsClearedWithLastPod(t *testing.T) {
 		return nil
 	})
 	if !errors.Is(err, errEnough) || len(policies) != 2 || !slices.Equal(policies[0], []string{object.AnnotationHostPath}) || len(policies[1]) != 0 {
-		t.Errorf("got policies %q, %v", policies, err)
+		t.Errorf("got policies %q, %v; want the hostPath policy followed by an empty one", policies, err)
 	}
 }
 
@@ -170,7 +171,7 @@ func TestNoNodeFollowsSecrets(t *testing.T) {
 	for _, kind := range []string{object.KindSecret, object.KindConfigMap} {
 		for _, index := range []string{"", object.NodeIndex("n1")} {
 			if err := peer.MayFollow("n1", &skeinv1.Selector{Kind: kind, Index: index}); err == nil {
-				t.Errorf("n1 may follow %s %q", kind, index)
+				t.Errorf("MayFollow(n1, %s %q) succeeded, want an error", kind, index)
 			}
 		}
 	}

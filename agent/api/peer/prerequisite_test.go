@@ -29,7 +29,7 @@ func TestStatusShowsMissingPrerequisiteUntilFixed(t *testing.T) {
 			t.Fatal(err)
 		}
 		if shown := strings.Contains(res.GetText(), "node n1: add cgroup_enable=memory"); shown != (conditions != nil) {
-			t.Errorf("conditions %v:\n%s", conditions, res.GetText())
+			t.Errorf("with conditions %v, want the prerequisite shown only while it is missing:\n%s", conditions, res.GetText())
 		}
 	}
 }

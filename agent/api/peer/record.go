@@ -39,8 +39,8 @@ func (s *Server) recordEvents(node string, events [][]byte) {
 	}
 }
 
-// mayReportOn reports whether an object exists and belongs to node. For the Node itself it fills in
-// the UID, which the node does not know.
+// mayReportOn reports whether an object exists and belongs to node. If the object is the Node
+// itself, mayReportOn fills in its UID, which the node does not know.
 func (s *Server) mayReportOn(node string, o *corev1.ObjectReference) bool {
 	if o.Kind == object.KindNode {
 		row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindNode, Name: node})

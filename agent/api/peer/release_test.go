@@ -65,7 +65,7 @@ func TestReportValidatesPodAddress(t *testing.T) {
 				}
 				err = w.Server.ApplyReport(t.Context(), "n1", &skeinv1.ReportRequest{Pods: []*skeinv1.PodStatus{{Namespace: "default", Name: "p", Uid: "u", Status: body}}})
 				if tt.ok != (err == nil) || err != nil && !strings.Contains(err.Error(), fmt.Sprintf("%q of pod default/p does not belong to node n1", tt.addr)) {
-					t.Errorf("%s: %v", body, err)
+					t.Errorf("ApplyReport(%s) = %v, want an error only for an address that does not belong to the node", body, err)
 				}
 			}
 		})

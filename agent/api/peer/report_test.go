@@ -14,8 +14,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// The status holds only the last exit, so the leader must remember earlier exits caused by the
-// node.
+// A container's status holds only its last exit, so the leader must remember which earlier exits
+// were caused by the node.
 func TestExitsCausedByNodeStayExcused(t *testing.T) {
 	w := apitest.New(t)
 	w.Put(&corev1.Pod{

@@ -41,7 +41,7 @@ func TestNodeReportsOnlyOwnPods(t *testing.T) {
 		})
 	}
 	if err := report("mine"); err != nil {
-		t.Errorf("own Pod: %v", err)
+		t.Errorf("reporting the node's own Pod: %v", err)
 	}
 	if err := report("other"); err == nil || !strings.Contains(err.Error(), "is not on node n1") {
 		t.Errorf("another node's Pod: got %v, want an error", err)
@@ -133,7 +133,7 @@ func TestNodeCannotSetReadyCondition(t *testing.T) {
 	}
 }
 
-// A changed boot ID is the only trace of a power cut that also hit the leader.
+// A changed boot ID is the only record of a power failure that also hit the leader.
 func TestRebootIsRecorded(t *testing.T) {
 	w := apitest.New(t)
 	for i, boot := range []string{"a", "a", "b"} {
@@ -149,7 +149,7 @@ func TestRebootIsRecorded(t *testing.T) {
 			t.Fatal(err)
 		}
 		if mentioned := strings.Contains(text, "the host rebooted"); mentioned != (i == 2) {
-			t.Errorf("after report %d: reboot mentioned = %t\n%s", i+1, mentioned, text)
+			t.Errorf("after report %d: reboot mentioned = %t, want true only after the boot ID changes:\n%s", i+1, mentioned, text)
 		}
 	}
 }

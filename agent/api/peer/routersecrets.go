@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// routerSecretsPartBytes is the size at which an update continues in another message.
+// routerSecretsPartBytes is the size at which an update is split across messages.
 const routerSecretsPartBytes = 256 << 10
 
 // RouterSecrets streams the Secrets that the calling node's router needs.
@@ -32,8 +32,8 @@ func (h *routerHandler) RouterSecrets(
 	return h.SendRouterSecrets(ctx, stream.Send)
 }
 
-// SendRouterSecrets sends the Secrets that Sites and TLSCertificates reference, and changes to
-// them, until ctx is done. A voter calls it directly for its own node.
+// SendRouterSecrets sends the Secrets that Sites and TLSCertificates reference, followed by changes
+// to them, until ctx is done. A voter calls SendRouterSecrets directly for its own node.
 func (s *Server) SendRouterSecrets(ctx context.Context, send func(*skeinv1.RouterSecretsResponse) error) error {
 	selectors := []state.Selector{
 		{Kind: object.KindRouter}, {Kind: object.KindSite}, {Kind: object.KindTLSCertificate}, {Kind: object.KindSecret},
@@ -50,7 +50,7 @@ func (s *Server) SendRouterSecrets(ctx context.Context, send func(*skeinv1.Route
 		if !b.Reset && !configChanged && len(dirty) == 0 {
 			continue
 		}
-		// Even an empty update is sent, because the node reports its index as applied.
+		// Send even an empty update, because the node reports the update's log index as applied.
 		part, size := &skeinv1.RouterSecretsResponse{Reset_: b.Reset}, 0
 		for _, name := range slices.Sorted(maps.Keys(dirty)) {
 			if size += s.addSecret(part, set, name); size < routerSecretsPartBytes {
@@ -70,7 +70,8 @@ func (s *Server) SendRouterSecrets(ctx context.Context, send func(*skeinv1.Route
 	return nil
 }
 
-// A secretUse is a set of purposes. It determines which entries of a Secret are sent.
+// A secretUse is the set of purposes for which the router uses a Secret. It determines which
+// entries of the Secret are sent.
 type secretUse uint8
 
 const (
@@ -94,7 +95,7 @@ type sentSecret struct {
 	use     secretUse
 }
 
-// A routerSecretSet tracks the referenced Secrets and what one node has received of them.
+// A routerSecretSet tracks the referenced Secrets and which versions of them one node has received.
 type routerSecretSet struct {
 	refs map[state.Key][]secretRef    // by Site or TLSCertificate
 	uses map[string]map[secretUse]int // reference counts by Secret
@@ -182,8 +183,8 @@ func secretRefs(row *state.Row) ([]secretRef, error) {
 	return refs, nil
 }
 
-// addSecret adds the put or delete that brings the node's copy of a Secret up to date, if any. It
-// returns the number of bytes added.
+// addSecret adds to part the put or delete, if any, that brings the node's copy of a Secret up to
+// date. It returns the number of bytes added.
 func (s *Server) addSecret(part *skeinv1.RouterSecretsResponse, set *routerSecretSet, name string) int {
 	var use secretUse
 	for u := range set.uses[name] {
@@ -202,7 +203,7 @@ func (s *Server) addSecret(part *skeinv1.RouterSecretsResponse, set *routerSecre
 			part.Puts = append(part.Puts, &skeinv1.RouterSecret{Name: name, Data: data})
 			return len(name) + size
 		}
-		s.Log.Error("failed to read Secret for the router", "name", name, "err", err) // affects only the Sites that use it
+		s.Log.Error("failed to read Secret for the router", "name", name, "err", err) // affects only the Sites that use the Secret
 	}
 	if !wasSent {
 		return 0
@@ -212,7 +213,8 @@ func (s *Server) addSecret(part *skeinv1.RouterSecretsResponse, set *routerSecre
 	return len(name)
 }
 
-// secretEntries decrypts the entries of a Secret that use needs, and returns their total size.
+// secretEntries returns the decrypted entries of a Secret that are needed for use, and their total
+// size.
 func (s *Server) secretEntries(row *state.Row, use secretUse) (data map[string][]byte, size int, err error) {
 	if s.Cfg.Sealer == nil {
 		return nil, 0, store.ErrNoSealer

@@ -35,7 +35,8 @@ func siteWith(secret string, auth ...route.BasicAuth) *ingress.Site {
 	return s
 }
 
-// streamRouterSecrets starts a stream. The returned function describes its next update.
+// streamRouterSecrets starts a stream. The returned function waits for the next update and returns
+// a summary of it, and the number of messages that it took.
 func streamRouterSecrets(w *apitest.World) (next func() (summary string, parts int)) {
 	messages := make(chan *skeinv1.RouterSecretsResponse, 100)
 	ctx, cancel := context.WithCancel(w.T.Context())
@@ -128,7 +129,7 @@ func TestNodeClearsRouterCondition(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := core.NodeCondition(node, core.NodeRouterReady); (got.Status == corev1.ConditionTrue) != (conditions != nil) {
-			t.Errorf("after reporting %v, the condition is %v", conditions, got)
+			t.Errorf("after reporting %v, the condition is %v; want it set only while it is reported", conditions, got)
 		}
 	}
 }

@@ -79,7 +79,7 @@ func (p *peerHandler) PeerImport(ctx context.Context, stream skeinv1connect.Peer
 	return p.Server.PeerImport(ctx, stream)
 }
 
-// NameImage records what a node resolved a reference to.
+// NameImage records the digest to which a node resolved a reference.
 func (p *peerHandler) NameImage(ctx context.Context, req *skeinv1.NameImageRequest) (*skeinv1.NameImageResponse, error) {
 	return p.Server.NameImage(ctx, req)
 }

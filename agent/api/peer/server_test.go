@@ -11,7 +11,7 @@ import (
 func TestPeerHandlerDelegates(t *testing.T) {
 	p := &peerHandler{Server: New(&backend.Server{}, nil, nil)}
 	if _, err := p.Enroll(t.Context(), &skeinv1.JoinRequest{PublicKey: []byte("none")}); err == nil {
-		t.Error("a node without a key joined")
+		t.Error("Enroll() with an invalid key succeeded, want an error")
 	}
 	if _, err := p.Inspect(t.Context(), &skeinv1.InspectRequest{Pods: map[string]string{"n2": "none"}}); err == nil {
 		t.Error("an invalid address was accepted")

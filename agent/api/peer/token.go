@@ -17,7 +17,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// maxTokenAge is the age at which a Pod's token is rotated, whatever lifetime it requested.
+// maxTokenAge is the maximum age at which a Pod's token is rotated, even if the Pod requested a
+// longer lifetime.
 const maxTokenAge = 24 * time.Hour
 
 // podToken is a ServiceAccount token that a Pod requests.

@@ -24,7 +24,7 @@ func publishedKeys(w *apitest.World) (keys jose.JSONWebKeySet) {
 	rec := httptest.NewRecorder()
 	w.Server.SocketHandler().ServeHTTP(rec, httptest.NewRequest(http.MethodGet, peer.PathAccountKeys, nil))
 	if err := json.Unmarshal(rec.Body.Bytes(), &keys); err != nil || len(keys.Keys) != 1 || !keys.Keys[0].IsPublic() {
-		w.T.Fatalf("%d %s: %v", rec.Code, rec.Body, err)
+		w.T.Fatalf("GET of the keys = %d %s, decode error %v; want one public key", rec.Code, rec.Body, err)
 	}
 	return keys
 }
@@ -67,7 +67,7 @@ func TestPodTokenRotatesBeforeExpiry(t *testing.T) {
 		return nil
 	})
 	if !errors.Is(err, errEnough) {
-		t.Errorf("after %d tokens: %v", len(expires), err)
+		t.Errorf("SourcesOf() failed after %d tokens, want 3 tokens: %v", len(expires), err)
 	}
 }
 
@@ -88,6 +88,6 @@ func TestServiceAccountSecretGetsToken(t *testing.T) {
 	token, parseErr := jwt.ParseSigned(text, []jose.SignatureAlgorithm{jose.ES256})
 	var claims jwt.Claims
 	if !errors.Is(err, errEnough) || parseErr != nil || token.Claims(publishedKeys(w), &claims) != nil || claims.Subject != "system:serviceaccount:default:robot" {
-		t.Errorf("got %v, %v and subject %q", err, parseErr, claims.Subject)
+		t.Errorf("got stream error %v, parse error %v and subject %q; want a valid token for the ServiceAccount robot", err, parseErr, claims.Subject)
 	}
 }

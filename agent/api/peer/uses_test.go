@@ -81,7 +81,7 @@ func TestConcurrentJoinsCommitOnceEach(t *testing.T) {
 	token := createToken(t, w, &skeinv1.CreateTokenRequest{})
 	errs, commits := joinAtOnce(t, w, token.GetToken(), 50, 10*time.Millisecond)
 	if err := errors.Join(errs...); err != nil || commits != 50 {
-		t.Errorf("50 joins took %d commits: %v", commits, err)
+		t.Errorf("50 joins took %d commits with error %v; want 50 commits and no error", commits, err)
 	}
 	list, err := w.Root.ListTokens(t.Context(), &skeinv1.ListTokensRequest{})
 	if err != nil {
@@ -132,7 +132,7 @@ func TestRepeatedJoinUsesTheTokenOnce(t *testing.T) {
 	first := joinRequest(t, "m1", token)
 	for _, req := range []*skeinv1.JoinRequest{first, first, joinRequest(t, "m2", token)} {
 		if _, err := server.Enroll(t.Context(), req); err != nil {
-			t.Fatalf("%s: %v", req.GetName(), err)
+			t.Fatalf("Enroll(%s): %v", req.GetName(), err)
 		}
 	}
 }

@@ -92,7 +92,8 @@ func TestAbortWithoutRolloutFails(t *testing.T) {
 	}
 }
 
-// A deleted ConfigMap keeps a change from becoming a revision.
+// While a referenced ConfigMap is missing, a template change cannot become a revision. Abort and
+// undo must still discard the change.
 func TestRevertWithMissingConfigMap(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]skeinv1.RolloutChange{"abort": abort, "undo": undo} {

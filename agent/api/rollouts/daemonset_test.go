@@ -69,7 +69,7 @@ func TestDaemonSetStatusAndHistory(t *testing.T) {
 	_, client := rollingDaemonSet(t)
 	status, err := client.RolloutStatus(t.Context(), &skeinv1.RolloutStatusRequest{Object: logsRef})
 	if want := "2 of 3 available, 1 of 3 updated"; err != nil || status.GetText() != want {
-		t.Errorf("status: %q, %v, want %q", status.GetText(), err, want)
+		t.Errorf("RolloutStatus() = %q, %v; want %q", status.GetText(), err, want)
 	}
 	history, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: logsRef})
 	if err != nil {
@@ -85,10 +85,10 @@ func TestDaemonSetStatusAndHistory(t *testing.T) {
 	}
 	detail, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: logsRef, Revision: 2})
 	if err != nil || !strings.Contains(detail.GetText(), "logs0-two") {
-		t.Errorf("revision 2: %q, %v", detail.GetText(), err)
+		t.Errorf("RolloutHistory() of revision 2 = %q, %v; want a description of logs0-two", detail.GetText(), err)
 	}
 	if _, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: logsRef, Revision: 9}); err == nil || !strings.Contains(err.Error(), "has no revision 9") {
-		t.Errorf("unknown revision: got %v", err)
+		t.Errorf("RolloutHistory() of an unknown revision = %v, want a not-found error", err)
 	}
 }
 

@@ -121,14 +121,15 @@ func revisionByNumber(rollout *object.Rollout, n int64) (*object.Revision, error
 	for _, rev := range rollout.Revisions {
 		known = append(known, fmt.Sprint(rev.Spec.Number))
 	}
-	hint := "it has no revisions yet"
+	hint := "the Deployment has no revisions yet"
 	if len(known) > 0 {
 		hint = "available revisions: " + strings.Join(known, ", ")
 	}
 	return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, hint, "deployment %q has no revision %d; nothing was changed", rollout.Deployment.Name, n)
 }
 
-// ChangeRollout edits the Deployment, as a user could by hand. The leader does the rest.
+// ChangeRollout only edits the Deployment, as a user could by hand. The leader's controller then
+// carries out the change.
 func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutRequest) (*skeinv1.ChangeRolloutResponse, error) {
 	dry := req.GetDryRun() != nil
 	if dry {
@@ -204,8 +205,8 @@ func setPaused(d *appsv1.Deployment, want bool, message string) string {
 	return message
 }
 
-// undo reverts the template to an earlier revision. After an automatic rollback that is the
-// revision that already runs, which brings the spec back in line with the Pods.
+// undo reverts the template to an earlier revision. After an automatic rollback, the default target
+// is the revision that is already running, so the spec again matches the Pods.
 func (r *handler) undo(rollout *object.Rollout, number int64) (string, error) {
 	current := rollout.Current()
 	rolledBack := rollout.RollbackTarget != nil && rollout.RollbackTarget.By == object.ByRollback
@@ -238,8 +239,8 @@ func (r *handler) undo(rollout *object.Rollout, number int64) (string, error) {
 	return message, err
 }
 
-// abort cancels the current rollout, or a change that has not started rolling out. It returns to
-// the last complete revision, which may be the running one.
+// abort cancels the current rollout, or a change that has not started rolling out. It reverts the
+// Deployment to the last complete revision, which may be the one that is running.
 func (r *handler) abort(rollout *object.Rollout) (string, error) {
 	d, active := rollout.Deployment, running(rollout)
 	complete := isComplete(d, active)
@@ -254,7 +255,7 @@ func (r *handler) abort(rollout *object.Rollout) (string, error) {
 	}
 	target := rollout.LastGood()
 	if target == nil {
-		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `pause it with "skein rollout pause deploy/`+d.Name+backend.NamespaceFlag(d.Namespace)+"\", or apply another template",
+		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `pause the rollout with "skein rollout pause deploy/`+d.Name+backend.NamespaceFlag(d.Namespace)+"\", or apply another template",
 			"deployment %q has no healthy revision to roll back to; nothing was changed", d.Name)
 	}
 	return r.revertTo(d, target)
@@ -268,14 +269,15 @@ func running(rollout *object.Rollout) *object.Revision {
 	return rollout.Revisions[0]
 }
 
-// isComplete reports whether all Pods of a Deployment have been available at rev.
+// isComplete reports whether the rollout of rev has completed: all of the Deployment's Pods were
+// available at some point, or the Deployment is scaled to zero and rev has not failed.
 func isComplete(d *appsv1.Deployment, rev *object.Revision) bool {
 	return rev != nil && (rev.Status.Healthy != nil || rev.Status.Failure == nil && kind.Deref(d.Spec.Replicas) == 0)
 }
 
 // isDesired reports whether rev matches the Deployment's template and its current ConfigMaps and
-// Secrets. If one of those is missing, only the template is compared, since the revision keeps its
-// own copy.
+// Secrets. If a ConfigMap or Secret is missing, only the template is compared, because the revision
+// keeps its own copy of the missing object.
 func (r *handler) isDesired(rollout *object.Rollout, rev *object.Revision) bool {
 	desired := r.desired(rollout.Deployment)
 	if target := rollout.RollbackTarget; target != nil && target.Wanted == desired.Hash {
@@ -286,7 +288,8 @@ func (r *handler) isDesired(rollout *object.Rollout, rev *object.Revision) bool 
 		len(desired.Missing) > 0 && object.TemplateHash(&rollout.Deployment.Spec.Template) == template
 }
 
-// revertTo restores the template of a revision, together with the ConfigMaps and Secrets it had.
+// revertTo restores the template of a revision, together with the ConfigMap and Secret contents
+// that the revision used.
 func (r *handler) revertTo(d *appsv1.Deployment, target *object.Revision) (string, error) {
 	template := target.Spec.Template.DeepCopy()
 	delete(template.Labels, object.LabelTemplateHash)
@@ -316,7 +319,7 @@ func (r *handler) promote(rollout *object.Rollout) (string, error) {
 	}
 	switch {
 	case d.Annotations[object.AnnotationCanary] == "":
-		return reject("annotate it with "+object.AnnotationCanary+": \"1\" before the next change", "canary rollouts are not enabled")
+		return reject("annotate the Deployment with "+object.AnnotationCanary+": \"1\" before the next change", "canary rollouts are not enabled")
 	case rollout.RollbackTarget != nil:
 		return reject(HistoryHint(rollout), "the new revision was rolled back")
 	case progress.Reason == object.ReasonComplete:

@@ -55,7 +55,7 @@ func TestHistoryShowsRevisionStates(t *testing.T) {
 	}
 	_, err = p.Rollouts.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: p.Ref, Revision: 9})
 	if info := apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed); info.GetHint() != "available revisions: 3, 2, 1" {
-		t.Errorf("hint %q", info.GetHint())
+		t.Errorf("got hint %q, want the available revisions", info.GetHint())
 	}
 }
 
@@ -66,7 +66,7 @@ func TestStatusReportsRollback(t *testing.T) {
 	p.Put(p.Web)
 	out, err := p.Root.Status(t.Context(), &skeinv1.StatusRequest{})
 	if want := "  deployment default/web: revision 3 was rolled back to revision 2: "; err != nil || !strings.Contains(out.GetText(), want) {
-		t.Errorf("%v, got:\n%s\nwant %q", err, out.GetText(), want)
+		t.Errorf("Status(): error %v, text:\n%s\nwant it to contain %q", err, out.GetText(), want)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestUndoToCurrentRevisionFails(t *testing.T) {
 	_, err := changeRollout(p, undo, 3)
 	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
 	if want := `revision 3 of deployment "web" is already running; nothing was changed`; !strings.Contains(err.Error(), want) {
-		t.Errorf("%v, want %s", err, want)
+		t.Errorf("undo to the current revision = %v, want %s", err, want)
 	}
 	_, err = changeRollout(p, undo, 8)
 	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
@@ -102,7 +102,7 @@ func TestUndoToCurrentRevisionFails(t *testing.T) {
 		t.Errorf("a rejected undo changed the image to %s", currentImage(p))
 	}
 	if message, err := changeRollout(p, undo, 2); err != nil || message != "back to revision 2, which has failed before" || currentImage(p) != "web:2" {
-		t.Errorf("undo to a failed revision: got %q, %v, image %s", message, err, currentImage(p))
+		t.Errorf("undo to a failed revision: got %q, %v, image %s; want revision 2 with a warning", message, err, currentImage(p))
 	}
 }
 
@@ -112,7 +112,8 @@ func TestUndoRetriesRolledBackRevision(t *testing.T) {
 	before := p.Web.Generation
 	message, err := changeRollout(p, undo, 3)
 	if err != nil || message != "back to revision 3, which has failed before" || currentImage(p) != "web:3" || p.Web.Annotations[object.AnnotationRollbackTarget] != "" || p.Web.Generation == before {
-		t.Errorf("%q, %v, image %s, annotations %v, generation %d after %d", message, err, currentImage(p), p.Web.Annotations, p.Web.Generation, before)
+		t.Errorf("undo to revision 3: got %q, %v, image %s, annotations %v, generation %d (was %d); want "+
+			"web:3, no rollback target and a new generation", message, err, currentImage(p), p.Web.Annotations, p.Web.Generation, before)
 	}
 }
 
@@ -150,7 +151,7 @@ func TestUndoRestoresConfig(t *testing.T) {
 	}
 	var got object.RollbackTarget
 	if err := json.Unmarshal([]byte(p.Web.Annotations[object.AnnotationRollbackTarget]), &got); err != nil {
-		t.Fatalf("%v in %v", err, p.Web.Annotations)
+		t.Fatalf("decode the rollback target: %v; annotations: %v", err, p.Web.Annotations)
 	}
 	if want := (object.RollbackTarget{Wanted: p.Server.DesiredHash(p.Web), Revision: old.Name, By: "undo"}); got != want || got.Wanted == old.Hash() {
 		t.Errorf("got rollback target %+v, want %+v", got, want)
@@ -171,7 +172,7 @@ func TestCanaryPromoteAndAbort(t *testing.T) {
 		t.Errorf("promote: %v, annotations %v, want the hash %s", err, p.Web.Annotations, canary.Hash())
 	}
 	if message, err := changeRollout(p, abort, 0); err != nil || message != "back to revision 1" || currentImage(p) != "web:1" {
-		t.Errorf("abort: %q, %v, image %s", message, err, currentImage(p))
+		t.Errorf("abort: got %q, %v, image %s; want revision 1", message, err, currentImage(p))
 	}
 }
 
@@ -189,7 +190,7 @@ func TestPauseAndResume(t *testing.T) {
 		{skeinv1.RolloutChange_ROLLOUT_CHANGE_RESUME, "is not paused", false},
 	} {
 		if message, err := changeRollout(p, step.change, 0); err != nil || message != step.message || p.Web.Spec.Paused != step.paused {
-			t.Errorf("%s: %q, %v, paused %t", step.change, message, err, p.Web.Spec.Paused)
+			t.Errorf("%s: got %q, %v, paused %t; want %q, paused %t", step.change, message, err, p.Web.Spec.Paused, step.message, step.paused)
 		}
 	}
 }

@@ -6,7 +6,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// runs lists the scheduled runs of an object and their results. Its kind must implement Runs.
+// runs lists the scheduled runs of an object and their results. The object's kind must implement
+// Runs.
 func (r *handler) runs(row *state.Row) (*skeinv1.Table, error) {
 	obj, err := object.DecodeAny(row)
 	if err != nil {

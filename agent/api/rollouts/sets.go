@@ -40,7 +40,8 @@ func setStatusText(obj object.Object) string {
 	return cmp.Or(progress.Summary, "waiting for the leader to process the latest change")
 }
 
-// setRevisions lists a set's revisions, newest first. The newest matches its current template.
+// setRevisions lists a set's revisions, newest first. The newest revision matches the set's current
+// template.
 func (s *Server) setRevisions(row *state.Row) ([]*object.Revision, error) {
 	var out []*object.Revision
 	for _, revRow := range s.Cfg.Consensus.Store().List(object.KindRevision, row.Key.Namespace, object.OwnerIndex(row.UID)) {
@@ -96,8 +97,8 @@ func setHistory(revisions []*object.Revision) *skeinv1.Table {
 	return out
 }
 
-// undoSet reverts a set's template to the requested revision or, if that is 0, to the last healthy
-// one.
+// undoSet reverts a set's template to the requested revision. If the requested number is 0, it uses
+// the last healthy revision.
 func (s *Server) undoSet(row *state.Row, set object.Object, req *skeinv1.ChangeRolloutRequest) (string, error) {
 	kind := object.KindOf(set)
 	if req.GetChange() != skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO {

@@ -48,17 +48,17 @@ func TestStatefulSetUndo(t *testing.T) {
 	client, ref := skeinv1connect.NewRolloutServiceClient(w.Dial(w.Server.SocketHandler(), "")), &skeinv1.ObjectRef{Kind: "sts", Name: "db0"}
 	history, err := client.RolloutHistory(t.Context(), &skeinv1.RolloutHistoryRequest{Object: ref})
 	if err != nil || len(history.GetTable().GetRows()) != 3 {
-		t.Errorf("history: %v, %v", history, err)
+		t.Errorf("RolloutHistory() = %v, %v; want 3 revisions", history, err)
 	}
 	undo := &skeinv1.ChangeRolloutRequest{Object: ref, Change: skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO}
 	if resp, err := client.ChangeRollout(t.Context(), undo); err != nil || resp.GetMessage() != "back to revision 1" {
-		t.Errorf("undo: %v, %v", resp, err)
+		t.Errorf("undo = %v, %v; want revision 1", resp, err)
 	}
 	if got := read(); got.Spec.Template.Spec.Containers[0].Image != "one" || got.Generation != set.Generation+1 {
-		t.Errorf("got image %s at generation %d", got.Spec.Template.Spec.Containers[0].Image, got.Generation)
+		t.Errorf("after undo: got image %s at generation %d, want image one at the next generation", got.Spec.Template.Spec.Containers[0].Image, got.Generation)
 	}
 	undo.Change = skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE
 	if _, err := client.ChangeRollout(t.Context(), undo); err == nil || !strings.Contains(err.Error(), "cannot be paused") {
-		t.Errorf("pause: %v", err)
+		t.Errorf("pause = %v, want an error that a StatefulSet cannot be paused", err)
 	}
 }

@@ -20,7 +20,7 @@ import (
 // cluster, or with a key derived from a passphrase, which works on any cluster.
 const (
 	snapshotRounds  = 600_000    // PBKDF2 rounds; one guess takes about 100 ms
-	maxRounds       = 10_000_000 // limit for snapshots being restored
+	maxRounds       = 10_000_000 // maximum accepted in a snapshot being restored
 	minPassphrase   = 12         // bytes
 	snapshotPurpose = "snapshot"
 )
@@ -86,7 +86,7 @@ func (s *Server) sealerFor(seal *skeinv1.SnapshotSeal, passphrase string) (objec
 	}
 	key, err := s.Cfg.Sealer.Unseal(seal.GetKey(), snapshotPurpose)
 	if errors.Is(err, identity.ErrUnseal) {
-		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "provide it with --passphrase-file FILE",
+		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "provide the passphrase with --passphrase-file FILE",
 			"this snapshot is from another cluster, so its passphrase is required to decrypt its "+
 				"Secrets; nothing was changed")
 	}

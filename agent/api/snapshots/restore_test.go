@@ -80,7 +80,8 @@ func actions(out *skeinv1.RestoreSnapshotResponse) map[string]int {
 	return count
 }
 
-// The new cluster's leader has not written any Service since it started.
+// The restore must also work on a new cluster, whose leader has not written any Service since it
+// started.
 func TestRestoreEveryKindOnNewCluster(t *testing.T) {
 	w := apitest.New(t)
 	applyEveryKind(w)
@@ -104,7 +105,7 @@ func TestRestoreReportsOnlyChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := actions(out); len(got) != 1 || got["unchanged"] != len(want) || w.Consensus.Store().Index() != before {
-		t.Errorf("restore without changes: got actions %v and %d new log entries", got, w.Consensus.Store().Index()-before)
+		t.Errorf("restore without changes: got actions %v and %d new log entries; want all unchanged and no entries", got, w.Consensus.Store().Index()-before)
 	}
 
 	patchObject(w, "deployment", "alone", `{"metadata":{"labels":{"by":null,"later":"x"}},"spec":{"paused":null,"replicas":7}}`)
@@ -228,7 +229,7 @@ func TestPassphraseDecryptsSecretsOnAnyCluster(t *testing.T) {
 		t.Error("a short passphrase was accepted")
 	}
 	if out, err := w.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{}); err != nil || actions(out)["unchanged"] != len(want) {
-		t.Errorf("restore on the same cluster without the passphrase: %v, %v", actions(out), err)
+		t.Errorf("restore on the same cluster without the passphrase: got actions %v, %v; want all unchanged", actions(out), err)
 	}
 
 	other := apitest.Start(t)
@@ -253,14 +254,15 @@ func TestPassphraseDecryptsSecretsOnAnyCluster(t *testing.T) {
 	third.UseOtherSealingKey()
 	out, err = third.RestoreSnapshot(plain, &skeinv1.RestoreSnapshotRequest{})
 	if err != nil || len(out.GetUnopened()) != 1 || out.GetUnopened()[0].GetName() != "one-secret0" {
-		t.Fatalf("%v, %v", out.GetUnopened(), err)
+		t.Fatalf("restore without a passphrase skipped %v with error %v; want only one-secret0 skipped", out.GetUnopened(), err)
 	}
 	if n := len(userObjects(third)); n != len(want)-1 {
 		t.Errorf("%d objects were restored, want %d", n, len(want)-1)
 	}
 }
 
-// During a stuck rollout the previous revision's Pods keep serving. A new cluster has none of them.
+// During a stuck rollout the previous revision's Pods keep serving. A new cluster has none of those
+// Pods, so it must start with that revision.
 func TestRestoredDeploymentStartsWithLastServedRevision(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {

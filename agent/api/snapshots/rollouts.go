@@ -11,9 +11,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A snapshot may be taken during a rollout, or after a Deployment's newest revision has failed. A
-// new cluster has no Pods of the previous revision to keep serving, so the Deployment starts with
-// that revision.
+// A snapshot may be taken during a rollout, or after a Deployment's newest revision has failed. In
+// the original cluster, the previous revision's Pods keep serving in both cases. A new cluster has
+// no such Pods, so the restored Deployment starts with the previous revision.
 
 // keepRevision records a Revision from the snapshot under its Deployment.
 func (r *snapshotContent) keepRevision(row *state.Row) error {
@@ -26,8 +26,8 @@ func (r *snapshotContent) keepRevision(row *state.Row) error {
 	return nil
 }
 
-// chooseInitialRevisions makes each newly created Deployment start with the revision that last
-// served.
+// chooseInitialRevisions makes each newly created Deployment start with the last revision that was
+// serving.
 func (r *snapshotContent) chooseInitialRevisions() error {
 	for _, saved := range r.objects {
 		d, ok := saved.Original().(*appsv1.Deployment)
@@ -45,11 +45,11 @@ func (r *snapshotContent) chooseInitialRevisions() error {
 	return nil
 }
 
-// lastServed returns the last complete revision. It returns nil if that matches the template, or if
-// there is none.
+// lastServed returns the last complete revision. It returns nil if there is none, or if that
+// revision already matches the Deployment's template.
 func lastServed(r *object.Rollout) *object.Revision {
 	if r.RollbackTarget != nil && r.RollbackTarget.By == object.ByUndo {
-		return nil // same template, different ConfigMaps
+		return nil // the template is the same; only the ConfigMaps differ
 	}
 	current := r.Current()
 	switch {

@@ -6,9 +6,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Restorable prepares saved objects for Store.Restore, as restoring a snapshot does. Secrets must
-// be decrypted. Objects that controllers create are omitted; Revisions only determine the template
-// that their Deployment starts with.
+// Restorable prepares saved objects for Store.Restore in the same way as RestoreSnapshot. Secrets
+// must already be decrypted. Objects that controllers create are omitted. Revisions are used only
+// to determine the template that their Deployment starts with.
 func Restorable(objects []object.Object) ([]*manifest.Saved, error) {
 	content := &snapshotContent{named: map[state.Key]bool{}, revisions: map[state.Key][]*state.Row{}}
 	for _, obj := range objects {

@@ -24,7 +24,8 @@ import (
 
 // WriteSnapshot writes the cluster's objects from this node's store, all at one log index. It omits
 // internal objects that hold keys or credentials: the CA, the gossip keys and tokens. With a
-// passphrase the Secrets can be decrypted on any cluster; without one, only on this cluster.
+// passphrase, the Secrets can be decrypted on any cluster. Without one, they can be decrypted only
+// on this cluster.
 func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase string) (*skeinv1.SnapshotHeader, error) {
 	if !s.IsVoter() {
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "connect to a voter", "node %s is not a voter and does not have all objects", s.Cfg.Name)
@@ -52,7 +53,7 @@ func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase stri
 		included = append(included, row)
 	}
 	from, to := s.Cfg.Sealer, s.Cfg.Sealer
-	if passphrase != "" { // validate it even if there are no Secrets
+	if passphrase != "" { // validate the passphrase even if there are no Secrets
 		seal, sealer, err := s.newSeal(passphrase)
 		if err != nil {
 			return nil, err
@@ -190,8 +191,8 @@ func (r *snapshotContent) addDecrypted(decrypted *state.Row) error {
 	return nil
 }
 
-// unseal decrypts the Secrets of a snapshot. If the snapshot has a seal, any failure is an error.
-// Otherwise Secrets encrypted by another cluster are skipped.
+// unseal decrypts the Secrets of a snapshot. If the snapshot is protected by a passphrase (seal is
+// not nil), any failure is an error. Otherwise Secrets encrypted by another cluster are skipped.
 func (s *Server) unseal(content *snapshotContent, seal *skeinv1.SnapshotSeal, passphrase string) error {
 	if len(content.secrets) == 0 {
 		return nil
@@ -275,7 +276,8 @@ func partialRestoreError(done, total int, err error) error {
 	return fmt.Errorf("failed after restoring %d of %d objects: %w", done, total, err)
 }
 
-// pruneOthers deletes, or lists as kept, the user objects that are not in the snapshot.
+// pruneOthers handles the user objects that are not in the snapshot. It deletes them if prune is
+// set, and otherwise lists them as kept.
 func (s *Server) pruneOthers(ctx context.Context, content *snapshotContent, prune, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
 	for _, kind := range object.Kinds() {
 		if !kind.Manifest {

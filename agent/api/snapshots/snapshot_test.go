@@ -22,7 +22,7 @@ import (
 	"github.com/skein-dev/skein/proto/snapshotfile"
 )
 
-// A new cluster has no images and needs to know where each comes from.
+// A new cluster has no images, so the snapshot must record where each image comes from.
 func TestSnapshotIncludesImages(t *testing.T) {
 	w := apitest.New(t)
 	digest := "sha256:" + strings.Repeat("a", 64)
@@ -171,7 +171,7 @@ func encodings(b []byte) map[string][]byte {
 	}
 }
 
-// A Deployment restored before its ConfigMap would first roll out with the old one.
+// A Deployment that is restored before its ConfigMap would first roll out with the old ConfigMap.
 func TestRestoreOrder(t *testing.T) {
 	w := apitest.New(t)
 	w.MustApply(apitest.WebManifest + "---\n" + apitest.SecretManifest + "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n")
@@ -184,7 +184,7 @@ func TestRestoreOrder(t *testing.T) {
 		at[a.GetObject().GetKind()] = i
 	}
 	if len(at) < 3 || at["namespace"] > at["secret"] || at["secret"] > at["deployment"] {
-		t.Errorf("restored in the order %v", at)
+		t.Errorf("got restore positions %v, want namespace, then secret, then deployment", at)
 	}
 }
 
@@ -230,7 +230,7 @@ func TestSnapshotRestoresEncryptedSecrets(t *testing.T) {
 		t.Fatal("the Secret was not restored")
 	}
 	if s, err := object.OpenSecret(row, apitest.Vault{}); err != nil || string(s.Data["password"]) != apitest.SecretValue {
-		t.Errorf("restored: %v, %v", s, err)
+		t.Errorf("restored Secret = %v, %v; want the original password", s, err)
 	}
 	w.UseOtherSealingKey()
 	action := ""
@@ -240,6 +240,6 @@ func TestSnapshotRestoresEncryptedSecrets(t *testing.T) {
 		}
 	}
 	if action != "skipped: encrypted by another cluster" {
-		t.Errorf("on another cluster: got action %q", action)
+		t.Errorf("on another cluster: got action %q, want the Secret to be skipped", action)
 	}
 }

@@ -80,8 +80,8 @@ func (c *insideHandler) Attach(ctx context.Context, stream skeinv1connect.Inside
 // removeTimeout limits the deletion of a temporary Pod after its call has ended.
 const removeTimeout = 10 * time.Second
 
-// removeAttached deletes a Pod that was created for one call. The server does this because the
-// client may have lost its terminal or its connection.
+// removeAttached deletes a Pod that was created for one call. The server deletes it, rather than
+// the client, because the client may have lost its terminal or its connection.
 func (c *insideHandler) removeAttached(ctx context.Context, pod *corev1.Pod) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout)
 	defer cancel()
@@ -183,9 +183,9 @@ func newTerminal(stream execServer, cancel context.CancelFunc) *terminal {
 	return t
 }
 
-// close must be called before the handler returns, after which the response must not be used. It
-// waits for a write in progress and rejects later ones, since output may still be copied after the
-// command has exited.
+// close must be called before the handler returns, because the response must not be used after
+// that. close waits for any write in progress and rejects later writes, since output may still be
+// copied after the command has exited.
 func (t *terminal) close() {
 	_ = t.stdin.Close() // always nil
 	t.mu.Lock()

@@ -24,7 +24,8 @@ func (blockingAttach) PodAttach(ctx context.Context, req backend.AttachRequest) 
 	return 0, ctx.Err()
 }
 
-// The terminal of "run --rm" may be closed, so the client cannot be relied on to delete the Pod.
+// The terminal in which "run --rm" runs may be closed, so the server cannot rely on the client to
+// delete the Pod.
 func TestTemporaryPodIsDeletedAfterAttach(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Containers = blockingAttach{}
@@ -50,7 +51,7 @@ func TestTemporaryPodIsDeletedAfterAttach(t *testing.T) {
 		}
 		watch.Close()
 		if _, exists := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: "shell"}); exists == remove {
-			t.Errorf("Remove = %t: Pod exists = %t", remove, exists)
+			t.Errorf("Remove = %t: Pod exists = %t after the attach ended, want the opposite", remove, exists)
 		}
 	}
 }

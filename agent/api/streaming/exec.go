@@ -114,7 +114,8 @@ func lostConnection(node string) error {
 		"lost the connection to node %s; the command may still be running there", node)
 }
 
-// PodExec runs a command in a Pod on this node, for a voter that has authorized the client.
+// PodExec runs a command in a Pod on this node. The calling voter has already authorized the
+// client.
 func (s *Server) PodExec(ctx context.Context, stream skeinv1connect.PeerServicePodExecServerStream) error {
 	if err := s.RequireVoter(ctx); err != nil {
 		return err
@@ -145,7 +146,7 @@ func (s *Server) execPod(start *skeinv1.ExecStart) (*corev1.Pod, error) {
 	})
 	if n := int(start.GetIndex()); n < 1 || n > len(pods) {
 		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list Pods with "skein get pods"`,
-			"Pod index %d is out of range for %s %q, which has %d", n, start.GetPod().GetKind(), start.GetPod().GetName(), len(pods))
+			"Pod index %d is out of range for %s %q, which has %s", n, start.GetPod().GetKind(), start.GetPod().GetName(), backend.Plural(len(pods), "Pod"))
 	}
 	return pods[start.GetIndex()-1], nil
 }
@@ -223,7 +224,7 @@ func readInput(stream execServer, stdin *io.PipeWriter, resize chan<- *skeinv1.T
 		case *skeinv1.ExecRequest_Resize:
 			select {
 			case resize <- m.Resize:
-			default: // drop it; a newer size will follow
+			default: // drop this size; a newer one will follow
 			}
 		}
 	}

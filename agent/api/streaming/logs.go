@@ -65,7 +65,7 @@ func (s *Server) Logs(ctx context.Context, req *skeinv1.LogsRequest, stream skei
 	return cmp.Or(m.sendErr, m.err, m.nothingRead())
 }
 
-// followPods adds new Pods for as long as others are being read.
+// followPods starts reading new Pods as they appear, for as long as any Pod is still being read.
 func (s *Server) followPods(ctx context.Context, listPods func() ([]*corev1.Pod, error), m *logMerger) {
 	watch := s.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod})
 	defer watch.Close()
@@ -162,7 +162,7 @@ func (m *logMerger) start(ctx context.Context, pods []*corev1.Pod) {
 }
 
 // containers returns the containers to read separately, so that their lines can be ordered. A
-// single "" means the whole Pod at once.
+// result with the single name "" means that the whole Pod is read as one stream.
 func (m *logMerger) containers(pod *corev1.Pod) []string {
 	if m.req.GetContainer() != "" || m.req.GetPrevious() {
 		return []string{m.req.GetContainer()}

@@ -12,7 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 )
 
-// notRunning replaces a node's not-found error for a container with one that describes the
+// notRunning replaces a node's not-found error for a container with an error that describes the
 // container's state and how to see its logs. Other errors are returned unchanged. An empty name
 // means the first container.
 func notRunning(pod *corev1.Pod, name string, err error) error {

@@ -102,7 +102,7 @@ func TestExecIndexAndUser(t *testing.T) {
 		_, err = stream.Receive()
 		if want == "" {
 			if err == nil || !strings.Contains(err.Error(), "which has 3") {
-				t.Errorf("index %d: %v", index, err)
+				t.Errorf("Exec() with index %d = %v, want an out-of-range error", index, err)
 			}
 			continue
 		}
@@ -110,7 +110,7 @@ func TestExecIndexAndUser(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := <-pods.got; got.UID != want || got.User != "redis" || got.Dir != "/srv" {
-			t.Errorf("index %d: ran in %s as %q in %q", index, got.UID, got.User, got.Dir)
+			t.Errorf("index %d: ran in %s as %q in %q; want %s as redis in /srv", index, got.UID, got.User, got.Dir, want)
 		}
 	}
 }

@@ -23,7 +23,8 @@ const maxRouterLogBytes = 2 << 20
 // routerLogHandler implements RouterLogService and RouterLogPeerService.
 type routerLogHandler struct{ *Server }
 
-// RouterLogs streams the router logs of one node or all nodes. It fails only if it can read none.
+// RouterLogs streams the router logs of one node or all nodes. It fails only if none of the logs
+// can be read.
 func (h routerLogHandler) RouterLogs(ctx context.Context, req *skeinv1.RouterLogsRequest, stream skeinv1connect.RouterLogServiceRouterLogsServerStream) error {
 	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return err
@@ -63,7 +64,7 @@ func (h routerLogHandler) RouterLogs(ctx context.Context, req *skeinv1.RouterLog
 	if ctx.Err() != nil || slices.Contains(errs, nil) {
 		return ctx.Err()
 	}
-	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `check the nodes with "skein node ls"`, "no router's log could be read")
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `check the nodes with "skein node ls"`, "none of the router logs could be read")
 }
 
 // NodeRouterLogs streams the log of this node's router to a voter that has authorized the client.

@@ -11,8 +11,9 @@ import (
 )
 
 // timeline merges the output of several containers in timestamp order. Each source is ordered, so
-// the earliest line can be sent once every source has provided its next one. When following, a
-// source may stay quiet forever, so one that has been idle for idleTimeout is no longer waited for.
+// the earliest line can be sent once every source has provided its next line. When following, a
+// source may stay quiet forever, so the timeline stops waiting for a source that has been idle for
+// idleTimeout.
 type timeline struct {
 	follow  bool
 	changed notify.Signal // a source has received lines or ended
@@ -93,7 +94,7 @@ func (t *timeline) close() {
 	t.wake()
 }
 
-// next removes and returns the earliest line. If none is ready, it returns how long to wait: 0
+// next removes and returns the earliest line. If no line is ready, it returns how long to wait: 0
 // means indefinitely, and a negative value means that all lines have been taken.
 func (t *timeline) next(now time.Time) (*skeinv1.LogsResponse, time.Duration) {
 	t.mu.Lock()

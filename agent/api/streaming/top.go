@@ -18,8 +18,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// topTimeout limits how long a node may take to report container usage. It may need two samples, a
-// second apart.
+// topTimeout limits how long a node may take to report container usage. The node may need to take
+// two samples, one second apart.
 const topTimeout = 5 * time.Second
 
 // usageRow is a row of Top before formatting.

@@ -99,11 +99,11 @@ func TestTopPods(t *testing.T) {
 	w.Server.Cfg.Containers = fakeUsage{err: errors.New("no")}
 	resp, err := client.Top(t.Context(), &skeinv1.TopRequest{Kind: "pods"})
 	if err != nil || len(resp.GetNotices()) != 1 || len(resp.GetTable().GetRows()) != 0 {
-		t.Errorf("failing node: got %v, %v", resp, err)
+		t.Errorf("Top() with a failing node = %v, %v; want one notice and no rows", resp, err)
 	}
 	for _, req := range []*skeinv1.TopRequest{{Kind: "pods", SortBy: "name"}, {Kind: "deploy"}, {Kind: "pods", LabelSelector: "=="}} {
 		if _, err := client.Top(t.Context(), req); connect.CodeOf(err) != connect.CodeInvalidArgument {
-			t.Errorf("%v: %v", req, err)
+			t.Errorf("Top(%v) = %v, want InvalidArgument", req, err)
 		}
 	}
 	if _, err := client.Top(t.Context(), &skeinv1.TopRequest{Kind: "pods", Name: "nobody"}); connect.CodeOf(err) != connect.CodeNotFound {

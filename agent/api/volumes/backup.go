@@ -31,8 +31,8 @@ func (s *Server) nodeBackups(node string) skeinv1connect.VolumeBackupPeerService
 		connecthttp.NewTransport(&http.Client{Transport: s.Cfg.Peers.Transport()}, "http://"+node, connecthttp.WithReadMaxBytes(1<<20))))
 }
 
-// hinted is an error that provides a hint.
-type hinted interface {
+// hintedError is an error that provides a hint.
+type hintedError interface {
 	error
 	Remedy() string
 }
@@ -44,7 +44,7 @@ func backupError(err error) error {
 		return err
 	}
 	hint := ""
-	if h := hinted(nil); errors.As(err, &h) {
+	if h := hintedError(nil); errors.As(err, &h) {
 		hint = h.Remedy()
 	}
 	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint, "%v", err)
@@ -91,10 +91,10 @@ func (s *Server) sourceVolume(namespace, name string) (*skeinv1.BackupSource, *c
 		return nil, nil, err
 	case h.claim == nil:
 		return nil, nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
-	case h.volume == nil: // for a volume that is still new, its node decides
+	case h.volume == nil: // if the volume exists but is marked new, its node checks for data
 		return nil, nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "persistentvolumeclaim %q has no data yet: no Pod has used it", name)
 	case !storage.IsManaged(h.volume) || storage.VolumeNode(h.volume) == "":
-		return nil, nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "back it up with the tools of the storage it is on", "volume %s of persistentvolumeclaim %q was created manually, and skein does not manage its data", h.volume.Name, name)
+		return nil, nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "back up the volume with the tools of the storage system that holds it", "volume %s of persistentvolumeclaim %q was created manually, and skein does not manage its data", h.volume.Name, name)
 	}
 	src, err := object.BackupSource(h.claim, h.volume)
 	return src, h.volume, err
@@ -110,7 +110,7 @@ func (s *Server) checkNodeAvailable(node, claim string) error {
 		"node %s has the data of persistentvolumeclaim %q and is unavailable", node, claim)
 }
 
-// target returns the backup location of a claim, which need not exist any more.
+// target returns the backup location of a claim. The claim may have been deleted.
 func (s *Server) target(namespace, name string) (*skeinv1.BackupTarget, *backup.Plan, error) {
 	refuse := func(hint, format string, args ...any) error {
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, hint, format, args...)

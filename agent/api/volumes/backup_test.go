@@ -39,6 +39,6 @@ func TestNewVolumeCanBeBackedUp(t *testing.T) {
 	}
 	s := New(&backend.Server{Cfg: backend.Config{Consensus: staticConsensus{store: store}}})
 	if src, node, err := s.source("default", "data"); err != nil || node != "n1" || src.GetVolume() != volume.Name {
-		t.Errorf("got %v on %q, %v", src, node, err)
+		t.Errorf("source() = %v on %q, %v; want the new volume on n1", src, node, err)
 	}
 }

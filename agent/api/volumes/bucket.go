@@ -15,7 +15,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// RunBackup backs up a claim and the others of its consistency group to their buckets.
+// RunBackup backs up a claim, and the other claims in its consistency group, to their buckets.
 func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) (*skeinv1.RunBackupResponse, error) {
 	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
@@ -29,7 +29,7 @@ func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupReq
 	if err := b.checkNodeAvailable(node, req.GetClaim()); err != nil {
 		return nil, err
 	}
-	if _, _, err := b.target(ns, req.GetClaim()); err != nil { // for its errors, which have hints
+	if _, _, err := b.target(ns, req.GetClaim()); err != nil { // called only for its errors, which include hints
 		return nil, err
 	}
 	member, err := object.BackupMemberOf(store, ns, req.GetClaim())
@@ -106,8 +106,8 @@ func (s *Server) emit(claim *corev1.PersistentVolumeClaim, events ...backup.Even
 	}
 }
 
-// StoreVolume makes a node back up its volumes to their buckets. The response has an entry for each
-// of the request's others.
+// StoreVolume makes a node back up its volumes to their buckets. The response has one entry in
+// Others for each entry in the request's Others.
 func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
 	for _, part := range append([]*skeinv1.StoreVolumeRequest{req}, req.GetOthers()...) {
 		if t := part.GetTarget(); t != nil {
@@ -162,11 +162,12 @@ func (b *backupHandler) ListBackups(ctx context.Context, req *skeinv1.ListBackup
 	return &skeinv1.ListBackupsResponse{Backups: list, Target: "s3://" + plan.Bucket + "/" + plan.Prefix}, nil
 }
 
-// listTimeout limits the listing of a claim's backups, including those of its group.
+// listTimeout limits how long it may take to list a claim's backups, including those of the other
+// claims in its group.
 const listTimeout = 2 * time.Minute
 
-// listChecked lists the backups of a claim, newest first. A backup of a group has a problem unless
-// all other claims have a good backup with the same ID.
+// listChecked lists the backups of a claim, newest first. A group backup is marked with a problem
+// unless every other claim in the group has a good backup with the same ID.
 func (s *Server) listChecked(ctx context.Context, namespace, claim string, plan *backup.Plan) ([]*skeinv1.StoredBackup, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
@@ -174,7 +175,7 @@ func (s *Server) listChecked(ctx context.Context, namespace, claim string, plan 
 	if err != nil {
 		return nil, err
 	}
-	others := map[string]map[string]*skeinv1.StoredBackup{} // by claim and ID; nil if it cannot be listed
+	others := map[string]map[string]*skeinv1.StoredBackup{} // by claim and ID; nil for a claim that cannot be listed
 	for _, b := range list {
 		for _, name := range b.GetGroup() {
 			byID, listed := others[name]
@@ -187,9 +188,9 @@ func (s *Server) listChecked(ctx context.Context, namespace, claim string, plan 
 			case byID == nil:
 				b.Unchecked = true
 			case other == nil:
-				b.Problem = "claim " + name + " of its group has no backup " + b.GetId()
+				b.Problem = "claim " + name + " in the same group has no backup " + b.GetId()
 			case other.GetProblem() != "":
-				b.Problem = "claim " + name + " of its group: " + other.GetProblem()
+				b.Problem = "claim " + name + " in the same group: " + other.GetProblem()
 			default:
 				b.Unchecked = b.GetUnchecked() || other.GetUnchecked()
 			}
@@ -198,10 +199,10 @@ func (s *Server) listChecked(ctx context.Context, namespace, claim string, plan 
 	return list, nil
 }
 
-// listOther returns the backups of another claim in a group by ID, or nil if they cannot be listed.
-// For a claim without a plan it uses the bucket of fallback.
+// listOther returns the backups of another claim in a group, keyed by ID, or nil if they cannot be
+// listed. If that claim has no backup plan, listOther uses the bucket of the fallback plan.
 func (s *Server) listOther(ctx context.Context, namespace, claim string, fallback *backup.Plan) map[string]*skeinv1.StoredBackup {
-	if len(validation.IsDNS1123Subdomain(claim)) > 0 { // the name comes from the bucket
+	if len(validation.IsDNS1123Subdomain(claim)) > 0 { // untrusted: the name comes from the bucket
 		return nil
 	}
 	plan, err := object.BackupPlanOf(s.Cfg.Consensus.Store(), namespace, claim)

@@ -11,7 +11,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// olderNode ignores the other volumes of a request.
+// olderNode acts like a node with an older build, which backs up only the first volume of a
+// request.
 type olderNode struct{ backend.Backups }
 
 func (olderNode) Store(_ context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
@@ -26,18 +27,18 @@ func TestOlderNodeBacksUpGroupSequentially(t *testing.T) {
 		Id: "id", Source: &skeinv1.BackupSource{Volume: "v1"}, Others: []*skeinv1.StoreVolumeRequest{other},
 	})
 	if err != nil || len(out.GetOthers()) != 1 || len(out.GetNotices()) != 1 {
-		t.Fatalf("StoreVolume = %v, %v", out, err)
+		t.Fatalf("StoreVolume() = %v, %v; want one other backup and one notice", out, err)
 	}
 	if b := out.GetOthers()[0].GetBackup(); b.GetVolume() != "v2" || b.GetId() != "id" {
-		t.Errorf("the other backup is %v", b)
+		t.Errorf("the other backup is %v, want volume v2 with the same ID", b)
 	}
 	if other.GetTarget().GetIdentity() != "" {
 		t.Error("the node received the identity of the other claim")
 	}
 }
 
-// groupBucket has three backups of the claim data. Of the matching backups of wal, one is good, one
-// is corrupt and one is missing.
+// groupBucket has three backups of the claim "data". Of the matching backups of the claim "wal",
+// one is good, one is corrupt and one is missing.
 type groupBucket struct{ backend.Backups }
 
 func (groupBucket) List(_ context.Context, target *skeinv1.BackupTarget) ([]*skeinv1.StoredBackup, error) {
@@ -64,7 +65,7 @@ func TestListBackupsChecksWholeGroup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, want := range []string{"claim wal of its group has no backup 3", "claim wal of its group: it is truncated", ""} {
+	for i, want := range []string{"claim wal in the same group has no backup 3", "claim wal in the same group: it is truncated", ""} {
 		if got := out.GetBackups()[i]; got.GetProblem() != want || got.GetUnchecked() {
 			t.Errorf("listed %v, want the problem %q", got, want)
 		}

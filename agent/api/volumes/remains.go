@@ -25,7 +25,7 @@ func (p *storageHandler) RemoveRemains(ctx context.Context, req *skeinv1.RemoveR
 	if err != nil {
 		return nil, err
 	}
-	node, err := p.remains(src, req.GetNode())
+	node, err := p.selectLeftoverData(src, req.GetNode())
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func (p *storageHandler) RemoveRemains(ctx context.Context, req *skeinv1.RemoveR
 	return &skeinv1.RemoveRemainsResponse{}, nil
 }
 
-// RemoveAside deletes data that this node kept from when it owned a volume.
+// RemoveAside deletes data that this node has kept from the time when it owned a volume.
 func (p *PeerHandler) RemoveAside(ctx context.Context, req *skeinv1.RemoveAsideRequest) (*skeinv1.RemoveAsideResponse, error) {
 	if err := p.RequireVoter(ctx); err != nil {
 		return nil, err
@@ -46,8 +46,9 @@ func (p *PeerHandler) RemoveAside(ctx context.Context, req *skeinv1.RemoveAsideR
 	return &skeinv1.RemoveAsideResponse{}, backupError(p.Cfg.Copies.RemoveQuarantined(ctx, req.GetVolume(), req.GetName()))
 }
 
-// remains points src at the data that node kept from when it owned the volume.
-func (s *Server) remains(src *skeinv1.BackupSource, node string) (string, error) {
+// selectLeftoverData modifies src to refer to the data that node has kept from the time when it
+// owned the volume. It returns the name of that node.
+func (s *Server) selectLeftoverData(src *skeinv1.BackupSource, node string) (string, error) {
 	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolume, Name: src.GetVolume()})
 	if !ok {
 		return "", backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindPersistentVolume, Name: src.GetVolume()})

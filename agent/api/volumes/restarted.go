@@ -16,7 +16,7 @@ import (
 const restartWait = time.Minute
 
 // awaitRestarted waits until n Pods that use any of the claims are running again after being
-// deleted at deletedAt. On timeout it returns what it is still waiting for.
+// deleted at deletedAt. On timeout, it returns a description of what it is still waiting for.
 func (s *Server) awaitRestarted(ctx context.Context, namespace string, claims []string, n int, deletedAt time.Time, timeout time.Duration) (pending string, err error) {
 	watch := s.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPod, Namespace: namespace})
 	defer watch.Close()
@@ -27,7 +27,7 @@ func (s *Server) awaitRestarted(ctx context.Context, namespace string, claims []
 		if err != nil {
 			return "", err
 		}
-		if pending = restarting(pods, claims, n, deletedAt); pending == "" {
+		if pending = pendingRestart(pods, claims, n, deletedAt); pending == "" {
 			return "", nil
 		}
 		select {
@@ -40,9 +40,9 @@ func (s *Server) awaitRestarted(ctx context.Context, namespace string, claims []
 	}
 }
 
-// restarting describes what is still needed for n Pods that use any of the claims to be running
-// again, or returns "".
-func restarting(pods []*corev1.Pod, claims []string, n int, deletedAt time.Time) string {
+// pendingRestart describes what must still happen before n Pods that use any of the claims are
+// running again. It returns "" if they are all running.
+func pendingRestart(pods []*corev1.Pod, claims []string, n int, deletedAt time.Time) string {
 	running, pending := 0, ""
 	for _, p := range pods {
 		if !slices.ContainsFunc(core.Claims(p), func(name string) bool { return slices.Contains(claims, name) }) {
@@ -59,7 +59,7 @@ func restarting(pods []*corev1.Pod, claims []string, n int, deletedAt time.Time)
 		}
 	}
 	if pending == "" && running < n {
-		pending = "its Pods to be recreated"
+		pending = "the Pods to be recreated"
 	}
 	return pending
 }

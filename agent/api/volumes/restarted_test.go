@@ -31,11 +31,11 @@ func TestRestoreWaitsForRestartedPods(t *testing.T) {
 		want string
 	}{
 		"old Pod terminating": {[]*corev1.Pod{terminating, pod("db-new", nil)}, "termination of pod/db-old"},
-		"no new Pod yet":      {[]*corev1.Pod{finishedEarlier, other}, "its Pods to be recreated"},
+		"no new Pod yet":      {[]*corev1.Pod{finishedEarlier, other}, "the Pods to be recreated"},
 		"new Pod not ready":   {[]*corev1.Pod{starting}, "pod/db-new"},
 		"new Pod ready":       {[]*corev1.Pod{finishedEarlier, pod("db-new", nil), other}, ""},
 	} {
-		if got := restarting(tt.pods, []string{"wal", "data"}, 1, deletedAt); got != tt.want {
+		if got := pendingRestart(tt.pods, []string{"wal", "data"}, 1, deletedAt); got != tt.want {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
 	}

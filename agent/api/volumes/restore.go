@@ -22,8 +22,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// maxArchives is the number of archives that a volume can be restored from: a full and an
-// incremental one.
+// maxArchives is the maximum number of archives that a volume can be restored from: one full and
+// one incremental archive.
 const maxArchives = 2
 
 // discardTimeout limits how long a failed restore tries to record its leftover volumes.
@@ -56,9 +56,10 @@ func (b *backupHandler) RestoreVolume(ctx context.Context, stream skeinv1connect
 	return b.RestoreClaims(ctx, start, archives...)
 }
 
-// RestoreClaims restores a backup from start.From or else from archives. It creates a volume for each
-// claim on one node, then binds all claims in one transaction; until then nothing changes. It must
-// run on the leader, and the caller must have authorized the request.
+// RestoreClaims restores a backup from start.From, or from archives if From is empty. It creates a
+// volume for each claim on one node, then binds all claims in one transaction. No claim changes
+// before that transaction. RestoreClaims must run on the leader, and the caller must have
+// authorized the request.
 func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolumeStart, archives ...io.Reader) (*skeinv1.RestoreVolumeResponse, error) {
 	restore := store.Restore{Namespace: backend.NamespaceOrDefault(start.GetNamespace()), Replace: start.GetReplace(), NodeIsOff: start.GetNodeIsOff()}
 	plan, err := s.planRestore(ctx, restore.Namespace, start, archives)
@@ -125,8 +126,8 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	return out, nil
 }
 
-// fillAll creates the volumes of a restore and fills in their properties from the backup. After an
-// error it returns the volumes that were created.
+// fillAll creates the volumes of a restore and sets their properties from the backup. If it fails,
+// it still returns the volumes that were created.
 func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []restoreSource) (filled []*skeinv1.FilledVolume, err error) {
 	for i, src := range sources {
 		v := &restore.Volumes[i]
@@ -157,15 +158,16 @@ func (s *Server) discard(ctx context.Context, restore store.Restore) {
 	}
 }
 
-// restoreResponse describes the named claim at the top level, and the rest of its group as others.
+// restoreResponse builds the response to a restore. The named claim is described in the top-level
+// fields, and the rest of its group in Others.
 func restoreResponse(named string, restore store.Restore, filled []*skeinv1.FilledVolume, done store.RestoreResult) *skeinv1.RestoreVolumeResponse {
 	out := &skeinv1.RestoreVolumeResponse{Node: restore.Node, Pods: done.Pods}
 	for i, v := range restore.Volumes {
 		c := done.Claims[i]
 		if c.Guessed {
 			filled[i].Notices = append(filled[i].Notices, "the backup is from an older version and does not record the claim's access mode. The new "+
-				"claim is ReadWriteOnce, so several Pods on its node can write to it. If only one may, as "+
-				"for a database, create the claim as ReadWriteOncePod first and restore into it")
+				"claim is ReadWriteOnce, so several Pods on the same node can write to it. To allow only "+
+				"one Pod, as a database requires, first create the claim as ReadWriteOncePod and then restore into it")
 		}
 		if v.Claim == named {
 			out.Filled, out.Volume, out.Replaced, out.Made = filled[i], v.ID, c.Old, c.Created
@@ -194,11 +196,11 @@ func (s *Server) awaitPods(ctx context.Context, restore store.Restore, done stor
 	if err != nil || waiting == "" {
 		return nil, err
 	}
-	return []string{"its Pods are not ready after " + timeout.String() + ": waiting for " + waiting}, nil
+	return []string{"the claim's Pods are not ready after " + timeout.String() + ": waiting for " + waiting}, nil
 }
 
 func strandedText(pod *corev1.Pod) string {
-	return fmt.Sprintf("pod/%s cannot be replaced: its node %s is lost and may still run it", pod.Name, pod.Spec.NodeName)
+	return fmt.Sprintf("pod/%s cannot be replaced: its node %s is lost and may still be running the Pod", pod.Name, pod.Spec.NodeName)
 }
 
 func missingFirst(err error) error {
@@ -249,7 +251,7 @@ func (s *Server) room(ctx context.Context) (map[string]int64, error) {
 	return roomByNode(nodes, s.Cfg.Peers.Health(), volumes), nil
 }
 
-// roomByNode returns each node's free bytes, less the amount by which its volumes may still grow.
+// roomByNode returns each node's free bytes, minus the amount by which its volumes may still grow.
 func roomByNode(nodes []*corev1.Node, health map[string]backend.Health, volumes []*skeinv1.VolumeInfo) map[string]int64 {
 	room := map[string]int64{}
 	for _, n := range nodes {
@@ -285,7 +287,8 @@ func (s *Server) fillOn(ctx context.Context, node string, start *skeinv1.FillVol
 	return resp.GetFilled(), nil
 }
 
-// sendArchives returns only read errors. After a failed send, the peer's response has the cause.
+// sendArchives sends start and the archives to a peer. It returns only read errors; if a send
+// fails, the peer's response reports the cause.
 func sendArchives(send func(*skeinv1.FillVolumeRequest) error, start *skeinv1.FillVolumeStart, archives []io.Reader) error {
 	chunk := make([]byte, archiveChunk)
 	sending := send(&skeinv1.FillVolumeRequest{Start: start}) == nil

@@ -26,7 +26,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// fakeNode is node n1. The content of a volume is its archive, or the bucket prefix it came from.
+// fakeNode implements backups for node n1. It records the content of a restored volume as the
+// archive's bytes, or as the bucket prefix that the backup came from.
 type fakeNode struct {
 	backend.Backups
 	content     map[string]string                // by volume
@@ -152,7 +153,7 @@ func TestRestoreFromGroupFile(t *testing.T) {
 				t.Errorf("%d transactions, want 1", n)
 			}
 			if w.content[out.GetVolume()] != tt.want[tt.claim] || len(out.GetOthers()) != len(tt.want)-1 || hasNotice(out.GetFilled().GetNotices(), "inconsistent") != tt.warns {
-				t.Errorf("response: %v", out)
+				t.Errorf("response = %v, want the named claim at the top level and a warning only for a partial restore", out)
 			}
 		})
 	}
@@ -198,7 +199,7 @@ func TestRestoreGroupFromBucket(t *testing.T) {
 			}
 			out, err := w.server.RestoreClaims(t.Context(), &skeinv1.RestoreVolumeStart{Claim: "data", From: id, Group: true, Passphrase: tt.key})
 			if (err != nil) != (len(tt.want) == 0) || hasNotice(out.GetFilled().GetNotices(), "inconsistent") != tt.warns {
-				t.Errorf("got %v, %v", out, err)
+				t.Errorf("RestoreClaims() = %v, %v; want an error only if a member is missing, and a warning only for a partial restore", out, err)
 			}
 			if diff := cmp.Diff(tt.want, w.claims()); diff != "" {
 				t.Errorf("claims (-want +got):\n%s", diff)
@@ -223,17 +224,17 @@ func TestRestoreWithPodOnLostNode(t *testing.T) {
 	start := &skeinv1.RestoreVolumeStart{Claim: "data", Group: true, Replace: true, WaitMs: -1, NodeIsOff: new(false)}
 	var apiErr *backend.Error
 	if _, err := w.restoreFile(start, tables); !errors.As(err, &apiErr) || apiErr.Code != connect.CodeFailedPrecondition || len(w.content) > 0 {
-		t.Fatalf("without confirmation: %v, volumes %v", err, w.content)
+		t.Fatalf("restore without NodeIsOff: got %v and volumes %v; want FailedPrecondition and no volumes", err, w.content)
 	}
 	start.NodeIsOff = nil // an older client
 	out, err := w.restoreFile(start, tables)
 	if _, exists := w.Consensus.Store().Get(object.KeyOf(pod)); err != nil || !exists || !hasNotice(out.GetFilled().GetNotices(), "skein node rm n2") {
-		t.Errorf("older client: %v, %v; Pod exists: %t", out, err, exists)
+		t.Errorf("restore from an older client = %v, %v; Pod exists: %t; want the Pod kept and a notice", out, err, exists)
 	}
 	start.NodeIsOff = new(true)
 	out, err = w.restoreFile(start, tables)
 	if _, exists := w.Consensus.Store().Get(object.KeyOf(pod)); err != nil || exists || len(out.GetPods()) != 1 {
-		t.Errorf("with confirmation: %v, %v; Pod exists: %t", out, err, exists)
+		t.Errorf("restore with NodeIsOff = %v, %v; Pod exists: %t; want the Pod deleted", out, err, exists)
 	}
 }
 
@@ -255,7 +256,7 @@ func TestSaveGroup(t *testing.T) {
 			w.oldBuild = tt.oldBuild
 			saved, err := w.server.WriteArchive(t.Context(), &skeinv1.SaveVolumeRequest{Claim: "data", Group: tt.group}, io.Discard)
 			if err != nil || len(saved.GetOthers()) != tt.others || !hasNotice(saved.GetNotices(), tt.notice) || tt.notice == "" && len(saved.GetNotices()) > 0 {
-				t.Errorf("got %v, %v", saved, err)
+				t.Errorf("WriteArchive() = %v, %v; want the other claim either saved or named in a notice", saved, err)
 			}
 		})
 	}
@@ -275,20 +276,20 @@ func TestFullDiskPutsRetentionAtRisk(t *testing.T) {
 			}
 			atRisk := percent > 50
 			if out.GetReplacedAtRisk() != atRisk {
-				t.Errorf("restore: %v", out)
+				t.Errorf("restore = %v, want ReplacedAtRisk only on a nearly full disk", out)
 			}
 			deleted, err := w.Root.Delete(t.Context(), &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pvc", Name: "data"}}, GraceSeconds: -1})
 			if err != nil || hasNotice(deleted.GetWarnings(), "is kept until") == atRisk || hasNotice(deleted.GetWarnings(), "% full") != atRisk {
-				t.Errorf("delete: %q, %v", deleted.GetWarnings(), err)
+				t.Errorf("Delete(): got warnings %q, %v; want a retention warning only on a nearly full disk", deleted.GetWarnings(), err)
 			}
 			client := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.SocketHandler(), ""))
 			removed, err := client.RemoveVolumes(t.Context(), &skeinv1.RemoveVolumesRequest{Claims: []string{"wal"}})
 			if err != nil || removed.GetRemoved()[0].GetAtRisk() != atRisk {
-				t.Errorf("volume rm: %v, %v", removed, err)
+				t.Errorf("RemoveVolumes() = %v, %v; want AtRisk only on a nearly full disk", removed, err)
 			}
 			list, err := client.ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{})
 			if err != nil || hasNotice(list.GetNotices(), "% full") != atRisk {
-				t.Errorf("volume ls: %q, %v", list.GetNotices(), err)
+				t.Errorf("ListVolumes(): got notices %q, %v; want a retention notice only on a nearly full disk", list.GetNotices(), err)
 			}
 		})
 	}
@@ -308,7 +309,7 @@ func TestRestoreEachClaimOfGroupInTurn(t *testing.T) {
 	w.Put(pod)
 	out, err := w.restoreFile(&skeinv1.RestoreVolumeStart{Claim: "wal", Group: true}, "other tables")
 	if err != nil || !hasNotice(out.GetFilled().GetNotices(), "left unchanged") || w.claims()["data"] != tables {
-		t.Errorf("the other claim: got %v, %v", out, err)
+		t.Errorf("restoring the other claim = %v, %v; want a no-op with a notice", out, err)
 	}
 	if _, err := w.restoreFile(&skeinv1.RestoreVolumeStart{Claim: "data", Group: true}, "other tables"); err == nil {
 		t.Error("the same claim was restored again while it is in use")

@@ -27,7 +27,7 @@ type restorePlan struct {
 // restoreSource is the backup of one claim: either archives or a backup in a bucket.
 type restoreSource struct {
 	claim string
-	size  int64 // the space that the claim needs, as far as the backup shows
+	size  int64 // space that the claim needs according to the backup
 
 	archives func() ([]io.Reader, error)
 	target   *skeinv1.BackupTarget
@@ -41,7 +41,8 @@ func (s restoreSource) open() ([]io.Reader, error) {
 	return s.archives()
 }
 
-// omitted returns the claims of the backup's group, and the related ones, that are not restored.
+// omitted returns the claims that the plan does not restore although they are in the backup's group
+// or in related.
 func (p *restorePlan) omitted(related []string) []string {
 	names := slices.DeleteFunc(slices.Concat(p.group, related), func(name string) bool {
 		return slices.ContainsFunc(p.sources, func(s restoreSource) bool { return s.claim == name })
@@ -102,7 +103,7 @@ func (s *Server) planFromBucket(ctx context.Context, namespace string, start *sk
 	if err != nil {
 		return nil, err
 	}
-	// If the backup is missing, the node reports that.
+	// A missing backup is not an error here; the node reports it when it fills the volume.
 	plan := &restorePlan{sources: []restoreSource{{claim: start.GetClaim(), size: stored.GetSize(), target: target, id: id}}}
 	if sourceClaim == start.GetClaim() {
 		plan.group = stored.GetGroup()
@@ -123,8 +124,8 @@ func (s *Server) planFromBucket(ctx context.Context, namespace string, start *sk
 	return plan, nil
 }
 
-// memberInBucket finds the backup of another claim of a group. That claim may no longer exist, so it
-// also looks where the settings of the named claim point.
+// memberInBucket finds the backup of another claim in a group. That claim may no longer exist, so
+// memberInBucket also searches the bucket of the claim that the request names.
 func (s *Server) memberInBucket(ctx context.Context, namespace, claim, id string, named *backup.Plan) (restoreSource, error) {
 	store := s.Cfg.Consensus.Store()
 	own, problem := object.BackupPlanOf(store, namespace, claim)
@@ -144,7 +145,7 @@ func (s *Server) memberInBucket(ctx context.Context, namespace, claim, id string
 			problem = err
 		}
 	}
-	reason := "its backup was not found"
+	reason := "the backup of that claim was not found"
 	if problem != nil {
 		reason = s.ErrorText(ctx, problem)
 	}

@@ -14,12 +14,13 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// justRestoredFor is how long after the restore of a group its other claims count as restored.
+// justRestoredFor is how long after a group restore a request to restore another claim of the group
+// is treated as already done.
 const justRestoredFor = 10 * time.Minute
 
-// justRestored supports scripts that restore each claim of a Pod in turn. The first restore
-// restores the whole group and starts the Pod, so the next would fail because its claim is in use.
-// justRestored returns a no-op response in that case, and nil otherwise.
+// justRestored supports scripts that restore each claim of a Pod in turn. The first request
+// restores the whole group and starts the Pod, so the next request would fail because its claim is
+// in use. justRestored returns a no-op response in that case, and nil otherwise.
 func (s *Server) justRestored(restore store.Restore, name string) *skeinv1.RestoreVolumeResponse {
 	v := s.boundVolume(restore.Namespace, name)
 	if v == nil || restore.Replace || s.Cfg.Now().Sub(v.CreationTimestamp.Time) > justRestoredFor {

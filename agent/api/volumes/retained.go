@@ -7,10 +7,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// replaced returns the retained volumes that were replaced by a restore, as opposed to released by
-// deleting their claim. A volume was replaced if a claim with the same UID has, or had, a later
-// volume.
-func replaced(volumes []*corev1.PersistentVolume) map[string]bool {
+// replacedVolumes returns the retained volumes that were replaced by a restore, as opposed to
+// released by deleting their claim. A volume was replaced if a claim with the same UID has, or had,
+// a later volume.
+func replacedVolumes(volumes []*corev1.PersistentVolume) map[string]bool {
 	last := map[types.UID]*corev1.PersistentVolume{} // each claim's current or final volume
 	for _, v := range volumes {
 		if v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID == "" {

@@ -22,7 +22,7 @@ func TestReplacedVolumes(t *testing.T) {
 		}
 		return v
 	}
-	got := replaced([]*corev1.PersistentVolume{
+	got := replacedVolumes([]*corev1.PersistentVolume{
 		volume("first", "there", 0, storage.ReleaseVolume),
 		volume("second", "there", 9, storage.ReleaseVolume), // restored twice within one second
 		volume("given-up", "there", 1, storage.DiscardVolume),

@@ -43,7 +43,7 @@ func (s *Server) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeReques
 	}
 	node := storage.VolumeNode(volume)
 	if req.GetRemains() != "" {
-		if node, err = s.remains(src, req.GetRemains()); err != nil {
+		if node, err = s.selectLeftoverData(src, req.GetRemains()); err != nil {
 			return nil, err
 		}
 	}
@@ -56,7 +56,7 @@ func (s *Server) WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeReques
 		return nil, err
 	}
 	var saved *skeinv1.SavedVolume
-	if req.GetRemains() != "" { // remains are saved one claim at a time
+	if req.GetRemains() != "" { // leftover data is saved one claim at a time
 		saved, err = s.archiveOn(ctx, node, archive, w)
 	} else {
 		if req.GetGroup() {
@@ -111,9 +111,10 @@ func (s *Server) otherSources(volume *corev1.PersistentVolume) (sources []*skein
 	return sources, names, nil
 }
 
-// groupClaims returns the sorted claim names of a volume's consistency group. It adds the claims
-// that pods use with them: the recorded group lags behind new Pods, and is not recorded at all while
-// the cluster has older nodes.
+// groupClaims returns the sorted claim names of a volume's consistency group. It also includes any
+// claim that one of pods uses together with a claim in the group. This is needed because the
+// recorded group lags behind new Pods, and is not recorded at all while the cluster has older
+// nodes.
 func (s *Server) groupClaims(volume *corev1.PersistentVolume, pods []*corev1.Pod) (names []string, err error) {
 	recorded, err := object.VolumeGroup(s.Cfg.Consensus.Store(), volume)
 	if err != nil {

@@ -35,8 +35,8 @@ type storageHandler struct {
 	skeinv1connect.UnimplementedStorageServiceHandler
 }
 
-// ListVolumes lists volumes, and claims whose volume does not exist yet or is missing from this
-// cluster.
+// ListVolumes lists volumes. It also lists claims whose volume does not exist yet or is missing
+// from this cluster.
 func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolumesRequest) (*skeinv1.ListVolumesResponse, error) {
 	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
@@ -94,8 +94,8 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 	return out, nil
 }
 
-// List returns the volumes in a store, with the nodes that have their data and replicas and the
-// status of those that are not ready.
+// List returns the volumes in a store. Each entry names the nodes that hold the volume's data and
+// replicas, and includes the status of any of those nodes that is not ready.
 func List(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
 	var out []*skeinv1.VolumeInfo
 	var volumes []*corev1.PersistentVolume
@@ -110,7 +110,7 @@ func List(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
 		}
 		out, volumes = append(out, info), append(volumes, v)
 	}
-	others := replaced(volumes)
+	others := replacedVolumes(volumes)
 	for _, info := range out {
 		info.Replaced = others[info.GetVolume()]
 	}

@@ -32,8 +32,9 @@ func (s *Server) checkDisk(v *corev1.PersistentVolume, tolerates func(disk strin
 func copyTolerates(disk string) bool { return disk != core.DiskHangs }
 func backupTolerates(string) bool    { return false }
 
-// whileDiskHealthy runs do until it returns or the volume's disk is reported stuck. In the second
-// case do may keep running, so it must send its output through the gate, which is closed on return.
+// whileDiskHealthy runs do until it returns or the volume's disk is reported stuck. If the disk is
+// stuck, do may keep running after whileDiskHealthy has returned. do must therefore send its output
+// through the gate, which whileDiskHealthy closes before it returns.
 func (s *Server) whileDiskHealthy(ctx context.Context, v *corev1.PersistentVolume, tolerates func(string) bool, do func(context.Context, *gate) error) error {
 	watch := s.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindNode})
 	defer watch.Close()

@@ -93,7 +93,7 @@ func TestVolumeReadAbortsOnStuckDisk(t *testing.T) {
 					return
 				}
 				if err == nil || !strings.Contains(err.Error(), "the disk of node n1 "+tt.want) || time.Since(start) > 6*time.Second {
-					t.Errorf("returned after %v with %v", time.Since(start), err)
+					t.Errorf("whileDiskHealthy() returned after %v with %v; want a stuck-disk error within 6s", time.Since(start), err)
 				}
 				if err := <-sent; err == nil {
 					t.Error("late output passed the gate after the call had returned")
@@ -107,12 +107,12 @@ func TestMoveReportsHungDisk(t *testing.T) {
 	s, _, setCondition := onStuckDisk(t)
 	c, claim := &volumeHandler{Server: s}, state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "data"}
 	if progress, err := c.moveProgress(claim, "n2"); err != nil || progress.GetDone() {
-		t.Fatalf("healthy move: got %v, %v", progress, err)
+		t.Fatalf("moveProgress() on a healthy disk = %v, %v; want a move in progress", progress, err)
 	}
 	setCondition(core.NodeDiskSlow, core.ReasonDiskHangs)
 	progress, err := c.moveProgress(claim, "n2")
 	if err != nil || !progress.GetDone() || !strings.Contains(progress.GetError(), "the disk of node n1 is hung") ||
 		!strings.Contains(progress.GetHint(), "power off node n1") || !strings.Contains(progress.GetHint(), "\"skein volume failover data -n default --node-is-off\"") {
-		t.Errorf("hung disk: got %v, %v", progress, err)
+		t.Errorf("moveProgress() on a hung disk = %v, %v; want an error with a hint to fail over", progress, err)
 	}
 }

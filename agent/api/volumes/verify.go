@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// VerifyBackup verifies a backup in a claim's bucket and records the result, or verifies the archives
-// in the stream on this node.
+// VerifyBackup verifies a backup in a claim's bucket and records the result. If the request names
+// no claim, it instead verifies the archives in the stream on this node.
 func (b *backupHandler) VerifyBackup(ctx context.Context, stream skeinv1connect.VolumeBackupServiceVerifyBackupServerStream) (*skeinv1.VerifyBackupResponse, error) {
 	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
@@ -65,8 +65,9 @@ func (s *Server) verifyArchives(ctx context.Context, count int, receive func() (
 	return out, nil
 }
 
-// VerifyClaim verifies the newest or the named backup of a claim, which may be deleted. The response
-// has no backup if the claim has never had one. The caller records the result.
+// VerifyClaim verifies the named backup of a claim, or the newest backup if none is named. The
+// claim may have been deleted. The response has no backup if the claim has never had one. The
+// caller records the result.
 func (s *Server) VerifyClaim(ctx context.Context, start *skeinv1.VerifyBackupStart) (*skeinv1.VerifyBackupResponse, error) {
 	ns, claim := backend.NamespaceOrDefault(start.GetNamespace()), start.GetClaim()
 	if plan, err := object.BackupPlanOf(s.Cfg.Consensus.Store(), ns, claim); err == nil && plan == nil {
@@ -109,17 +110,19 @@ func (s *Server) VerifyClaim(ctx context.Context, start *skeinv1.VerifyBackupSta
 	if err != nil {
 		return nil, err
 	}
-	// A group's backup is unusable if another claim has none. Corruption in the other claim's
-	// archives is found, or cleared, by that claim's own verification.
+	// A group backup is unusable if another claim in the group has no backup with the same ID. Only
+	// that is checked here: corruption in the other claim's archives is detected, or ruled out,
+	// when that claim is verified.
 	for _, other := range out.GetBackup().GetGroup() {
 		if byID := s.listOther(ctx, ns, other, plan); byID != nil && byID[id] == nil {
-			out.Problem = cmp.Or(out.GetProblem(), "claim "+other+" of its group has no backup "+id)
+			out.Problem = cmp.Or(out.GetProblem(), "claim "+other+" in the same group has no backup "+id)
 		}
 	}
 	return out, nil
 }
 
-// verifier returns the node that a restore would use: the volume's if it is ready, or else this one.
+// verifier returns the node that a restore would use: the volume's node if it is ready, and
+// otherwise this node.
 func (s *Server) verifier(m *object.BackupMember) string {
 	if m != nil {
 		if node, ok := s.Node(storage.VolumeNode(m.Volume)); ok && core.NodeStatus(node) == "Ready" && core.StuckDisk(node) == "" {
