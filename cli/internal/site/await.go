@@ -124,13 +124,13 @@ func (p *prober) await(ctx context.Context, w *wait.Waiter, out io.Writer, req *
 	for _, report := range resp.GetSites() {
 		url, cause := report.GetUrl(), worst(report.GetChecks())
 		deferred := cause.GetResult() >= pending && awaitsDNS(resp, report, cause)
-		if cause.GetResult() >= pending && !deferred && !(w.Disabled && cause.GetResult() == pending) {
+		if cause.GetResult() >= pending && !deferred && !w.Disabled {
 			failures = append(failures, failure(report, cause))
 			continue
 		}
 		fmt.Fprintln(out, textutil.Sanitize(url))
 		for _, check := range append([]*skeinv1.SiteCheck{dns(resp, report)}, report.GetChecks()...) {
-			if check.GetResult() == warning || check.GetResult() == problem && check.GetAbout() == "dns" {
+			if check.GetResult() == warning || check.GetResult() == problem && !(deferred && check == cause) {
 				s.Warn([]string{report.GetHost() + ": " + check.GetSummary()})
 			} else if check.GetAbout() != "" {
 				continue
