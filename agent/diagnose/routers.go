@@ -197,9 +197,10 @@ func (s *routerSet) checkPorts(t *siteTarget, thorough bool) { //nolint:revive /
 	var serving, waiting, messages []string
 	nodesBy := map[string][]string{}
 	for _, r := range s.entrances() {
-		message := r.failure
+		message := ""
 		switch reason := r.status.GetReason(); {
 		case r.status == nil:
+			message = "the router may be down, because " + r.failure
 		case r.starting(), r.listens(t.tls) && r.status.GetIndex() < t.version:
 			waiting = append(waiting, r.node.Name)
 		case reason != core.ReasonRouterServing:
