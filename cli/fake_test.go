@@ -170,7 +170,7 @@ func (f *fake) Apply(_ context.Context, req *skeinv1.ApplyRequest) (*skeinv1.App
 	response := &skeinv1.ApplyResponse{Heeded: f.currentMode() != "old"}
 	for i, line := range strings.Split(text, "\n") {
 		if strings.Contains(line, "“") {
-			response.Warnings = append(response.Warnings, fmt.Sprintf("%s:%d: keeps its curly quotes", req.GetFilename(), i+1))
+			response.Warnings = append(response.Warnings, fmt.Sprintf("%s:%d: contains curly quotes", req.GetFilename(), i+1))
 		}
 		if strings.Contains(line, badField) {
 			return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, `did you mean "replicas"?`, "%s:%d: spec.%s: unknown field; nothing was changed", req.GetFilename(), i+1, badField)

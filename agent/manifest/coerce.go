@@ -11,9 +11,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// kubectl reads YAML 1.1 and converts it to JSON, so it accepts some spellings that YAML 1.2 reads
-// differently. This file gives them kubectl's meaning wherever the field's type would otherwise
-// reject them. A string field still reads an unquoted "yes" as a string.
+// kubectl reads YAML 1.1 and converts it to JSON, so it accepts some values that YAML 1.2 reads
+// differently, such as "yes" for true. The functions in this file interpret such a value as kubectl
+// does, but only if the field's type would otherwise reject the value. In a string field, an
+// unquoted "yes" is still a string.
 
 // yaml11Booleans are the booleans of YAML 1.1 that YAML 1.2 reads as strings.
 var yaml11Booleans = map[string]bool{
@@ -21,8 +22,8 @@ var yaml11Booleans = map[string]bool{
 	"n": false, "N": false, "no": false, "No": false, "NO": false, "off": false, "Off": false, "OFF": false,
 }
 
-// coerce converts the scalars in v to the types that t has for them, in place. It leaves unknown
-// fields and values that do not convert for the decoder to report.
+// coerce converts each scalar in v, in place, to the type of the corresponding field of t. Unknown
+// fields and values that cannot be converted are left for the decoder to report.
 func coerce(v *value, t reflect.Type) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()

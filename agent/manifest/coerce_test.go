@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// The equivalents were checked with "kubectl label --local -o json" of kubectl 1.34.
+// The expected values were checked against "kubectl label --local -o json" with kubectl 1.34.
 func TestCoercionMatchesKubectl(t *testing.T) {
 	t.Parallel()
 	pod := func(fields string) string {

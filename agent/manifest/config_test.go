@@ -87,14 +87,14 @@ func TestPodsUseRevisionConfigCopies(t *testing.T) {
 	object.UseConfigCopies(spec, config)
 	got := sourceNames(object.SourcesOf(&corev1.Pod{Spec: *spec}))
 	if want := "C/files-1 S/keys-1 C/more-1 S/cert-1 C/all-1 S/token-1 S/db-1 S/login"; got != want {
-		t.Errorf("reads %s, want %s", got, want)
+		t.Errorf("SourcesOf = %s, want %s", got, want)
 	}
 }
 
 func TestCopyNameLongSource(t *testing.T) {
 	for _, name := range []string{"app", strings.Repeat("a", 253), strings.Repeat("a", 241) + ".b" + strings.Repeat("c", 10)} {
 		if got := object.CopyName(name, "web-1"); len(got) > 253 || strings.Contains(got, ".-") || got == object.CopyName(name, "web-2") {
-			t.Errorf("CopyName(%.20s…) = %s (%d characters)", name, got, len(got))
+			t.Errorf("CopyName(%.20s…) = %s (%d characters), want a valid name that is unique to the revision", name, got, len(got))
 		}
 	}
 }

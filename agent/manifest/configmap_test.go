@@ -31,7 +31,7 @@ func TestSecretMustBeSealed(t *testing.T) {
 	}
 	open, err := object.OpenSecret(row, objecttest.Sealer{})
 	if err != nil || string(open.Data["password"]) != objecttest.SecretValue {
-		t.Errorf("opened: %q, %v", open.Data["password"], err)
+		t.Errorf("OpenSecret = %q, %v; want the original password", open.Data["password"], err)
 	}
 	again, err := object.SealSecret(open, row, objecttest.Sealer{})
 	if err != nil {
@@ -54,7 +54,7 @@ func TestParseSecret(t *testing.T) {
 	m := parseOne(t, "apiVersion: v1\nkind: Secret\nmetadata: {name: db}\nstringData: {a: plain, b: over}\ndata: {b: dW5kZXI=, c: YWJj}\n")
 	s := m.Object.(*corev1.Secret)
 	if s.Type != corev1.SecretTypeOpaque || len(s.StringData) > 0 || fmt.Sprintf("%s", s.Data) != "map[a:plain b:over c:abc]" {
-		t.Errorf("got %s %s %v", s.Type, s.Data, s.StringData)
+		t.Errorf("got type %s, data %s, stringData %v; want an Opaque Secret with stringData merged into data", s.Type, s.Data, s.StringData)
 	}
 }
 
@@ -84,12 +84,12 @@ func TestErrorsRedactValues(t *testing.T) {
 	} {
 		_, err := Parse("s.yaml", []byte(text), "")
 		if err == nil {
-			t.Errorf("%s: accepted", name)
+			t.Errorf("%s: Parse succeeded, want an error", name)
 			continue
 		}
 		var m *Error
 		if msg := err.Error(); !errors.As(err, &m) || strings.Contains(msg+m.Hint, objecttest.SecretValue) || strings.Contains(msg+m.Hint, "712345678") {
-			t.Errorf("%s: %v (%s)", name, err, m.Hint)
+			t.Errorf("%s: got %v (hint %q), want an *Error that omits the value", name, err, m.Hint)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestImmutableConfigMap(t *testing.T) {
 		m := parseOne(t, "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: app}\n"+text+"\n")
 		_, _, err := m.Update(row)
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %q", text, err, want)
+			t.Errorf("Update with %q: got error %v, want %q", text, err, want)
 		}
 	}
 }

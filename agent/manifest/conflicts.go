@@ -19,10 +19,10 @@ import (
 
 const hintForce = `overwrite it with --force, or update the manifest to match; "skein diff" shows all differences`
 
-// Conflicts returns an error for each field that another manager has set since the last apply and
-// that would be lost by replacing old with next, the result of applying m. Objects without
-// managedFields never conflict. Neither does a manifest that was exported from the live object and
-// edited, because its author has seen the other changes.
+// Conflicts returns an error for each field whose value would be lost by replacing old with next,
+// the result of applying m. Only fields that another manager has set since the last apply are
+// checked. Objects without managedFields never conflict. Neither does a manifest that was exported
+// from the live object and then edited, because its author has seen the other manager's changes.
 func (m *Manifest) Conflicts(next, old object.Object, now time.Time) ([]*Error, error) {
 	updated := setByUpdate(managersOf(old))
 	if len(updated) == 0 {
@@ -59,15 +59,15 @@ func (m *Manifest) Conflicts(next, old object.Object, now time.Time) ([]*Error, 
 }
 
 // covers reports whether the field at path in old is unchanged since the manifest was exported.
-func (s seen) covers(old object.Object, path string) bool {
+func (s exportSource) covers(old object.Object, path string) bool {
 	if s.uid == "" || s.uid != string(old.GetUID()) {
 		return false
 	}
 	return s.version == object.Version(old) || strings.HasPrefix(path, "spec.") && s.generation == old.GetGeneration()
 }
 
-// conflictHint returns the hint for a conflict at the given path. For fields that keep their value
-// when a manifest omits them, it suggests omitting the field.
+// conflictHint returns the hint for a conflict at the given path. If the field keeps its value when
+// a manifest omits it, the hint suggests omitting the field.
 func conflictHint(at string) string {
 	if at == "spec.replicas" || at == "spec.paused" || strings.HasPrefix(at, "metadata.") {
 		return "overwrite it with --force, or leave " + at + " out of the manifest to keep the current value"
@@ -75,8 +75,8 @@ func conflictHint(at string) string {
 	return hintForce
 }
 
-// setByUpdate returns the entries with operation Update, keyed by field path. These fields were
-// changed by something other than a manifest.
+// setByUpdate returns the managedFields entries whose operation is Update, keyed by field path.
+// These fields were changed by something other than a manifest.
 func setByUpdate(managers []manager) map[string]metav1.ManagedFieldsEntry {
 	out := make(map[string]metav1.ManagedFieldsEntry)
 	for _, h := range managers {
@@ -89,7 +89,7 @@ func setByUpdate(managers []manager) map[string]metav1.ManagedFieldsEntry {
 	return out
 }
 
-// declares reports whether the manifest sets the field. A Secret's value counts whether it is under
+// declares reports whether the manifest sets the field. A Secret's value may be set under either
 // data or stringData.
 func (m *Manifest) declares(at string) bool {
 	return m.specifies(at) || strings.HasPrefix(at, "data") && m.specifies("stringData"+strings.TrimPrefix(at, "data"))
@@ -143,8 +143,8 @@ func narrowDiff(live, want leaf) (leaf, leaf) {
 	return leaf{at: at, text: string(textA)}, leaf{at: at, text: string(textB)}
 }
 
-// onlyDifference returns the one child in which a and b differ. ok is false unless there is exactly
-// one.
+// onlyDifference returns the path and the two values of the only child in which a and b differ. ok
+// is false unless exactly one child differs.
 func onlyDifference(at string, a, b any) (path string, nextA, nextB any, ok bool) {
 	found := 0
 	switch a := a.(type) {
@@ -174,9 +174,9 @@ func onlyDifference(at string, a, b any) (path string, nextA, nextB any, ok bool
 	return path, nextA, nextB, found == 1
 }
 
-// Confirm makes the manifest the manager of fields that were set by an Update and that the manifest
-// now declares with the same value, so that the next manifest can change them without a conflict.
-// It reports whether there were any.
+// Confirm makes the manifest the manager of each field that an Update has set and that the manifest
+// now declares with the same value. A later manifest can then change those fields without a
+// conflict. Confirm reports whether any field changed its manager.
 func (m *Manifest) Confirm(next object.Object, w Writer) (bool, error) {
 	managers := managersOf(next)
 	updated := setByUpdate(managers)

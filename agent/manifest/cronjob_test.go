@@ -46,7 +46,7 @@ func TestRestoredCronJobDoesNotRerun(t *testing.T) {
 	}
 	restored := next.(*batchv1.CronJob)
 	if r := batch.CronRecordOf(restored); r.Schedule != "" || !restored.Status.LastScheduleTime.Equal(&last) {
-		t.Errorf("restored with %+v, last scheduled %v", r, restored.Status.LastScheduleTime)
+		t.Errorf("restored CronJob has record %+v and lastScheduleTime %v; want no recorded schedule and the saved time", r, restored.Status.LastScheduleTime)
 	}
 }
 

@@ -49,14 +49,15 @@ type decoder struct {
 	// a patch has been applied.
 	stored          bool
 	skipUnsupported bool // drop unsupported fields where that is safe
-	// hasUnknown lists the paths of structs with an unknown field, which may be a misspelling of
-	// any of their fields.
+	// hasUnknown lists the paths of structs that have an unknown field. The unknown field may be a
+	// misspelling of any field of the struct.
 	hasUnknown []string
 }
 
-// alreadyReported reports whether a validation error at path may be caused by an earlier decoding
-// error at the same path, an ancestor or a descendant. A missing field may also be caused by an
-// error in a sibling field or in a sibling's child.
+// alreadyReported reports whether a validation error at path may be a consequence of an earlier
+// decoding error. That is the case if the decoding error is at the same path, at an ancestor or at
+// a descendant. If the field is missing, a decoding error in a sibling field or in a sibling's
+// child also counts.
 func (d *decoder) alreadyReported(path string) bool {
 	_, given := d.lines[path]
 	for _, p := range d.Problems.List {
@@ -112,7 +113,7 @@ func (d *decoder) value(v *value, t reflect.Type, f *schema.Field, path string) 
 }
 
 func (d *decoder) mismatch(path string, v *value, want string) {
-	d.Add(path, "expected %s, got %s", want, v.short())
+	d.Add(path, "expected %s, got %s", want, v.describe())
 	d.out = append(d.out, "null"...)
 }
 
@@ -137,7 +138,7 @@ func (d *decoder) structure(v *value, t reflect.Type, f *schema.Field, path stri
 			continue
 		}
 		child := f.Child(p.name)
-		if child == nil || !d.admits(child, p, at) {
+		if child == nil || !d.shouldDecode(child, p, at) {
 			continue
 		}
 		d.key(p.name)
@@ -146,8 +147,9 @@ func (d *decoder) structure(v *value, t reflect.Type, f *schema.Field, path stri
 	d.out = append(d.out, '}')
 }
 
-// intendedParent returns the preceding field under which name was probably meant to be indented:
-// one whose type has a field of that name that is not yet set. It returns "" if there is none.
+// intendedParent returns the preceding field under which name was probably meant to be indented.
+// That is the closest struct that accepts a field called name and does not set it yet. It returns
+// "" if there is none.
 func (m *members) intendedParent(name string, before []pair) string {
 	for _, p := range slices.Backward(before) {
 		t, known := m.types[p.name]
@@ -173,9 +175,9 @@ func (d *decoder) unknown(path, name string, known []string) {
 	d.Add(path, "unknown field")
 }
 
-// admits reports whether the caller should decode the field. If not, admits has copied, ignored or
-// rejected it.
-func (d *decoder) admits(f *schema.Field, p pair, path string) bool {
+// shouldDecode reports whether the caller should decode the field. If it returns false, it has
+// already copied, ignored or rejected the field.
+func (d *decoder) shouldDecode(f *schema.Field, p pair, path string) bool {
 	d.lines[path] = p.line
 	if p.val.shape == null {
 		return false // null is the same as absent
@@ -207,7 +209,7 @@ func (d *decoder) admits(f *schema.Field, p pair, path string) bool {
 		if d.dropUnsupported(f, path) {
 			return false
 		}
-		d.Hint(path, f.Hint, "%s is not supported; use %s", p.val.short(), strings.Join(f.Values, " or "))
+		d.Hint(path, f.Hint, "%s is not supported; use %s", p.val.describe(), strings.Join(f.Values, " or "))
 		return false
 	}
 	if !p.val.empty() && !d.dropUnsupported(f, path) {
@@ -249,7 +251,7 @@ func (d *decoder) mapping(v *value, t reflect.Type, f *schema.Field, path string
 		if p.val.shape == null && f.Verdict == schema.Accepted && (t.Elem().Kind() == reflect.String || t.Elem() == bytesType) {
 			p.val = &value{shape: text, line: p.line} // `key:` is an empty label, as in Kubernetes
 		}
-		if !d.admits(child, p, at) {
+		if !d.shouldDecode(child, p, at) {
 			continue
 		}
 		d.key(p.name)
@@ -309,12 +311,12 @@ func (d *decoder) leaf(v *value, t reflect.Type, path string) {
 			if !v.redacted {
 				hint += ": " + strconv.Quote(v.text)
 			}
-			d.Hint(path, hint, "expected a string, got %s", v.short())
+			d.Hint(path, hint, "expected a string, got %s", v.describe())
 			d.out = append(d.out, "null"...)
 			return
 		}
 		if v.curly {
-			d.warnings = append(d.warnings, schema.Problem{Path: path, Msg: `keeps its curly quotes; YAML only removes straight quotes (" or ')`})
+			d.warnings = append(d.warnings, schema.Problem{Path: path, Msg: `contains curly quotes, which become part of the value; YAML only removes straight quotes (" or ')`})
 		}
 		d.quote(v.text)
 	case reflect.Bool:
@@ -358,7 +360,7 @@ func (d *decoder) quantity(v *value, path string) {
 // binary writes a byte slice. The input is a base64 string, which may span several lines.
 func (d *decoder) binary(v *value, path string) {
 	if v.shape != text {
-		d.Hint(path, "encode it in base64, or put plain text under stringData (Secret) or data (ConfigMap)", "expected a base64 string, got %s", v.short())
+		d.Hint(path, "encode it in base64, or put plain text under stringData (Secret) or data (ConfigMap)", "expected a base64 string, got %s", v.describe())
 		d.out = append(d.out, "null"...)
 		return
 	}

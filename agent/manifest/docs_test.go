@@ -128,7 +128,8 @@ func docCommonFields() string {
 	return docFields(reflect.TypeFor[corev1.Namespace](), &schema.Field{Children: children})
 }
 
-// docKindFields describes a kind's fields, except for the common ones and the field at path omit.
+// docKindFields describes the fields of a kind. It leaves out the common fields and the field whose
+// path is omit.
 func docKindFields(kind, omit string) string {
 	f := *object.Schemas()[kind]
 	f.Children = maps.Clone(f.Children)

@@ -46,7 +46,7 @@ func TestExplainFields(t *testing.T) {
 func TestExplainFieldsAllKinds(t *testing.T) {
 	for _, kind := range object.Kinds() {
 		if text, err := ExplainFields(kind, nil, true); err != nil || !strings.Contains(text, "metadata") {
-			t.Errorf("%s: %v\n%s", kind.Name, err, text)
+			t.Errorf("ExplainFields(%s): got error %v, want output that lists metadata:\n%s", kind.Name, err, text)
 		}
 	}
 }

@@ -73,8 +73,8 @@ func flatten(out map[string]leaf, v any, path, at, name string) error {
 	return err
 }
 
-// listKeys holds the fields that identify the items of each list, as in Kubernetes. Other lists are
-// atomic.
+// listKeys maps the name of a list to the fields that identify its items, as in Kubernetes. Other
+// lists are atomic, which means that they are replaced as a whole.
 var listKeys = map[string][]string{
 	"containers": {"name"}, "initContainers": {"name"}, "env": {"name"}, "volumes": {"name"}, "imagePullSecrets": {"name"},
 	"volumeMounts": {"mountPath"}, "volumeDevices": {"devicePath"}, "hostAliases": {"ip"},

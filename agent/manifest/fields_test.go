@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// TestEveryField walks the Kubernetes types and checks that every field has a verdict, and that
-// every verdict refers to an existing field.
+// TestEveryField walks the Kubernetes types and checks that every field has a schema.Verdict, and
+// that every verdict refers to an existing field.
 func TestEveryField(t *testing.T) {
 	for name, root := range object.Schemas() {
 		t.Run(name, func(t *testing.T) {

@@ -51,11 +51,11 @@ spec:
 func TestParseAutoscalerV1(t *testing.T) {
 	a := parseOne(t, autoscalerV1Manifest).Object.(*autoscalingv2.HorizontalPodAutoscaler)
 	if m := a.Spec.Metrics; len(m) != 1 || m[0].Resource == nil || *m[0].Resource.Target.AverageUtilization != 70 {
-		t.Errorf("metrics %+v, want 70 %% of the CPU", m)
+		t.Errorf("got metrics %+v, want a CPU target of 70%%", m)
 	}
 	a = parseOne(t, strings.Replace(autoscalerV1Manifest, "  targetCPUUtilizationPercentage: 70\n", "", 1)).Object.(*autoscalingv2.HorizontalPodAutoscaler)
 	if m := a.Spec.Metrics; len(m) != 1 || *m[0].Resource.Target.AverageUtilization != 80 {
-		t.Errorf("metrics %+v, want 80 %% of the CPU", m)
+		t.Errorf("got metrics %+v, want the default CPU target of 80%%", m)
 	}
 	_, err := Parse("web.yaml", []byte(strings.Replace(autoscalerV1Manifest, "70", "many", 1)), "")
 	var m *Error

@@ -48,7 +48,7 @@ func TestOldIngressVersions(t *testing.T) {
 			t.Fatal(err)
 		}
 		if warnings := Warnings(all); (len(warnings) == 1) != strings.Contains(text, "v1beta1") {
-			t.Errorf("warnings: %q", warnings)
+			t.Errorf("got warnings %q, want one for v1beta1 and none for v1", warnings)
 		}
 		return all[0].Object.(*networkingv1.Ingress).Spec
 	}
@@ -64,7 +64,8 @@ func TestOldIngressVersions(t *testing.T) {
 	}
 }
 
-// Releases without Ingresses skipped all of these on request.
+// Releases that did not support Ingress skipped each of these objects with --allow-unsupported, so
+// the current release must skip them too.
 func TestParseSupportedSkipsUnusableIngresses(t *testing.T) {
 	t.Parallel()
 	for _, text := range []string{
@@ -82,7 +83,7 @@ func TestParseSupportedSkipsUnusableIngresses(t *testing.T) {
 		}
 		all, _, skipped, err := ParseSupported("x.yaml", data, nil, "")
 		if err != nil || len(all) != 1 || len(skipped) != 1 || !strings.Contains(skipped[0], "was skipped") {
-			t.Errorf("%s: %d objects, skipped %q, %v", text, len(all), skipped, err)
+			t.Errorf("ParseSupported(%s) = %d objects, skipped %q, %v; want 1 object and 1 skipped", text, len(all), skipped, err)
 		}
 	}
 }

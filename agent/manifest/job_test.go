@@ -63,7 +63,7 @@ func TestJobImmutableFields(t *testing.T) {
 	for _, change := range []string{"parallelism: 2>parallelism: 1", "ttlSecondsAfterFinished: 3600>suspend: true", "completions: 3\n  parallelism: 2>completions: 5\n  parallelism: 5"} {
 		from, to, _ := strings.Cut(change, ">")
 		if _, action, err := parseOne(t, strings.Replace(objecttest.Job, from, to, 1)).Update(row); err != nil || action != Configured {
-			t.Errorf("%s: %s, %v", change, action, err)
+			t.Errorf("Update with %q = %s, %v; want %s", change, action, err, Configured)
 		}
 	}
 }
@@ -86,6 +86,6 @@ func TestRestoredJobStaysFinished(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := next.(*batchv1.Job).Status; got.CompletedIndexes != "0-2" || len(got.Conditions) != 1 {
-		t.Errorf("restored with the status %+v", got)
+		t.Errorf("restored Job has status %+v, want the saved indexes and condition", got)
 	}
 }

@@ -29,7 +29,7 @@ func readJSONFrom(data []byte, line int) ([]*value, error) {
 			return nil, r.wrapError(err)
 		}
 		if r.dec.InputOffset()-from > maxDocument {
-			return nil, &treeError{line: v.line, msg: fmt.Sprintf("document is larger than %d MB", maxDocument>>20)}
+			return nil, &treeError{line: v.line, msg: fmt.Sprintf("document is larger than %d MiB", maxDocument>>20)}
 		}
 		if v.shape != null {
 			docs = append(docs, v)

@@ -12,8 +12,8 @@ import (
 // Users sometimes apply text copied from a blog or chat, or a file meant for another tool. This
 // file repairs such input where possible, and otherwise identifies it in the error.
 
-// fence matches a Markdown code fence that was copied along with a manifest. At the start of a line
-// it cannot be part of a manifest.
+// fence matches a Markdown code fence that was copied along with a manifest. A fence at the start
+// of a line is never part of a valid manifest.
 var fence = regexp.MustCompile("(?m)^```[A-Za-z]*[ \t\r]*$")
 
 // stripFences blanks out code fences, preserving line numbers.
@@ -40,8 +40,8 @@ func repair(data []byte, starts []int32) []byte {
 	return append(out, repairFile(file)...)
 }
 
-// repairFile undoes copy-and-paste damage. It returns data unchanged if it already parses or if no
-// repair helps.
+// repairFile undoes copy-and-paste damage. It returns data unchanged if data already parses or if
+// no repair makes it parse.
 func repairFile(data []byte) []byte {
 	for _, repaired := range [][]byte{withPlainSpaces(data), insideFences(data)} {
 		if repaired == nil {
@@ -61,8 +61,8 @@ func repairFile(data []byte) []byte {
 var manifestHead = regexp.MustCompile(`(?m)^\W*(?:apiVersion|kind)["']?[ \t]*:|["'](?:apiVersion|kind)["'][ \t]*:`)
 
 // insideFences returns the text inside code fences, with the surrounding prose blanked out. It
-// returns nil if there are no fences, or if the text outside them contains a manifest, which would
-// be dropped.
+// returns nil if there are no fences. It also returns nil if there is a manifest outside the
+// fences, because that manifest would be dropped.
 func insideFences(data []byte) []byte {
 	if !bytes.Contains(data, []byte("```")) {
 		return nil
@@ -103,8 +103,8 @@ const noBreak = "\u00a0\u2007\u202f"
 // indentation, after a key or a dash, and at the end of a line.
 var noBreakPositions = regexp.MustCompile(`(?m)^[ ` + noBreak + `]*(?:-[ ` + noBreak + `]+)*[\w./-]+:[ ` + noBreak + `]+|^[ ` + noBreak + `]+|[ ` + noBreak + `]+\r?$`)
 
-// withPlainSpaces replaces non-breaking spaces in those places with plain ones. It returns nil if
-// data has no non-breaking spaces.
+// withPlainSpaces replaces the non-breaking spaces that noBreakPositions matches with plain spaces.
+// It returns nil if data has no non-breaking spaces.
 func withPlainSpaces(data []byte) []byte {
 	if !bytes.ContainsAny(data, noBreak) {
 		return nil
@@ -149,8 +149,8 @@ func detectRichText(filename string, data []byte) *Error {
 // match only matters on a line that fails to parse.
 var template = regexp.MustCompile(`\{\{-?\s*(?:\.(?:Values|Release|Chart|Capabilities|Files|Template)\b|(?:include|template|toYaml|tpl|if|range|with|end|define|else)\b|/\*|\$)`)
 
-// explainParseError improves err if its cause is easy to overlook: the input is a web page or an
-// unrendered Helm template, or has characters that only look like YAML syntax.
+// explainParseError returns a more helpful error than err if the cause is easy to overlook. It
+// recognizes web pages, unrendered Helm templates, and characters that only look like YAML syntax.
 func explainParseError(filename string, data []byte, err error) error {
 	var parseErr *Error
 	if !errors.As(err, &parseErr) {

@@ -24,7 +24,7 @@ func TestParseRepairsPastedText(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got, err := Parse("x.yaml", []byte(text), "")
 			if err != nil || len(got) != 1 || !sameJSON(got[0].Object, want.Object) {
-				t.Errorf("got %v, %v", got, err)
+				t.Errorf("Parse = %v, %v; want the same object as for the undamaged text", got, err)
 			}
 		})
 	}
@@ -47,7 +47,7 @@ func TestParseConcatenatedFiles(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got, err := Parse("x.yaml", []byte(text), "")
 			if err != nil || len(got) != 2 || got[0].Object.GetName()+got[1].Object.GetName() != "ab" {
-				t.Errorf("got %v, %v", got, err)
+				t.Errorf("Parse = %v, %v; want the Namespaces a and b", got, err)
 			}
 		})
 	}
@@ -55,8 +55,8 @@ func TestParseConcatenatedFiles(t *testing.T) {
 
 func TestCurlyQuotesWarning(t *testing.T) {
 	for name, tt := range map[string]struct{ value, want string }{
-		"curly":                  {"“blue”", `x.yaml:6: configmap "c": data.a: keeps its curly quotes; YAML only removes straight quotes (" or ')`},
-		"single curly":           {"‘blue’", `x.yaml:6: configmap "c": data.a: keeps its curly quotes`},
+		"curly":                  {"“blue”", `x.yaml:6: configmap "c": data.a: contains curly quotes, which become part of the value; YAML only removes straight quotes (" or ')`},
+		"single curly":           {"‘blue’", `x.yaml:6: configmap "c": data.a: contains curly quotes`},
 		"inside straight quotes": {`"“blue”"`, ""},
 		"mid-string":             {"say “blue”", ""},
 		"block scalar":           {"|\n    “blue”", ""},
@@ -83,7 +83,7 @@ func TestCurlyQuotesWarning(t *testing.T) {
 		t.Fatal(err)
 	}
 	if warnings := Warnings(got); len(warnings) != maxWarnings+1 || warnings[maxWarnings] != "and 2 more warnings" {
-		t.Errorf("twelve values: got warnings %q", warnings)
+		t.Errorf("12 values in curly quotes: got warnings %q, want 10 and a count of the rest", warnings)
 	}
 	secret := "apiVersion: v1\nkind: Secret\nmetadata: {name: c}\nstringData: {a: “hidden”}\n"
 	if got, err = Parse("x.yaml", []byte(secret), ""); err != nil {

@@ -26,13 +26,13 @@ func TestParseContainerLifecycle(t *testing.T) {
 	p := parseFullPod(t)
 	app := p.Spec.Containers[0]
 	if r := app.RestartPolicyRules; len(r) != 1 || r[0].Action != corev1.ContainerRestartRuleActionRestart || fmt.Sprint(r[0].ExitCodes.Values) != "[42 43]" {
-		t.Errorf("rules %+v", r)
+		t.Errorf("got restart rules %+v, want one that restarts on exit codes 42 and 43", r)
 	}
 	if app.TerminationMessagePath != "/var/why" || *app.Lifecycle.StopSignal != "SIGQUIT" || app.Lifecycle.PostStart.HTTPGet.Path != "/" {
-		t.Errorf("%+v", app)
+		t.Errorf("got container %+v, want the manifest's termination message path, stop signal and post-start hook", app)
 	}
 	if *p.Spec.TerminationGracePeriodSeconds != 0 || *p.Spec.ActiveDeadlineSeconds != 600 {
-		t.Errorf("grace %d, deadline %d", *p.Spec.TerminationGracePeriodSeconds, *p.Spec.ActiveDeadlineSeconds)
+		t.Errorf("got grace period %d and deadline %d, want 0 and 600", *p.Spec.TerminationGracePeriodSeconds, *p.Spec.ActiveDeadlineSeconds)
 	}
 }
 
@@ -41,7 +41,7 @@ func TestRequests(t *testing.T) {
 	// The first init container requests the most CPU. The second, together with the sidecar,
 	// requests the most memory.
 	if got, want := podspec.Requests(&p.Spec), (podspec.Amounts{CPU: 2000, Memory: (1024 + 64) << 20, Disk: 2 << 30}); got != want {
-		t.Errorf("%+v, want %+v", got, want)
+		t.Errorf("Requests = %+v, want %+v", got, want)
 	}
 	p.Spec.InitContainers = p.Spec.InitContainers[1:2]
 	if got, want := podspec.Requests(&p.Spec), (podspec.Amounts{CPU: 300, Memory: (128 + 64) << 20, Disk: 0}); got != want {

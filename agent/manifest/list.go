@@ -30,7 +30,7 @@ func (p *parser) items(doc, items *value) {
 		switch f.name {
 		case "apiVersion", "kind", "metadata":
 		case "items":
-			if f.replaces != 0 { // the last value would silently drop whole objects
+			if f.replaces != 0 { // using only the last value would silently drop whole objects
 				p.errorf(f.line, "", "separate Lists with a line of ---", "%s", f.duplicateMessage())
 			}
 		default:
@@ -38,7 +38,7 @@ func (p *parser) items(doc, items *value) {
 		}
 	}
 	if items.shape != list && items.shape != null {
-		p.errorf(items.line, "items", "", "expected a list, got %s", items.short())
+		p.errorf(items.line, "items", "", "expected a list, got %s", items.describe())
 		return
 	}
 	outer := p.listPath
@@ -60,8 +60,8 @@ func (p *parser) items(doc, items *value) {
 }
 
 // isGenerated reports whether a List item is an object that a Deployment recreates automatically: a
-// Revision, or a Revision's copy of a ConfigMap or Secret. Exported Lists contain these next to the
-// user's objects, and applying the latter recreates them.
+// Revision, or a Revision's copy of a ConfigMap or Secret. An exported List contains such objects
+// as well as the user's own. Applying the user's objects recreates the generated ones.
 func isGenerated(item *value) bool {
 	kind, version := item.at("kind"), item.at("apiVersion")
 	if kind == nil || version == nil {

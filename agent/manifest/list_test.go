@@ -34,7 +34,7 @@ items:
 func TestParseList(t *testing.T) {
 	got, err := Parse("x.yaml", []byte(deploymentList), "")
 	if err != nil || len(got) != 2 || got[0].Key().Name != "a" || got[1].Key().Name != "b" || got[1].Line != 11 {
-		t.Fatalf("got %v, %v", got, err)
+		t.Fatalf("Parse = %v, %v; want Deployment a, and Deployment b on line 11", got, err)
 	}
 	printed, err := printer.Document(append(serviceRows(t), stored(t, objecttest.Deployment)), skeinv1.Format_FORMAT_YAML, false)
 	if err != nil {
@@ -42,7 +42,7 @@ func TestParseList(t *testing.T) {
 	}
 	text := "apiVersion: v1\nkind: Namespace\nmetadata: {name: x}\n---\n" + string(printed)
 	if got, err = Parse("x.yaml", []byte(text), ""); err != nil || len(got) != len(serviceRows(t))+2 {
-		t.Errorf("printed List: got %d objects, %v", len(got), err)
+		t.Errorf("parsing a Namespace and a printed List: got %d objects, %v; want all of them", len(got), err)
 	}
 }
 
@@ -69,7 +69,7 @@ func TestTabIndentedJSONInYAML(t *testing.T) {
 	text := "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n---\n{\n\t\"apiVersion\": \"v1\",\n\t\"kind\": \"Namespace\",\n\t\"metadata\": {\"name\": \"b\"}\n}\n"
 	got, err := Parse("x", []byte(text), "")
 	if err != nil || len(got) != 2 || got[1].Line != 6 {
-		t.Errorf("got %v, %v", got, err)
+		t.Errorf("Parse = %v, %v; want 2 objects, the second on line 6", got, err)
 	}
 	_, err = Parse("x", []byte(strings.Replace(text, "\"Namespace\"", "\"Namespac\"", 1)), "")
 	if err == nil || !strings.HasPrefix(err.Error(), "x:8: kind: ") {

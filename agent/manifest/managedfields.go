@@ -13,12 +13,15 @@ import (
 )
 
 // metadata.managedFields records who last changed each field, in the Kubernetes format. Unlike in
-// Kubernetes, a field has a single manager, the last one to change it, and each entry is one
-// change. An Apply entry is a whole manifest; any manifest may overwrite it, whoever applies it. An
-// Update entry is any other change, and a manifest overwrites it only when forced.
+// Kubernetes, each field has a single manager, which is the last one that changed it, and each
+// entry describes one change.
+//
+// An Apply entry records that a whole manifest was applied. Any later manifest may overwrite those
+// fields, regardless of who applies it. An Update entry records any other change. A manifest
+// overwrites the fields of an Update entry only with --force.
 
-// Limits on managedFields. Entries beyond them are dropped, starting with the oldest Apply entries.
-// A field without a manager never conflicts.
+// Limits on managedFields. When a limit is exceeded, entries are merged or dropped. The oldest
+// Apply entries are dropped first. A field without a manager never conflicts.
 const (
 	maxManagers       = 10
 	maxManagedBytes   = 8 << 10 // total bytes of fieldsV1
@@ -96,10 +99,10 @@ func (h *manager) fields() (*metav1.FieldsV1, error) {
 	return metav1.NewFieldsV1(string(raw)), nil
 }
 
-// RecordManager records w in next's managedFields as the manager of the fields that differ from
-// old, which is nil for a new object. If requested is not nil, only its values are attributed to w,
-// and values that the cluster filled in stay unmanaged. Kinds that cannot be applied from a
-// manifest are not tracked.
+// RecordManager updates next's managedFields to make w the manager of the fields that differ from
+// old. old is nil for a new object. If requested is not nil, only the values in requested are
+// attributed to w, and values that the cluster filled in stay unmanaged. Kinds that cannot be
+// applied from a manifest are not tracked.
 func RecordManager(next, old, requested object.Object, w Writer) error {
 	if kind := object.KindOf(next); kind == nil || !kind.Manifest {
 		return nil
@@ -122,7 +125,7 @@ func RecordManager(next, old, requested object.Object, w Writer) error {
 	}
 	changed := make(map[string]bool)
 	for path, g := range newLeaves {
-		if given[path].text != g.text { // compare values: some fields encode their zero value
+		if given[path].text != g.text { // compare values, because some unset fields are encoded as zero
 			continue
 		}
 		if prev, ok := oldLeaves[path]; !ok || prev.text != g.text {
@@ -172,8 +175,9 @@ func manifestsFirst(managers []manager) []manager {
 	return managers
 }
 
-// compactManagers drops entries without fields and merges entries of the same change. While there
-// are too many, it merges the oldest, preferring entries with the same manager.
+// compactManagers drops entries that have no fields and merges entries that belong to the same
+// change. While there are more than maxManagers entries, it merges the oldest ones, preferring
+// those with the same manager.
 func compactManagers(managers []manager) []manager {
 	managers = slices.DeleteFunc(managers, func(h manager) bool { return len(h.paths) == 0 })
 	join := func(match func(a, b *manager) bool) bool {

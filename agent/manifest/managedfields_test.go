@@ -58,10 +58,10 @@ Update ben (skein label) 12:01 {"f:metadata":{"f:labels":{"f:app":{},"f:tier":{}
 	}
 	row = patchedRow(t, row, "ben (skein label)", `{"metadata":{"labels":{"app":"web","tier":null}}}`, time.Hour)
 	if got := managers(objecttest.Decode(t, row)); !strings.HasSuffix(got, "Update ben (skein label) 13:00 {\"f:metadata\":{\"f:labels\":{\"f:app\":{}}}}\n") || strings.Contains(got, "tier") {
-		t.Errorf("got:\n%s", got)
+		t.Errorf("want a last entry by ben that manages only the label app, got:\n%s", got)
 	}
 	if manager, at := object.LastChanged(objecttest.Decode(t, row)); manager != "ben (skein label)" || !at.Equal(objecttest.Now.Add(time.Hour)) {
-		t.Errorf("last changed by %s at %s", manager, at)
+		t.Errorf("LastChanged = %s at %s, want ben at 13:00", manager, at)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestConflicts(t *testing.T) {
 			}
 			_, conflicts := reapply(t, row, text)
 			if len(conflicts) != tt.conflicts || len(conflicts) > 0 && conflicts[0].Error() != tt.want {
-				t.Errorf("got %v, want %d: %s", conflicts, tt.conflicts, tt.want)
+				t.Errorf("got conflicts %v, want %d, starting with: %s", conflicts, tt.conflicts, tt.want)
 			}
 		})
 	}
@@ -127,8 +127,8 @@ func reapply(t *testing.T, row *state.Row, text string) (object.Object, []*Error
 	return next, conflicts
 }
 
-// Defaults that are filled in after a patch have no manager, so a manifest that reverts the patch
-// conflicts only with the patched fields.
+// Defaults that are filled in after a patch have no manager. A manifest that reverts the patch
+// therefore conflicts only on the fields that the patch set.
 func TestPatchDefaultsAreUnmanaged(t *testing.T) {
 	row := patchedRow(t, appliedRow(t, objecttest.SmallService), "ben (skein patch)", `{"spec":{"type":"NodePort","ports":[{"name":"web","port":80},{"name":"admin","port":81}]}}`, time.Minute)
 	want := `Update ben (skein patch) 12:01 {"f:spec":{"f:ports":{"k:{\"port\":80,\"protocol\":\"TCP\"}":{"f:name":{}},"k:{\"port\":81,\"protocol\":\"TCP\"}":{"f:name":{},"f:port":{}}},"f:type":{}}}` + "\n"
@@ -149,7 +149,7 @@ func TestConfirmTransfersOwnership(t *testing.T) {
 	row := patchedRow(t, appliedRow(t, objecttest.Deployment), "anna (skein scale)", `{"spec":{"replicas":5}}`, time.Minute)
 	next, conflicts := reapply(t, row, objecttest.Edit(t, objecttest.Deployment, "replicas: 3", "replicas: 5"))
 	if len(conflicts) > 0 || strings.Contains(managers(next), "skein scale") {
-		t.Fatalf("conflicts %v, managers:\n%s", conflicts, managers(next))
+		t.Fatalf("got conflicts %v, want none and no entry for skein scale; managers:\n%s", conflicts, managers(next))
 	}
 	if _, conflicts = reapply(t, objecttest.Row(t, next, 7), objecttest.Deployment); len(conflicts) > 0 {
 		t.Errorf("next manifest: unexpected conflict %v", conflicts[0])
@@ -162,7 +162,7 @@ func TestNoConflictWithoutManagedFields(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, conflicts := reapply(t, objecttest.Row(t, next, 6), objecttest.Deployment); len(conflicts) > 0 {
-		t.Errorf("got %v", conflicts[0])
+		t.Errorf("got conflict %v, want none", conflicts[0])
 	}
 }
 
@@ -174,10 +174,10 @@ func TestManagedFieldsAreBounded(t *testing.T) {
 	all := objecttest.Decode(t, row).GetManagedFields()
 	last := all[len(all)-1]
 	if len(all) != maxManagers || all[0].Operation != metav1.ManagedFieldsOperationApply || last.Manager != "p29 (skein label)" {
-		t.Errorf("got %d entries, last manager %s", len(all), last.Manager)
+		t.Errorf("got %d entries, the last by %s; want maxManagers entries, from the Apply to p29's Update", len(all), last.Manager)
 	}
 	if got := managers(objecttest.Decode(t, row)); !strings.Contains(got, mergedManagerName) || !strings.Contains(got, `"f:l0":{}`) {
-		t.Errorf("got:\n%s", got)
+		t.Errorf("want a merged entry that still manages the label l0, got:\n%s", got)
 	}
 
 	big := "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: big}\ndata:\n"
@@ -186,7 +186,7 @@ func TestManagedFieldsAreBounded(t *testing.T) {
 	}
 	row = patchedRow(t, appliedRow(t, big), "ben", `{"data":{"key-7":"y"}}`, time.Minute)
 	if got := managers(objecttest.Decode(t, row)); got != "Update ben 12:01 {\"f:data\":{\"f:key-7\":{}}}\n" {
-		t.Errorf("got:\n%.300s", got)
+		t.Errorf("large ConfigMap: want only ben's Update entry, got:\n%.300s", got)
 	}
 }
 
@@ -194,7 +194,7 @@ func TestManagedFieldsAreReadOnly(t *testing.T) {
 	row := appliedRow(t, objecttest.SmallService)
 	_, _, err := MergePatch(row, []byte(`{"metadata":{"managedFields":[{"manager":"me"}]}}`))
 	if err == nil || !strings.Contains(err.Error(), "metadata.managedFields: cannot be changed: it is set by the cluster") {
-		t.Errorf("got %v", err)
+		t.Errorf("patching managedFields: got %v, want an error that the field is set by the cluster", err)
 	}
 	next, _ := reapply(t, row, objecttest.Edit(t, objecttest.SmallService, "labels: {", "managedFields: [{manager: me}], labels: {"))
 	if got, want := managers(next), managers(objecttest.Decode(t, row)); got != want {
@@ -233,7 +233,7 @@ func TestNarrowDiff(t *testing.T) {
 	} {
 		have, want := narrowDiff(value(tt.have), value(tt.want))
 		if want.at != tt.at || have.text != tt.wantLive || want.text != tt.wantManifest {
-			t.Errorf("%s: got path %s, live %s, manifest %s", name, want.at, have.text, want.text)
+			t.Errorf("%s: got path %s, live %s, manifest %s; want %s, %s, %s", name, want.at, have.text, want.text, tt.at, tt.wantLive, tt.wantManifest)
 		}
 	}
 }

@@ -27,8 +27,8 @@ type Manifest struct {
 	Object object.Object // defaulted and validated; no UID or status
 	File   string        // source file
 	Line   int
-	// Alone marks an object created by a command such as "skein run". It belongs to no set of
-	// manifests and is never pruned.
+	// Alone marks an object that was created by a command such as "skein run". Such an object
+	// belongs to no set of manifests and is never pruned.
 	Alone bool
 	// Lenient means that the user prefers a warning to an error for unsupported settings.
 	Lenient bool
@@ -37,17 +37,17 @@ type Manifest struct {
 	lines    map[string]int // line of each path in the manifest
 	warnings []schema.Problem
 
-	keepReplicas bool // the replica count is managed by someone else
-	source       seen
-	// expect and uid are the version and UID that the live object must have; zero values match any.
-	// See [Manifest.IfUnchanged].
+	keepReplicas bool // another component manages the replica count
+	source       exportSource
+	// expect and uid are the version and UID that the live object must have. A zero value disables
+	// the check. See [Manifest.IfUnchanged].
 	expect uint64
 	uid    string
 }
 
-// source identifies the live object from which a manifest was exported. Fields that the manifest
-// omits are zero.
-type seen struct {
+// An exportSource identifies the live object from which a manifest was exported. Fields that the
+// manifest omits are zero.
+type exportSource struct {
 	version    uint64
 	generation int64
 	uid        string
@@ -62,7 +62,7 @@ func (m *Manifest) Key() state.Key {
 	return state.Key{Kind: m.Kind.Name, Namespace: m.Object.GetNamespace(), Name: m.Object.GetName()}
 }
 
-// IsOwnedPod reports whether m is a Pod with an owner that was exported in a List. If the Pod no
+// IsOwnedPod reports whether m is a Pod that has an owner and was exported in a List. If the Pod no
 // longer exists, its Deployment creates a replacement.
 func (m *Manifest) IsOwnedPod() bool {
 	return m.listPath != "" && m.Kind.Name == object.KindPod && m.specifies("metadata.ownerReferences")
@@ -182,7 +182,7 @@ func (p *parser) text(data []byte) error {
 	if p.namespace == "" {
 		p.namespace = object.DefaultNamespace
 	}
-	p.out, p.partial, p.generated, p.errs, p.skipped, p.skippedNoop, p.seen = nil, nil, 0, nil, nil, false, make(map[state.Key]int)
+	p.out, p.partial, p.generated, p.errs, p.skipped, p.skippedNoop, p.lineByKey = nil, nil, 0, nil, nil, false, make(map[state.Key]int)
 	docs, err := read(data)
 	if err != nil {
 		return textError(p.file, err)
@@ -217,13 +217,13 @@ type parser struct {
 	listPath        string // path of the current object in its List
 	out             []Manifest
 	errs            []*Error
-	seen            map[state.Key]int // line of each object
+	lineByKey       map[state.Key]int // line of each object
 	generated       int               // number of generated objects skipped
 
 	partial         []Manifest // invalid objects that could be partly decoded
 	skipUnsupported bool       // skip unsupported input that nothing depends on
 	skipped         []*Error   // skipped objects
-	skippedNoop     bool       // some skipped objects would have had no effect
+	skippedNoop     bool       // at least one object was skipped for having no effect
 }
 
 func (p *parser) errorf(line int, path, hint, format string, args ...any) {
@@ -245,7 +245,7 @@ func (p *parser) document(doc *value) {
 		case strings.HasPrefix(doc.text, "FROM "):
 			hint = "docker build -t NAME . && skein image push NAME; then skein run NAME --image NAME"
 		}
-		p.errorf(doc.line, "", hint, "expected an object with apiVersion and kind, got %s", doc.short())
+		p.errorf(doc.line, "", hint, "expected an object with apiVersion and kind, got %s", doc.describe())
 		return
 	}
 	if msg, hint := otherFormat(doc); msg != "" {
@@ -346,16 +346,16 @@ func (p *parser) object(kind *object.Kind, doc *value, versionWarning string) {
 		}
 		return
 	}
-	if before, duplicate := p.seen[m.Key()]; duplicate {
+	if before, duplicate := p.lineByKey[m.Key()]; duplicate {
 		p.errorf(doc.line, "", "", "%s is specified twice, first on line %d", name, before)
 		return
 	}
-	p.seen[m.Key()] = doc.line
+	p.lineByKey[m.Key()] = doc.line
 	p.out = append(p.out, m)
 }
 
-// readSource records which live object the manifest was exported from. Values written by another
-// cluster are meaningless here, so parse errors are ignored.
+// readSource records which live object the manifest was exported from. It ignores values that do
+// not parse, because they come from another cluster and have no meaning in this one.
 func (m *Manifest) readSource(doc *value) {
 	meta := doc.at("metadata")
 	if v := meta.at("resourceVersion"); v != nil {
@@ -377,8 +377,8 @@ func title(obj object.Object) string {
 	return ""
 }
 
-// locateProblems converts problems to errors. Each gets the line of its path, or of the nearest
-// ancestor that the manifest contains.
+// locateProblems converts problems to errors. Each error gets the line number of its path or, if
+// the manifest does not contain the path, of the nearest ancestor.
 func locateProblems(file, title string, first int, lines map[string]int, list []schema.Problem) []*Error {
 	out := make([]*Error, 0, len(list))
 	for _, p := range list {

@@ -31,7 +31,7 @@ func TestParseFillsInDefaults(t *testing.T) {
 	m := parseOne(t, objecttest.Deployment)
 	d := m.Object.(*appsv1.Deployment)
 	if d.Namespace != "default" || m.Line != 1 || m.Kind.Singular != "deployment" {
-		t.Errorf("got namespace %q, line %d, kind %q", d.Namespace, m.Line, m.Kind.Singular)
+		t.Errorf("got namespace %q, line %d, kind %q; want default, 1, deployment", d.Namespace, m.Line, m.Kind.Singular)
 	}
 	c := &d.Spec.Template.Spec.Containers[0]
 	got := fmt.Sprintln(
@@ -62,7 +62,7 @@ func TestDefaultIsIdempotent(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(before) != string(after) {
-		t.Errorf("before %s\nafter  %s", before, after)
+		t.Errorf("defaulting a second time changed the spec:\nbefore %s\nafter  %s", before, after)
 	}
 }
 
@@ -122,7 +122,7 @@ func TestParseNumbers(t *testing.T) {
 	c := m.Object.(*corev1.Pod).Spec.Containers[0]
 	got := fmt.Sprint(c.Resources.Limits.Cpu(), " ", c.Resources.Limits.Memory().Value(), " ", c.ReadinessProbe.TCPSocket.Port.IntVal, " ", c.ReadinessProbe.PeriodSeconds)
 	if got != "500m 1000000000 80 10" {
-		t.Errorf("got %s", got)
+		t.Errorf("got CPU, memory, port and period %s, want 500m 1000000000 80 10", got)
 	}
 }
 
@@ -249,7 +249,7 @@ func checkErrors(t *testing.T, file, good string, mutations []mutation) {
 	objecttest.Golden(t, file, b.String())
 }
 
-// A CPU limit of zero means no limit, whatever the request is.
+// A CPU limit of zero means no limit, so it is valid even though the request is higher.
 func TestZeroCPULimit(t *testing.T) {
 	text := strings.Replace(objecttest.Deployment, "limits: {cpu: 1,", "limits: {cpu: \"0\",", 1)
 	if text == objecttest.Deployment {
@@ -272,15 +272,15 @@ func TestParseErrorLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(m.More) != 49 || m.Omitted != 3 || m.Line != 5 || m.Path != "spec.wrong0" {
-		t.Errorf("got %d more, %d omitted, line %d, path %s", len(m.More), m.Omitted, m.Line, m.Path)
+		t.Errorf("got %d more, %d omitted, line %d, path %s; want 49, 3, 5, spec.wrong0", len(m.More), m.Omitted, m.Line, m.Path)
 	}
 	if lines := strings.Split(m.Error(), "\n"); len(lines) != 51 || lines[50] != "and 3 more" {
-		t.Errorf("got:\n%s", m.Error())
+		t.Errorf("want 50 errors and a count of the other 3, got:\n%s", m.Error())
 	}
 }
 
-// Decoding and validation errors are reported together. Errors that only result from another error
-// are omitted.
+// Decoding and validation errors are reported together. An error that is only a consequence of
+// another error is omitted.
 func TestParseReportsAllStages(t *testing.T) {
 	_, err := Parse("x.yaml", []byte(`apiVersion: apps/v1
 kind: Deployment
@@ -317,7 +317,7 @@ func TestClusterScopedNamespaceIgnored(t *testing.T) {
 		t.Fatal(err)
 	}
 	if warnings := Warnings(all); all[0].Object.GetNamespace() != "" || len(warnings) != 1 || !strings.HasSuffix(warnings[0], "metadata.namespace: is ignored: a priorityclass is not namespaced") {
-		t.Errorf("got namespace %q, warnings %q", all[0].Object.GetNamespace(), warnings)
+		t.Errorf("got namespace %q, warnings %q; want no namespace and a warning that it is ignored", all[0].Object.GetNamespace(), warnings)
 	}
 }
 
@@ -342,9 +342,9 @@ func TestParseInputLimits(t *testing.T) {
 		bomb += fmt.Sprintf("%c: &%c [%s]\n", c, c, strings.TrimSuffix(strings.Repeat(fmt.Sprintf("*%c,", c-1), 10), ","))
 	}
 	tests := map[string]struct{ text, want string }{
-		"the file":                   {strings.Repeat("#", maxManifest+1), "is larger than 4 MB"},
-		"a document":                 {"a: " + strings.Repeat("x", maxDocument), "document is larger than 2 MB"},
-		"a JSON document":            {`{"a":"` + strings.Repeat("x", maxDocument) + `"}`, "document is larger than 2 MB"},
+		"the file":                   {strings.Repeat("#", maxManifest+1), "is larger than 4 MiB"},
+		"a document":                 {"a: " + strings.Repeat("x", maxDocument), "document is larger than 2 MiB"},
+		"a JSON document":            {`{"a":"` + strings.Repeat("x", maxDocument) + `"}`, "document is larger than 2 MiB"},
 		"documents":                  {strings.Repeat("---\na: b\n", maxDocuments+1), "contains more than 5000 documents"},
 		"JSON documents":             {strings.Repeat("{}\n", maxDocuments+1), "contains more than 5000 documents"},
 		"depth":                      {"a: " + strings.Repeat("[", 60) + strings.Repeat("]", 60), "is nested more than 50 levels deep"},
@@ -382,7 +382,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		list, err := Parse("f", data, "")
 		if (err == nil) != (len(list) > 0) {
-			t.Fatalf("%d objects and %v", len(list), err)
+			t.Fatalf("Parse returned %d objects and error %v, want either objects or an error", len(list), err)
 		}
 		for _, m := range list { // accepted objects must encode and validate
 			obj, err := m.Create("u", objecttest.Now)

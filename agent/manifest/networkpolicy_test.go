@@ -73,10 +73,10 @@ func TestNetworkPolicyErrors(t *testing.T) {
 func TestNetworkPolicyUpdate(t *testing.T) {
 	row := policyRow(t)
 	if _, action, err := parseOne(t, objecttest.NetworkPolicy).Update(row); err != nil || action != Unchanged {
-		t.Errorf("reapply: %s, %v", action, err)
+		t.Errorf("applying the same manifest again = %s, %v; want unchanged", action, err)
 	}
 	next, action, err := parseOne(t, objecttest.Edit(t, objecttest.NetworkPolicy, "port: 5432", "port: 5433")).Update(row)
 	if err != nil || action != Configured || next.GetGeneration() != 2 {
-		t.Errorf("changed port: %s, %v", action, err)
+		t.Errorf("Update with a changed port = %s, %v; want configured with generation 2", action, err)
 	}
 }

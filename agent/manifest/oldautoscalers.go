@@ -7,15 +7,15 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// alphaAutoscaling is the prefix of the annotations that autoscaling/v1 uses for settings without a
-// field.
+// alphaAutoscaling is the prefix of the annotations in which autoscaling/v1 stores settings that it
+// has no field for.
 const alphaAutoscaling = "autoscaling.alpha.kubernetes.io/"
 
-// autoscalerV1 converts an autoscaling/v1 document. The CPU percentage becomes a metric, which
-// follows the metrics from the annotation. Line numbers are preserved.
+// autoscalerV1 converts an autoscaling/v1 document. The CPU percentage becomes a metric and is
+// appended to the metrics from the annotation. Line numbers are preserved.
 func autoscalerV1(kind *object.Kind, doc *value) *value {
 	spec, annotations := doc.at("spec"), doc.at("metadata").at("annotations")
-	doc = doc.plus("apiVersion", scalar(doc.at("apiVersion").line, kind.APIVersion))
+	doc = doc.withField("apiVersion", scalar(doc.at("apiVersion").line, kind.APIVersion))
 	if spec == nil || spec.shape != mapping {
 		return doc
 	}
@@ -25,23 +25,24 @@ func autoscalerV1(kind *object.Kind, doc *value) *value {
 		consumed, metrics = append(consumed, alphaAutoscaling+"metrics"), more
 	}
 	if behavior := embeddedJSON(annotations.at(alphaAutoscaling+"behavior"), mapping); behavior != nil {
-		consumed, spec = append(consumed, alphaAutoscaling+"behavior"), spec.plus("behavior", behavior)
+		consumed, spec = append(consumed, alphaAutoscaling+"behavior"), spec.withField("behavior", behavior)
 	}
 	if percent := spec.at("targetCPUUtilizationPercentage"); percent != nil {
 		at := percent.line
 		metrics.items = append(metrics.items, newMapping(at, "type", scalar(at, "Resource"), "resource", newMapping(at, "name", scalar(at, "cpu"), "targetAverageUtilization", percent)))
 	}
 	if len(metrics.items) > 0 {
-		spec, _ = convertMetrics(spec.minus("targetCPUUtilizationPercentage").plus("metrics", metrics))
+		spec, _ = convertMetrics(spec.withoutFields("targetCPUUtilizationPercentage").withField("metrics", metrics))
 	}
 	if annotations != nil {
-		doc = doc.plus("metadata", doc.at("metadata").plus("annotations", annotations.minus(consumed...)))
+		doc = doc.withField("metadata", doc.at("metadata").withField("annotations", annotations.withoutFields(consumed...)))
 	}
-	return doc.plus("spec", spec)
+	return doc.withField("spec", spec)
 }
 
-// embeddedJSON parses the JSON in the string v and gives all values v's line. It returns nil unless
-// the string holds exactly one value of the given shape; Kubernetes ignores such annotations too.
+// embeddedJSON parses the JSON in the string v and assigns v's line number to every parsed value.
+// It returns nil unless the string holds exactly one value of the given shape. Kubernetes also
+// ignores an annotation that does not parse.
 func embeddedJSON(v *value, want shape) *value {
 	if v == nil {
 		return nil
@@ -67,15 +68,15 @@ func embeddedJSON(v *value, want shape) *value {
 	return all[0]
 }
 
-// minus returns a copy of the mapping v without the named fields.
-func (v *value) minus(names ...string) *value {
+// withoutFields returns a copy of the mapping v without the named fields.
+func (v *value) withoutFields(names ...string) *value {
 	out := *v
 	out.fields = slices.DeleteFunc(slices.Clone(v.fields), func(f pair) bool { return slices.Contains(names, f.name) })
 	return &out
 }
 
-// convertMetrics converts autoscaling/v2beta1 metrics, which have their name and target directly in
-// the metric source.
+// convertMetrics converts autoscaling/v2beta1 metrics. In that version, the metric's name and
+// target are fields of the metric source.
 func convertMetrics(spec *value) (*value, string) {
 	metrics := spec.at("metrics")
 	if metrics == nil || metrics.shape != list {
@@ -90,7 +91,7 @@ func convertMetrics(spec *value) (*value, string) {
 		}
 		out.items = append(out.items, m)
 	}
-	return spec.plus("metrics", &out), ""
+	return spec.withField("metrics", &out), ""
 }
 
 // normalizeObjectMetric renames the fields of an Object metric to match the other sources.
@@ -100,7 +101,7 @@ func normalizeObjectMetric(source *value) *value {
 		return source
 	}
 	if source.at("averageValue") != nil {
-		source = source.minus("targetValue").with("averageValue", func(v *value) pair { return pair{name: "targetAverageValue", val: v} })
+		source = source.withoutFields("targetValue").with("averageValue", func(v *value) pair { return pair{name: "targetAverageValue", val: v} })
 	}
 	return source.with("target", func(v *value) pair { return pair{name: "describedObject", val: v} })
 }
@@ -120,8 +121,8 @@ func convertTarget(source *value) *value {
 	metric := newMapping(name.line, "name", name)
 	for _, old := range []string{"selector", "metricSelector"} {
 		if selector := source.at(old); selector != nil {
-			metric = metric.plus("selector", selector)
+			metric = metric.withField("selector", selector)
 		}
 	}
-	return source.minus("metricName", "selector", "metricSelector").plus("metric", metric)
+	return source.withoutFields("metricName", "selector", "metricSelector").withField("metric", metric)
 }

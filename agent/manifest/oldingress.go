@@ -5,7 +5,7 @@ func convertIngress(spec *value) (*value, []string) {
 	defaulted := false
 	convertPath := func(path *value) *value {
 		if t := path.at("pathType"); path.shape == mapping && (t == nil || t.shape == null) {
-			path, defaulted = path.plus("pathType", scalar(path.line, "ImplementationSpecific")), true
+			path, defaulted = path.withField("pathType", scalar(path.line, "ImplementationSpecific")), true
 		}
 		return path.with("backend", func(b *value) pair { return pair{name: "backend", val: convertBackend(b)} })
 	}
@@ -33,7 +33,7 @@ func convertBackend(backend *value) *value {
 		if port.shape == integer {
 			field = "number"
 		}
-		service = service.plus("port", newMapping(port.line, field, port))
+		service = service.withField("port", newMapping(port.line, field, port))
 	}
 	out := newMapping(backend.line, "service", service)
 	for _, f := range backend.fields {
@@ -44,7 +44,8 @@ func convertBackend(backend *value) *value {
 	return out
 }
 
-// withItems returns a copy of the mapping v in which change is applied to the items of a list.
+// withItems returns a copy of the mapping v in which change is applied to each item of the named
+// list.
 func (v *value) withItems(name string, change func(*value) *value) *value {
 	return v.with(name, func(old *value) pair {
 		next := *old

@@ -7,8 +7,9 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// An oldVersion is an apiVersion that Kubernetes has removed. fill sets the old defaults that
-// differ from the current version's, and returns a description of each.
+// An oldVersion is an apiVersion that Kubernetes has removed. fill sets the defaults of the old
+// version that differ from those of the current version, and returns a description of each default
+// that it set.
 type oldVersion struct {
 	fill func(spec *value) (*value, []string)
 }
@@ -16,28 +17,28 @@ type oldVersion struct {
 // oldVersions lists, by kind, the removed versions that published manifests still use.
 var oldVersions = map[string]map[string]oldVersion{
 	object.KindDeployment: {
-		"extensions/v1beta1": {fills(defaultSelector, defaultRollingUpdate)},
-		"apps/v1beta1":       {fills(defaultSelector)},
+		"extensions/v1beta1": {combineFills(defaultSelector, defaultRollingUpdate)},
+		"apps/v1beta1":       {combineFills(defaultSelector)},
 		"apps/v1beta2":       {},
 	},
 	object.KindStatefulSet: {
-		"apps/v1beta1": {fills(defaultSelector, defaultOnDelete)},
+		"apps/v1beta1": {combineFills(defaultSelector, defaultOnDelete)},
 		"apps/v1beta2": {},
 	},
 	object.KindDaemonSet: {
-		"extensions/v1beta1": {fills(defaultSelector, defaultOnDelete)},
+		"extensions/v1beta1": {combineFills(defaultSelector, defaultOnDelete)},
 		"apps/v1beta2":       {},
 	},
 	object.KindReplicaSet: {
-		"extensions/v1beta1": {fills(defaultSelector)},
+		"extensions/v1beta1": {combineFills(defaultSelector)},
 		"apps/v1beta2":       {},
 	},
 	object.KindCronJob:                 {"batch/v1beta1": {}, "batch/v2alpha1": {}},
 	object.KindNetworkPolicy:           {"extensions/v1beta1": {}},
 	object.KindIngress:                 {"extensions/v1beta1": {convertIngress}, "networking.k8s.io/v1beta1": {convertIngress}},
 	object.KindIngressClass:            {"networking.k8s.io/v1beta1": {}},
-	object.KindPodDisruptionBudget:     {"policy/v1beta1": {fills(dropEmptySelector)}},
-	object.KindHorizontalPodAutoscaler: {"autoscaling/v2beta2": {}, "autoscaling/v2beta1": {fills(convertMetrics)}},
+	object.KindPodDisruptionBudget:     {"policy/v1beta1": {combineFills(dropEmptySelector)}},
+	object.KindHorizontalPodAutoscaler: {"autoscaling/v2beta2": {}, "autoscaling/v2beta1": {combineFills(convertMetrics)}},
 	object.KindPriorityClass:           {"scheduling.k8s.io/v1beta1": {}, "scheduling.k8s.io/v1alpha1": {}},
 	object.KindStorageClass:            {"storage.k8s.io/v1beta1": {}},
 	object.KindRole:                    {"rbac.authorization.k8s.io/v1beta1": {}, "rbac.authorization.k8s.io/v1alpha1": {}},
@@ -68,8 +69,8 @@ func upgradeVersion(kind *object.Kind, doc *value) (converted *value, warning st
 	return converted, warning
 }
 
-// fills combines several fill functions.
-func fills(all ...func(*value) (*value, string)) func(*value) (*value, []string) {
+// combineFills returns a fill function that runs the given functions in order.
+func combineFills(all ...func(*value) (*value, string)) func(*value) (*value, []string) {
 	return func(spec *value) (*value, []string) {
 		var warning []string
 		for _, fill := range all {
@@ -88,7 +89,7 @@ func defaultSelector(spec *value) (*value, string) {
 	if s := spec.at("selector"); s != nil && !s.empty() || labels == nil {
 		return spec, ""
 	}
-	return spec.plus("selector", newMapping(labels.line, "matchLabels", labels)), "the template's labels as the selector"
+	return spec.withField("selector", newMapping(labels.line, "matchLabels", labels)), "the template's labels as the selector"
 }
 
 // defaultRollingUpdate defaults the strategy to replacing one Pod at a time.
@@ -98,7 +99,7 @@ func defaultRollingUpdate(spec *value) (*value, string) {
 		return spec, ""
 	}
 	one := &value{shape: integer, line: spec.line, text: "1"}
-	return spec.plus("strategy", newMapping(spec.line, "type", scalar(spec.line, "RollingUpdate"),
+	return spec.withField("strategy", newMapping(spec.line, "type", scalar(spec.line, "RollingUpdate"),
 		"rollingUpdate", newMapping(spec.line, "maxUnavailable", one, "maxSurge", one))), "maxUnavailable: 1 and maxSurge: 1"
 }
 
@@ -108,19 +109,20 @@ func defaultOnDelete(spec *value) (*value, string) {
 	if s := spec.at("updateStrategy"); s != nil && !s.empty() {
 		return spec, ""
 	}
-	return spec.plus("updateStrategy", newMapping(spec.line, "type", scalar(spec.line, "OnDelete"))), "updateStrategy: OnDelete"
+	return spec.withField("updateStrategy", newMapping(spec.line, "type", scalar(spec.line, "OnDelete"))), "updateStrategy: OnDelete"
 }
 
-// dropEmptySelector removes an empty selector, which used to match no Pods and now matches all.
+// dropEmptySelector removes an empty selector. An empty selector matched no Pods in policy/v1beta1,
+// but matches all Pods in policy/v1.
 func dropEmptySelector(spec *value) (*value, string) {
 	if s := spec.at("selector"); s == nil || !s.empty() {
 		return spec, ""
 	}
-	return spec.plus("selector", &value{line: spec.line}), "an empty selector that matches no Pods"
+	return spec.withField("selector", &value{line: spec.line}), "an empty selector that matches no Pods"
 }
 
-// plus returns a copy of the mapping v with the named field added or replaced.
-func (v *value) plus(name string, val *value) *value {
+// withField returns a copy of the mapping v with the named field added or replaced.
+func (v *value) withField(name string, val *value) *value {
 	if v.at(name) != nil {
 		return v.with(name, func(*value) pair { return pair{name: name, val: val} })
 	}

@@ -98,6 +98,6 @@ func TestOldVersionWarnsOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	if warning := Warnings(all); len(warning) != 1 || !strings.Contains(warning[0], `deployment "a"`) {
-		t.Errorf("got warnings %q", warning)
+		t.Errorf("got warnings %q, want a single one for Deployment a", warning)
 	}
 }

@@ -78,8 +78,8 @@ func Patch(row *state.Row, req *skeinv1.PatchRequest) (*Patched, error) {
 	return out, err
 }
 
-// checkContainerNames rejects a patch that would add a container without an image, which means that
-// the name matches no existing container.
+// checkContainerNames rejects a patch that would add a container without an image. Such a patch
+// refers to a container name that does not exist.
 func (p *patcher) checkContainerNames(next, old object.Object) {
 	after, _ := object.PodTemplateOf(next)
 	before, hasTemplate := object.PodTemplateOf(old)
@@ -148,7 +148,8 @@ func (p *patcher) decodePatched(req *skeinv1.PatchRequest) (object.Object, error
 	return next, nil
 }
 
-// apply applies a patch of any type to current. It modifies neither.
+// apply returns the result of applying a patch of any type to current. It modifies neither current
+// nor the patch.
 func (p *patcher) apply(current map[string]any, req *skeinv1.PatchRequest) (map[string]any, error) {
 	switch {
 	case len(req.GetStrategicPatch()) > 0:
@@ -177,7 +178,8 @@ func (p *patcher) apply(current map[string]any, req *skeinv1.PatchRequest) (map[
 	return p.mergeWith(current, patch, jsonpatch.MergePatch)
 }
 
-// precondition removes the resourceVersion from patch and checks it against row.
+// precondition removes the resourceVersion from patch, and returns an error if it differs from the
+// version of row.
 func precondition(row *state.Row, patch map[string]any) error {
 	meta, ok := patch["metadata"].(map[string]any)
 	if !ok {

@@ -43,7 +43,8 @@ func (p *patcher) strategic(current map[string]any, patch []byte) (map[string]an
 	})
 }
 
-// mergeWith checks the resourceVersion of a patch and applies the rest of it with merge.
+// mergeWith checks the resourceVersion in a patch, and then calls merge to apply the rest of the
+// patch.
 func (p *patcher) mergeWith(current map[string]any, patch []byte, merge func(body, patch []byte) ([]byte, error)) (map[string]any, error) {
 	var want map[string]any
 	if err := object.DecodeMap(patch, &want); err != nil {
@@ -118,7 +119,7 @@ func (p *patcher) editPatch(edit *skeinv1.Edit) ([]byte, error) {
 		if len(docs) != 1 || docs[0].shape != mapping {
 			return nil, &Error{File: edit.GetFilename(), Line: 1, Msg: "expected exactly one object, the one being edited"}
 		}
-		var r decoder // ignores fields set by the cluster, as for a manifest
+		var r decoder // ignores cluster-set fields, as when parsing a manifest
 		r.read(p.kind, docs[0])
 		sides[i], p.lines, p.List = r.out, r.lines, r.Problems.List
 	}

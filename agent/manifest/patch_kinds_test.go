@@ -133,10 +133,10 @@ func TestEditKeepsConcurrentChanges(t *testing.T) {
 	after := strings.NewReplacer("web:1", "web:2", "status: {}", "status: {replicas: 3}").Replace(string(before)) // status is ignored
 	out, err := Patch(row, &skeinv1.PatchRequest{Edit: &skeinv1.Edit{Before: before, After: []byte(after)}})
 	if err != nil || out.Action != Configured || summarize(out.Object) != "7 web=web:2ab log=log:1" {
-		t.Fatalf("got %v, %v", out, err)
+		t.Fatalf("Patch = %v, %v; want the edited image and the concurrently set 7 replicas", out, err)
 	}
 	if out, err = Patch(row, &skeinv1.PatchRequest{Edit: &skeinv1.Edit{Before: before, After: before}}); err != nil || out.Action != Unchanged {
-		t.Errorf("unchanged edit: %v, %v", out, err)
+		t.Errorf("Patch with an empty edit = %v, %v; want unchanged", out, err)
 	}
 	wrong := strings.Replace(string(before), "replicas: 2", "replicsa: 2", 1)
 	line := 1 + strings.Count(wrong[:strings.Index(wrong, "replicsa")], "\n")
@@ -158,7 +158,7 @@ func TestApplyExportedManifest(t *testing.T) {
 	m := parseOne(t, strings.Replace(string(printed), "replicas: 7", "replicas: 3", 1))
 	next, action, err := m.Update(later)
 	if err != nil || action != Configured || summarize(next) != "3 web=web:1ab log=log:1" {
-		t.Fatalf("got %v, %s, %v", next, action, err)
+		t.Fatalf("Update = %v, %s, %v; want configured with 3 replicas", next, action, err)
 	}
 	if conflicts, err := m.Conflicts(next, objecttest.Decode(t, later), objecttest.Now); err != nil || len(conflicts) > 0 {
 		t.Errorf("changing a value that was exported: got conflicts %v, %v; want none", conflicts, err)
@@ -176,6 +176,6 @@ func TestCapabilitiesIgnoreCase(t *testing.T) {
 	m := parseOne(t, strings.Replace(twoContainers, `image: "log:1"`, `image: "log:1", securityContext: {capabilities: {drop: [all], add: [net_bind_service]}}`, 1))
 	c := m.Object.(*appsv1.Deployment).Spec.Template.Spec.Containers[1].SecurityContext.Capabilities
 	if c.Drop[0] != corev1.Capability("ALL") || c.Add[0] != corev1.Capability("NET_BIND_SERVICE") {
-		t.Errorf("got %v", c)
+		t.Errorf("got capabilities %v, want them in upper case", c)
 	}
 }

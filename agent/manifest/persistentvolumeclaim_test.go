@@ -54,8 +54,8 @@ func TestClassErrors(t *testing.T) {
 	})
 }
 
-// A restored claim keeps its volume name, so it binds to that volume or waits. It never gets an
-// empty volume.
+// A restored claim keeps its volume name, so it either binds to that volume or waits for it. It
+// never gets a new, empty volume.
 func TestRestoredClaimKeepsVolumeName(t *testing.T) {
 	c := &corev1.PersistentVolumeClaim{ObjectMeta: objecttest.Meta("data", time.Hour)}
 	c.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
@@ -70,7 +70,7 @@ func TestRestoredClaimKeepsVolumeName(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := next.(*corev1.PersistentVolumeClaim); got.Spec.VolumeName != "pvc-1" || got.Status.Phase != corev1.ClaimPending {
-		t.Errorf("restored with volume %q, %s", got.Spec.VolumeName, got.Status.Phase)
+		t.Errorf("restored claim has volume %q and phase %s, want pvc-1 and Pending", got.Spec.VolumeName, got.Status.Phase)
 	}
 }
 
@@ -96,10 +96,10 @@ func TestRestoreKeepsRecreatedClaimVolume(t *testing.T) {
 	}
 	got := next.(*corev1.PersistentVolumeClaim)
 	if got.Spec.VolumeName != "pvc-new" || got.Spec.AccessModes[0] != corev1.ReadWriteOncePod || got.Spec.Resources.Requests.Storage().String() != "2Gi" || action != Configured {
-		t.Errorf("%s: %+v", action, got.Spec)
+		t.Errorf("Update = %s with spec %+v; want configured with the live volume and access mode and the saved size", action, got.Spec)
 	}
 	if text := saved.OtherVolume(next); !strings.Contains(text, "keeps its current volume pvc-new") || !strings.Contains(text, "had volume pvc-old") {
-		t.Errorf("OtherVolume = %q", text)
+		t.Errorf("OtherVolume = %q, want a message that names both volumes", text)
 	}
 }
 
@@ -108,14 +108,15 @@ func TestPatchClaimRef(t *testing.T) {
 	v.UID, v.Spec.ClaimRef.UID, v.Status.Phase = "u", "gone", corev1.VolumeReleased
 	next, _, err := MergePatch(objecttest.Row(t, v, 1), []byte(`{"spec": {"claimRef": null}}`))
 	if err != nil || next.(*corev1.PersistentVolume).Spec.ClaimRef != nil {
-		t.Errorf("without its claimRef: %v, %v", next, err)
+		t.Errorf("removing the claimRef: got %v, %v; want a volume without one", next, err)
 	}
 	if _, _, err := MergePatch(objecttest.Row(t, v, 1), []byte(`{"spec": {"claimRef": {"uid": "forged"}}}`)); err == nil {
 		t.Error("patching the claimRef's UID succeeded, want an error")
 	}
 }
 
-// The class may have been set from the default class or by an undelete.
+// A manifest that omits the storage class keeps the live claim's class. The cluster may have set
+// that class from the default StorageClass or during an undelete.
 func TestClaimKeepsOmittedClass(t *testing.T) {
 	m := parseOne(t, strings.Replace(objecttest.PersistentVolumeClaim, "  storageClassName: fast\n", "", 1))
 	first, err := m.Create("u", objecttest.Now)
@@ -126,6 +127,6 @@ func TestClaimKeepsOmittedClass(t *testing.T) {
 	first.(*corev1.PersistentVolumeClaim).Spec.StorageClassName = &class
 	next, action, err := m.Update(objecttest.Row(t, first, 1))
 	if err != nil || action != Unchanged || *next.(*corev1.PersistentVolumeClaim).Spec.StorageClassName != class {
-		t.Errorf("applied again: %s, %v", action, err)
+		t.Errorf("applying the same manifest again = %s, %v; want unchanged with the class kept", action, err)
 	}
 }

@@ -40,7 +40,7 @@ func TestBudgetDesiredHealthy(t *testing.T) {
 	} {
 		m := parseOne(t, strings.Replace(objecttest.PodDisruptionBudget, "minAvailable: 2", tt.spec, 1))
 		if got := policy.DesiredHealthy(&m.Object.(*policyv1.PodDisruptionBudget).Spec, tt.expected); got != tt.want {
-			t.Errorf("%s of %d: got %d, want %d", tt.spec, tt.expected, got, tt.want)
+			t.Errorf("DesiredHealthy with %s and %d Pods = %d, want %d", tt.spec, tt.expected, got, tt.want)
 		}
 	}
 }

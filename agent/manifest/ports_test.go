@@ -61,7 +61,7 @@ func TestPodPortErrors(t *testing.T) {
 	})
 }
 
-func TestHostNetworkMeansHostPorts(t *testing.T) {
+func TestHostNetworkDefaultsHostPorts(t *testing.T) {
 	const text = "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {hostNetwork: true, containers: [{name: c, image: 'a:1', ports: [{containerPort: 80}, {containerPort: 81, hostPort: 81}]}]}}"
 	row := stored(t, text)
 	pod, err := object.Decode[corev1.Pod](row)
@@ -78,14 +78,16 @@ func TestHostNetworkMeansHostPorts(t *testing.T) {
 	pod.Spec.Containers[0].Ports[0].HostPort = 0 // as an older agent stored it
 	row = objecttest.Row(t, pod, 6)
 	if _, action, err := parseOne(t, text).Update(row); err != nil || action != Unchanged {
-		t.Errorf("reapply: %s, %v", action, err)
+		t.Errorf("applying the same manifest again = %s, %v; want unchanged", action, err)
 	}
 	if _, action, err := MergePatch(row, []byte(`{"metadata":{"labels":{"a":"b"}}}`)); err != nil || action != Configured {
-		t.Errorf("label patch: %s, %v", action, err)
+		t.Errorf("patching a label = %s, %v; want configured", action, err)
 	}
 }
 
-// A template that an older agent stored without implied host ports must not be rolled out again.
+// With hostNetwork, each hostPort defaults to its containerPort. Older agents stored templates
+// without that default. The default must not change the template hash, or an upgrade would roll out
+// those Deployments again.
 func TestImpliedHostPortsKeepHash(t *testing.T) {
 	template := parseOne(t, objecttest.Edit(t, objecttest.Deployment, "nodeSelector:", "hostNetwork: true\n      nodeSelector:")).Object.(*appsv1.Deployment).Spec.Template
 	port := &template.Spec.Containers[0].Ports[0]
@@ -95,7 +97,7 @@ func TestImpliedHostPortsKeepHash(t *testing.T) {
 	with := object.TemplateHash(&template)
 	port.HostPort = 0
 	if without := object.TemplateHash(&template); with != without {
-		t.Errorf("got %s with and %s without", with, without)
+		t.Errorf("hash is %s with the default host port and %s without it, want them equal", with, without)
 	}
 	template.Spec.HostNetwork = false
 	before := object.TemplateHash(&template)
@@ -123,6 +125,6 @@ func TestDeploymentFQDNLength(t *testing.T) {
 	parseOne(t, objecttest.Edit(t, objecttest.Deployment, "nodeSelector:", spec))
 	text := strings.Replace(objecttest.Edit(t, objecttest.Deployment, "nodeSelector:", spec), "name: web\n  labels", "name: "+strings.Repeat("w", 30)+"\n  labels", 1)
 	if _, err := Parse("x.yaml", []byte(text), ""); err == nil || !strings.Contains(err.Error(), "spec.template.spec.setHostnameAsFQDN") {
-		t.Errorf("got %v", err)
+		t.Errorf("FQDN too long for a hostname: got %v, want an error about setHostnameAsFQDN", err)
 	}
 }

@@ -17,18 +17,19 @@ import (
 )
 
 // Saved is a user-created object from a snapshot. Unlike a manifest, it specifies every field, so
-// restoring it discards later changes.
+// restoring it discards changes made after the snapshot.
 type Saved struct {
 	Manifest
 	Size  int            // approximate size in a transaction
-	Start *StartRevision // for a recreated Deployment; nil to use its own template
+	Start *StartRevision // revision that a recreated Deployment starts with, or nil
 
-	lastApplied string        // saved AnnotationApplied: the keys that the next manifest may remove
+	lastApplied string        // saved AnnotationApplied: keys that the next manifest may remove
 	original    object.Object // includes status
 }
 
-// A StartRevision is the revision that a restored Deployment starts with, in place of one whose
-// rollout never completed.
+// A StartRevision is the last complete revision of a Deployment. A restored Deployment starts with
+// this revision if the rollout of its latest revision never completed. Without a StartRevision, the
+// Deployment starts with its own template.
 type StartRevision struct {
 	Revision  *object.Revision
 	Requested int64 // number of the incomplete revision
@@ -163,8 +164,8 @@ func keepAddress(next, old *corev1.Service) {
 	}
 }
 
-// keepVolume preserves the current volume, and so the data, of a claim that was recreated after the
-// snapshot.
+// keepVolume preserves the current volume of a claim that was recreated after the snapshot, so that
+// the claim keeps its data.
 func keepVolume(next, old *corev1.PersistentVolumeClaim) {
 	if next.Spec.VolumeName == old.Spec.VolumeName || old.Spec.VolumeName == "" {
 		return
@@ -176,15 +177,15 @@ func keepVolume(next, old *corev1.PersistentVolumeClaim) {
 	}
 }
 
-// OtherVolume returns a message if a claim keeps a different volume than it had in the snapshot, or
-// "" otherwise.
+// OtherVolume returns a message if the live claim is bound to a different volume than it was in the
+// snapshot. Otherwise it returns "".
 func (s *Saved) OtherVolume(live object.Object) string {
 	saved, ok := s.Object.(*corev1.PersistentVolumeClaim)
 	if !ok || saved.Spec.VolumeName == "" {
 		return ""
 	}
 	if current := live.(*corev1.PersistentVolumeClaim).Spec.VolumeName; current != saved.Spec.VolumeName {
-		return fmt.Sprintf("it was recreated and keeps its current volume %s; the snapshot had volume %s", current, saved.Spec.VolumeName)
+		return fmt.Sprintf("the claim was recreated and keeps its current volume %s; the snapshot had volume %s", current, saved.Spec.VolumeName)
 	}
 	return ""
 }

@@ -63,7 +63,7 @@ func TestServiceDefaults(t *testing.T) {
 			before := objecttest.Row(t, created(t, m), 1)
 			object.Default(m.Object)
 			if diff := cmp.Diff(string(before.Body), string(objecttest.Row(t, created(t, m), 1).Body)); diff != "" {
-				t.Errorf("defaults filled in twice (-once +twice):\n%s", diff)
+				t.Errorf("defaulting a second time changed the Service (-once +twice):\n%s", diff)
 			}
 		})
 	}
@@ -183,7 +183,7 @@ func TestSelects(t *testing.T) {
 		{map[string]string{"app": "web", "zone": ""}, false},
 	} {
 		if got := networking.Selects(&corev1.Service{Spec: corev1.ServiceSpec{Selector: tt.selector}}, labels); got != tt.want {
-			t.Errorf("%v: got %v", tt.selector, got)
+			t.Errorf("Selects with selector %v = %v, want %v", tt.selector, got, tt.want)
 		}
 	}
 }
@@ -285,14 +285,14 @@ func TestServiceToExternalNameAndBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s := next.(*corev1.Service); s.Spec.ClusterIP != "" || s.Spec.Ports[0].NodePort != 0 {
-		t.Errorf("got %s", serviceLine(s))
+		t.Errorf("after changing to ExternalName: got %s, want no cluster IP or node ports", serviceLine(s))
 	}
 	next, _, err = MergePatch(objecttest.Row(t, next, 7), []byte(`{"spec":{"type":"ClusterIP"}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if s := next.(*corev1.Service); s.Spec.ExternalName != "" || s.Spec.InternalTrafficPolicy == nil {
-		t.Errorf("got %s", serviceLine(s))
+		t.Errorf("after changing back to ClusterIP: got %s, want no external name and an internal traffic policy", serviceLine(s))
 	}
 }
 

@@ -17,9 +17,9 @@ func (p *parser) skippedMessages() (msgs []string) {
 	return msgs
 }
 
-// ParseSupported is like ParseFiles, but skips unsupported objects and fields if the rest runs the
-// same without them. skipped has a message for each skipped object; [Warnings] reports skipped
-// fields.
+// ParseSupported is like ParseFiles, but skips unsupported objects and fields if the remaining
+// objects behave the same without them. skipped has a message for each skipped object; [Warnings]
+// reports skipped fields.
 func ParseSupported(filename string, data []byte, starts []int32, namespace string) (out []Manifest, generated int, skipped []string, err error) {
 	p := parser{file: filename, namespace: namespace, skipUnsupported: true}
 	if err := p.files(data, starts); err != nil {
@@ -48,8 +48,8 @@ func displayName(doc *value) string {
 	return name
 }
 
-// skipIfInvalid reports the object as skipped if it has caused errors. before is the number of
-// errors of earlier objects.
+// skipIfInvalid replaces the errors of the current object, if any, with a note that the object was
+// skipped. before is the number of errors that earlier objects caused.
 func (p *parser) skipIfInvalid(before int, name string) {
 	if len(p.errs) > before {
 		first := p.errs[before]

@@ -40,7 +40,7 @@ x.yaml:7: pod "a": spec.containers[0].resources.limits["nvidia.com/gpu"]: is not
 	}
 	limits := all[0].Object.(*corev1.Pod).Spec.Containers[0].Resources.Limits
 	if len(all) != 1 || len(limits) != 1 || limits.Cpu().Value() != 1 {
-		t.Errorf("%d objects, with the limits %v", len(all), limits)
+		t.Errorf("got %d objects with limits %v, want one Pod with only the CPU limit", len(all), limits)
 	}
 }
 
@@ -56,7 +56,7 @@ func TestParseSupportedKeepsRestrictions(t *testing.T) {
 		"apiVersion: v1\nkind: Pdo\nmetadata: {name: a}\n",
 	} {
 		if _, _, _, err := ParseSupported("x.yaml", []byte(text), nil, ""); err == nil || !strings.Contains(err.Error(), "x.yaml:") {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("ParseSupported(%q): got %v, want an error with the file name", text, err)
 		}
 	}
 }
@@ -83,7 +83,7 @@ func TestNoopFieldsIgnoredWithWarning(t *testing.T) {
 			t.Fatal(err)
 		}
 		if warnings := Warnings(with); len(warnings) != 1 || !strings.Contains(warnings[0], tt.warnings) {
-			t.Errorf("%s: got warnings %q", tt.to, warnings)
+			t.Errorf("%s: got warnings %q, want one containing %q", tt.to, warnings, tt.warnings)
 		}
 		if diff := cmp.Diff(without[0].Object, with[0].Object); diff != "" {
 			t.Errorf("%s changes the object (-without +with):\n%s", tt.to, diff)
@@ -95,13 +95,13 @@ func TestNoopKindsSkipped(t *testing.T) {
 	const watch = "apiVersion: monitoring.coreos.com/v1\nkind: ServiceMonitor\nmetadata: {name: m}\n"
 	all, _, skipped, err := ParseApplied("m.yaml", []byte(objecttest.Service+"---\n"+watch+"---\napiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {name: d}\n"), nil, "")
 	if err != nil || len(all) != 1 {
-		t.Fatalf("%d objects, %v", len(all), err)
+		t.Fatalf("ParseApplied = %d objects, %v; want 1 object", len(all), err)
 	}
 	if len(skipped) != 2 || !strings.HasSuffix(skipped[0], "ServiceMonitor m is ignored: it configures a Prometheus operator") || !strings.Contains(skipped[1], "CSIDriver d is ignored") {
-		t.Errorf("got warnings %q", skipped)
+		t.Errorf("got skipped objects %q, want the ServiceMonitor and the CSIDriver", skipped)
 	}
 	if all, _, skipped, err := ParseApplied("m.yaml", []byte(watch), nil, ""); err != nil || len(all) > 0 || len(skipped) != 1 {
-		t.Errorf("only skipped kinds: got %d objects, warnings %q, %v", len(all), skipped, err)
+		t.Errorf("manifest with only skipped kinds: got %d objects, skipped %q, %v; want no objects and 1 skipped", len(all), skipped, err)
 	}
 	if all, _, err := ParseNames("m.yaml", []byte(watch), nil, ""); err != nil || len(all) > 0 {
 		t.Errorf("ParseNames: got %d objects, %v; want none", len(all), err)

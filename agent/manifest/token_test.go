@@ -42,7 +42,7 @@ func TestSubPathVolumeRoot(t *testing.T) {
 		_, err := Parse("pod.yaml", []byte(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {volumes: [{name: e, emptyDir: {}}],
   containers: [{name: c, image: i, volumeMounts: [{name: e, mountPath: /f, subPath: "`+sub+`"}]}]}}`), "")
 		if (err == nil) != valid {
-			t.Errorf("%q: %v", sub, err)
+			t.Errorf("subPath %q: got error %v, want valid = %t", sub, err, valid)
 		}
 	}
 }

@@ -22,7 +22,7 @@ const (
 type shape uint8
 
 const (
-	null shape = iota // null
+	null shape = iota
 	text
 	integer
 	decimal
@@ -90,8 +90,8 @@ func (v *value) empty() bool {
 	return v.shape == null || v.shape == list && len(v.items) == 0 || v.shape == mapping && len(v.fields) == 0
 }
 
-// short describes v for an error message.
-func (v *value) short() string {
+// describe returns a short description of v for an error message.
+func (v *value) describe() string {
 	if v.redacted {
 		return v.shape.String()
 	}

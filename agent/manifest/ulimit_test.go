@@ -19,7 +19,7 @@ func TestParseUlimits(t *testing.T) {
 	})
 	want := []podspec.Ulimit{{Name: "core", Soft: 0, Hard: 0}, {Name: "memlock", Soft: podspec.Unlimited, Hard: podspec.Unlimited}, {Name: "nofile", Soft: 1024, Hard: 4096}, {Name: "stack", Soft: 8388608, Hard: podspec.Unlimited}}
 	if diff := cmp.Diff(want, got); diff != "" || err != nil {
-		t.Errorf("%v, (-want +got):\n%s", err, diff)
+		t.Errorf("Ulimits returned error %v and these differences (-want +got):\n%s", err, diff)
 	}
 }
 
@@ -50,6 +50,6 @@ func TestUlimitErrors(t *testing.T) {
 		Name: "n", Annotations: map[string]string{podspec.AnnotationUlimit + "core": "0"},
 	}}
 	if err := Validate(ns); err == nil || !strings.Contains(err.Error(), "is only valid on Pods") {
-		t.Errorf("ulimit on a Namespace: got %v", err)
+		t.Errorf("ulimit on a Namespace: got %v, want an error that it is only valid on Pods", err)
 	}
 }

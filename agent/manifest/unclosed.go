@@ -22,9 +22,9 @@ var closers = map[byte]byte{'"': '"', '\'': '\'', '{': '}', '[': ']'}
 // maxOpenings limits how many times a document is parsed in search of an unclosed mark.
 const maxOpenings = 50
 
-// unclosed finds a mark that the user forgot to close: one that makes the document parse if it is
-// closed on its own line. The parser only reports a later position, where the text stops making
-// sense.
+// unclosed finds a quotation mark or bracket that the user forgot to close. It closes each
+// candidate at the end of its line and checks whether the document then parses. The parser's own
+// error is less useful, because it points to a later position.
 func (c chunk) unclosed() (opening, bool) {
 	if len(c.data) > maxSearched {
 		return opening{}, false

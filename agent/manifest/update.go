@@ -30,15 +30,16 @@ const (
 	Unchanged  = "unchanged"
 )
 
-// applied lists the keys that the last manifest set, so that the next one can remove those it omits
-// without touching keys set by others. It is stored in AnnotationApplied.
+// applied lists the keys that the last manifest set. The next manifest uses the list to remove the
+// keys that it omits, without touching keys set by other managers. The list is stored in
+// AnnotationApplied.
 type applied struct {
 	Labels              []string `json:"labels,omitempty"`
 	Annotations         []string `json:"annotations,omitempty"`
 	TemplateLabels      []string `json:"templateLabels,omitempty"`
 	TemplateAnnotations []string `json:"templateAnnotations,omitempty"`
 	Alone               bool     `json:"alone,omitempty"`        // see [Manifest.Alone]
-	IngressClass        bool     `json:"ingressClass,omitempty"` // it set spec.ingressClassName
+	IngressClass        bool     `json:"ingressClass,omitempty"` // the manifest set spec.ingressClassName
 }
 
 func appliedOf(obj object.Object) applied {
@@ -112,9 +113,9 @@ func (m *Manifest) Create(uid string, now time.Time) (object.Object, error) {
 }
 
 // Update applies m to the object in row. It returns the result and either Configured or Unchanged.
-// The manifest replaces the live object, except that replicas, paused, labels and annotations set
-// by others are kept if the manifest omits them. Update does not modify m and may be called
-// repeatedly.
+// The manifest replaces the live object, with one exception: if the manifest omits spec.replicas,
+// spec.paused, or a label or annotation set by another manager, the live value is kept. Update does
+// not modify m and may be called repeatedly.
 func (m *Manifest) Update(row *state.Row) (object.Object, string, error) {
 	old, err := object.DecodeAny(row)
 	if err != nil {
@@ -159,22 +160,22 @@ func (m *Manifest) checkPreconditions(old object.Object) error {
 	return nil
 }
 
-// canUndelete reports whether applying obj again cancels its deletion. That is the case for claims,
-// which keep their data while a Pod uses them.
+// canUndelete reports whether applying obj again cancels its deletion. This is true only for
+// claims, because a deleted claim keeps its data for as long as a Pod uses it.
 func canUndelete(obj object.Object) bool {
 	_, isClaim := obj.(*corev1.PersistentVolumeClaim)
 	return isClaim
 }
 
-// KeepReplicas makes Update keep the live replica count, whatever the manifest specifies. It
-// reports whether the manifest specifies one.
+// KeepReplicas makes Update keep the live replica count, regardless of the manifest. It reports
+// whether the manifest specifies a replica count.
 func (m *Manifest) KeepReplicas() bool {
 	m.keepReplicas = true
 	return m.specifies("spec.replicas")
 }
 
-// keepUnspecified copies to next the fields that m omits and that were set by others or by the
-// cluster.
+// keepUnspecified copies from old to next the fields that m omits and that were set by another
+// manager or by the cluster.
 func (m *Manifest) keepUnspecified(next, old object.Object, before applied) {
 	if k := m.Kind; k.Scale != nil && (m.keepReplicas || !m.specifies("spec.replicas")) {
 		*k.Scale(next) = *k.Scale(old)
@@ -192,7 +193,7 @@ func (m *Manifest) keepUnspecified(next, old object.Object, before applied) {
 		quota.KeepLimits(n, old.(*corev1.Pod))
 	case *corev1.Service:
 		networking.KeepService(n, old.(*corev1.Service))
-	case *networkingv1.Ingress: // it may have the default class
+	case *networkingv1.Ingress: // old may have been assigned the default class
 		if ingress.ClassName(n) == "" && !before.IngressClass && !m.specifies("spec.ingressClassName") {
 			n.Spec.IngressClassName = old.(*networkingv1.Ingress).Spec.IngressClassName
 		}
@@ -268,9 +269,9 @@ func finishUpdate(next, old object.Object) (string, error) {
 	return Configured, nil
 }
 
-// Prunable reports whether obj was created by a manifest and matches a selector, both by all of its
-// labels and by the labels that the manifest set. Objects created by a command or owned by another
-// object are never prunable.
+// Prunable reports whether obj was created by a manifest and matches a selector. The selector must
+// match both the full set of obj's labels and the subset that the manifest set. Objects created by
+// a command or owned by another object are never prunable.
 func Prunable(obj object.Object, matches func(labels map[string]string) bool) bool {
 	a := appliedOf(obj)
 	given := maps.Clone(obj.GetLabels())

@@ -33,14 +33,14 @@ func TestCreateSetsIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 	if d.UID != "uid-1" || d.Generation != 1 || !d.CreationTimestamp.Equal(&metav1.Time{Time: objecttest.Now}) || d.ResourceVersion != "5" {
-		t.Errorf("got %+v", d.ObjectMeta)
+		t.Errorf("got metadata %+v, want UID uid-1, generation 1, the current time and version 5", d.ObjectMeta)
 	}
 	if strings.Contains(string(row.Body), "resourceVersion") || !strings.Contains(string(row.Body), `"kind":"Deployment","apiVersion":"apps/v1"`) {
-		t.Errorf("body is %s", row.Body)
+		t.Errorf("got body %s, want kind and apiVersion but no resourceVersion", row.Body)
 	}
 	pod := stored(t, "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: c, image: 'a:1'}]}}")
 	if !strings.Contains(string(pod.Body), `"status":{"phase":"Pending"}`) {
-		t.Errorf("body is %s", pod.Body)
+		t.Errorf("got Pod body %s, want phase Pending", pod.Body)
 	}
 }
 
@@ -90,7 +90,7 @@ func TestUpdate(t *testing.T) {
 			if tt.others != "" {
 				obj, action, err := MergePatch(row, []byte(tt.others))
 				if err != nil || action != Configured {
-					t.Fatal(action, err)
+					t.Fatalf("MergePatch(%s) = %s, %v; want configured", tt.others, action, err)
 				}
 				row = objecttest.Row(t, obj, 6)
 			}
@@ -109,16 +109,16 @@ func TestUpdate(t *testing.T) {
 			}
 			for _, s := range tt.has {
 				if !strings.Contains(body, s) {
-					t.Errorf("%s is not in %s", s, body)
+					t.Errorf("want %s in the body, got %s", s, body)
 				}
 			}
 			for _, s := range tt.hasNot {
 				if strings.Contains(body, s) {
-					t.Errorf("%s is in %s", s, body)
+					t.Errorf("want no %s in the body, got %s", s, body)
 				}
 			}
 			if again, action, err := m.Update(objecttest.Row(t, got, 8)); err != nil || action != Unchanged {
-				t.Errorf("again: %s %v %v", action, again, err)
+				t.Errorf("second Update = %s, %v, %v; want unchanged", action, again, err)
 			}
 		})
 	}
@@ -140,13 +140,13 @@ func TestUpdateKeepsClusterFields(t *testing.T) {
 	m := parseOne(t, string(doc))
 	next, action, err := m.Update(row)
 	if err != nil || action != Unchanged {
-		t.Fatalf("exported manifest: %s, %v", action, err)
+		t.Fatalf("Update with the exported manifest = %s, %v; want unchanged", action, err)
 	}
 	if got := next.(*corev1.Pod); got.Spec.NodeName != "n1" || got.Status.PodIP != "10.64.0.2" || len(got.OwnerReferences) != 1 {
-		t.Errorf("got %+v", got)
+		t.Errorf("got Pod %+v, want its node, IP address and owner unchanged", got)
 	}
 	if _, action, err := m.Update(objecttest.Row(t, pod, 10)); err != nil || action != Unchanged {
-		t.Errorf("stale resourceVersion: %s, %v", action, err)
+		t.Errorf("Update with a stale resourceVersion = %s, %v; want unchanged", action, err)
 	}
 	m.IfUnchanged()
 	if _, _, err := m.Update(objecttest.Row(t, pod, 10)); !errors.As(err, new(*state.ConflictError)) {
@@ -158,7 +158,7 @@ func TestUpdateKeepsClusterFields(t *testing.T) {
 	label := parseOne(t, "{apiVersion: v1, kind: Pod, metadata: {name: a, labels: {x: z}}, spec: {containers: [{name: c, image: 'a:2'}]}}")
 	next, action, err = label.Update(row)
 	if err != nil || action != Configured || next.GetGeneration() != 2 || next.(*corev1.Pod).Spec.NodeName != "n1" {
-		t.Errorf("got %s %v %+v", action, err, next)
+		t.Errorf("Update with a new label and image = %s, %v, %+v; want configured with generation 2, still on n1", action, err, next)
 	}
 }
 
@@ -271,7 +271,7 @@ func TestMergePatch(t *testing.T) {
 				t.Errorf("got %s, generation %d; want %s, %d", action, obj.GetGeneration(), tt.action, tt.gen)
 			}
 			if got := string(objecttest.Row(t, obj, 6).Body); !strings.Contains(got, tt.want) {
-				t.Errorf("%s is not in %s", tt.want, got)
+				t.Errorf("want %s in the body, got %s", tt.want, got)
 			}
 		})
 	}
@@ -287,7 +287,7 @@ func errText(err error) string {
 func TestMergePatchInternalKind(t *testing.T) {
 	row := objecttest.Row(t, &object.Image{ObjectMeta: metav1.ObjectMeta{Name: "i", UID: "u"}}, 1)
 	if _, _, err := MergePatch(row, []byte(`{"spec":{"digest":"x"}}`)); errText(err) != "Image i: cannot be changed" {
-		t.Errorf("got %v", err)
+		t.Errorf("patching an Image: got %v, want an error that it cannot be changed", err)
 	}
 }
 
@@ -315,7 +315,7 @@ func patchTwice(t *testing.T, row *state.Row, patch []byte) {
 	}
 	again := objecttest.Row(t, next, 6)
 	if _, second, err := MergePatch(again, []byte(`{}`)); err != nil || second != Unchanged {
-		t.Fatalf("%s after %s: %s, %v", patch, action, second, err)
+		t.Fatalf("empty patch after %s (%s) = %s, %v; want unchanged", patch, action, second, err)
 	}
 	if again.UID != row.UID || again.Key != row.Key {
 		t.Fatalf("%s changed the identity to %s %s", patch, again.Key, again.UID)

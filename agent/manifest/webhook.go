@@ -6,9 +6,9 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// unusedWebhookReason returns the reason why a webhook configuration would never be called: all of
-// its rules match custom resources, which skein does not have. It returns "" for other kinds and
-// for configurations that could match something.
+// unusedWebhookReason returns a reason for ignoring a webhook configuration if all of its rules
+// match only custom resources. skein has no custom resources, so such a webhook would never be
+// called. It returns "" for other kinds and for configurations that could match an object.
 func unusedWebhookReason(kind, version string, doc *value) string {
 	if !strings.HasPrefix(version, "admissionregistration.k8s.io/") || kind != "ValidatingWebhookConfiguration" && kind != "MutatingWebhookConfiguration" {
 		return ""

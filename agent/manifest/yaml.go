@@ -20,9 +20,9 @@ type chunk struct {
 	data []byte
 }
 
-// split splits a YAML file at its "---" and "..." lines. At the start of a line these always end a
-// document, so they cannot be part of a value. A byte-order mark also ends a document, since it
-// marks the start of a concatenated file.
+// split splits a YAML file at its "---" and "..." lines. At the start of a line, these markers
+// always end a document, so they cannot be part of a value. A byte-order mark also ends a document,
+// because it marks the start of a concatenated file.
 func split(data []byte) []chunk {
 	var out []chunk
 	start, startLine, line := 0, 0, 0
@@ -75,7 +75,7 @@ func blank(data []byte) bool {
 func read(data []byte) ([]*value, error) {
 	data = bytes.TrimPrefix(data, byteOrderMark)
 	if len(data) > maxManifest {
-		return nil, &treeError{line: 1, msg: fmt.Sprintf("is larger than %d MB", maxManifest>>20)}
+		return nil, &treeError{line: 1, msg: fmt.Sprintf("is larger than %d MiB", maxManifest>>20)}
 	}
 	if bytes.IndexByte(data, 0) >= 0 {
 		return nil, &treeError{line: 1, msg: "is not a text file"}
@@ -157,25 +157,25 @@ const maxMarks = 5 * maxNodes
 // check rejects a document that would be expensive to parse.
 func (c chunk) check() error {
 	if len(c.data) > maxDocument {
-		return &treeError{line: c.line + 1, msg: fmt.Sprintf("document is larger than %d MB", maxDocument>>20)}
+		return &treeError{line: c.line + 1, msg: fmt.Sprintf("document is larger than %d MiB", maxDocument>>20)}
 	}
-	documentMarker, brackets := 0, 0
+	marks, brackets := 0, 0
 	for i, b := range c.data {
 		switch b {
 		case '\n', ',':
-			documentMarker++
+			marks++
 		case '[', '{':
-			documentMarker++
+			marks++
 			if brackets++; brackets > 10*maxNodes {
 				return &treeError{line: c.line + 1, msg: "is nested too deeply"}
 			}
 		case ':', '-', '?':
 			if i+1 == len(c.data) || c.data[i+1] <= ' ' {
-				documentMarker++
+				marks++
 			}
 		}
 	}
-	if documentMarker > maxMarks {
+	if marks > maxMarks {
 		return &treeError{line: c.line + 1, msg: fmt.Sprintf("contains more than %d values", maxNodes)}
 	}
 	return nil
@@ -202,8 +202,9 @@ var yamlLine = regexp.MustCompile(`^(?:yaml: )?(?:line (\d+): )?(.*)$`)
 // maxSearched is the size limit for parsing a document repeatedly to locate an error.
 const maxSearched = 256 << 10
 
-// unreadableFrom returns the first line at which parsing fails with the given reason, or 0 if
-// unknown. The parser itself reports the previous line, or the start of the enclosing structure.
+// unreadableFrom returns the first line at which parsing fails with the given reason, or 0 if that
+// line cannot be determined. The parser's own error points to the previous line, or to the start of
+// the enclosing structure.
 func (c chunk) unreadableFrom(reason string) int {
 	if len(c.data) > maxSearched {
 		return 0

@@ -22,18 +22,18 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Related holds the information that a description shows in addition to the object: its Events, its
-// Pods and Revisions, and for a Service its EndpointSlices. For a Node or Namespace, Pods are those
-// on or in it.
+// Related holds the information that a description shows in addition to the object itself: the
+// object's Events, Pods and Revisions, and a Service's EndpointSlices. For a Node, Pods lists the
+// Pods on that node. For a Namespace, it lists the Pods in that namespace.
 type Related struct {
 	Events, Pods, Revisions, Slices []*state.Row
-	// Warnings describe problems with the objects that this one depends on.
+	// Warnings describe problems with the objects that the described object depends on.
 	Warnings []string
 	// Copies describes the replicas of a volume, one per line.
 	Copies []string
 	// Users are the Pods that use a claim.
 	Users []string
-	// Quotas and LimitRanges belong to a namespace. Quotas include their usage.
+	// Quotas and LimitRanges are those of a described Namespace. Quotas include their usage.
 	Quotas, LimitRanges []*state.Row
 	// Ready counts the ready Pods of the workload that an autoscaler scales.
 	Ready int32
@@ -64,7 +64,7 @@ func Describe(row *state.Row, related Related, now time.Time) (string, error) {
 	case *batchv1.CronJob:
 		err = d.cronJob(o)
 	default:
-		err = d.others(o)
+		err = d.otherKinds(o)
 	}
 	if err != nil {
 		return "", err
@@ -80,9 +80,9 @@ func Describe(row *state.Row, related Related, now time.Time) (string, error) {
 
 type description struct {
 	page
-	now     time.Time
-	related Related
-	limited *corev1.Pod // the Pod being described; nil for a template
+	now          time.Time
+	related      Related
+	describedPod *corev1.Pod // the Pod being described; nil for a template
 }
 
 func (d *description) head(obj object.Object, kind *object.Kind) {

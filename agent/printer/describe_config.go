@@ -42,8 +42,8 @@ func sanitize(s string) string {
 	}, s)
 }
 
-// secret prints the keys and the sizes of their values. It never prints a value, and the Secret it
-// receives is sealed.
+// secret prints the keys of a Secret and the sizes of their values. It never prints a value. The
+// values in s are still encrypted.
 func (d *description) secret(s *corev1.Secret) {
 	d.put("Type", string(s.Type))
 	if s.Immutable != nil && *s.Immutable {

@@ -54,7 +54,7 @@ func deref(n *int32) int32 {
 }
 
 func jobCompletions(s *batchv1.JobSpec) string {
-	text := "any one, after all Pods have finished"
+	text := "not set (done when all Pods have finished and one has succeeded)"
 	if s.Completions != nil {
 		text = fmt.Sprint(*s.Completions)
 	}
@@ -64,7 +64,7 @@ func jobCompletions(s *batchv1.JobSpec) string {
 	return text + fmt.Sprintf(", up to %d at once", kind.Deref(s.Parallelism))
 }
 
-// jobLimits describes the limits that fail or delete a Job.
+// jobLimits describes the limits at which a Job fails or is deleted.
 func jobLimits(s *batchv1.JobSpec) string {
 	var out []string
 	if n := s.BackoffLimitPerIndex; n != nil {

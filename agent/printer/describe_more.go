@@ -24,7 +24,7 @@ import (
 	"github.com/skein-dev/skein/internal/bytesize"
 )
 
-func (d *description) others(obj object.Object) error {
+func (d *description) otherKinds(obj object.Object) error {
 	switch o := obj.(type) {
 	case *appsv1.Deployment:
 		return d.deployment(o)
@@ -35,7 +35,7 @@ func (d *description) others(obj object.Object) error {
 	case *object.Revision:
 		d.put("Deployment", kind.OrNone(kind.ControllerName(o)))
 		d.put("Revision", fmt.Sprint(o.Spec.Number))
-		d.put("Pods", fmt.Sprintf("%d, %d ready, %d available", o.Status.Replicas, o.Status.ReadyReplicas, o.Status.AvailableReplicas))
+		d.put("Pods", fmt.Sprintf("%d total, %d ready, %d available", o.Status.Replicas, o.Status.ReadyReplicas, o.Status.AvailableReplicas))
 		if o.Status.Healthy != nil {
 			d.put("Healthy", d.since(*o.Status.Healthy))
 		}
@@ -173,7 +173,7 @@ func (d *description) revisions(o *appsv1.Deployment) error {
 		case object.ReasonRolledBack, object.ReasonRollingBack, object.ReasonRevFailed:
 			f.Message = "" // already shown in the condition
 		}
-		d.failure(fmt.Sprintf("Why revision %d failed", requested.Spec.Number), &f)
+		d.failure(fmt.Sprintf("Revision %d failed", requested.Spec.Number), &f)
 	}
 	return nil
 }
@@ -205,7 +205,8 @@ func (d *description) failure(title string, f *object.RevisionFailure) {
 // maxPods is the maximum number of Pods listed.
 const maxPods = 50
 
-// pods prints the related Pods, either with their node or with their namespace and requests.
+// pods prints a table of the related Pods. If withNode is set, the table shows each Pod's node.
+// Otherwise it shows each Pod's namespace and resource requests.
 func (d *description) pods(withNode bool) error {
 	table := [][]string{{"NAMESPACE", "NAME", "STATUS", "RESTARTS", "CPU", "MEMORY", "AGE"}}
 	if withNode {
@@ -382,8 +383,8 @@ func (d *description) namespaceLimits() error {
 	return nil
 }
 
-// defaults prints the defaults that a LimitRange applies to containers. Its table shows them as
-// request/limit instead.
+// defaults prints the default requests and default limits of a LimitRange on separate lines. The
+// LimitRange table combines them into one request/limit cell.
 func (d *description) defaults(r *corev1.LimitRange) {
 	put := func(key string, list corev1.ResourceList) {
 		var out []string

@@ -14,7 +14,7 @@ func TestDescribeVolumeSource(t *testing.T) {
 		"nfs files:/srv/c": {NFS: &corev1.NFSVolumeSource{Server: "files", Path: "/srv/c"}},
 	} {
 		d := &description{}
-		if err := d.others(&corev1.PersistentVolume{Spec: corev1.PersistentVolumeSpec{PersistentVolumeSource: source}}); err != nil {
+		if err := d.otherKinds(&corev1.PersistentVolume{Spec: corev1.PersistentVolumeSpec{PersistentVolumeSource: source}}); err != nil {
 			t.Fatal(err)
 		}
 		if text := d.page.String(); !strings.Contains(text, want) {

@@ -35,7 +35,7 @@ func (d *description) pod(p *corev1.Pod) error {
 		}
 		d.put("Controlled by", ownerKind+"/"+owner.Name)
 	}
-	d.limited = p
+	d.describedPod = p
 	d.podSpec(&p.Spec, slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses))
 	var list []condition
 	for _, c := range p.Status.Conditions {
@@ -158,10 +158,10 @@ func (d *description) container(c *corev1.Container, status *corev1.ContainerSta
 	}
 	by := func(list string) func(corev1.ResourceName) string {
 		return func(name corev1.ResourceName) string {
-			if d.limited == nil {
+			if d.describedPod == nil {
 				return ""
 			}
-			return quota.LimitedBy(d.limited, c.Name, list+"."+string(name))
+			return quota.LimitedBy(d.describedPod, c.Name, list+"."+string(name))
 		}
 	}
 	d.put("Requests", amountsBy(c.Resources.Requests, by("requests")))
@@ -298,7 +298,7 @@ func amounts(list corev1.ResourceList) string {
 }
 
 // amountsBy formats a resource list. by returns the name of the LimitRange that set a resource, or
-// "".
+// "" if none did.
 func amountsBy(list corev1.ResourceList, by func(corev1.ResourceName) string) string {
 	var out []string
 	first := []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage, corev1.ResourcePods}
@@ -344,7 +344,7 @@ func probeText(p *corev1.Probe) string {
 	return text + fmt.Sprintf("; failure threshold %d, success threshold %d", p.FailureThreshold, p.SuccessThreshold)
 }
 
-// placement prints a short form of the explanation of why the Pod was created and scheduled.
+// placement prints a summary of which Pod p replaces and why p was scheduled to its node.
 func (d *description) placement(p *corev1.Pod) {
 	if i := object.Replaces(p); i != nil {
 		why := kind.OneLine(i.Why)

@@ -114,7 +114,7 @@ func (d *description) externalAccess(s *corev1.Service) {
 	if !networking.Balanced(s) {
 		return
 	}
-	clients := "any; restrict with spec.loadBalancerSourceRanges, because node firewalls do not apply"
+	clients := "any (node firewalls do not apply; to restrict clients, set spec.loadBalancerSourceRanges)"
 	if list := s.Spec.LoadBalancerSourceRanges; len(list) > 0 {
 		clients = strings.Join(list, ", ")
 	}
@@ -160,8 +160,8 @@ func endpointsOf(slices []*discoveryv1.EndpointSlice, port *corev1.ServicePort) 
 	return out
 }
 
-// slicePort returns the endpoint port number for a Service port in a slice, or 0 if the slice lacks
-// it.
+// slicePort returns the port number that an EndpointSlice has for a Service port, or 0 if it has
+// none.
 func slicePort(s *discoveryv1.EndpointSlice, port *corev1.ServicePort) int32 {
 	for i := range s.Ports {
 		p := &s.Ports[i]

@@ -49,7 +49,7 @@ func heading(obj, other object.Object) string {
 	return out
 }
 
-// userFields returns the fields of an object that users write.
+// userFields returns the fields of an object that users can set.
 func userFields(obj object.Object) (map[string]any, error) {
 	if obj == nil {
 		return nil, nil

@@ -31,10 +31,10 @@ func TestDiff(t *testing.T) {
    sessionAffinity: None
 `
 	if got, err := Diff(old, next); err != nil || got != want {
-		t.Errorf("%v, got:\n%swant:\n%s", err, got, want)
+		t.Errorf("Diff returned error %v and:\n%swant:\n%s", err, got, want)
 	}
 	if got, err := Diff(old, old); err != nil || got != "" {
-		t.Errorf("diff of identical objects: %v\n%s", err, got)
+		t.Errorf("Diff of identical objects: got error %v, want no error and no output:\n%s", err, got)
 	}
 	got, err := Diff(nil, objecttest.Decode(t, stored(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n")))
 	want = `--- namespace/shop (does not exist)
@@ -47,7 +47,7 @@ func TestDiff(t *testing.T) {
 +spec: {}
 `
 	if err != nil || got != want {
-		t.Errorf("%v, got:\n%swant:\n%s", err, got, want)
+		t.Errorf("Diff returned error %v and:\n%swant:\n%s", err, got, want)
 	}
 }
 
@@ -73,6 +73,6 @@ func TestDiffRedactsSecrets(t *testing.T) {
    name: db
 `
 	if err != nil || got != want {
-		t.Errorf("%v, got:\n%swant:\n%s", err, got, want)
+		t.Errorf("Diff returned error %v and:\n%swant:\n%s", err, got, want)
 	}
 }

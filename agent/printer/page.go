@@ -56,7 +56,8 @@ func (p *page) line(format string, args ...any) {
 	p.raw(fmt.Sprintf(format, args...))
 }
 
-// raw writes one line. It escapes control characters except tabs, which indent the lines of files.
+// raw writes one line. It escapes all control characters except tabs, because the contents of a
+// file may be indented with tabs.
 func (p *page) raw(text string) {
 	parts := strings.Split(text, "\t")
 	for i := range parts {

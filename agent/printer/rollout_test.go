@@ -121,7 +121,7 @@ func TestMissingConfigOverridesOlderRollback(t *testing.T) {
 	}
 	explanation := ExplainDeployment(d, DeploymentFacts{Revisions: rollout.Revisions}, objecttest.Now)
 	if first := explanation.Findings[0].Title; first != "The rollout is stuck: "+why {
-		t.Errorf("unexpected first title %q", first)
+		t.Errorf("first finding has title %q, want one that reports the missing ConfigMap", first)
 	}
 	if text := explanation.String(); strings.Contains(text, "rolled back") || !strings.Contains(text, "Revision 2 failed: ") {
 		t.Errorf("want revision 2 reported as an earlier failure:\n%s", text)
@@ -139,7 +139,7 @@ func TestRolloutTextIncludesBlocker(t *testing.T) {
 	for _, message := range []string{"1 of 3 available", "1 of 3 available; pod web-x: container web cannot start: no such file"} {
 		d.Status.Conditions[0].Message = message
 		if got := apps.RolloutText(d); !strings.HasPrefix(got, "rolling out: ") || !strings.HasSuffix(got, "; "+message) {
-			t.Errorf("text for %q = %q", message, got)
+			t.Errorf("RolloutText with the message %q = %q, want a progress line that ends with the message", message, got)
 		}
 	}
 }

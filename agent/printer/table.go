@@ -15,8 +15,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Table returns a table of rows of one kind. It keeps their order, except that Events are sorted
-// oldest first.
+// Table returns a table of rows that all have the same kind. It keeps the order of the rows, except
+// that Events are sorted oldest first.
 func Table(kind string, rows []*state.Row, opt object.TableOptions) (*skeinv1.Table, error) {
 	k, known := object.KindNamed(kind)
 	if !known || len(k.Columns) == 0 {

@@ -116,8 +116,8 @@ func crashed(p *corev1.Pod, c *corev1.ContainerStatus) {
 	p.Status.Conditions[0].Message = "containers with unready status: [web]"
 }
 
-// leased makes p an exclusive Pod on a lost node, whose replacement is waiting for the lease to
-// expire.
+// leased turns p into an exclusive Pod on a lost node. The Pod's replacement is waiting for the
+// lease to expire.
 func leased(p *corev1.Pod, _ *corev1.ContainerStatus) {
 	now, zero := metav1.NewTime(objecttest.Now), int64(0)
 	p.Annotations = map[string]string{object.AnnotationExclusive: "true"}
@@ -370,7 +370,7 @@ func namespaceRows(t *testing.T) []*state.Row {
 	return []*state.Row{objecttest.Row(t, a, 1), objecttest.Row(t, b, 2)}
 }
 
-// writtenRow returns the row of an object as a user wrote it.
+// writtenRow returns a row for the object in a manifest, without a status.
 func writtenRow(t *testing.T, text string) *state.Row {
 	t.Helper()
 	obj := parseOne(t, text).Object

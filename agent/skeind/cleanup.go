@@ -18,9 +18,9 @@ func cleanupCommand() *cli.Command {
 skeind cleanup --data-dir /srv/skein --yes
 # Stop the containers, but remain a member of the cluster.
 skeind cleanup --keep-data --yes`,
-		Description: "Without --volumes, cleanup refuses to delete data that exists only on this node. It asks " +
-			"the agent, or reads the agent's state if it stopped recently. To move the data first, run " +
-			"\"skein node drain NAME --move-volumes\".",
+		Description: "Without --volumes, cleanup refuses to delete data that exists only on this node. To find " +
+			"such data, it queries the running agent, or reads the stored state of an agent that " +
+			"stopped recently. To move the data first, run \"skein node drain NAME --move-volumes\".",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "the agent's state directory, `DIR`", EnvVars: []string{"SKEIN_DATA_DIR"}},
 			&cli.StringFlag{Name: "socket", Value: "/run/skein/skein.sock", Usage: "`PATH` of the agent's socket", EnvVars: []string{"SKEIN_SOCKET"}},
@@ -28,7 +28,7 @@ skeind cleanup --keep-data --yes`,
 			&cli.BoolFlag{Name: "keep-data", Usage: "keep the data directory, so that this node remains in its cluster"},
 			&cli.BoolFlag{Name: "volumes", Usage: "also delete persistent volumes, even if they are the only copy of their data"},
 			&cli.BoolFlag{Name: "images", Usage: "delete pushed images that no other node has; implied by --volumes"},
-			&cli.BoolFlag{Name: "yes", Usage: "confirm that this node's containers are stopped and its data is deleted"},
+			&cli.BoolFlag{Name: "yes", Usage: "confirm that this node's containers will be stopped and its data deleted"},
 		},
 		Action: func(c *cli.Context) error {
 			if !c.Bool("yes") {

@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// checkImages checks for pushed images that are only on this node. It uses the agent's copy of the
-// cluster state on disk, which is a few seconds old at most while the agent runs.
+// checkImages checks for pushed images that exist only on this node. It reads the agent's on-disk
+// copy of the cluster state. While the agent is running, that copy is at most a few seconds old.
 func checkImages(dataDir string, confirmed bool, warnings io.Writer) error {
 	id, err := identity.Load(bootstrap.IdentityDir(dataDir))
 	if err != nil {
@@ -22,8 +22,8 @@ func checkImages(dataDir string, confirmed bool, warnings io.Writer) error {
 	return checkOnlyCopies(agent.StoredReplica(dataDir), id.Name(), confirmed || bootstrap.Removed(dataDir), warnings)
 }
 
-// checkOnlyCopies refuses to delete the only copy of a pushed image. It only warns if the user has
-// confirmed the loss or if no other node is left to use the image.
+// checkOnlyCopies returns an error if this node has the only copy of a pushed image. It prints a
+// warning instead if the user has confirmed the loss, or if no other node is left to use the image.
 func checkOnlyCopies(store *state.Store, self string, confirmed bool, warnings io.Writer) error {
 	inv, err := imagecopies.Read(store)
 	if err != nil {

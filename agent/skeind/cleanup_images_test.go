@@ -49,7 +49,7 @@ func TestCleanupProtectsTheOnlyCopyOfAnImage(t *testing.T) {
 		var warnings strings.Builder
 		err := checkOnlyCopies(store, "n1", tt.confirmed, &warnings)
 		if (err != nil) != tt.refused || strings.Contains(warnings.String(), "app:1") != tt.warned {
-			t.Errorf("%s: got error %v and warnings %q", name, err, &warnings)
+			t.Errorf("%s: got error %v and warnings %q; want refused = %t, warned = %t", name, err, &warnings, tt.refused, tt.warned)
 		}
 	}
 }

@@ -27,7 +27,7 @@ import (
 func TestCleanupProtectsVolumes(t *testing.T) {
 	dir := t.TempDir()
 	if err := checkVolumes(t.Context(), dir, filepath.Join(dir, "none")); err != nil {
-		t.Errorf("without volumes: %v", err)
+		t.Errorf("checkVolumes without volumes = %v, want nil", err)
 	}
 	at := filepath.Join(dir, agent.VolumesDir, "pvc-1")
 	if err := errors.Join(os.MkdirAll(at, 0o700), os.WriteFile(filepath.Join(at, "volume.json"), []byte("{}"), 0o600)); err != nil {
@@ -35,7 +35,7 @@ func TestCleanupProtectsVolumes(t *testing.T) {
 	}
 	err := checkVolumes(t.Context(), dir, filepath.Join(dir, "none"))
 	if err == nil || !strings.Contains(err.Error(), "pvc-1") || exit(err) != 2 {
-		t.Errorf("with a volume: %v", err)
+		t.Errorf("checkVolumes with a volume = %v, want a usage error that names pvc-1", err)
 	}
 	var usage *agent.UsageError
 	if !errors.As(err, &usage) || !strings.Contains(usage.Hint, "start the agent") {
@@ -123,7 +123,7 @@ func TestCheckStoredState(t *testing.T) {
 		writeStoredState(t, dir, now.Add(-tt.age), tt.change)
 		err := checkStoredState("n1", dir, []string{"pvc-1"}, map[string]bool{}, now)
 		if (err == nil) != (tt.want == "") || err != nil && (!strings.Contains(err.Error(), tt.want) || exit(err) != 2) {
-			t.Errorf("%s: %v, want %q", name, err, tt.want)
+			t.Errorf("%s: checkStoredState = %v, want %q", name, err, tt.want)
 		}
 	}
 }

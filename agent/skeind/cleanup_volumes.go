@@ -24,8 +24,9 @@ import (
 // listVolumesTimeout limits the request for the list of volumes.
 const listVolumesTimeout = 10 * time.Second
 
-// checkVolumes refuses to delete a data directory that contains the only copy of any data. The
-// directory alone does not show this, so the agent is queried if it is running.
+// checkVolumes returns an error if the data directory contains the only copy of any data. The
+// directory does not record whether other nodes have a replica, so checkVolumes queries the agent
+// if it is running.
 func checkVolumes(ctx context.Context, dataDir, socket string) error {
 	dir := filepath.Join(dataDir, agent.VolumesDir)
 	own, err := volume.Kept(dir)
@@ -59,12 +60,12 @@ func checkVolumes(ctx context.Context, dataDir, socket string) error {
 	return nil
 }
 
-// maxStateAge is the maximum age at which a stopped agent's state is trusted. Replicas are reported
-// at least every ten minutes.
+// maxStateAge is the maximum age at which the stored state of a stopped agent is still trusted. The
+// state of each replica is reported at least every ten minutes.
 const maxStateAge = 15 * time.Minute
 
-// checkStoredState refuses to delete data that existed only on this node when the agent stopped. It
-// also refuses if the agent's state is too old to decide.
+// checkStoredState returns an error if any data existed only on this node when the agent stopped,
+// or if the agent's stored state is too old to rule that out.
 func checkStoredState(self, dataDir string, own []string, replicas map[string]bool, now time.Time) error {
 	const hint = "start the agent and retry, or check the replicas with \"skein volume ls\" on another node; " +
 		"--volumes deletes the data, and --keep-data keeps it"
@@ -86,14 +87,14 @@ func checkStoredState(self, dataDir string, own []string, replicas map[string]bo
 	}
 	if age := now.Sub(at); len(own) > 0 && (age > maxStateAge || age < -maxStateAge) {
 		return &agent.UsageError{Hint: hint, Text: fmt.Sprintf("all data in %s was replicated at the agent's last contact with the cluster, but that was "+
-			"%s: %s; nothing was changed", dataDir, lastContact, strings.Join(own, ", "))}
+			"%s, so these volumes may now be the only copy: %s; nothing was changed", dataDir, lastContact, strings.Join(own, ", "))}
 	}
 	return nil
 }
 
 // listVolumes returns this node's name and all volumes that its agent reports.
 func listVolumes(ctx context.Context, dataDir, socket string) (self string, volumes []*skeinv1.VolumeInfo, err error) {
-	id, err := identity.Load(bootstrap.IdentityDir(dataDir)) // the agent may forward requests, and would then report the leader's name
+	id, err := identity.Load(bootstrap.IdentityDir(dataDir)) // read from disk: a forwarded request would report the leader's name
 	if err != nil {
 		return "", nil, err
 	}
@@ -134,8 +135,8 @@ func unreplicatedData(self string, volumes []*skeinv1.VolumeInfo, own []string, 
 	return out
 }
 
-// replicaLag describes why no replica of a local volume has all of its data. It returns "" if one
-// does.
+// replicaLag returns the reason why no replica has all the data of a local volume. It returns "" if
+// a replica is up to date.
 func replicaLag(self string, v *skeinv1.VolumeInfo) string {
 	c := newestRemoteReplica(self, v)
 	switch {
@@ -144,7 +145,7 @@ func replicaLag(self string, v *skeinv1.VolumeInfo) string {
 	case v.GetUnusedSince() > 0 && c.GetAt() > v.GetUnusedSince():
 		return ""
 	}
-	return "newer than the replica on " + c.GetNode() + ", which is from " + time.Unix(c.GetAt(), 0).UTC().Format("15:04:05 MST on 2006-01-02")
+	return "newer than the replica on " + c.GetNode() + "; that replica is from " + time.Unix(c.GetAt(), 0).UTC().Format("15:04:05 MST on 2006-01-02")
 }
 
 // newestRemoteReplica returns the newest complete replica on another available node, or nil.

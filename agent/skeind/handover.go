@@ -23,8 +23,9 @@ import (
 // retryInterval is the delay between attempts while the cluster has no leader.
 const retryInterval = 200 * time.Millisecond
 
-// permanentCodes are the errors that are not retried. A stream that breaks during a leader change
-// can fail with many different codes, so the retryable ones cannot be listed.
+// permanentCodes are the error codes that are not retried. It is not practical to list the
+// retryable codes instead, because a stream that breaks during a leader change can fail with many
+// different codes.
 var permanentCodes = []connect.Code{
 	connect.CodePermissionDenied, connect.CodeUnauthenticated, connect.CodeNotFound, connect.CodeInvalidArgument,
 	connect.CodeFailedPrecondition, connect.CodeUnimplemented,
@@ -93,8 +94,8 @@ func dialAgent(path string) *connect.Client {
 	return connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport}, "http://agent"))
 }
 
-// handOver requests that this node's Pods are moved, and waits for completion. It retries while
-// there is no leader, because this node may just have given up leadership.
+// handOver asks the cluster to move this node's Pods, and waits until they have moved. It retries
+// while there is no leader, because this node may just have given up leadership.
 func handOver(ctx context.Context, client skeinv1connect.ClusterServiceClient, out io.Writer, req *skeinv1.DrainRequest) error {
 	for {
 		done, err := followHandover(ctx, client, out, req)

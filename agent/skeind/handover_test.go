@@ -35,6 +35,6 @@ func TestHostShuttingDown(t *testing.T) {
 func TestHandoverWithoutAgent(t *testing.T) {
 	err := app().RunContext(t.Context(), []string{"skeind", "handover", "--now", "--socket", t.TempDir() + "/none"})
 	if err == nil || !strings.Contains(err.Error(), "cannot connect to the local agent") {
-		t.Errorf("got %v", err)
+		t.Errorf("handover without an agent = %v, want a connection error", err)
 	}
 }

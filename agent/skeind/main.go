@@ -21,9 +21,10 @@ import (
 	"github.com/skein-dev/skein/runtime/shim"
 )
 
-// On reload, the shim execs this program, which execs the new shim. The agent receives its
-// parent-death signal when the thread that started it exits, and only the thread that calls exec
-// survives it. The main goroutine must therefore stay on the main thread.
+// init keeps the main goroutine of "skeind run" on the main thread. On reload, the shim execs this
+// program, which then execs the new shim. An exec terminates all threads except the calling one,
+// and the agent receives its parent-death signal when the thread that started it exits. The exec
+// must therefore be called from the main thread.
 func init() {
 	if len(os.Args) > 1 && os.Args[1] == runName {
 		runtime.LockOSThread()
@@ -61,9 +62,9 @@ const (
 	copyName   = "copy-files"
 )
 
-// shimExitCode translates the agent's usage error into the code that stops the shim from restarting
-// it. Exit code 2 cannot mean this, because Go also uses it for a panic, after which the agent must
-// be restarted.
+// shimExitCode translates the exit code of a usage error in the agent into the code that tells the
+// shim not to restart the agent. The shim cannot treat exit code 2 that way, because Go also exits
+// with 2 after a panic, and a panic requires a restart.
 func shimExitCode(code int) int {
 	if code == 2 && len(os.Args) > 1 && os.Args[1] == agentName {
 		return shim.ExitUsage

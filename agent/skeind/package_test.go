@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// The order is checked with dpkg where it is installed.
+// If dpkg is installed, the test also checks that dpkg sorts the versions in this order.
 func TestDebianVersionsSortLikeReleases(t *testing.T) {
 	t.Parallel()
 	dpkg, lookErr := exec.LookPath("dpkg")

@@ -17,17 +17,19 @@ import (
 )
 
 const (
-	// readyTimeout limits how long a reload waits for the node to be ready. Without a quorum it
-	// would wait forever.
+	// readyTimeout limits how long a reload waits for the node to be ready. Without this limit, a
+	// reload would wait forever in a cluster that has no quorum.
 	readyTimeout = 30 * time.Second
-	// readyStableTime is how long the node must stay ready. The leader may record the agent's brief
-	// absence after the agent has returned.
+	// readyStableTime is how long the node must stay ready before a reload returns. The leader may
+	// mark the node as not ready shortly after the new agent has started, because the agent was
+	// briefly down.
 	readyStableTime   = time.Second
 	readyPollInterval = 200 * time.Millisecond
 )
 
 // waitNodeReady waits until the cluster reports the node as ready, so that the next node can be
-// upgraded. A timeout only prints a warning, because it does not mean that the new build failed.
+// upgraded. On a timeout it only prints a warning, because a timeout does not mean that the new
+// build has failed.
 func waitNodeReady(ctx context.Context, client skeinv1connect.ClusterServiceClient, node string, out io.Writer) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -41,7 +43,7 @@ func waitNodeReady(ctx context.Context, client skeinv1connect.ClusterServiceClie
 				reason = err.Error()
 			}
 		case status != "Ready":
-			since, reason = time.Time{}, "it is "+status
+			since, reason = time.Time{}, "its status is "+status
 		case since.IsZero():
 			since = time.Now()
 		case time.Since(since) >= readyStableTime:

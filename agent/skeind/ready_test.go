@@ -36,7 +36,7 @@ func TestWaitNodeReady(t *testing.T) {
 		"absence recorded late": {func(d time.Duration) (bool, error) {
 			return d < 500*time.Millisecond || d > 3*time.Second, nil
 		}, 4 * time.Second, 5 * time.Second, ""},
-		"never ready":        {func(time.Duration) (bool, error) { return false, nil }, readyTimeout, readyTimeout, "node n1 is not ready after 30s: it is NotReady"},
+		"never ready":        {func(time.Duration) (bool, error) { return false, nil }, readyTimeout, readyTimeout, "node n1 is not ready after 30s: its status is NotReady"},
 		"there is no leader": {func(time.Duration) (bool, error) { return false, errors.New("no leader") }, readyTimeout, readyTimeout, "no leader"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -45,7 +45,7 @@ func TestWaitNodeReady(t *testing.T) {
 				var out strings.Builder
 				waitNodeReady(t.Context(), &fakeCluster{start: start, ready: tt.ready}, "n1", &out)
 				if took := time.Since(start); took < tt.minTime || took > tt.maxTime || !strings.Contains(out.String(), tt.want) || tt.want == "" && out.Len() > 0 {
-					t.Errorf("returned after %s with output %q", took, out.String())
+					t.Errorf("waitNodeReady returned after %s with output %q; want %s to %s and %q", took, out.String(), tt.minTime, tt.maxTime, tt.want)
 				}
 			})
 		})
@@ -61,7 +61,7 @@ func TestSocketFromArgs(t *testing.T) {
 		"skeind run --data-dir x -socket": "",
 	} {
 		if got := socketFromArgs(strings.Fields(line)); got != want {
-			t.Errorf("%s: %q, want %q", line, got, want)
+			t.Errorf("socketFromArgs(%s) = %q, want %q", line, got, want)
 		}
 	}
 }

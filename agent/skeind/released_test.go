@@ -11,14 +11,14 @@ import (
 	"github.com/skein-dev/skein/internal/commandtree"
 )
 
-// testdata/released has a file for each release, with the commands and flags that it accepts.
-// To add a release, run this in a checkout of its commit and copy the new file:
+// testdata/released has one file per release, which lists the commands and flags of that release.
+// To add a release, check out its commit, run the following command and copy the new file:
 //
 //	go test ./agent/skeind -run Released -write-release COMMIT
 var writeRelease = flag.String("write-release", "", "record this build's command line as that of the given release")
 
 func TestReleasedCommandsAndFlags(t *testing.T) {
-	t.Setenv("HOME", "/root") // The default of one flag is derived from it.
+	t.Setenv("HOME", "/root") // the default of --docker-config depends on HOME
 	now := commandtree.Facts(app())
 	if *writeRelease != "" {
 		path := filepath.Join("testdata", "released", *writeRelease+".txt")
@@ -28,7 +28,7 @@ func TestReleasedCommandsAndFlags(t *testing.T) {
 	}
 	releases, err := os.ReadDir("testdata/released")
 	if err != nil || len(releases) == 0 {
-		t.Fatalf("found %d releases: %v", len(releases), err)
+		t.Fatalf("reading testdata/released: got %d releases, %v; want at least one", len(releases), err)
 	}
 	for _, release := range releases {
 		text, err := os.ReadFile(filepath.Join("testdata", "released", release.Name()))

@@ -31,7 +31,7 @@ import (
 func runFlags() []cli.Flag {
 	env := func(name string) []string { return []string{"SKEIN_" + name} }
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "init", Usage: "create a cluster; with --join, only if none of those nodes already belongs to one", EnvVars: env("INIT")},
+		&cli.BoolFlag{Name: "init", Usage: "create a cluster; with --join, create one only if none of the listed nodes belongs to a cluster", EnvVars: env("INIT")},
 		&cli.StringSliceFlag{Name: "addresses", Usage: "with --init, a `RANGE` of unused addresses for Services, such as 192.0.2.50-59", EnvVars: env("ADDRESSES")},
 		&cli.StringSliceFlag{Name: "join", Usage: "`ADDRESS` of a node in the cluster to join", EnvVars: env("JOIN")},
 		&cli.StringFlag{Name: "token", Usage: "join `TOKEN`", EnvVars: env("TOKEN")},
@@ -92,7 +92,7 @@ skeind run`,
 	}
 }
 
-// run execs the shim, which starts this program with the same flags as the agent.
+// run execs the shim. The shim then starts this program again as the agent, with the same flags.
 func run(c *cli.Context) error {
 	cfg, err := config(c)
 	if err != nil {
@@ -140,9 +140,10 @@ func run(c *cli.Context) error {
 	return fmt.Errorf("start the shim: %w", unix.Exec(path, argv, shim.Environ()))
 }
 
-// All Pods on the node depend on the shim and the agent, and the failure detector judges the node
-// by their response time. They therefore get a higher CPU priority than containers, and are the
-// last to be killed when memory runs out. Containers reset both values to 0.
+// All Pods on the node depend on the shim and the agent, and the failure detector uses their
+// response time to decide whether the node is up. The two processes therefore get a higher CPU
+// priority than containers, and are the last to be killed when memory runs out. Both values are
+// reset to 0 for containers.
 const (
 	niceness = -10
 	oomScore = -999
@@ -157,7 +158,8 @@ func raisePriority(log *slog.Logger) {
 	if err := os.WriteFile("/proc/self/oom_score_adj", []byte(strconv.Itoa(oomScore)), 0); err != nil {
 		log.Debug("cannot lower the agent's OOM score", "err", err)
 	}
-	// Older builds raised the shim's timer slack, and a reload would keep it.
+	// Older builds raised the shim's timer slack. After a reload, this process would inherit that
+	// value.
 	server.ResetTimerSlack()
 }
 
@@ -281,8 +283,8 @@ func config(c *cli.Context) (agent.Config, error) {
 	return cfg, err
 }
 
-// announce prints the join instructions. They contain a token, so they are kept out of the journal,
-// which other users may be able to read.
+// announce prints the join instructions. Under systemd it prints a short message instead, because
+// the instructions contain a token and other users may be able to read the journal.
 func announce(text string) {
 	if os.Getenv("JOURNAL_STREAM") != "" {
 		text = `Created a new cluster. To add nodes, run "skein token create".`

@@ -24,7 +24,7 @@ import (
 //go:embed skein.service
 var unit string
 
-const unitPath = "/usr/local/bin/skeind" // the binary's path in unit
+const unitPath = "/usr/local/bin/skeind" // the path of skeind as written in the embedded unit
 
 func unitCommand() *cli.Command {
 	return &cli.Command{
@@ -60,7 +60,7 @@ systemctl reload skein`,
 			"ready, so you can upgrade nodes one after another.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "the agent's state directory, `DIR`", EnvVars: []string{"SKEIN_DATA_DIR"}},
-			&cli.StringFlag{Name: "socket", Value: "/run/skein/skein.sock", Usage: "`PATH` of the agent's socket, if it was not started with --socket", EnvVars: []string{"SKEIN_SOCKET"}},
+			&cli.StringFlag{Name: "socket", Value: "/run/skein/skein.sock", Usage: "`PATH` of the agent's socket; ignored if the agent was started with --socket", EnvVars: []string{"SKEIN_SOCKET"}},
 		},
 		Action: func(c *cli.Context) error {
 			ctx, stop := context.WithTimeout(c.Context, reloadTimeout)

@@ -119,7 +119,7 @@ func TestApplyWarnsAboutCurlyQuotes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if all := out.GetWarnings(); len(all) != 1 || !strings.Contains(all[0], "data.a: keeps its curly quotes") {
+	if all := out.GetWarnings(); len(all) != 1 || !strings.Contains(all[0], "data.a: contains curly quotes") {
 		t.Errorf("got warnings %q, want one about the curly quotes", all)
 	}
 }

@@ -15,8 +15,9 @@ trap 'rm -rf --one-file-system "$work"' EXIT
 
 debian=$(bash $here/version.sh "$version" "$SOURCE_DATE_EPOCH")
 
-# cross_runc DIR builds runc and the resident program for another architecture, as payload.mk
-# does for this one. Debian's libseccomp for it is unpacked into the cache, not installed.
+# cross_runc DIR cross-compiles runc and the resident program, with the same flags as payload.mk.
+# Debian's libseccomp for the target architecture is unpacked into the cache instead of being
+# installed.
 cross_runc() {
 	declare -A tuples=([amd64]=x86_64-linux-gnu [arm64]=aarch64-linux-gnu)
 	local tuple=${tuples[$arch]} sysroot=$PWD/.cache/libseccomp-$arch apt=$work/apt
@@ -43,8 +44,8 @@ cross_runc() {
 
 build() { GOARCH=$arch go build -trimpath -buildvcs=false "$@"; }
 
-# The programs that skeind embeds are for one architecture. For another, skeind is built in a copy
-# of the sources, so that this checkout keeps its own.
+# skeind embeds programs that are built for one architecture. A cross-build therefore uses a copy of
+# the sources, so that it does not overwrite the embedded programs in this checkout.
 mkdir -p "$work/bin"
 if [[ $arch == "$host" ]]; then
 	cp bin/skeind bin/skein "$work/bin/"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # release.sh VERSION PACKAGES OUT collects the files of a release in OUT: the Linux packages and
-# archives from the directory PACKAGES, the CLI alone for each platform, the install script, the
-# release notes and SHA256SUMS. "make release" runs it after "make package".
+# archives from the directory PACKAGES, a CLI-only archive for each platform, the install script,
+# the release notes and SHA256SUMS. "make release" runs this script after "make package".
 set -euo pipefail
 export LC_ALL=C CGO_ENABLED=0 TZ=UTC
 cd "$(dirname "$0")/../../.."

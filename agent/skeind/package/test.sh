@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# "make package-test" runs this script. It installs skein on two minimal Debian systems in their
-# own namespaces: first with install.sh, from the package and from the archive, and then with
-# "go install" from a git URL. Each time, the hosts form a cluster and run an application.
+# "make package-test" runs this script. It installs skein on two minimal Debian systems, each in its
+# own namespaces. The first round uses install.sh, with the package on one host and the archive on
+# the other. The second round uses "go install" from a git URL. In each round, the hosts form a
+# cluster and run an application.
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "$0")/../../.."

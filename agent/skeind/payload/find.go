@@ -43,8 +43,8 @@ type Options struct {
 type Programs struct {
 	Runc        func() ([]byte, error)
 	RuncVersion string
-	// Resident returns the program runtime/runc/resident. It is nil unless the embedded runc is
-	// used, because it would bypass any other.
+	// Resident returns the binary built from runtime/runc/resident. It is nil unless the embedded
+	// runc is used, because the resident program would bypass an external runc.
 	Resident func() ([]byte, error)
 	Shim     func() ([]byte, error)
 	// Demo returns the archive of the demo images: an OCI layout tar compressed by

@@ -31,15 +31,15 @@ func TestFindInstalledRunc(t *testing.T) {
 	}
 	script(t, path, "runc", "runc version 1.1.5+ds1")
 	if _, version, err := f.runc(t.Context(), ""); err != nil || version != "1.1.5+ds1" {
-		t.Errorf("in PATH: version %q, %v", version, err)
+		t.Errorf("runc in PATH: got version %q, %v; want 1.1.5+ds1", version, err)
 	}
 	script(t, dir, "runc", "runc version 1.3.0")
 	program, version, err := f.runc(t.Context(), "")
 	if err != nil || version != "1.3.0" {
-		t.Fatalf("next to skeind: version %q, %v", version, err)
+		t.Fatalf("runc next to skeind: got version %q, %v; want 1.3.0", version, err)
 	}
 	if data, err := program(); err != nil || !strings.Contains(string(data), "1.3.0") {
-		t.Errorf("program = %q, %v", data, err)
+		t.Errorf("program() = %q, %v; want the contents of the runc next to skeind", data, err)
 	}
 }
 

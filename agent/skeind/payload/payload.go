@@ -1,8 +1,8 @@
 // Package payload provides the programs and images that skeind needs: runc, the resident program,
-// the shim and the demo images. "make payload" builds and compresses them into the directory files.
-// In a fresh clone that directory contains only a placeholder, so that editors, vet and "go
-// install" work without a build. Programs that are not embedded are searched for next to skeind and
-// in PATH.
+// the shim and the demo images. "make payload" builds them and compresses them into the "files"
+// directory. In a fresh clone, that directory contains only a placeholder, so that editors, vet and
+// "go install" work without a build. If a program is not embedded, the package searches for it next
+// to skeind and in PATH.
 package payload
 
 import (

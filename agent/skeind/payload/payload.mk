@@ -1,7 +1,8 @@
 # Builds the programs and images that skeind embeds. The Makefile includes this file.
 
 RUNC := $(shell awk '$$1 == "github.com/opencontainers/runc" && $$2 ~ /^v/ { print $$2 }' go.mod)
-# The version is in the path, so only an upgrade of runc rebuilds it, not every edit of go.mod.
+# The path contains the version, so that runc is rebuilt only when it is upgraded and not after
+# every edit of go.mod.
 RUNC_DIR := $(CACHE)/runc-$(RUNC)
 ARCH := $(shell $(GO) env GOARCH)
 FILES := agent/skeind/payload/files
@@ -13,8 +14,8 @@ sources = $(filter-out %_test.go,$(wildcard $(addsuffix /*.go,$(1))))
 .PHONY: payload
 payload: $(addprefix $(FILES)/,runc.zst resident.zst skeeper.zst demo.tar.zst) ## Build the programs and demo images that skeind embeds
 
-# runc and the resident program are linked statically with libseccomp. Checkpointing is
-# left out, because each container's first process loads the whole program.
+# runc and the resident program are linked statically with libseccomp. Checkpoint support is left
+# out to keep the binary small, because the first process of each container loads all of it.
 RUNC_BUILD := -trimpath -buildvcs=false -tags 'runc_nocriu seccomp netgo osusergo urfave_cli_no_docs' -ldflags '-s -w -extldflags -static'
 
 # runc is built unmodified in the module cache, with the dependency versions of its own go.mod.

@@ -21,7 +21,7 @@ func CheckReadable(from string) error {
 	if err != nil {
 		return clierr.Unreadable(err)
 	}
-	if info.Mode()&fs.ModeSymlink != 0 { // it would dangle or point elsewhere in the container
+	if info.Mode()&fs.ModeSymlink != 0 { // in the container, the link would dangle or point elsewhere
 		to, err := os.Readlink(from)
 		if err != nil {
 			return clierr.Unreadable(err)
@@ -151,9 +151,9 @@ func (p *Packer) containsTarget(file, link string) bool {
 	return err == nil
 }
 
-// Unpack extracts a tar archive from a container to the path to. The archive is untrusted, so
-// nothing is ever written outside the destination. Unpack returns the number of files and links
-// created, and the names of dangling links.
+// Unpack extracts a tar archive that was received from a container into the destination to. The
+// archive is untrusted, so Unpack never writes outside the destination. It returns the number of
+// files and links created, and the names of dangling links.
 func Unpack(r io.Reader, to string, contents bool, warn func(string)) (files int, dangling []string, err error) {
 	dir, first := filepath.Dir(to), filepath.Base(to)
 	if info, err := os.Stat(to); err == nil && info.IsDir() {
@@ -182,7 +182,7 @@ func Unpack(r io.Reader, to string, contents bool, warn func(string)) (files int
 	return 0, nil, clierr.Failed("copy it in smaller parts", "the container sent more than %d files", tarcopy.MaxEntries)
 }
 
-// unpacker creates files under one directory, which os.Root enforces.
+// An unpacker creates files under one directory. os.Root prevents writes outside that directory.
 type unpacker struct {
 	root    *os.Root
 	first   string // replaces the first element of each name, unless empty
@@ -222,7 +222,7 @@ func (u *unpacker) entry(h *tar.Header) error {
 		u.created[name] = true
 		return u.file(h, name)
 	case tar.TypeSymlink:
-		if !strings.Contains(path.Clean(h.Name), "/") { // a link on its own would dangle or point elsewhere
+		if !strings.Contains(path.Clean(h.Name), "/") { // copied without its target, the link would dangle or point elsewhere
 			return clierr.Failed("copy the link's target instead", "%s is a symbolic link to %s, and links are not followed", h.Name, h.Linkname)
 		}
 		if u.escapes(name, h.Linkname) {
@@ -251,10 +251,11 @@ func (u *unpacker) danglingLinks() []string {
 }
 
 // escapes reports whether a symbolic link could point outside the copied tree. os.Root keeps this
-// program from following such a link, but a later one could write through it.
+// program from following such a link, but another program could later write through it.
 //
-// The check is lexical, so it also rejects the two ways in which another link could change the
-// meaning of "..": as a parent directory of the link, and before ".." in its target.
+// The check is lexical, and another symbolic link can change the meaning of "..". A link is
+// therefore also rejected if one of its parent directories is a link, or if its target has ".."
+// after a named path element.
 func (u *unpacker) escapes(name, target string) bool {
 	to := path.Join(path.Dir(filepath.ToSlash(name)), target)
 	if path.IsAbs(target) || !filepath.IsLocal(filepath.FromSlash(to)) {

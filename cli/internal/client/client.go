@@ -54,8 +54,8 @@ type Cluster struct {
 	Namespace string
 }
 
-// LabHint returns troubleshooting advice for a local lab that does not respond, or "" for any other
-// cluster.
+// LabHint returns troubleshooting advice for the case that a local lab does not respond. It returns
+// "" if target is not a local lab.
 func LabHint(target *skeinv1.ClientContext) string {
 	name, named := strings.CutPrefix(target.GetName(), "lab-")
 	if !named && name != "lab" || !strings.HasPrefix(target.GetServer(), "https://127.0.0.1:") {
@@ -95,8 +95,8 @@ func ChooseTarget(c *cli.Context) (*skeinv1.ClientContext, error) {
 		return target, nil
 	}
 	if _, err := os.Stat(DefaultSocket); err != nil {
-		return nil, clierr.Failed("run \"skein token create --role admin\" on a node and run the command that it prints here, "+
-			"or start a local cluster with \"skeind lab up\"",
+		return nil, clierr.Failed("run \"skein token create --role admin\" on a node, then run the printed command on this "+
+			"computer; or start a local cluster with \"skeind lab up\"",
 			"no cluster to connect to: no context is selected and %s does not exist", DefaultSocket)
 	}
 	target.Server = "unix://" + DefaultSocket
@@ -150,8 +150,8 @@ func newClient(base string, transport *http.Transport, target *skeinv1.ClientCon
 	)
 }
 
-// newTransport returns the base URL and an HTTP/2-only transport, because exec needs bidirectional
-// streams.
+// newTransport returns the base URL and a transport. The transport uses only HTTP/2, because exec
+// needs bidirectional streams.
 func newTransport(target *skeinv1.ClientContext) (string, *http.Transport, error) {
 	dialer := &net.Dialer{Timeout: dialTimeout}
 	transport := &http.Transport{
@@ -234,8 +234,8 @@ func RequestTimeout(limit time.Duration) connect.ClientInterceptor {
 	}
 }
 
-// explainTransport converts network and TLS errors, whose wording depends on the library, into an
-// UnreachableError.
+// explainTransport converts network and TLS errors into an UnreachableError, so that the message
+// does not depend on a library's wording.
 func explainTransport(server string) connect.ClientInterceptor {
 	return func(next connect.ClientFunc) connect.ClientFunc {
 		return func(ctx context.Context, spec connect.Spec) (connect.ClientStream, error) {
@@ -282,7 +282,7 @@ func transportError(ctx context.Context, server string, err error) error {
 }
 
 // UnreachableError indicates that the cluster did not respond or stopped mid-response. Unlike a
-// rejection, it is worth retrying.
+// request that the cluster rejected, such a request is worth retrying.
 type UnreachableError struct {
 	clierr.Failure
 	cause error
@@ -299,8 +299,8 @@ func (e *UnreachableError) As(target any) bool {
 	return ok
 }
 
-// streamError mirrors the fields of net/http's unexported HTTP/2 stream error, which lets errors.As
-// match it.
+// streamError has the same fields as net/http's unexported HTTP/2 stream error, so that errors.As
+// can match that error.
 type streamError struct {
 	StreamID uint32
 	Code     uint32

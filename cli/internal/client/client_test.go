@@ -36,7 +36,7 @@ func TestSilentServerTimesOut(t *testing.T) {
 			_, err = stream.Receive()
 		}
 		if took := time.Since(start); took > 15*time.Second {
-			t.Errorf("detecting the silent server took %v", took)
+			t.Errorf("detecting the silent server took %v, want at most 15s", took)
 		}
 		if err == nil || !IsTransient(err) || !strings.Contains(clierr.From(err).Message, "cannot reach unix:///nowhere") {
 			t.Errorf("got error %v, want a transient error", err)

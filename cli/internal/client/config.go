@@ -17,8 +17,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// ConfigPath returns the path of the contexts file: $SKEIN_CONFIG, or the same path under the home
-// directory on every platform.
+// ConfigPath returns the path of the contexts file. The path is $SKEIN_CONFIG if set, and otherwise
+// ~/.config/skein/config.json on every platform.
 func ConfigPath() (string, error) {
 	if path := os.Getenv("SKEIN_CONFIG"); path != "" {
 		return path, nil
@@ -74,8 +74,8 @@ func SaveConfig(config *skeinv1.ClientConfig) error {
 	return nil
 }
 
-// marshalConfig returns stable, indented JSON. Users read this file, and protojson deliberately
-// varies its white space.
+// marshalConfig returns the configuration as indented JSON. It reformats the output of protojson,
+// which deliberately varies its white space, because users read this file.
 func marshalConfig(config *skeinv1.ClientConfig) ([]byte, error) {
 	raw, err := protojson.Marshal(config)
 	if err != nil {

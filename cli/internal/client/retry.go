@@ -25,11 +25,11 @@ func IsTransient(err error) bool {
 	if !errors.As(err, &connectErr) {
 		return false
 	}
-	// Canceled by the server, not by us: it lost leadership.
+	// The caller's context is still active, so CodeCanceled means that the server lost leadership.
 	return connectErr.Code() == connect.CodeUnavailable || connectErr.Code() == connect.CodeCanceled
 }
 
-// Sleep waits for d and reports whether it did so without ctx being done.
+// Sleep waits for d. It returns false if ctx is done first.
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -19,7 +19,7 @@ func TestParseCAPin(t *testing.T) {
 	token := clitest.UserToken(ca)
 	block, _ := pem.Decode([]byte(ca))
 	if got, ok := ParseCAPin(" " + token + "\n"); !ok || got != sha256.Sum256(block.Bytes) {
-		t.Errorf("ParseCAPin(%q) = %x, %t", token, got, ok)
+		t.Errorf("ParseCAPin(%q) = %x, %t; want the hash of the CA", token, got, ok)
 	}
 	testtier.Check(t, func(t *rapid.T) {
 		if short := token[:rapid.IntRange(0, len(token)-1).Draw(t, "cut at")]; short != token {

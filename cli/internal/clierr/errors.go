@@ -68,8 +68,8 @@ func UsageLine(c *cli.Command) string {
 	return strings.TrimSpace(c.HelpName + " " + c.ArgsUsage)
 }
 
-// ExitStatus makes the CLI exit with a code and no message. It carries the code of a remote
-// program, or of an outcome that was already reported.
+// ExitStatus makes the CLI exit with a code and no message. The code comes from a remote program,
+// or belongs to a result that has already been printed.
 type ExitStatus int
 
 func (e ExitStatus) Error() string { return fmt.Sprintf("exit status %d", int(e)) }
@@ -104,8 +104,8 @@ func Join(all []error) error {
 	}
 }
 
-// ForObject adapts the error for one of several objects. It strips "nothing was changed", which may
-// be untrue of the others.
+// ForObject adapts an error that concerns one of several objects. It strips "nothing was changed",
+// because the other objects may have been changed.
 func ForObject(err error, several bool) error {
 	var connectErr *connect.Error
 	if f := new(Failure); several && (errors.As(err, &f) || errors.As(err, &connectErr)) {
@@ -174,7 +174,8 @@ func defaultExitCode(code connect.Code) int {
 	}
 }
 
-// ReplaceSelfHint replaces the hint of err if it suggests the command that just failed.
+// ReplaceSelfHint replaces the hint of err if that hint suggests running the command that just
+// failed.
 func ReplaceSelfHint(err error, command, hint string) error {
 	failure := *From(err)
 	if !strings.Contains(failure.Hint, command) {

@@ -9,7 +9,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
-// dockerFlags maps the "docker run" flags that need translation to whether they take a value.
+// dockerFlags lists the "docker run" flags that need translation. The value is true if the flag
+// takes an argument.
 var dockerFlags = map[string]bool{
 	"d": false, "detach": false, "name": true, "publish": true, "P": false, "publish-all": false,
 	"mount": true, "restart": true, "network": true, "net": true, "entrypoint": true, "w": true, "workdir": true, "u": true,
@@ -17,13 +18,14 @@ var dockerFlags = map[string]bool{
 	"pull": true, "platform": true, "link": true, "add-host": true, "cap-add": true, "cap-drop": true, "device": true, "gpus": true,
 }
 
-// sharedFlags does the same for flags that "skein run" also has.
+// sharedFlags is like dockerFlags, but lists the flags that "skein run" also has.
 var sharedFlags = map[string]bool{
 	"image": true, "p": true, "port": true, "e": true, "env": true, "m": true, "memory": true, "replicas": true, "cpu": true, "v": true, "volume": true,
 	"i": false, "interactive": false, "t": false, "tty": false, "it": false, "ti": false, "rm": false,
 }
 
-// FromDocker translates a "docker run" command line into a hint, or returns "" if args is not one.
+// FromDocker returns a hint with the skein equivalent of a "docker run" command line. It returns ""
+// if args is not such a command line.
 func FromDocker(args []string) string {
 	i := slices.Index(args, "run")
 	if i < 0 {
@@ -143,7 +145,7 @@ func translateDocker(flags map[string][]string, words []string) string {
 var manifestOnly = []struct {
 	flags []string // the long name first
 	field string
-	allow bool // the namespace may need to allow it
+	allow bool // the field may need the namespace's permission
 }{
 	{[]string{"privileged"}, "securityContext.privileged: true", true},
 	{[]string{"cap-add"}, "securityContext.capabilities.add", true},
@@ -159,8 +161,8 @@ var manifestOnly = []struct {
 	{[]string{"platform"}, "a nodeSelector with kubernetes.io/arch", false},
 }
 
-// manifestFields returns the manifest fields that replace flags which "skein run" lacks. allow is
-// the extra flag that apply then needs, if any.
+// manifestFields returns the manifest fields to use in place of the flags that "skein run" lacks.
+// allow is the extra flag that "skein apply" needs for those fields, if any.
 func manifestFields(flags map[string][]string) (fields []string, allow string) {
 	for _, m := range manifestOnly {
 		if slices.ContainsFunc(m.flags, func(name string) bool { return len(flags[name]) > 0 }) {
@@ -187,8 +189,8 @@ func unsupportedFlags(flags map[string][]string) (text string) {
 	return text
 }
 
-// dockerSize converts a size such as 512m or 1GB to a Kubernetes quantity, in which "m" would mean
-// milli.
+// dockerSize converts a size such as 512m or 1GB to a Kubernetes quantity. The conversion is
+// necessary because Kubernetes reads "m" as milli.
 func dockerSize(size string) string {
 	lower := strings.TrimSuffix(strings.ToLower(size), "b")
 	if number := strings.TrimRight(lower, "kmg"); len(number) == len(lower)-1 {

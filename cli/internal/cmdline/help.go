@@ -96,7 +96,7 @@ var sideNote = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(
 
 // Examples returns a command's examples with side notes turned into shell comments, so that they
 // can be pasted into a shell. For a command group, it returns the first line of each subcommand's
-// examples, which must therefore be a complete command.
+// examples. That first line must therefore be a complete command.
 func Examples(c *cli.Command) string {
 	if c.UsageText != "" {
 		return sideNote().ReplaceAllString(c.UsageText, "$1# $2")
@@ -133,8 +133,8 @@ func section(b *strings.Builder, title, text string) {
 	b.WriteString("\n")
 }
 
-// aligned formats rows as two columns. If a first column is wider than maxWidth, its second column
-// moves to the next line.
+// aligned formats rows as two columns. If the first cell of a row is wider than maxWidth, the
+// second cell moves to the next line.
 func aligned(rows [][]string, maxWidth, columns int) string {
 	width := 0
 	for _, row := range rows {

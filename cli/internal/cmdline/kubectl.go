@@ -8,11 +8,11 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 )
 
-// compatFlag describes a kubectl or Docker flag that skein does not define, because the behavior is
-// always on or the flag has another name.
+// compatFlag describes a kubectl or Docker flag that skein does not define, either because its
+// behavior is always enabled or because skein's flag has another name.
 type compatFlag struct {
 	ignored    bool              // takes a value, which is ignored
-	accepted   []string          // accepted no-op values; the first is the default for the bare flag
+	accepted   []string          // values that have no effect; the first is used if none is given
 	translated map[string]string // values that translate to another flag
 	takesValue bool              // the value may be the next word
 	reason     string            // why other values are rejected
@@ -75,9 +75,9 @@ func hasFileFlag(words []string) bool {
 	})
 }
 
-// verbosity consumes kubectl's -v=6, -v6, --v=6 or -v 6 and reports whether word was one of these.
-// The level is ignored, because the CLI has no log.
-func (p *parser) verbosity(word string) bool {
+// takeVerbosity consumes kubectl's verbosity flag in any of the forms -v=6, -v6, --v=6 and -v 6. It
+// reports whether word was such a flag. The level is ignored, because the CLI does not log.
+func (p *parser) takeVerbosity(word string) bool {
 	if _, defined := p.local["v"]; defined {
 		return false
 	}
@@ -99,8 +99,8 @@ func isLevel(text string) bool {
 	return len(text) > 0 && len(text) < 3 && strings.Trim(text, "0123456789") == ""
 }
 
-// takeCompatFlag consumes a compatibility flag that the command does not define, and reports
-// whether name was one.
+// takeCompatFlag consumes a compatibility flag that the command does not define. It reports whether
+// name is such a flag.
 func (p *parser) takeCompatFlag(name, value string, hasValue bool) (bool, error) {
 	compat, ok := compatFlags[p.inv.Name()+" --"+name]
 	if _, defined := p.local[name]; !ok || defined {

@@ -51,7 +51,7 @@ func (i *Invocation) Argv() []string {
 }
 
 // programAfter lists the commands that run a program. The value is the number of arguments after
-// which the program starts even without "--", or -1 if "--" is required.
+// which the remaining words belong to the program even without "--", or -1 if "--" is required.
 var programAfter = map[string]int{"skein exec": 1, "skein run": -1, "skein create job": -1, "skein create deployment": -1, "skein create cronjob": -1}
 
 // Parse parses a command line. An unknown command or flag is a usage error that suggests the
@@ -73,7 +73,8 @@ func Parse(app *cli.App, args []string) (*Invocation, error) {
 }
 
 // resolveProject translates the global --project-name flag into the project's namespace. Commands
-// that read Compose files define their own flag with this name, and receive it instead.
+// that read Compose files define their own --project-name flag, so for these commands the value is
+// passed on to that flag instead.
 func (i *Invocation) resolveProject(local map[string]cli.Flag) {
 	var others []string
 	project := ""
@@ -109,7 +110,7 @@ func (p *parser) take(arg string) error {
 		p.rest(p.remaining)
 	case arg == "--help" || arg == "-h":
 		p.inv.Help = true
-	case p.verbosity(arg):
+	case p.takeVerbosity(arg):
 	case strings.HasPrefix(arg, "--"):
 		return p.long(arg)
 	case len(arg) > 1 && arg[0] == '-':
@@ -164,9 +165,10 @@ func (p *parser) word(arg string) error {
 	return p.unknownCommand(arg, commands)
 }
 
-// startsServiceCommand reports whether the last argument is the first word of the command in
-// "run [FLAGS] SERVICE COMMAND…". As with Docker Compose, the remaining words then belong to that
-// command. They remain flags of run if one of them is --image, or a --rm that was not given before.
+// startsServiceCommand reports whether the last argument is the first word of COMMAND in "run
+// [FLAGS] SERVICE COMMAND…". If so, the remaining words belong to COMMAND, as in Docker Compose.
+// The exception is a line without --rm so far whose remaining words include --image or --rm. In
+// that case, the remaining words are still parsed as flags of "run".
 func (p *parser) startsServiceCommand() bool {
 	has := func(words []string, flag string) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return word == flag || strings.HasPrefix(word, flag+"=") })
@@ -276,8 +278,9 @@ func (p *parser) find(typed, name string) (cli.Flag, error) {
 	return nil, clierr.Usage(hint, "%q has no flag %s", p.inv.Name(), typed)
 }
 
-// moveFlagAfterCommand handles a flag that precedes its command, as in docker compose. It returns
-// the corrected command line, or "" if no later command has the flag.
+// moveFlagAfterCommand handles a flag that precedes its command, as is usual with docker compose.
+// It returns the corrected command line, or "" if none of the later words is a command that has the
+// flag.
 func (p *parser) moveFlagAfterCommand(typed, name string) string {
 	if len(p.inv.Path) > 0 {
 		return ""

@@ -11,8 +11,9 @@ import (
 )
 
 // suggestCommand returns the command that the user probably meant by an unknown word under parent,
-// or "" if there is no good guess. next is the following word, nested is a deeper command named
-// word, and near is parent's closest subcommand.
+// or "" if there is no good guess. next is the word that follows. nested is a command with that
+// name further down in the command tree, and near is the subcommand of parent with the most similar
+// name.
 func suggestCommand(parent, word, next, nested, near string) string {
 	k := resource.LookupKind(word)
 	switch other := cmp.Or(aliases[parent+" "+word+" "+next], aliases[parent+" "+word]); {
@@ -28,8 +29,8 @@ func suggestCommand(parent, word, next, nested, near string) string {
 	return aliases[parent] // an intermediate subcommand was omitted
 }
 
-// findNested returns the deeper commands named word, such as "skein volume undelete" for
-// "undelete". It returns "" if there are none or more than two.
+// findNested returns the subcommands named word that are further down in the command tree, such as
+// "skein volume undelete" for "undelete". It returns "" if there are none or more than two.
 func findNested(parent, word string, commands []*cli.Command) string {
 	var found []string
 	for _, c := range commands {

@@ -53,8 +53,8 @@ func SelectorFlag() cli.Flag {
 	return &cli.StringFlag{Name: "selector", Aliases: []string{"l"}, Usage: "filter by label `SELECTOR`, such as app=web,tier!=db"}
 }
 
-// WantJSON parses -o for commands whose only format is JSON. These commands take no arguments, so
-// it also rejects any.
+// WantJSON reports whether -o selects JSON, for commands whose only output format is JSON. These
+// commands take no arguments, so WantJSON also returns an error if there are any.
 func WantJSON(c *cli.Context) (bool, error) {
 	if c.Args().Present() {
 		return false, clierr.UnexpectedArg(c, c.Args().First())
@@ -109,7 +109,7 @@ func DryRunFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "dry-run", Usage: "validate without changing anything"}
 }
 
-// DryRunNote returns kubectl's suffix for the result line of a dry run, or "" if this is not one.
+// DryRunNote returns kubectl's suffix for the result line of a dry run, or "" without --dry-run.
 func DryRunNote(c *cli.Context) string {
 	if c.Bool("dry-run") {
 		return " (server dry run)"
@@ -132,8 +132,8 @@ func AllFlags() []cli.Flag {
 const (
 	DefaultWait = "2m"
 	NoTimeout   = 7 * 24 * time.Hour // timeout sent to the server for "--timeout 0"
-	// WaitGrace is how long after a deadline the CLI waits for the server to report the timeout
-	// before it reports one itself.
+	// WaitGrace is how long the CLI waits after a deadline for the server to report the timeout.
+	// After that, the CLI reports the timeout itself.
 	WaitGrace      = 5 * time.Second
 	InitialBackoff = 100 * time.Millisecond
 	MaxBackoff     = 2 * time.Second

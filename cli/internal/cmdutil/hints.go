@@ -33,8 +33,9 @@ func ClusterArgs(globals []string) string {
 	return args.String()
 }
 
-// unqualifiedCommands never get cluster flags. They either do not contact a cluster or are meant
-// for another user, whose contexts have different names.
+// unqualifiedCommands lists the suggested commands to which cluster flags are never added. They
+// either do not contact a cluster or are meant for another user, whose contexts have different
+// names.
 var unqualifiedCommands = []string{"completion", "convert", "ctx", "help", "token"}
 
 // quotedCommands matches the start of a quoted command in a message. bareCommands matches the start
@@ -44,8 +45,8 @@ var (
 	bareCommands   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(^|: |, or |&& )skein (-n|[a-z][a-z-]*)`) })
 )
 
-// withClusterArgs adds this invocation's cluster flags to the quoted commands in text, so that they
-// reach the same cluster when pasted.
+// withClusterArgs adds this invocation's cluster flags to the quoted commands in text, so that a
+// pasted command reaches the same cluster.
 func (s *Session) withClusterArgs(text string) string {
 	return s.insertClusterArgs(quotedCommands(), text)
 }
@@ -75,13 +76,14 @@ func (s *Session) QualifyHint(text string) string {
 // commands matches each complete suggested command in a message.
 var commands = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bskein ([a-z-]+)( [^";&|)]*)?`) })
 
-// namespacedCommands operate in a namespace, unless the kind is cluster-scoped.
+// namespacedCommands lists the commands that operate in a namespace, unless their kind is
+// cluster-scoped.
 var namespacedCommands = []string{
 	"annotate", "attach", "autoscale", "cp", "create", "delete", "describe", "edit", "events", "exec", "explain", "expose", "get", "label", "logs", "patch",
 	"port-forward", "restart", "rollout", "run", "runs", "scale", "set", "top", "volume", "wait",
 }
 
-// projectCommands find the namespace of a Compose file on their own.
+// projectCommands lists the commands that derive their namespace from a Compose file.
 var projectCommands = []string{"apply", "convert", "diff", "down", "ps"}
 
 // namespaceFlags are the flags that select a namespace.
@@ -139,8 +141,8 @@ func (s *Session) HintUpdate() string {
 	return `repeat the command with "--dry-run -o yaml | skein apply -f -" at the end`
 }
 
-// NoteMissingNamespace warns if a namespace in which nothing was found does not exist, which
-// suggests a typo.
+// NoteMissingNamespace prints a warning if the named namespace does not exist. Call it after a
+// query has found nothing, because the cause may be a misspelled namespace.
 func (s *Session) NoteMissingNamespace(c *cli.Context, name string) {
 	if c.Bool("all-namespaces") {
 		return

@@ -44,7 +44,7 @@ type Session struct {
 	Skipped          int                    // number of files that "cp" skipped
 	labHint          string                 // hint for an unreachable cluster, if it is a lab
 	Project          string                 // value of -p, for commands that do not read Compose files
-	NamespaceSet     bool                   // set on the command line, not by a context or the environment
+	NamespaceSet     bool                   // the namespace came from a flag, not a context or the environment
 
 	Namespaces []string // the value of each -n on the command line
 
@@ -110,8 +110,8 @@ func (s *Session) PrintText(resp *skeinv1.TextResponse) {
 	fmt.Fprintln(s.Text(), strings.TrimRight(textutil.Sanitize(s.withClusterArgs(resp.GetText())), "\n"))
 }
 
-// Report prints each failure in err and returns the exit code. The first failure that is not just a
-// convergence timeout determines the code.
+// Report prints each failure in err and returns the exit code. The first failure determines the
+// code, except that any other failure takes precedence over a convergence timeout.
 func (s *Session) Report(ctx context.Context, err error) int {
 	if err == nil {
 		return 0
@@ -141,7 +141,8 @@ func (s *Session) Report(ctx context.Context, err error) int {
 	return code
 }
 
-// WarnStale warns if a response was served without a leader, giving its age and what it lacks.
+// WarnStale prints a warning if a response was served without a leader. The warning gives the age
+// of the data, and note describes any information that is missing from the response.
 func (s *Session) WarnStale(ageMs int64, note string) {
 	switch {
 	case ageMs < 0:

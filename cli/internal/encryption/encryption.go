@@ -72,7 +72,8 @@ func New(secret string, recipients []string) (Encrypter, error) {
 	return func(w io.Writer) (io.WriteCloser, error) { return crypt.Encrypt(w, parsed...) }, nil
 }
 
-// Keys holds the decryption keys from the flags, both parsed and as text to send to a node.
+// Keys holds the decryption keys from the flags. It has them in parsed form, and as text that can
+// be sent to a node.
 type Keys struct {
 	Parsed               []crypt.Identity
 	Identity, Passphrase string

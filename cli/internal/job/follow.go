@@ -138,8 +138,9 @@ func (j *Result) record() (r jobRecord) {
 	return r
 }
 
-// failureReason returns why a Job failed. For a Job without retries it returns how the program
-// exited, because the condition mentions a backoff limit that a "run --once" user never set.
+// failureReason returns why a Job failed. For a Job without retries, it returns how the program
+// exited instead of the condition's message. That message mentions a backoff limit, which a user of
+// "run --once" never set.
 func (j *Result) failureReason() string {
 	r, noRetries := j.record(), j.Spec.BackoffLimit != nil && *j.Spec.BackoffLimit == 0
 	for _, c := range j.Status.Conditions {
@@ -168,7 +169,7 @@ func ReportResult(s *cmdutil.Session, c *cli.Context, ref *skeinv1.ObjectRef, re
 	return out
 }
 
-// showPods streams the output of each of a Job's Pods that is not in seen, until it exits.
+// showPods streams the output of each Pod of a Job until that Pod exits. It skips the Pods in seen.
 func showPods(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, ref *skeinv1.ObjectRef, seen map[string]bool) error {
 	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{
 		Kind: "pods", Namespace: ref.GetNamespace(), LabelSelector: "batch.kubernetes.io/job-name=" + ref.GetName(), Format: skeinv1.Format_FORMAT_JSON,

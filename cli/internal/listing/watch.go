@@ -22,7 +22,7 @@ func (l *listing) watch(ctx context.Context, cluster *client.Cluster, request *s
 	for _, column := range l.custom.ColumnsOrNil() {
 		w.grid.Columns = append(w.grid.Columns, column.Name)
 	}
-	if l.Format == skeinv1.Format_FORMAT_NAME { // full objects have versions, which identify changes
+	if l.Format == skeinv1.Format_FORMAT_NAME { // only full objects have the version needed to detect a change
 		request.Format = skeinv1.Format_FORMAT_JSON
 	}
 	return wait.Reconnect(ctx, l.session, func(ctx context.Context, alive func()) error {

@@ -25,7 +25,7 @@ type Merger struct {
 	Color      bool
 	Label      LogLabel
 	Pods       map[string]*Source
-	Lines      map[string]*Line // by pod and container
+	Lines      map[string]*Line // keyed by "pod/container"
 	open       string           // container whose overlong line is partly printed
 }
 
@@ -53,8 +53,8 @@ type position struct {
 	count int
 }
 
-// drop reports whether a message was already printed before the stream broke.
-func (l *Line) drop(at int64) bool {
+// alreadyPrinted reports whether a message was printed before the stream broke.
+func (l *Line) alreadyPrinted(at int64) bool {
 	switch {
 	case l.skip.at == 0 || at == 0:
 		return false
@@ -143,8 +143,9 @@ func ignoreLimit(err error) error {
 
 var errAllExited = errors.New("all containers have exited")
 
-// resume updates request to start from the oldest of the containers' last printed lines. Repeated
-// lines are then dropped by their timestamps.
+// resume updates request to start at the earliest position that any container still needs, which is
+// the oldest of their last printed lines. Lines that are received again are recognized by their
+// timestamps and dropped.
 func (m *Merger) resume(request *skeinv1.LogsRequest) {
 	oldest := int64(0)
 	for _, l := range m.Lines {
@@ -175,7 +176,7 @@ func (m *Merger) handle(message *skeinv1.LogsResponse) error {
 		l = &Line{}
 		m.Lines[key] = l
 	}
-	if l.drop(message.GetTimeUnixNano()) {
+	if l.alreadyPrinted(message.GetTimeUnixNano()) {
 		return nil
 	}
 	if message.GetTimeUnixNano() != l.at {
@@ -226,8 +227,8 @@ func (m *Merger) endLine() {
 	}
 }
 
-// print prints a line or, if more is set, part of one. The next part continues the same output line
-// unless another container has written in between.
+// print prints a line or, if more is set, part of a line. The next part continues the same output
+// line unless another container has written in between.
 func (m *Merger) print(message *skeinv1.LogsResponse, text []byte, more bool) {
 	key := message.GetPod() + "/" + message.GetContainer()
 	if m.open != key {

@@ -10,7 +10,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// An unterminated line is printed in full without being buffered.
+// A very long line without a newline is printed in full, and only a bounded part of it is buffered.
 func TestMergerHugeLine(t *testing.T) {
 	var out bytes.Buffer
 	m := &Merger{Session: &cmdutil.Session{}, W: bufio.NewWriter(&out), Pods: map[string]*Source{}, Lines: map[string]*Line{}}

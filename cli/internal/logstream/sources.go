@@ -19,14 +19,15 @@ type Sources struct {
 	containers bool // a Pod has more than one container, including init containers
 }
 
-// Label returns the prefix to use. If only one source is known, it defers the choice to the stream.
-func (l Sources) Label(prefix bool) LogLabel {
+// Label returns how log lines are to be prefixed. If only one source is known in advance, it
+// returns LabelWhenSeveral, so that lines get a prefix only after a second source appears.
+func (s Sources) Label(prefix bool) LogLabel {
 	switch {
-	case l.containers && (l.pods || prefix):
+	case s.containers && (s.pods || prefix):
 		return labelBoth
-	case l.containers:
+	case s.containers:
 		return labelContainer
-	case l.pods || prefix:
+	case s.pods || prefix:
 		return labelPod
 	}
 	return LabelWhenSeveral
@@ -47,7 +48,7 @@ func FindSources(ctx context.Context, cluster *client.Cluster, request *skeinv1.
 			continue
 		}
 		if resource.LookupKind(ref.GetKind()).Name == "Pod" {
-			return out.only(request.GetContainer())
+			return out.forContainer(request.GetContainer())
 		}
 		number, _ := output.Field(object, "spec", "replicas").(json.Number)
 		replicas, _ := number.Int64()
@@ -77,7 +78,7 @@ func FindSources(ctx context.Context, cluster *client.Cluster, request *skeinv1.
 			}
 		}
 	}
-	return out.only(request.GetContainer())
+	return out.forContainer(request.GetContainer())
 }
 
 // runSelector returns a selector for the Pods of a CronJob's Jobs, because a CronJob has no
@@ -106,16 +107,17 @@ func runSelector(ctx context.Context, cluster *client.Cluster, namespace string,
 	return "batch.kubernetes.io/job-name in (" + strings.Join(names, ",") + ")"
 }
 
-// only adjusts the sources for a request that names one container.
-func (l Sources) only(container string) Sources {
+// forContainer returns the sources that remain if the request names a container. An empty name
+// selects all containers.
+func (s Sources) forContainer(container string) Sources {
 	if container != "" {
-		l.containers = false
+		s.containers = false
 	}
-	return l
+	return s
 }
 
-// PodAndContainer treats the second of two names as a container of the first, as kubectl does,
-// unless a Pod or workload has that name.
+// PodAndContainer interprets two names as a Pod and one of its containers, as kubectl does. If a
+// Pod or workload has the second name, both names are treated as Pods instead.
 func PodAndContainer(ctx context.Context, cluster *client.Cluster, names []string, container string) (pods []string, containerName string) {
 	if len(names) != 2 || container != "" || strings.Contains(names[1], "/") || resource.Exists(ctx, cluster, resource.PodRef(ctx, cluster, cluster.Namespace, names[1])) {
 		return names, container

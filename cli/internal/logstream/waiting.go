@@ -50,8 +50,8 @@ func Follow(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, me
 	}
 }
 
-// notStarted returns the first selected Pod and why its container is waiting. It returns empty
-// strings if a container has started in any of the Pods, or never will.
+// notStarted returns the first selected Pod and the reason why its container is waiting. It returns
+// empty strings if any selected Pod has started the container or has already finished.
 func notStarted(ctx context.Context, cluster *client.Cluster, request *skeinv1.LogsRequest) (pod, message string) {
 	for _, object := range selectedPods(ctx, cluster, request) {
 		name, _ := output.Field(object, "metadata", "name").(string)
@@ -96,8 +96,9 @@ func selectedPods(ctx context.Context, cluster *client.Cluster, request *skeinv1
 	return pods
 }
 
-// waitingToStart returns why a Pod's container is waiting, or "" if it has started or the Pod has
-// finished. If container is empty, it uses the first one that is waiting.
+// waitingToStart returns the reason why a container of pod is waiting. It returns "" if the
+// container has started or the Pod has finished. If container is empty, the first waiting container
+// is used.
 func waitingToStart(pod map[string]any, container string) string {
 	if phase := output.Field(pod, "status", "phase"); phase != nil && phase != "Pending" && phase != "Running" {
 		return ""

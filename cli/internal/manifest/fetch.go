@@ -19,7 +19,7 @@ func IsURL(name string) bool {
 	return strings.HasPrefix(lower, "https://") || strings.HasPrefix(lower, "http://")
 }
 
-// fetch downloads a manifest from the local host.
+// fetch downloads a manifest. The CLI makes the request itself, not a node.
 func fetch(ctx context.Context, address string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()

@@ -30,7 +30,8 @@ type Manifest struct {
 	Name  string
 	Parts []Part
 
-	// Only for a Compose file: the conversion result, and the objects and warnings already printed.
+	// These fields are set only for a Compose file. Project and Documents are the result of the
+	// conversion. Warned holds the objects and warnings that have already been printed.
 	Project   *compose.Manifest
 	Documents []compose.Document
 	Warned    map[string]bool
@@ -42,8 +43,8 @@ type Part struct {
 	Line int    // first line in Data, counting from 1
 }
 
-// MultiFileName is the name of a manifest that combines several files. Server errors use it before
-// the line number.
+// MultiFileName is the name of a manifest that combines several files. In server errors, it appears
+// as the file name in front of the line number.
 const MultiFileName = "manifests"
 
 var multiFileLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?:` + MultiFileName + `:|, first on line )(\d+)`) })
@@ -57,7 +58,7 @@ func (m *Manifest) FileLines() []int32 {
 	return lines
 }
 
-// Locate rewrites the positions in a server error to refer to the original files.
+// Locate rewrites the line numbers in a server error so that they refer to the original files.
 func (m *Manifest) Locate(err error) error {
 	if len(m.Parts) < 2 {
 		return err
@@ -73,7 +74,8 @@ func (m *Manifest) Locate(err error) error {
 	return &f
 }
 
-// LocateText rewrites the positions in a server message to refer to the original files.
+// LocateText rewrites the line numbers in a server message so that they refer to the original
+// files.
 func (m *Manifest) LocateText(text string) string {
 	if len(m.Parts) < 2 {
 		return text
@@ -119,9 +121,9 @@ func SplitNames(names []string) []string {
 	return out
 }
 
-// maxManifest is the server's size limit in bytes. Reading more would be pointless, and a pipe may
-// be unbounded.
-const maxManifest = 4 << 20
+// maxManifestBytes is the server's size limit for a manifest. Input is read only up to this limit,
+// because the server would reject more and a pipe may never end.
+const maxManifestBytes = 4 << 20
 
 // ReadFile reads a file, standard input or a URL, as UTF-8.
 func ReadFile(ctx context.Context, s *cmdutil.Session, name string) ([]byte, error) {
@@ -144,12 +146,12 @@ func ReadFile(ctx context.Context, s *cmdutil.Session, name string) ([]byte, err
 // readText reads text and converts it to UTF-8. PowerShell's ">" and Notepad's "Unicode" write
 // UTF-16, and other editors add a byte-order mark.
 func readText(from io.Reader, displayName string) ([]byte, error) {
-	data, err := io.ReadAll(io.LimitReader(from, maxManifest+1))
+	data, err := io.ReadAll(io.LimitReader(from, maxManifestBytes+1))
 	if err != nil {
 		return nil, clierr.Unreadable(err)
 	}
-	if len(data) > maxManifest {
-		return nil, clierr.Usage("split it into smaller files", "%s is larger than %d MB", displayName, maxManifest>>20)
+	if len(data) > maxManifestBytes {
+		return nil, clierr.Usage("split it into smaller files", "%s is larger than %d MiB", displayName, maxManifestBytes>>20)
 	}
 	return compose.ToUTF8(data), nil
 }

@@ -9,7 +9,7 @@ func TestLocateText(t *testing.T) {
 		"manifests:14: configmap \"x\" is specified twice, first on line 5\nmanifests:2: no": "dir/b.json:3: configmap \"x\" is specified twice, first at a.yaml:4\na.yaml:1: no",
 	} {
 		if got := m.LocateText(message); got != want {
-			t.Errorf("got  %s\nwant %s", got, want)
+			t.Errorf("LocateText:\ngot  %s\nwant %s", got, want)
 		}
 	}
 }

@@ -56,8 +56,8 @@ func (t goTemplate) Execute(w io.Writer, object any) error {
 	return t.parsed.Execute(w, floats(object))
 }
 
-// float is a template number. Like kubectl's, it works with printf "%.0f" and gt .x 2.0, but by
-// default it prints in full instead of as 1.2e+07.
+// float is a number in a template. As in kubectl, it works with printf "%.0f" and with gt .x 2.0.
+// Unlike in kubectl, a large number prints in full by default instead of as 1.2e+07.
 type float float64
 
 func (f float) String() string { return strconv.FormatFloat(float64(f), 'f', -1, 64) }

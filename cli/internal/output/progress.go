@@ -11,9 +11,9 @@ import (
 	"github.com/skein-dev/skein/internal/textwrap"
 )
 
-// Progress displays the progress of a change. On a terminal it redraws a summary line, and one line
-// per image pull, below the permanent output. Otherwise it prints a line per update. Several waits
-// may share one Progress.
+// Progress displays the progress of a change. On a terminal, it redraws a summary line and one line
+// per image pull below the permanent output. Without a terminal, it prints one line per update.
+// Several concurrent waits may share one Progress.
 type Progress struct {
 	w       io.Writer
 	live    bool

@@ -14,9 +14,9 @@ import (
 // cannot be erased.
 const maxPullLines = 8
 
-// UpdatePulls shows the progress of the image pulls that subject waits for. On a terminal each pull
-// has a line that is redrawn; otherwise a line is printed when it starts. Each completed pull is
-// reported once.
+// UpdatePulls shows the progress of the image pulls that subject is waiting for. On a terminal,
+// each pull has a line that is redrawn. Without a terminal, a line is printed when the pull starts.
+// Each completed pull is reported once.
 func (p *Progress) UpdatePulls(subject string, pulls []*skeinv1.ImagePull) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -78,7 +78,8 @@ func formatPull(p *skeinv1.ImagePull) string {
 	return textutil.Sanitize(strings.Join(append([]string{p.GetNode(), phase + " " + p.GetImage()}, parts...), "  "))
 }
 
-// formatPulled describes a completed pull. It returns "" for a failed one, which the Pod reports.
+// formatPulled describes a completed pull. It returns "" for a failed pull, because the Pod's
+// status reports the failure.
 func formatPulled(p *skeinv1.ImagePull) string {
 	if p.GetError() != "" {
 		return ""

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// writeGrace is how long a write may take after the command is canceled. Pending output is still
-// printed, but a stalled reader cannot block the exit.
+// writeGrace is how long a write may take after the command is canceled. It allows pending output
+// to be printed, but keeps a stalled reader from blocking the exit.
 const writeGrace = time.Second
 
-// writer wraps a command's output file. It records the first error, so that a command whose output
-// was lost cannot succeed, and it abandons a blocked write after the command is canceled.
+// writer wraps a command's output file. It records the first error, so that the command fails if
+// its output was lost. It also abandons a blocked write after the command is canceled.
 type writer struct {
 	ctx context.Context //nolint:containedctx // a writer serves one command
 	w   io.Writer

@@ -48,7 +48,7 @@ func TestWriterWritesAfterCancel(t *testing.T) {
 		var buf strings.Builder
 		out := &writer{ctx: ctx, w: &buf}
 		if _, err := out.Write([]byte("the last line")); err != nil || buf.String() != "the last line" {
-			t.Errorf("got %q, %v", buf.String(), err)
+			t.Errorf("Write after cancellation: got output %q and error %v, want the line and no error", buf.String(), err)
 		}
 	})
 }

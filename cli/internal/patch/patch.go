@@ -72,8 +72,8 @@ func Each(s *cmdutil.Session, c *cli.Context, args []string, patch map[string]an
 	return All(s, c, args, &skeinv1.PatchRequest{MergePatch: merge}, action)
 }
 
-// Edit reads an object, calls change to build a merge patch, and sends it conditional on the
-// version that was read. It retries on conflict.
+// Edit reads an object, calls change to build a merge patch, and sends the patch. The patch applies
+// only if the object is still at the version that was read. Edit retries on a conflict.
 func Edit(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef, change func(object map[string]any) (map[string]any, error)) (*skeinv1.Applied, error) {
 	const maxAttempts = 5
 	for attempt := 1; ; attempt++ {
@@ -100,8 +100,8 @@ func Edit(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, ref *skei
 	}
 }
 
-// PodSpec returns an empty merge patch for object, the nested map within that patch that
-// corresponds to the Pod spec, and the current Pod spec.
+// PodSpec returns an empty merge patch for object. It also returns podPatch, the map within that
+// patch that corresponds to the Pod spec, and the object's current Pod spec.
 func PodSpec(object map[string]any) (patch, podPatch map[string]any, spec any) {
 	var path []string
 	for _, path = range [][]string{{"spec", "template", "spec"}, {"spec", "jobTemplate", "spec", "template", "spec"}, {"spec"}} { // a Pod has no template

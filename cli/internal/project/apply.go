@@ -25,13 +25,14 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Apply applies a converted Compose file. As in Compose, dependencies are only awaited here; a
-// service that restarts later does not wait for them.
+// Apply applies a converted Compose file. As in Docker Compose, a service waits for its
+// dependencies only during the apply. If it restarts later, it does not wait for them again.
 func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest) error {
 	project := m.Project
 	prune := request.GetPruneSelector() != ""
 	if request.GetPruneSelector() == "" && !request.GetDryRun() {
-		// A one-shot service gets a new Job name for each version, so prune the old Jobs.
+		// The Job of a one-shot service gets a new name whenever the service changes, so prune the
+		// old Jobs.
 		request.PruneSelector = compose.Component + "=" + compose.Once + "," + compose.PartOf + "=" + project.Project
 	}
 	if err := checkProject(s, c, cluster, project); err != nil {
@@ -47,11 +48,11 @@ func Apply(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manif
 	if err != nil {
 		return err
 	}
-	if !prune { // warn first: an orphan may hold a port that is needed
+	if !prune { // warn first, because an orphan may hold a port that the project needs
 		warnOrphans(s, c, orphans(project, running))
 	}
 	stopped := stoppedServices(project, running)
-	if len(stopped) > 0 { // their replica count is not a conflict, but other fields still are
+	if len(stopped) > 0 { // check for conflicts in all fields except the replica count
 		omitted := map[string]any{}
 		for name := range stopped {
 			omitted[name] = nil
@@ -98,7 +99,7 @@ func applyChecked(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m
 			mounted = append(mounted, ref)
 		}
 	}
-	if len(obsolete.ports) > 0 { // another service may have the port from now on
+	if len(obsolete.ports) > 0 { // free the ports first, because another service may now use them
 		if err := DeleteAll(s, c, cluster, obsolete.ports); err != nil {
 			return err
 		}
@@ -112,8 +113,8 @@ func applyChecked(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m
 	return DeleteAll(s, c, cluster, mounted)
 }
 
-// legacyConfigMaps returns the ConfigMaps in which an earlier release stored files that are now in
-// Secrets, and warns about the resulting restart.
+// legacyConfigMaps returns the ConfigMaps in which an earlier release stored mounted files. Those
+// files are now stored in Secrets, so it also warns that the services will restart.
 func legacyConfigMaps(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) ([]*skeinv1.ObjectRef, error) {
 	if len(m.Project.Files) == 0 {
 		return nil, nil
@@ -210,7 +211,7 @@ func checkExternal(cluster *client.Cluster, c *cli.Context, project *compose.Man
 }
 
 // checkData rejects a new project whose volumes exist under another project name. This happens when
-// its directory was renamed or the file gained a name.
+// the project's directory is renamed, or when a name is added to the Compose file.
 func checkData(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, project *compose.Manifest) error {
 	if len(project.Volumes()) == 0 || c.String("project-name") != "" || s.NamespaceSet {
 		return nil
@@ -237,7 +238,7 @@ func checkData(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, proj
 		}
 		file, _ := output.Field(object, "metadata", "annotations", compose.FileAnnotation).(string)
 		if _, err := os.Stat(file); !filepath.IsAbs(file) || err == nil && file != project.Source {
-			continue // a different project: its file still exists or was never on disk
+			continue // a different project: its Compose file still exists or was never on disk
 		}
 		return clierr.Usage(fmt.Sprintf("use -p %s to keep those volumes, or -p %s to start with empty ones", other, project.Project),
 			"project %s is new, but project %s already has volumes from a matching Compose file (%s): %s", project.Project, other, file, strings.Join(project.Volumes(), ", "))
@@ -245,7 +246,8 @@ func checkData(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, proj
 	return nil
 }
 
-// sameImage compares two image references, allowing for the parts that Docker omits.
+// sameImage reports whether two image references are equal after adding the default registry,
+// repository prefix and tag.
 func sameImage(a, b string) bool {
 	normalize := func(name string) string {
 		name = strings.TrimPrefix(strings.TrimPrefix(name, "docker.io/"), "library/")

@@ -46,7 +46,7 @@ type containerStatus struct {
 	} `json:"state"`
 }
 
-// exited reports whether the Pod's restart policy has left all of its containers stopped.
+// exited reports whether all containers of the Pod have exited and are not being restarted.
 func (p *servicePod) exited() bool {
 	list := p.Status.ContainerStatuses
 	return p.Status.Phase == "Running" && p.Metadata.Deleted == nil && len(list) > 0 &&
@@ -56,9 +56,10 @@ func (p *servicePod) exited() bool {
 // errGoalMet ends the wait for a dependency early.
 var errGoalMet = errors.New("the dependency is met")
 
-// verdict returns errGoalMet if the Pod satisfies a dependency, another error if it has failed it,
-// and nil if the outcome is undecided. For Healthy, only the server reports success, because all
-// replicas must be ready.
+// verdict returns errGoalMet if the Pod satisfies the dependency, another error if the Pod has
+// failed to satisfy it, and nil if the outcome is still open. It never returns errGoalMet for the
+// condition Healthy. That condition requires all replicas to be ready, so it is left to the
+// server-side wait.
 func (p *servicePod) verdict(d compose.Dependency) error {
 	list := slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses)
 	i := slices.IndexFunc(list, func(s containerStatus) bool { return s.Name == d.Container })
@@ -87,8 +88,9 @@ const dependencyPoll = 250 * time.Millisecond
 
 // await waits until a dependency is met.
 //
-// The server-side wait reports progress, and ends when the workload converges or fails. Polling the
-// Pods detects sooner that a container has started, exited or become unhealthy.
+// The server-side wait reports progress, and ends when the workload converges or fails. await also
+// polls the Pods, because that detects sooner that a container has started, exited or become
+// unhealthy.
 func (l *launch) await(c *cli.Context, d compose.Dependency, applied *skeinv1.Applied) error {
 	workload, changed := l.workload(d.Workload)
 	if workload.IsJob() && d.Condition == compose.Completed {

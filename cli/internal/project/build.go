@@ -42,7 +42,7 @@ func buildImages(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, re
 	}
 	switch {
 	case dryRun && c.Bool("build"):
-		return clierr.Usage("omit one of them", "--build pushes images, so it cannot be combined with --dry-run")
+		return clierr.Usage("omit --build or --dry-run", "--build pushes images, so it cannot be combined with --dry-run")
 	case dryRun || len(builds) == 0:
 		return nil
 	case builds[0].Fetched:
@@ -129,7 +129,8 @@ type builder struct {
 	built  map[string]bool // by image
 }
 
-// findBuilder looks up the chosen program, or the first that is installed.
+// findBuilder looks up the chosen program or, if chosen is empty, the first supported builder that
+// is installed.
 func findBuilder(chosen string, output io.Writer) (*builder, error) {
 	programs := []string{"docker", "podman", "buildah"}
 	if chosen != "" {
@@ -146,8 +147,9 @@ func findBuilder(chosen string, output io.Writer) (*builder, error) {
 
 func (b *builder) name() string { return filepath.Base(b.path) }
 
-// builderDefaults make the builders behave as under Docker Compose. The user's environment overrides
-// them. They are variables and not flags because "docker" may be an alias of podman.
+// builderDefaults are environment variables that make the builders behave as they do under Docker
+// Compose. The user's environment overrides them. Flags would not work, because "docker" may be an
+// alias of podman.
 var builderDefaults = []string{
 	"DOCKER_BUILDKIT=1",                // for secrets, ssh and platforms
 	"BUILDX_NO_DEFAULT_ATTESTATIONS=1", // attestations change the digest on every build
@@ -162,8 +164,8 @@ func (b *builder) run(ctx context.Context, env []string, args ...string) error {
 	return cmd.Run()
 }
 
-// build builds an image once, after the images that it needs. A base image that has no entry in
-// platforms gets the platform of the image that needs it.
+// build builds an image after its base images, unless it has already been built. A base image that
+// has no entry in platforms is built for the platform of the image that depends on it.
 func (b *builder) build(ctx context.Context, build *compose.Build, platforms map[*compose.Build]string) error {
 	if b.built[build.Tags[0]] {
 		return nil
@@ -208,7 +210,8 @@ func (b *builder) save(ctx context.Context, tag, path string) error {
 	return b.run(ctx, nil, "save", "--output="+path, "--", tag)
 }
 
-// buildHint returns the hint for a missing image if one of its users can build it, and "" otherwise.
+// buildHint returns a hint to build a missing image if any service that uses the image has a build
+// section. Otherwise it returns "".
 func buildHint(c *cli.Context, users []compose.ImageRequest) string {
 	if !slices.ContainsFunc(users, func(r compose.ImageRequest) bool { return r.Build != nil }) {
 		return ""
@@ -216,12 +219,12 @@ func buildHint(c *cli.Context, users []compose.ImageRequest) string {
 	return "build it: " + applyCommand(c, "--build")
 }
 
-// WarnUnbuilt warns about images in a converted manifest that must be built and may not be in any
-// registry.
+// WarnUnbuilt warns about the images in a converted manifest that have a build section, because
+// they may not exist in any registry.
 func WarnUnbuilt(s *cmdutil.Session, c *cli.Context, project *compose.Manifest) {
 	for _, r := range project.Images {
 		if r.Build != nil {
-			s.Warn([]string{fmt.Sprintf(`%s: the manifest refers to the image %s but does not build it; "%s" does`, r.Build.At, r.Reference, applyCommand(c, "--build"))})
+			s.Warn([]string{fmt.Sprintf(`%s: the manifest refers to the image %s but does not build it; to build it, run "%s"`, r.Build.At, r.Reference, applyCommand(c, "--build"))})
 		}
 	}
 }

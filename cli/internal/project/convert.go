@@ -28,8 +28,9 @@ func Flags() []cli.Flag {
 	}
 }
 
-// Dir returns the directory whose Compose files the command uses: the only argument of -f, or the
-// working directory without -f. It returns "" if -f names files.
+// Dir returns the directory in which the command looks for Compose files. That is the argument of
+// -f if it is a single directory, or the working directory without -f. Dir returns "" if -f names
+// files.
 func Dir(c *cli.Context) string {
 	files := c.StringSlice("filename")
 	if len(files) == 0 {
@@ -43,8 +44,8 @@ func Dir(c *cli.Context) string {
 
 // NodeFlag returns the --node flag of commands that apply Compose files.
 func NodeFlag() cli.Flag {
-	return &cli.StringFlag{Name: "node", Usage: "`NAME` of the node that has the host directories a Compose file mounts, such as " +
-		"/srv/media; those services stay on that node"}
+	return &cli.StringFlag{Name: "node", Usage: "`NAME` of the node with the host directories that a Compose file mounts, such as " +
+		"/srv/media; services that mount them stay on that node"}
 }
 
 // ConvertFiles converts the Compose files among files. It returns nil if there are none.

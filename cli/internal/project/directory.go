@@ -30,7 +30,7 @@ import (
 // copyDir creates a claim's volume from a local directory and returns the volume's node. If node is
 // not empty, the volume is created there.
 func (v *volumeSetup) copyDir(dir compose.LocalCopy, node string) (string, error) {
-	state, stateErr := readDirState(dir) // before the copy, so that the next apply sees concurrent edits
+	state, stateErr := readDirState(dir) // read first, so that the next apply detects edits made during the copy
 	files := 0
 	out, err := v.restore(&skeinv1.RestoreVolumeStart{Claim: dir.Claim, Node: node}, func(archive *volumeArchive) error {
 		defer func() { files = archive.files }()
@@ -152,7 +152,8 @@ func (a *volumeArchive) add(name string, h *tar.Header, content io.Reader) error
 	return nil
 }
 
-// addTree adds a local directory. Paths that are stored in other claims become empty mount points.
+// addTree adds a local directory to the archive. A nested path that is stored in another claim
+// becomes an empty mount point.
 func (a *volumeArchive) addTree(dir compose.LocalCopy) error {
 	dirs := map[string]bool{}
 	var addDir func(name string) error
@@ -218,8 +219,8 @@ func localPath(dir compose.LocalCopy) string {
 	return dir.Path
 }
 
-// walkDir calls visit with the local path and the in-volume name of everything that dir's claim
-// stores. A missing directory is treated as empty.
+// walkDir calls visit for each file and directory that belongs in dir's claim, with its local path
+// and its name in the volume. A missing directory is treated as empty.
 func walkDir(dir compose.LocalCopy, visit func(localName, name string, info fs.FileInfo) error) error {
 	root := localPath(dir)
 	return filepath.Walk(root, func(localName string, info fs.FileInfo, err error) error {

@@ -21,7 +21,7 @@ func TestVolumesByClaim(t *testing.T) {
 		{Claim: "used", Node: "n3"},
 	})))
 	if want := []string{"deleted", "used"}; !slices.Equal(got, want) {
-		t.Errorf("claims with data: %v, want %v", got, want)
+		t.Errorf("volumesByClaim returned the claims %v, want %v", got, want)
 	}
 }
 
@@ -50,7 +50,7 @@ func TestFollowLinks(t *testing.T) {
 	collect := func(h *tar.Header, _ io.Reader) error { got = append(got, h.Name); return nil }
 	err := followLinks("/etc/enabled/site", collect, read)
 	if want := []string{"site/", "site/inner"}; err != nil || !slices.Equal(got, want) {
-		t.Errorf("read %v (%v), want %v", got, err, want)
+		t.Errorf("followLinks visited %v with error %v, want %v", got, err, want)
 	}
 	if err := followLinks("/loop", collect, read); err == nil {
 		t.Error("a loop of links returned no error")

@@ -62,7 +62,8 @@ func Name(s *cmdutil.Session, c *cli.Context) (string, error) {
 // Kinds lists the kinds that make up a project, excluding its claims.
 var Kinds = []string{"deployments", "daemonsets", "jobs", "ingresses", "services", "networkpolicies", "configmaps", "secrets"}
 
-// IsUnknownKind reports whether listing one of Kinds failed because the cluster's version lacks it.
+// IsUnknownKind reports whether listing one of Kinds failed because the cluster runs a version that
+// does not have that kind.
 func IsUnknownKind(kind string, err error) bool {
 	return kind == "ingresses" && connect.CodeOf(err) == connect.CodeInvalidArgument
 }

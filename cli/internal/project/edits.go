@@ -18,7 +18,7 @@ import (
 )
 
 // EditedDirs returns the local files and directories that have changed since apply last copied them
-// into their claims. It skips those that it cannot compare; apply reports them.
+// into their claims. It skips any that it cannot compare, because apply reports those errors.
 func EditedDirs(ctx context.Context, cluster *client.Cluster, dirs []compose.LocalCopy) []compose.LocalCopy {
 	return slices.DeleteFunc(slices.Clone(dirs), func(dir compose.LocalCopy) bool {
 		claim, _, err := resource.Read(ctx, cluster, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Name: dir.Claim})
@@ -31,9 +31,9 @@ func EditedDirs(ctx context.Context, cluster *client.Cluster, dirs []compose.Loc
 	})
 }
 
-// WarnUnappliedEdits warns if workloads mount local files that were edited after the last apply,
-// because in Docker a restart would pick up such edits. A restart does not need the Compose file,
-// so errors are ignored.
+// WarnUnappliedEdits warns if workloads mount local files that were edited after the last apply. In
+// Docker, a restart would pick up such edits, but here it does not. Errors are ignored, because a
+// restart does not require the Compose file.
 func WarnUnappliedEdits(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, workloads []*skeinv1.ObjectRef) {
 	options := manifest.ComposeOptions(c, Dir(c))
 	if options.Files = options.Find(); len(options.Files) == 0 || !appliedFrom(s, c, cluster.Namespace, options) {
@@ -70,7 +70,7 @@ func WarnUnappliedEdits(s *cmdutil.Session, c *cli.Context, cluster *client.Clus
 	}
 }
 
-// editedFileObjects returns the Secrets and ConfigMaps among mounts that apply would change.
+// editedFileObjects returns the mounted Secrets and ConfigMaps that an apply would change.
 func editedFileObjects(ctx context.Context, cluster *client.Cluster, project *compose.Manifest, mounts []string) []compose.Document {
 	documents, err := project.Documents()
 	documents = slices.DeleteFunc(documents, func(d compose.Document) bool { return !isFiles(d) || !slices.Contains(mounts, d.Object) })

@@ -20,8 +20,8 @@ func (w writerSet) add(app string, pod *storedPod) {
 	}
 }
 
-// handovers returns the services whose Pods write to a volume that objects reassigns to a new
-// writer.
+// handovers returns the services that must give up a volume: their Pods write to it now, but in
+// objects it is written by a different service instead.
 func handovers(pods []storedPod, objects []compose.Object) (map[string]bool, error) {
 	current, desired := writerSet{}, writerSet{}
 	for _, pod := range pods {

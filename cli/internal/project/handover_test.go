@@ -49,7 +49,7 @@ func TestHandovers(t *testing.T) {
 			}
 			services, err := handovers(pods, objects)
 			if got := strings.Join(slices.Sorted(maps.Keys(services)), " "); err != nil || got != test.want {
-				t.Errorf("got %q, %v; want %q", got, err, test.want)
+				t.Errorf("handovers = %q, %v; want %q", got, err, test.want)
 			}
 		})
 	}

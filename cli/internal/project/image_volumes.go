@@ -21,18 +21,18 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Older releases left the VOLUME of an image in the container's own file system. This file copies
-// such a directory into its new claim before the container is replaced.
+// Older releases stored the VOLUME directories of an image in the container's own file system. The
+// code in this file copies such a directory into its new claim before the container is replaced.
 
-// unsavedVolume is a VOLUME of a running container that has no claim.
+// unsavedVolume is a VOLUME directory of a running container that is not yet stored in a claim.
 type unsavedVolume struct {
 	claim compose.Claim
 	pod   *skeinv1.ObjectRef
 }
 
-// unsavedVolumes returns the containers from an older release that hold the data for a claim. A
-// claim that an interrupted apply already filled is filled again, because the containers have kept
-// running.
+// unsavedVolumes returns the VOLUME directories that hold the data for a claim, in containers that
+// an older release started. If an interrupted apply has already filled the claim, they are still
+// returned, because the containers have kept running and may have written more data.
 func (v *volumeSetup) unsavedVolumes(name string) []unsavedVolume {
 	i := slices.IndexFunc(v.m.Project.Claims, func(c compose.Claim) bool { return c.Name == name && c.Target != "" })
 	if i < 0 || v.oneOff {
@@ -57,12 +57,13 @@ var errChanging = errors.New("the directory is changing")
 // copyAttempts is how many times a changing directory is read before apply gives up.
 const copyAttempts = 3
 
-// saveImageVolumes copies a VOLUME into its claim and returns the claim's node. Stopping the
-// container would delete the files, so it keeps running, and a copy is accepted only if two reads
-// agree.
+// saveImageVolumes copies a VOLUME directory into its claim and returns the claim's node. The
+// container keeps running, because stopping it would delete the files. The files may therefore
+// change, so a copy is accepted only if two reads return the same contents.
 func (v *volumeSetup) saveImageVolumes(all []unsavedVolume, node string) (string, error) {
 	claim := all[0].claim
-	hint := fmt.Sprintf("save it with \"skein cp %s:%s ./saved\" and mount ./saved there, or discard it with \"skein down\"", all[0].pod.GetName(), textutil.ShellQuote(claim.Target))
+	hint := fmt.Sprintf("save the directory with \"skein cp %s:%s ./saved\" and mount ./saved in its place, or "+
+		"discard the data with \"skein down\"", all[0].pod.GetName(), textutil.ShellQuote(claim.Target))
 	for range copyAttempts {
 		var first []byte
 		for _, unsaved := range all {
@@ -91,11 +92,11 @@ func (v *volumeSetup) saveImageVolumes(all []unsavedVolume, node string) (string
 		fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: copied %s from %s into the new volume %s; further writes by that Pod will be lost", claim.At, claim.Target, resource.FormatRef(all[0].pod), claim.Name)))
 		return out.GetNode(), nil
 	}
-	return "", clierr.Failed(v.QualifyHint("stop the process that writes to it and apply again; or "+hint), "%s: %s of %s is not in a volume and keeps changing, so it cannot be copied into one", claim.At, claim.Target, claim.App)
+	return "", clierr.Failed(v.QualifyHint("stop the process that writes to the directory and apply again; or "+hint), "%s: %s of %s is not in a volume and keeps changing, so it cannot be copied into one", claim.At, claim.Target, claim.App)
 }
 
-// readImageVolume adds the files of a VOLUME to an archive, and returns a checksum of their names and
-// contents.
+// readImageVolume adds the files of a VOLUME directory to an archive. It returns a checksum of
+// their names and contents.
 func (v *volumeSetup) readImageVolume(from unsavedVolume, archive *volumeArchive) ([]byte, error) {
 	hash := sha256.New()
 	inData := func(name string) string {
@@ -116,8 +117,8 @@ func (v *volumeSetup) readImageVolume(from unsavedVolume, archive *volumeArchive
 // maxLinks is the number of symbolic links that Linux follows in one path.
 const maxLinks = 40
 
-// readMount is readFiles for the target of a mount. If the image has a symbolic link there, the
-// mount is at the link's destination.
+// readMount is like readFiles, but reads the target of a mount. If the image has a symbolic link at
+// that path, the volume is mounted at the link's destination, so readMount follows the link.
 func (v *volumeSetup) readMount(pod *skeinv1.ObjectRef, container, target string, visit func(*tar.Header, io.Reader) error) error {
 	return followLinks(target, visit, func(name string, visit func(*tar.Header, io.Reader) error) error {
 		return v.readFiles(pod, container, name, visit)
@@ -148,7 +149,7 @@ func followLinks(target string, visit func(*tar.Header, io.Reader) error, read f
 	return fmt.Errorf("read %s: too many levels of symbolic links", target)
 }
 
-// readFiles calls each for a file or directory in a container, and for everything below it.
+// readFiles calls visit for a file or directory in a container, and for everything below it.
 func (v *volumeSetup) readFiles(pod *skeinv1.ObjectRef, container, name string, visit func(*tar.Header, io.Reader) error) error {
 	ctx, cancel := context.WithCancel(v.c.Context)
 	defer cancel()

@@ -26,8 +26,8 @@ func PullFlag() cli.Flag {
 // maxInspections limits how many images are inspected at once.
 const maxInspections = 4
 
-// imageLookup inspects one reference for all the services that use it, so that they get the same
-// digest.
+// An imageLookup inspects one image reference on behalf of all services that use it, so that they
+// all get the same digest.
 type imageLookup struct {
 	request  *skeinv1.InspectImageRequest
 	users    []compose.ImageRequest
@@ -93,7 +93,8 @@ func collectImages(s *cmdutil.Session, c *cli.Context, lookups []*imageLookup) (
 	return images, nil
 }
 
-// imageLookups merges the requests for the same image. The policy that pulls most often wins.
+// imageLookups merges the requests for the same image. If their pull policies differ, it uses the
+// policy that pulls most often.
 func imageLookups(requests []compose.ImageRequest, pull bool) []*imageLookup {
 	var lookups []*imageLookup
 next:
@@ -121,7 +122,7 @@ next:
 	return lookups
 }
 
-// pullInterval orders requests by how often they contact the registry.
+// pullInterval returns a sort key that is lower for requests that contact the registry more often.
 func pullInterval(r *skeinv1.InspectImageRequest) int64 {
 	switch r.GetPullPolicy() {
 	case skeinv1.PullPolicy_PULL_POLICY_ALWAYS:

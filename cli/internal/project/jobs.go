@@ -52,8 +52,9 @@ func hasCondition(job compose.Object, condition string) bool {
 	return slices.ContainsFunc(conditions, func(c any) bool { return output.Field(c, "type") == condition && output.Field(c, "status") == "True" })
 }
 
-// keepExistingJobs replaces each Job in the manifest with the existing Job for the same version of
-// its service, so that a migration does not run again when only its Pod template has changed.
+// keepExistingJobs replaces each Job in the manifest with the existing Job that ran the same
+// version of its service. This keeps a migration from running again when only its Pod template has
+// changed.
 func keepExistingJobs(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
 	if !slices.ContainsFunc(m.Project.Objects, compose.Object.IsJob) {
 		return m, nil
@@ -92,8 +93,9 @@ func keepExistingJobs(s *cmdutil.Session, c *cli.Context, cluster *client.Cluste
 	return buildManifest(m.Project, documents), nil
 }
 
-// sameVersion compares Jobs whose names cannot be compared, because one of them was converted by an
-// older build or without inspecting its image.
+// sameVersion reports whether two Jobs with different names run the same version of a service. The
+// names can differ if one of the Jobs was converted by an older build or without inspecting its
+// image.
 func sameVersion(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, want, job compose.Object) (bool, error) {
 	if len(job.Digests()) > 0 && len(want.Digests()) > 0 || !want.SameProgram(job) {
 		return false, nil
@@ -103,8 +105,8 @@ func sameVersion(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m 
 		return false, err
 	}
 	for image, digest := range want.Digests() {
-		// The Job's Pod may have been deleted with its node. The services that waited for it ran
-		// the same image.
+		// The Job's Pod may have been deleted with its node. In that case, take the digest from the
+		// services that waited for the Job, because they ran the same image.
 		var own, others string
 		for _, pod := range pods {
 			for _, status := range pod.Status.ContainerStatuses {
@@ -134,12 +136,14 @@ func sameFiles(ctx context.Context, cluster *client.Cluster, m *manifest.Manifes
 	if err != nil {
 		return false, part.Locate(err)
 	}
-	// "created" means that an older build kept the files in another object.
+	// Only "configured" is a change. "created" means that an older build stored the files in
+	// another object.
 	return !slices.ContainsFunc(resp.GetApplied(), func(a *skeinv1.Applied) bool { return a.GetAction() == "configured" }), nil
 }
 
-// WithCurrentJobs renames the Jobs of a project that was converted without its images to those that
-// exist, for commands such as "get -f" and "delete -f". A Job's name depends on its image's digest.
+// WithCurrentJobs gives the Jobs of a project the names that they have in the cluster. A Job's name
+// depends on the digest of its image, and commands such as "get -f" and "delete -f" convert the
+// project without inspecting its images.
 func WithCurrentJobs(s *cmdutil.Session, c *cli.Context, m *manifest.Manifest) (*manifest.Manifest, error) {
 	if !slices.ContainsFunc(m.Project.Objects, compose.Object.IsJob) {
 		return m, nil

@@ -19,8 +19,9 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// chooseNode pins the services that mount host directories to one node: the one given with --node,
-// now or in an earlier apply. A new project in a single-node cluster does not need the flag.
+// chooseNode pins the services that mount host directories to one node. That is the node given with
+// --node, in this or an earlier apply. A new project in a single-node cluster does not need the
+// flag.
 func chooseNode(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
 	paths, node := m.Project.NodePaths, c.String("node")
 	if len(paths) == 0 && node == "" {
@@ -61,7 +62,8 @@ func chooseNode(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *
 	return OnNode(m, node)
 }
 
-// OnNode returns the manifest of a project whose host directories are on node.
+// OnNode returns the manifest of a project with the services that mount host directories pinned to
+// node.
 func OnNode(m *manifest.Manifest, node string) (*manifest.Manifest, error) {
 	m.Project.PinToNode(node)
 	documents, err := m.Project.Documents()

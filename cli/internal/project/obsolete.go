@@ -74,9 +74,9 @@ type obsoleteSet struct {
 	files []*skeinv1.ObjectRef // mounted by Pods, so deleted after the apply
 }
 
-// findObsolete selects the obsolete objects among those that a dry run would prune. Objects that a
-// user created separately are kept. So are those that an orphan uses, unless orphans are pruned
-// too.
+// findObsolete selects the obsolete objects among those that a dry run would prune. It keeps
+// objects that a user created separately. It also keeps objects that an orphan service uses, unless
+// orphans are being pruned too.
 func findObsolete(project *compose.Manifest, checked []*skeinv1.Applied, existing []workload, prune bool) obsoleteSet { //nolint:revive // prune is the value of --prune
 	var out obsoleteSet
 	uses := func(name string, inFile bool) bool { //nolint:revive // inFile selects a set of workloads

@@ -20,15 +20,15 @@ import (
 type DependencyGraph struct {
 	apps      map[string]string             // app label by graphKey
 	refs      map[string]*skeinv1.ObjectRef // Deployments and DaemonSets, by app
-	dependsOn map[string]map[string]bool    // by app; the value is true for restart: true
+	dependsOn map[string]map[string]bool    // dependencies by app; true means "restart: true"
 }
 
 func graphKey(ref *skeinv1.ObjectRef) string {
 	return resource.LookupKind(ref.GetKind()).Name + "/" + ref.GetName()
 }
 
-// Dependencies reads the graph of the project in the cluster's namespace. It is empty if the
-// namespace holds no project.
+// Dependencies reads the dependency graph of the project in the current namespace. The graph is
+// empty if the namespace has no project.
 func Dependencies(ctx context.Context, cluster *client.Cluster) (*DependencyGraph, error) {
 	g := &DependencyGraph{apps: map[string]string{}, refs: map[string]*skeinv1.ObjectRef{}, dependsOn: map[string]map[string]bool{}}
 	for _, kind := range []string{"deployment", "daemonset", "job"} {
@@ -49,8 +49,8 @@ func Dependencies(ctx context.Context, cluster *client.Cluster) (*DependencyGrap
 	return g, nil
 }
 
-// Layers groups objects so that each comes after those it depends on. Objects that are not
-// workloads of the project are in the first layer.
+// Layers groups objects into layers, so that each object is in a later layer than its dependencies.
+// Objects that are not workloads of the project are in the first layer.
 func (g *DependencyGraph) Layers(refs []*skeinv1.ObjectRef) [][]*skeinv1.ObjectRef {
 	depths := map[string]int{}
 	var depth func(app string) int
@@ -78,7 +78,8 @@ func (g *DependencyGraph) Layers(refs []*skeinv1.ObjectRef) [][]*skeinv1.ObjectR
 	return out
 }
 
-// WithDependents adds the services that depend on refs with restart: true, directly or not.
+// WithDependents adds to refs the services that depend on them, directly or indirectly, with
+// "restart: true".
 func (g *DependencyGraph) WithDependents(refs []*skeinv1.ObjectRef) []*skeinv1.ObjectRef {
 	for i := 0; i < len(refs); i++ {
 		for _, app := range slices.Sorted(maps.Keys(g.refs)) {
@@ -91,8 +92,9 @@ func (g *DependencyGraph) WithDependents(refs []*skeinv1.ObjectRef) []*skeinv1.O
 	return refs
 }
 
-// DeleteInOrder deletes the objects of a project. A service is stopped before those it depends on.
-// Services, network policies and files are deleted last, because a stopping Pod may still use them.
+// DeleteInOrder deletes the objects of a project. Each Compose service is stopped before the
+// services that it depends on. Services, NetworkPolicies, ConfigMaps and Secrets are deleted last,
+// because a terminating Pod may still use them.
 func DeleteInOrder(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, refs []*skeinv1.ObjectRef) error {
 	graph, err := Dependencies(c.Context, cluster)
 	if err != nil {
@@ -117,7 +119,7 @@ func DeleteInOrder(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, 
 	return clierr.Join(append(failures, c.Context.Err()))
 }
 
-// Exists reports whether the cluster's namespace was created from a Compose file.
+// Exists reports whether the current namespace was created from a Compose file.
 func Exists(ctx context.Context, cluster *client.Cluster) bool {
 	namespace, _, err := resource.Read(ctx, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.Namespace})
 	return err == nil && output.Field(namespace, "metadata", "annotations", compose.FileAnnotation) != nil

@@ -37,7 +37,8 @@ func RunFlags() []cli.Flag {
 	}
 }
 
-// RejectRunFlags returns an error if any of RunFlags is set. It is called when run has no service.
+// RejectRunFlags returns an error if any of RunFlags is set. It is called when "skein run" does not
+// refer to a Compose service.
 func RejectRunFlags(s *cmdutil.Session, c *cli.Context) error {
 	for _, flag := range RunFlags() {
 		if name := flag.Names()[0]; c.IsSet(name) {
@@ -47,8 +48,8 @@ func RejectRunFlags(s *cmdutil.Session, c *cli.Context) error {
 	return nil
 }
 
-// NameForRun returns the project that "run SERVICE" refers to: the one given with -p or -n, or else
-// that of the Compose file. It returns "" if there is none.
+// NameForRun returns the project that "run SERVICE" refers to. That is the project given with -p or
+// -n, or else the project of the Compose file. It returns "" if there is none.
 func NameForRun(s *cmdutil.Session, c *cli.Context) string {
 	if s.Project = cmp.Or(s.Project, NameInPortFlag(c)); s.Project == "" && s.NamespaceSet {
 		s.Project = c.String("namespace")
@@ -63,7 +64,8 @@ func NameForRun(s *cmdutil.Session, c *cli.Context) string {
 	return project
 }
 
-// NameInPortFlag returns the value of -p if it is a project's name. For run, -p is also --port.
+// NameInPortFlag returns the value of -p if it is a project name and not a port. In "skein run", -p
+// is short for both --project-name and --port.
 func NameInPortFlag(c *cli.Context) string {
 	values := c.StringSlice("port")
 	if _, err := spec.ParsePorts(values); err == nil || len(values) > 1 || strings.ContainsAny(values[0], ":/") {
@@ -72,8 +74,9 @@ func NameInPortFlag(c *cli.Context) string {
 	return values[0]
 }
 
-// ServiceInFile converts the Compose file of the current directory, or of -f, with the profiles of
-// a service activated. It returns nil if there is no such file, project or service.
+// ServiceInFile converts the Compose file that is given with -f or found in the current directory,
+// and enables the profiles of the named service. It returns nil if there is no such file, project
+// or service.
 func ServiceInFile(s *cmdutil.Session, c *cli.Context, project, service string) (*manifest.Manifest, error) {
 	options := manifest.ComposeOptions(c, Dir(c))
 	if options.Files = options.Find(); len(options.Files) == 0 {
@@ -105,8 +108,9 @@ func appliedFrom(s *cmdutil.Session, c *cli.Context, project string, options com
 	return err != nil || file == "" || sameFile(file, options.Files[0])
 }
 
-// PrepareRun creates what a one-off Pod of a service needs, starts the service's dependencies and
-// returns its workload. Services that exist are not updated; that is left to apply.
+// PrepareRun creates the objects that a one-off Pod of a service needs, starts the service's
+// dependencies and returns the service's workload. It does not update existing services; only apply
+// does that.
 func PrepareRun(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, service string) (map[string]any, error) {
 	stdout := s.Stdout
 	s.Stdout = s.Stderr // standard output is reserved for the program
@@ -171,8 +175,9 @@ func objectRef(cluster *client.Cluster, o compose.Object) *skeinv1.ObjectRef {
 	return &skeinv1.ObjectRef{Kind: strings.ToLower(kind), Namespace: cluster.Namespace, Name: o.Name()}
 }
 
-// neededToRun returns the part of a project that a one-off Pod of workload needs: the namespace, the
-// missing dependencies, the files that they all mount, and the claims and policies that are missing.
+// neededToRun returns the part of a project that a one-off Pod of workload needs. That part has the
+// namespace, the missing dependencies, the files that the workload and those dependencies mount,
+// and any missing claims and NetworkPolicies.
 func neededToRun(ctx context.Context, cluster *client.Cluster, m *manifest.Manifest, workload compose.Object, missing []compose.Object) *manifest.Manifest {
 	mounts, apps := workload.Mounts(), []string{}
 	for _, o := range missing {

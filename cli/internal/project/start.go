@@ -15,9 +15,8 @@ import (
 	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
-// stoppedServices returns the Deployments that were scaled to 0 although the file asks for
-// replicas, with the replica count to restore. Like "docker compose up", apply starts stopped
-// services.
+// stoppedServices returns the replica count to restore for each Deployment that was scaled to 0
+// although the file specifies replicas. Like "docker compose up", apply starts stopped services.
 func stoppedServices(project *compose.Manifest, existing []workload) map[string]any {
 	desired := map[string]any{}
 	for _, object := range project.Objects {
@@ -39,7 +38,7 @@ func stoppedServices(project *compose.Manifest, existing []workload) map[string]
 	return stopped
 }
 
-// CheckScale validates the values of --scale, which the converter has applied.
+// CheckScale validates the values of --scale after the converter has applied them.
 func CheckScale(m *manifest.Manifest, values []string) error {
 	if len(values) > 0 && m.Project == nil {
 		return clierr.Usage("set spec.replicas in the manifest", "--scale requires a Compose file")

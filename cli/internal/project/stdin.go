@@ -16,8 +16,9 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// StreamDefaults returns the defaults of "docker compose exec" and "run" for the flags --stdin and
-// --tty: redirected input is passed on, and a terminal is used unless -T is given.
+// StreamDefaults returns the values of --stdin and --tty, using the defaults of "docker compose
+// exec" and "docker compose run". By default, redirected input is forwarded, and a terminal is
+// allocated unless -T is given.
 func StreamDefaults(s *cmdutil.Session, c *cli.Context) (stdin, tty bool) {
 	terminal := s.InTTY && s.OutTTY
 	stdin, tty = terminal || stdinRedirected(s), terminal
@@ -46,7 +47,7 @@ func ContainerRef(ctx context.Context, cluster *client.Cluster, namespace, name 
 	}
 	scoped, service := *cluster, compose.Namespace(name)
 	scoped.Namespace = namespace
-	list, _ := listAs[map[string]any](ctx, &scoped, "deployments", Selector(namespace)) // the caller reports that nothing was found
+	list, _ := listAs[map[string]any](ctx, &scoped, "deployments", Selector(namespace)) // on error, the caller reports that the Pod was not found
 	for _, fields := range list {
 		containers, _ := output.Field(fields, "spec", "template", "spec", "containers").([]any)
 		if slices.ContainsFunc(containers, func(c any) bool { return output.Field(c, "name") == service }) {

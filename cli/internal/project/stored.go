@@ -173,8 +173,8 @@ func scaledServices(ctx context.Context, cluster *client.Cluster, namespace stri
 	return names, err
 }
 
-// holdsData reports whether a volume holds the data of its claim, or of the next claim with that
-// name.
+// holdsData reports whether a volume holds the data of its claim. For a deleted claim, it reports
+// whether a new claim with the same name would get the data back.
 func holdsData(v *skeinv1.VolumeInfo) bool {
 	return v.GetPhase() != spec.PhaseLost && !v.GetRemoving() && !v.GetDiscarded() && !v.GetReplaced()
 }
@@ -200,8 +200,8 @@ func claimUses(ctx context.Context, cluster *client.Cluster, namespace string) (
 	return uses, nil
 }
 
-// warnSharedNames warns about volumes with "name:" that another project also uses. Docker would
-// share them, but a claim belongs to one namespace.
+// warnSharedNames warns if a volume sets "name:" and another project uses the same name. Docker
+// would share such a volume, but skein cannot, because a claim belongs to one namespace.
 func warnSharedNames(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, project *compose.Manifest) {
 	var all []StoredClaim
 	for _, claim := range project.Claims {
@@ -215,7 +215,7 @@ func warnSharedNames(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster
 		for _, other := range all {
 			source, namespace := other.Metadata.Annotations[compose.SourceAnnotation], other.Metadata.Namespace
 			if namespace != project.Project && (source == claim.Source || compose.IsVolumeOf(source, namespace, name)) {
-				fmt.Fprintf(s.Stderr, "warning: %s\nhint: to share it, put the services in one project, or use an NFS volume\n",
+				fmt.Fprintf(s.Stderr, "warning: %s\nhint: to share a volume, put the services in one project, or use an NFS volume\n",
 					textutil.Sanitize(fmt.Sprintf("%s: volume %s is not shared with project %s; each project has its own data", claim.At, name, namespace)))
 			}
 		}

@@ -29,12 +29,12 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// indexAnnotation is the claim annotation that holds the fileIndex of its local directory at the
-// last apply.
+// indexAnnotation is the claim annotation that holds the fileIndex of the claim's local directory
+// as of the last apply.
 const indexAnnotation = "compose.skein.dev/file-index"
 
-// Limits of a fileIndex. For a directory larger than maxCompared, dirSum covers only names and
-// sizes.
+// Size limits of a fileIndex. If a directory is larger than maxCompared, dirSum covers only the
+// names and sizes of its files.
 const (
 	maxCompared   = 64 << 20
 	maxIndexBytes = 48 << 10
@@ -45,8 +45,8 @@ type fileIndex map[string]string
 
 var errIndexFull = errors.New("too many files to index")
 
-// buildIndex returns the index of a directory. If that would be too large, it covers only the parts
-// that services mount separately, and complete is false.
+// buildIndex returns the index of a directory. If a full index would be too large, the index covers
+// only the subpaths that services mount separately, and complete is false.
 func buildIndex(dir compose.LocalCopy) (index fileIndex, complete bool, err error) {
 	for _, parts := range [][]string{{"."}, dir.Mounted} {
 		index = fileIndex{}
@@ -118,9 +118,9 @@ type conflictError struct{ name string }
 
 func (e *conflictError) Error() string { return e.name + " has also changed in the volume" }
 
-// syncDir copies the files that the user has edited since the last apply into dir's volume. It
-// copies nothing if a service has changed any of them, because the files may depend on each other,
-// like those of a database. It never deletes files.
+// syncDir copies the files that the user has edited since the last apply into dir's volume. If a
+// service has also changed any of those files, it copies none of them, because the files may depend
+// on each other, as those of a database do. It never deletes files.
 func (v *volumeSetup) syncDir(dir compose.LocalCopy) error {
 	current, err := readDirState(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -157,7 +157,7 @@ func (v *volumeSetup) syncDir(dir compose.LocalCopy) error {
 			return v.c.Context.Err()
 		}
 		if len(deleted) > 0 && current.complete {
-			v.warnDir(dir, "delete them with \"skein exec\"", "no longer has %s, such as %s, which volume %s still contains", filesText(len(deleted)), deleted[0], dir.Claim)
+			v.warnDir(dir, `to delete files from the volume, use "skein exec"`, "is missing %s (such as %s) that volume %s still contains", filesText(len(deleted)), deleted[0], dir.Claim)
 		}
 	}
 	return v.recordDir(dir, current)
@@ -206,23 +206,24 @@ func (v *volumeSetup) warnDir(dir compose.LocalCopy, hint, format string, args .
 	}
 }
 
-// copyHint returns the commands that overwrite a volume with its local directory.
+// copyHint returns a hint with the commands that copy a local directory over its volume.
 func (v *volumeSetup) copyHint(dir compose.LocalCopy) string {
 	if dir.Target == "" || dir.IsFile {
 		return fmt.Sprintf("to replace the volume with the local files: \"skein down && skein volume rm %s\", then \"%s\"", dir.Claim, applyCommand(v.c))
 	}
-	return fmt.Sprintf(`"skein cp %s deploy/%s:%s" copies it into the volume, overwriting files with the same names`, textutil.ShellQuote(DisplayPath(dir.Path)+"/."), dir.App, textutil.ShellQuote(dir.Target))
+	return fmt.Sprintf(`"skein cp %s deploy/%s:%s" copies the directory into the volume, overwriting files with the same names`, textutil.ShellQuote(DisplayPath(dir.Path)+"/."), dir.App, textutil.ShellQuote(dir.Target))
 }
 
-// access is a running container through which a volume's files can be reached.
-type access struct {
+// A volumeAccess is a running container through which the files of a volume can be read and
+// written.
+type volumeAccess struct {
 	pod               *skeinv1.ObjectRef
 	container, target string
 }
 
-// findAccess returns a container that can see the named files of dir's volume. For a directory, it
-// must also be able to write them.
-func (v *volumeSetup) findAccess(dir compose.LocalCopy, names []string) (access, bool) {
+// findAccess returns a container that can read the named files of dir's volume. If dir is a
+// directory, the container must also be able to write them.
+func (v *volumeSetup) findAccess(dir compose.LocalCopy, names []string) (volumeAccess, bool) {
 	for _, pod := range v.pods {
 		mounts := pod.mounts()
 		for _, m := range mounts {
@@ -231,16 +232,16 @@ func (v *volumeSetup) findAccess(dir compose.LocalCopy, names []string) (access,
 					slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(path.Join(m.target, name)+"/", inner.target+"/") })
 			})
 			if m.claim == dir.Claim && pod.runs(m.container) && (dir.IsFile || m.subPath == "" && !m.readOnly && !covered) {
-				return access{pod: pod.ref(), container: m.container, target: m.target}, true
+				return volumeAccess{pod: pod.ref(), container: m.container, target: m.target}, true
 			}
 		}
 	}
-	return access{}, false
+	return volumeAccess{}, false
 }
 
-// startAccess runs "sleep" in a service's image with dir's volume mounted. The caller must delete
-// the Pod, if one is returned.
-func (v *volumeSetup) startAccess(dir compose.LocalCopy) (access, error) {
+// startAccess starts a temporary Pod that mounts dir's volume and runs "sleep" in the service's
+// image. If a Pod is returned, the caller must delete it, even after an error.
+func (v *volumeSetup) startAccess(dir compose.LocalCopy) (volumeAccess, error) {
 	const name = "skein-volume"
 	pod, err := v.createPod("copy", map[string]any{
 		"volumes": []any{map[string]any{"name": name, "persistentVolumeClaim": map[string]any{"claimName": dir.Claim}}},
@@ -251,9 +252,9 @@ func (v *volumeSetup) startAccess(dir compose.LocalCopy) (access, error) {
 		}},
 	})
 	if err != nil {
-		return access{}, err
+		return volumeAccess{}, err
 	}
-	return access{pod: pod.GetObject(), container: name, target: "/" + name}, v.wait.All(v.c.Context, []*skeinv1.Applied{pod}, false)
+	return volumeAccess{pod: pod.GetObject(), container: name, target: "/" + name}, v.wait.All(v.c.Context, []*skeinv1.Applied{pod}, false)
 }
 
 // copyChanges writes the named files into dir's volume, unless a service has changed any of them.
@@ -292,7 +293,7 @@ func (v *volumeSetup) copyChanges(dir compose.LocalCopy, names []string, before,
 	switch {
 	case len(stale) == 0:
 		return nil
-	case dir.IsFile: // a mount point cannot be replaced from inside; the old volume can be undeleted
+	case dir.IsFile: // a mounted file cannot be replaced, so replace the volume; the old one can be undeleted
 		_, err = v.restore(&skeinv1.RestoreVolumeStart{Claim: dir.Claim, Replace: true, WaitMs: -1}, func(a *volumeArchive) error { return a.addTree(dir) })
 	default:
 		err = v.writeFiles(dir, via, stale)
@@ -305,7 +306,7 @@ func (v *volumeSetup) copyChanges(dir compose.LocalCopy, names []string, before,
 
 // sumInVolume returns the checksum of a file in a volume, or "" if there is no container to
 // read it.
-func (v *volumeSetup) sumInVolume(dir compose.LocalCopy, via access, name string) (sum string, err error) {
+func (v *volumeSetup) sumInVolume(dir compose.LocalCopy, via volumeAccess, name string) (sum string, err error) {
 	if via.pod == nil {
 		return "", nil
 	}
@@ -323,7 +324,7 @@ func (v *volumeSetup) sumInVolume(dir compose.LocalCopy, via access, name string
 	return sum, err
 }
 
-func (v *volumeSetup) writeFiles(dir compose.LocalCopy, via access, names []string) error {
+func (v *volumeSetup) writeFiles(dir compose.LocalCopy, via volumeAccess, names []string) error {
 	ctx, cancel := context.WithCancel(v.c.Context)
 	defer cancel()
 	stream, err := v.cluster.CopyIn(ctx)
@@ -377,7 +378,7 @@ func dirSum(dir string) (string, error) {
 	return hex.EncodeToString(hash.Sum(nil)[:12]), err
 }
 
-// eachFile calls f for each regular file under dir, in name order.
+// eachFile calls f for each regular file under dir, in lexical order.
 func eachFile(dir string, f func(localName, rel string, info fs.FileInfo) error) error {
 	return filepath.WalkDir(dir, func(localName string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {

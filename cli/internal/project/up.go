@@ -21,7 +21,7 @@ import (
 )
 
 // launch applies the services of a project in dependency order, as "docker compose up" does. Each
-// service is applied as soon as its own dependencies allow.
+// service is applied as soon as its own dependencies are met.
 type launch struct {
 	session  *cmdutil.Session
 	cluster  *client.Cluster
@@ -30,8 +30,8 @@ type launch struct {
 	wait     *wait.Waiter
 	actions  map[string]string // from a dry run, by Document.Object
 
-	jobs    []compose.Object            // as of before the first change
-	pods    []servicePod                // as of before the first change
+	jobs    []compose.Object            // as they were before this apply
+	pods    []servicePod                // as they were before this apply
 	sent    map[string]bool             // by Document.Object
 	applied map[string]*skeinv1.Applied // by service
 	awaited map[goal]bool
@@ -144,9 +144,9 @@ func (l *launch) run(c *cli.Context, pending []string) error {
 	return nil
 }
 
-// ready returns the pending services whose dependencies are met. Services that share a Pod can form
-// a cycle with another Pod, so if nothing else can progress, only the dependencies of the Pod's
-// first service count.
+// ready returns the pending services whose dependencies are met. When several services share a Pod,
+// their combined dependencies can form a cycle with another Pod. If nothing else can make progress,
+// ready therefore considers only the dependencies of the Pod's first service.
 func (l *launch) ready(pending []string, idle bool) []string { //nolint:revive // idle is a state, not a control flag
 	blocked := func(d compose.Dependency) bool {
 		_, done := l.results[newGoal(d)]
@@ -163,8 +163,9 @@ func (l *launch) ready(pending []string, idle bool) []string { //nolint:revive /
 	return without(func(d compose.Dependency) bool { return blocked(d) && !d.FromSidecar })
 }
 
-// newGoals returns the dependencies of pending services that have been applied and are not awaited
-// yet, and marks them as awaited.
+// newGoals returns the dependencies of pending services that need a new wait, and marks them as
+// awaited. A dependency needs a new wait if its workload has been applied and nothing is waiting
+// for it yet.
 func (l *launch) newGoals(pending []string) []compose.Dependency {
 	var out []compose.Dependency
 	for _, service := range pending {
@@ -178,7 +179,8 @@ func (l *launch) newGoals(pending []string) []compose.Dependency {
 	return out
 }
 
-// record stores a result. It returns the error if a pending service requires the goal.
+// record stores a result. If the result is an error and a pending service requires the goal, record
+// returns that error.
 func (l *launch) record(result goalResult, pending []string) error {
 	l.results[result.goal] = result.err
 	if result.err == nil {
@@ -199,9 +201,9 @@ func (l *launch) record(result goalResult, pending []string) error {
 	return nil
 }
 
-// apply applies the given services and any other objects that are due. A changed Secret or
-// ConfigMap restarts the services that mount it, so it is held back until the first of them is
-// applied.
+// apply applies the given services and any other objects that have not been sent yet. Changing a
+// Secret or ConfigMap restarts the services that mount it, so such a change is held back until the
+// first of those services is applied.
 func (l *launch) apply(c *cli.Context, services, pending []string) error {
 	if len(services) == 0 {
 		return nil
@@ -263,8 +265,9 @@ func (l *launch) workload(service string) (o compose.Object, changed bool) {
 	})
 }
 
-// deleteReplaced deletes the objects that services are about to replace: their other Jobs, so that
-// two versions never run at once, and their exited Pods, which "docker compose up" would restart.
+// deleteReplaced deletes the objects that services are about to replace. It deletes a service's old
+// Jobs, so that two versions never run at once. It also deletes a service's exited Pods, because
+// "docker compose up" would restart them.
 func (l *launch) deleteReplaced(c *cli.Context, services []string) error {
 	var refs []*skeinv1.ObjectRef
 	for _, service := range services {

@@ -54,8 +54,9 @@ func newVolumeSetup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster,
 	return v, v.listVolumes()
 }
 
-// prepareVolumes puts the volumes that services share on one node, copies local files into them,
-// and stops the writers that the manifest replaces. It updates actions for the workloads it deletes.
+// prepareVolumes moves the volumes that services share to one node, and copies local files into
+// them. It then stops the workloads that write to a volume and that the manifest replaces. It
+// updates actions for the workloads that it deletes.
 func prepareVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest, request *skeinv1.ApplyRequest, actions map[string]string) error {
 	warnSharedNames(s, c, cluster, m.Project)
 	v, err := newVolumeSetup(s, c, cluster, m, request)
@@ -81,7 +82,7 @@ func prepareRunVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Clust
 	})
 }
 
-// prepareGroups prepares the volume groups that have a needed claim.
+// prepareGroups prepares each volume group that contains a claim for which needed returns true.
 func (v *volumeSetup) prepareGroups(needed func(claim string) bool) error {
 	groups := v.m.Project.VolumeGroups(func(claim string) bool { return v.volumes[claim] != nil && v.volumes[claim].GetNode() == "" })
 	groups = slices.DeleteFunc(groups, func(g compose.VolumeGroup) bool { return !slices.ContainsFunc(g.Claims, needed) })
@@ -150,8 +151,8 @@ func (v *volumeSetup) prepareGroup(group *compose.VolumeGroup) error {
 	return nil
 }
 
-// applyClaims applies the namespace and the claims, so that their sources are recorded before they
-// get data.
+// applyClaims applies the namespace and the claims, so that the source of each claim is recorded
+// before data is copied into it.
 func (v *volumeSetup) applyClaims() error {
 	if v.claimed {
 		return nil
@@ -181,8 +182,9 @@ func (v *volumeSetup) applyClaims() error {
 	return nil
 }
 
-// colocate moves the existing volumes of a group to one node: the one that the file names, or else
-// the one with the most data. It returns that node, or "" if any node is acceptable.
+// colocate moves the existing volumes of a group to one node. That is the node that the Compose
+// file names, or else the node with the most data. It returns that node, or "" if any node is
+// acceptable.
 func (v *volumeSetup) colocate(group *compose.VolumeGroup) (string, error) {
 	used := map[string]int64{}
 	for _, claim := range group.Claims {
@@ -213,7 +215,7 @@ func (v *volumeSetup) colocate(group *compose.VolumeGroup) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if err := v.listVolumes(); err != nil { // its consistency group has moved with it
+		if err := v.listVolumes(); err != nil { // the other volumes of its consistency group have moved too
 			return "", err
 		}
 	}
@@ -226,9 +228,10 @@ const (
 	placementPoll    = 100 * time.Millisecond
 )
 
-// bind makes the scheduler bind claims on a node that fits all Pods of a group, and returns the
-// node. It uses a placeholder Pod that has all their constraints and never starts. If no node fits,
-// the claims stay unbound, and the services' own Pods report why.
+// bind makes the scheduler bind claims on a node that can run all Pods of a group, and returns that
+// node. To do so, it creates a placeholder Pod that combines the constraints of those Pods and
+// never starts. If no node fits, the claims stay unbound, and the Pods of the services later report
+// the reason.
 func (v *volumeSetup) bind(group *compose.VolumeGroup, claims []string, node string) (string, error) {
 	if err := v.applyClaims(); err != nil {
 		return "", err
@@ -263,7 +266,8 @@ func placeholderSpec(group *compose.VolumeGroup, claims []string, node string) m
 		list, _ := spec["containers"].([]any)
 		for _, own := range list {
 			container := map[string]any{"name": fmt.Sprint("c", len(containers)), "image": "skein.invalid/placeholder", "imagePullPolicy": "Never"}
-			// If the node is known, the services may run there already and would count twice.
+			// If the node is known, the services may already run there, and their resource requests
+			// would be counted twice.
 			if resources := output.Field(own, "resources"); resources != nil && node == "" {
 				container["resources"] = resources
 			}
@@ -303,11 +307,13 @@ func (v *volumeSetup) createPod(purpose string, spec map[string]any) (*skeinv1.A
 }
 
 // stopReplacedWriters deletes the workloads that write to a volume and that this apply would delete
-// later: orphans with --prune, and workloads of a service that has changed kind. It waits for their
-// Pods to be deleted, and for those that an earlier "down" left terminating.
+// later. These are orphans, with --prune, and the old workloads of services whose kind has changed.
+// It waits until their Pods are gone, and also waits for Pods that an earlier "down" left
+// terminating.
 //
-// It also deletes a workload that hands a volume over to another service; the apply then recreates
-// it. An update would overlap with the new writer, and so would a rollback of that update.
+// It also deletes a workload whose volume is taken over by another service. The apply then
+// recreates that workload. Updating it in place would let its old Pods write to the volume at the
+// same time as the new service, and so would a rollback of that update.
 func (v *volumeSetup) stopReplacedWriters(actions map[string]string) error {
 	project := v.m.Project
 	handsOver, err := handovers(v.pods, project.Objects)
@@ -346,7 +352,7 @@ func (v *volumeSetup) stopReplacedWriters(actions map[string]string) error {
 		for _, deleted := range resp.GetDeleted() {
 			action := "pruned"
 			if actions[resource.FormatRef(deleted.GetObject())] == "created" {
-				action = "deleted to hand over a volume"
+				action = "deleted so that another service can take over its volume"
 			}
 			v.PrintResult(v.c, deleted.GetObject(), action)
 		}

@@ -26,7 +26,7 @@ func TrimKind(line string) string {
 	return name
 }
 
-// Find expands references without a name to the objects that the selector flags match.
+// Find replaces each reference that has no name with the objects that match the selector flags.
 func Find(cluster *client.Cluster, c *cli.Context, refs []*skeinv1.ObjectRef) ([]*skeinv1.ObjectRef, error) {
 	var found []*skeinv1.ObjectRef
 	for _, ref := range refs {
@@ -114,8 +114,8 @@ func NamedRefs(cluster *client.Cluster, c *cli.Context, args []string) ([]*skein
 	return refs, nil
 }
 
-// MissingNameError returns the error for a kind without a name. word may instead be a name without
-// its kind.
+// MissingNameError returns the error for an argument that is not of the form KIND/NAME. word may be
+// a kind without a name, or a name without a kind.
 func MissingNameError(cluster *client.Cluster, c *cli.Context, word string) *clierr.Failure {
 	hint := "usage: " + clierr.UsageLine(c.Command)
 	if len(LookupKind(word).Names) == 1 {
@@ -124,7 +124,8 @@ func MissingNameError(cluster *client.Cluster, c *cli.Context, word string) *cli
 	return clierr.Usage(hint, "%q: expected KIND/NAME", word)
 }
 
-// suggestKind returns a hint that names an object called name, searching the most common kinds.
+// suggestKind searches the most common kinds for an object called name, and returns a hint with its
+// KIND/NAME.
 func suggestKind(ctx context.Context, cluster *client.Cluster, name string) string {
 	for _, kind := range []string{"deploy", "sts", "ds", "cronjob", "job", "pod", "svc", "pvc", "node"} {
 		err := Lookup(ctx, cluster, &skeinv1.ObjectRef{Kind: kind, Namespace: cluster.Namespace, Name: name})

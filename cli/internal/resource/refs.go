@@ -85,7 +85,7 @@ func LookupKind(word string) Kind {
 // autoscalers.
 var allKinds = []string{"pods", "services", "deployments", "statefulsets", "daemonsets", "replicasets", "replicationcontrollers", "jobs", "cronjobs", "revisions", "horizontalpodautoscalers"}
 
-// NewerKinds lists the members of allKinds that the first release does not support.
+// NewerKinds lists the members of allKinds that release 0.1.0 does not support.
 var NewerKinds = []string{"statefulsets", "horizontalpodautoscalers", "jobs", "daemonsets", "replicasets", "replicationcontrollers", "cronjobs"}
 
 // IsUnknownKind reports whether err only means that the leader's version does not support one of
@@ -112,9 +112,9 @@ func splitKinds(arg string) ([]string, error) {
 	return words, nil
 }
 
-// ParseRefs parses "KIND NAME…" or "KIND/NAME…". In the first form, KIND may be a list. Without
-// names it returns nameless references, which stand for all objects of a kind. An image's name is
-// its reference, which may contain slashes.
+// ParseRefs parses "KIND NAME…" or "KIND/NAME…". In the first form, KIND may be a comma-separated
+// list. If no names are given, it returns references without a name, each of which stands for all
+// objects of a kind. The name of an image is its reference, so it may contain slashes.
 func ParseRefs(args []string, namespace string) ([]*skeinv1.ObjectRef, error) {
 	if len(args) == 0 {
 		return nil, nil
@@ -164,7 +164,7 @@ func PodRef(ctx context.Context, cluster *client.Cluster, namespace, arg string)
 			return other
 		}
 	}
-	// The Job of a one-shot service has the version in its name.
+	// The name of a one-shot service's Job has a version suffix, so look it up by label.
 	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "jobs", Namespace: namespace, LabelSelector: compose.Component + "=" + compose.Once + ",app=" + name})
 	if err == nil && len(resp.GetTable().GetRows()) == 1 {
 		_, job, _ := strings.Cut(resp.GetTable().GetRows()[0].GetKey(), "/")

@@ -22,15 +22,17 @@ import (
 const (
 	minPoll = 25 * time.Millisecond
 	maxPoll = 500 * time.Millisecond
-	// briefLookup limits the DNS lookups and connections that only produce advice.
+	// briefLookup is the timeout for DNS lookups and connections whose results are only used for
+	// hints.
 	briefLookup = time.Second
-	// briefWait limits the wait for an order that is likely to fail because of DNS. The CA may see
-	// other records than this computer, so the order still gets a chance. It also limits Announce.
+	// briefWait limits the wait for a certificate order that is likely to fail because of DNS. The
+	// order still gets some time, because the CA may see different DNS records than this computer
+	// does. briefWait also limits the wait in Announce.
 	briefWait = 5 * time.Second
 )
 
-// poll checks sites until none has a pending check, or until the deadline that limit returns for
-// that check. It returns the last response.
+// poll checks sites repeatedly until no check is pending. limit returns how long to wait for a
+// given pending check. poll returns the last response.
 func poll(ctx context.Context, w *wait.Waiter, req *skeinv1.CheckSitesRequest,
 	limit func(*skeinv1.CheckSitesResponse, *skeinv1.SiteReport, *skeinv1.SiteCheck) time.Duration,
 ) (*skeinv1.CheckSitesResponse, error) {
@@ -60,8 +62,9 @@ func poll(ctx context.Context, w *wait.Waiter, req *skeinv1.CheckSitesRequest,
 	}
 }
 
-// Await waits until the routers serve some hosts of an Ingress, and writes their URLs to out. A
-// certificate that is missing because the name does not lead to the cluster yet is not an error.
+// Await waits until the routers serve the given hosts of an Ingress, and writes their URLs to out.
+// A missing certificate is not an error if the cause is that the name does not point to the cluster
+// yet.
 func Await(ctx context.Context, w *wait.Waiter, out io.Writer, ref *skeinv1.ObjectRef, hosts []string) error {
 	return newProber().await(ctx, w, out, &skeinv1.CheckSitesRequest{Ingresses: []*skeinv1.ObjectRef{ref}, Hosts: hosts})
 }
@@ -114,7 +117,7 @@ func (p *prober) await(ctx context.Context, w *wait.Waiter, out io.Writer, req *
 	for _, report := range resp.GetSites() {
 		if resolve := resolved[report.GetHost()]; resolve != nil && worst(report.GetChecks()).GetResult() < pending {
 			r := resolution{cluster: resp}
-			forwarded[report.GetHost()] = slices.DeleteFunc(r.strays(resolve().local), func(addr netip.Addr) bool {
+			forwarded[report.GetHost()] = slices.DeleteFunc(r.unknownAddrs(resolve().local), func(addr netip.Addr) bool {
 				return !p.presentsCertificate(probes, report, addr)
 			})
 		}
@@ -140,7 +143,7 @@ func (p *prober) await(ctx context.Context, w *wait.Waiter, out io.Writer, req *
 			}
 		}
 		if deferred {
-			s.Warn([]string{fmt.Sprintf(`%[1]s has no certificate yet; it is ordered automatically once the name leads to the `+
+			s.Warn([]string{fmt.Sprintf(`%[1]s has no certificate yet; one is ordered automatically once the name points to the `+
 				`cluster, and "skein explain %[2]s" shows the progress`, report.GetHost(), textutil.ShellQuote(url))})
 		}
 	}
@@ -166,7 +169,8 @@ func failure(report *skeinv1.SiteReport, cause *skeinv1.SiteCheck) error {
 const maxAnnounced = 20
 
 // Announce prints the URLs of the Ingresses among objects, after a brief wait for the routers. It
-// does not wait for certificates from a public CA, and never fails: the objects are already stored.
+// does not wait for certificates from a public CA. It never fails, because the objects are already
+// stored.
 func Announce(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) {
 	var refs []*skeinv1.ObjectRef
 	for _, applied := range objects {

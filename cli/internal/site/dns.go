@@ -12,7 +12,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// lookup resolves a name as a browser on this computer would. A name without records is no error.
+// lookup resolves a name as a browser on this computer would. A name without records is not an
+// error.
 func lookup(ctx context.Context, host string) ([]netip.Addr, error) {
 	if strings.HasSuffix("."+host, ".localhost") { // RFC 6761; Go's resolver would ask the DNS server
 		return []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})}, nil
@@ -25,7 +26,7 @@ func lookup(ctx context.Context, host string) ([]netip.Addr, error) {
 		if dnsErr.IsTimeout {
 			return nil, errors.New("the DNS server did not respond in time")
 		}
-		return nil, errors.New(dnsErr.Err) // the rest repeats the name
+		return nil, errors.New(dnsErr.Err) // the full error would repeat the name
 	}
 	for i := range addrs {
 		addrs[i] = addrs[i].Unmap()
@@ -48,14 +49,14 @@ func (r *resolution) serves(addr netip.Addr) bool {
 	return slices.Contains(r.cluster.GetAddresses(), addr.String())
 }
 
-// strays returns those of addrs that are not known to lead to the router.
-func (r *resolution) strays(addrs []netip.Addr) []netip.Addr {
+// unknownAddrs returns the addresses in addrs that are not known to reach the router.
+func (r *resolution) unknownAddrs(addrs []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return r.serves(a) || slices.Contains(r.forwarded, a) })
 }
 
-// check reports whether the host leads to the router.
+// check returns the DNS check, which shows whether the host name points to the router.
 func (r *resolution) check() *skeinv1.SiteCheck {
-	remote, strays := parseAddrs(r.report.GetResolved()), r.strays(r.local)
+	remote, unknown := parseAddrs(r.report.GetResolved()), r.unknownAddrs(r.local)
 	var check *skeinv1.SiteCheck
 	switch {
 	case len(r.local) == 0 && len(remote) > 0:
@@ -64,15 +65,15 @@ func (r *resolution) check() *skeinv1.SiteCheck {
 		check = newCheck("dns", problem, "the name could not be resolved (%s)", r.err)
 	case len(r.local) == 0:
 		check = newCheck("dns", problem, "the name does not resolve")
-	case len(strays) == len(r.local):
-		check = newCheck("dns", problem, "the name resolves to %s", r.describe(strays))
-	case len(strays) > 0 && !slices.ContainsFunc(strays, netip.Addr.Is4):
-		check = newCheck("dns", warning, "the name has an AAAA record for %s, which is not a known address of your nodes", formatAddrs(strays))
+	case len(unknown) == len(r.local):
+		check = newCheck("dns", problem, "the name resolves to %s", r.describe(unknown))
+	case len(unknown) > 0 && !slices.ContainsFunc(unknown, netip.Addr.Is4):
+		check = newCheck("dns", warning, "the name has an AAAA record for %s, which is not a known address of your nodes", formatAddrs(unknown))
 		check.Details = []string{"Browsers and certificate authorities prefer IPv6, so a stale record breaks the site for them."}
 		check.Hint = "delete the AAAA record, unless it is a node's address and ports 80 and 443 are open for IPv6"
-	case len(strays) > 0:
-		check = newCheck("dns", warning, "the name also resolves to %s", r.describe(strays))
-		check.Hint = "delete the DNS records for " + formatAddrs(strays) + ", unless they lead to the cluster"
+	case len(unknown) > 0:
+		check = newCheck("dns", warning, "the name also resolves to %s", r.describe(unknown))
+		check.Hint = "delete the DNS records for " + formatAddrs(unknown) + ", unless those addresses forward to the cluster"
 	case slices.ContainsFunc(r.local, func(a netip.Addr) bool { return !r.serves(a) }):
 		check = newCheck("dns", ok, "the name resolves to %s, where the cluster's certificate is presented", formatAddrs(r.local))
 	default:
@@ -80,36 +81,36 @@ func (r *resolution) check() *skeinv1.SiteCheck {
 	}
 	if check.GetResult() == problem {
 		check.Hint = r.recordHint()
-		if slices.ContainsFunc(strays, func(a netip.Addr) bool { return r.cluster.GetNodeAddresses()[a.String()] == "" }) {
+		if slices.ContainsFunc(unknown, func(a netip.Addr) bool { return r.cluster.GetNodeAddresses()[a.String()] == "" }) {
 			check.Details = []string{"This is correct only if a CDN, a load balancer or a NAT gateway at that address forwards " +
 				"ports 80 and 443 to the cluster."}
 		}
 	}
 	if len(remote) > 0 && !slices.Equal(remote, r.local) {
-		check.Details = append(check.Details, "In the cluster, it resolves to "+formatAddrs(remote)+
+		check.Details = append(check.Details, "In the cluster, the name resolves to "+formatAddrs(remote)+
 			". The cause may be a hosts file, split DNS or a cached record.")
-		if len(r.strays(remote)) == len(remote) && r.report.GetAcme() {
+		if len(r.unknownAddrs(remote)) == len(remote) && r.report.GetAcme() {
 			check.Result = max(check.GetResult(), warning)
 		}
 	}
 	return check
 }
 
-// describe lists addresses at which the router does not answer.
-func (r *resolution) describe(strays []netip.Addr) string {
-	node := r.cluster.GetNodeAddresses()[strays[0].String()]
+// describe formats addresses that do not reach the router, and adds whether they belong to nodes.
+func (r *resolution) describe(unknown []netip.Addr) string {
+	node := r.cluster.GetNodeAddresses()[unknown[0].String()]
 	switch {
-	case len(strays) == 1 && node != "":
-		return fmt.Sprintf("%s, but the router does not answer at this address of node %s", strays[0], node)
-	case slices.ContainsFunc(strays, func(a netip.Addr) bool { return r.cluster.GetNodeAddresses()[a.String()] != "" }):
-		return formatAddrs(strays) + ", where the router does not answer"
-	case len(strays) == 1:
-		return strays[0].String() + ", which is not one of your nodes"
+	case len(unknown) == 1 && node != "":
+		return fmt.Sprintf("%s, an address of node %s on which the router does not listen", unknown[0], node)
+	case slices.ContainsFunc(unknown, func(a netip.Addr) bool { return r.cluster.GetNodeAddresses()[a.String()] != "" }):
+		return formatAddrs(unknown) + ", where the router does not listen"
+	case len(unknown) == 1:
+		return unknown[0].String() + ", which is not one of your nodes"
 	}
-	return formatAddrs(strays) + ", which are not your nodes"
+	return formatAddrs(unknown) + ", which are not your nodes"
 }
 
-// recordHint describes the DNS records that lead to the router.
+// recordHint returns a hint with the DNS records that would point the host name to the router.
 func (r *resolution) recordHint() string {
 	host, addrs := r.report.GetHost(), parseAddrs(r.cluster.GetAddresses())
 	switch {
@@ -123,7 +124,7 @@ func (r *resolution) recordHint() string {
 		hint = fmt.Sprintf("create DNS A records for %s with the addresses %s", host, formatAddrs(addrs))
 	}
 	if r.report.GetAcme() && addrs[0].IsPrivate() {
-		hint += "; a certificate authority cannot reach private addresses, so use the public ones that lead to them"
+		hint += "; a certificate authority cannot reach private addresses, so use the public addresses that forward to them"
 	}
 	return hint
 }

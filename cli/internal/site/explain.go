@@ -14,8 +14,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// An Explanation describes why a URL, or the hosts of an Ingress, do or do not work. Its JSON
-// fields extend those of other explanations.
+// An Explanation describes why a URL or the hosts of an Ingress do or do not work. Its JSON fields
+// are a superset of those of other explanations.
 type Explanation struct {
 	Object   string    `json:"object"`
 	State    string    `json:"state"`
@@ -37,7 +37,8 @@ type Finding struct {
 	Hint   string    `json:"hint,omitempty"`
 }
 
-// Explain checks the URL or the Ingress in req. object is its name in the explanation.
+// Explain checks the URL or the Ingress in req. object is the name that the explanation uses for
+// it.
 func Explain(ctx context.Context, s *cmdutil.Session, object string, req *skeinv1.CheckSitesRequest) (*Explanation, error) {
 	req.Thorough = true
 	resp, err := checkSites(ctx, s, req)
@@ -46,14 +47,15 @@ func Explain(ctx context.Context, s *cmdutil.Session, object string, req *skeinv
 	}
 	s.WarnStale(resp.GetAgeMs(), resp.GetNote())
 	e := newProber().explain(ctx, resp, s.Now(), sync.OnceValue(func() *skeinv1.CheckSitesResponse {
-		again, _ := checkSites(ctx, s, req) // it only adds a detail
+		again, _ := checkSites(ctx, s, req) // on error, the explanation only lacks a detail
 		return again
 	}))
 	e.Object = object
 	return e, ctx.Err()
 }
 
-// explain completes the cluster's reports. recheck returns them as of after a request.
+// explain combines the cluster's reports with checks from this computer. recheck fetches the
+// reports again, and is called after a test request has failed.
 func (p *prober) explain(ctx context.Context, resp *skeinv1.CheckSitesResponse, now time.Time, recheck func() *skeinv1.CheckSitesResponse) *Explanation {
 	checks := make([][]*skeinv1.SiteCheck, len(resp.GetSites()))
 	var wg sync.WaitGroup
@@ -87,8 +89,9 @@ func (p *prober) explain(ctx context.Context, resp *skeinv1.CheckSitesResponse, 
 	return e
 }
 
-// withTraffic updates what the routers have observed, which explains a request that failed although
-// the configuration is correct. The request is the last of checks.
+// withTraffic adds to checks the errors and redirects that the routers have recently observed. They
+// explain why a test request failed although the configuration is correct. The test request must be
+// the last item of checks.
 func withTraffic(checks []*skeinv1.SiteCheck, url string, resp *skeinv1.CheckSitesResponse) []*skeinv1.SiteCheck {
 	for _, report := range resp.GetSites() {
 		for _, check := range report.GetChecks() {
@@ -102,7 +105,8 @@ func withTraffic(checks []*skeinv1.SiteCheck, url string, resp *skeinv1.CheckSit
 	return checks
 }
 
-// summarize is like state, but does not let a DNS problem hide one in the cluster.
+// summarize is like state, but if the worst check is about DNS, it also mentions a problem in the
+// cluster.
 func summarize(url string, checks []*skeinv1.SiteCheck) string {
 	cause := worst(checks)
 	text := state(url, cause)

@@ -26,7 +26,7 @@ const (
 	lookupTimeout  = 3 * time.Second
 	dialTimeout    = 3 * time.Second
 	requestTimeout = 10 * time.Second
-	maxProbed      = 8 // addresses for each name
+	maxProbed      = 8 // maximum number of addresses probed per name
 	maxRedirects   = 8
 )
 
@@ -34,14 +34,14 @@ const (
 type prober struct {
 	lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 	dial   func(ctx context.Context, network, address string) (net.Conn, error)
-	roots  *x509.CertPool // nil for the system's
+	roots  *x509.CertPool // nil means the system's root CAs
 }
 
 func newProber() *prober {
 	return &prober{lookup: lookup, dial: (&net.Dialer{Timeout: dialTimeout}).DialContext}
 }
 
-// complete returns the cluster's checks of a site together with this computer's.
+// complete returns the cluster's checks of a site together with the checks made from this computer.
 func (p *prober) complete(ctx context.Context, cluster *skeinv1.CheckSitesResponse, report *skeinv1.SiteReport) []*skeinv1.SiteCheck {
 	u, err := url.Parse(report.GetUrl())
 	if _, literal := netip.ParseAddr(report.GetHost()); err != nil || !isName(report.GetHost()) && literal != nil {
@@ -83,8 +83,9 @@ func portOf(u *url.URL) string {
 	return cmp.Or(u.Port(), "80")
 }
 
-// connect returns the addresses of a host that accept connections, and a check for each of the
-// others that should. It also finds the addresses that forward to the cluster.
+// connect returns the addresses of a host that accept connections. It also returns a failed check
+// for each address that should accept connections but does not, and records in r which addresses
+// forward to the cluster.
 func (p *prober) connect(ctx context.Context, r *resolution, port string) (open []netip.Addr, closed []*skeinv1.SiteCheck) {
 	addrs := r.local[:min(len(r.local), maxProbed)]
 	errs, forwards := make([]error, len(addrs)), make([]bool, len(addrs))
@@ -108,7 +109,7 @@ func (p *prober) connect(ctx context.Context, r *resolution, port string) (open 
 		}
 	}
 	for i, addr := range addrs {
-		if errs[i] == nil || len(open) > 0 && !r.serves(addr) { // the DNS check reports those
+		if errs[i] == nil || len(open) > 0 && !r.serves(addr) { // the DNS check reports addresses outside the cluster
 			continue
 		}
 		check := newCheck("ports", problem, "this computer cannot connect to port %s of %s: %s", port, addr, reason(errs[i]))
@@ -123,7 +124,8 @@ func (p *prober) connect(ctx context.Context, r *resolution, port string) (open 
 	return open, closed
 }
 
-// presentsCertificate reports whether addr answers with the certificate that the routers present.
+// presentsCertificate reports whether the server at addr presents the same certificate as the
+// routers.
 func (p *prober) presentsCertificate(ctx context.Context, report *skeinv1.SiteReport, addr netip.Addr) bool {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -143,8 +145,8 @@ func isExpected(report *skeinv1.SiteReport, cert *x509.Certificate) bool {
 
 var errRedirectLoop = errors.New("too many redirects")
 
-// request sends a GET request to addr, and follows redirects within the host. It sends no
-// credentials, so it can continue past an untrusted certificate.
+// request sends a GET request to addr, and follows redirects to the same host. It sends no
+// credentials, so it is safe to continue despite an untrusted certificate.
 func (p *prober) request(ctx context.Context, report *skeinv1.SiteReport, u *url.URL, addr netip.Addr) *skeinv1.SiteCheck {
 	jar, _ := cookiejar.New(nil) // never fails; some applications redirect until a cookie is set
 	client := &http.Client{
@@ -177,7 +179,7 @@ func (p *prober) request(ctx context.Context, report *skeinv1.SiteReport, u *url
 		check := newCheck("request", problem, "the request to %s is redirected in a loop", addr)
 		check.Details = []string{
 			"The last redirect was to " + resp.Header.Get("Location") + ".",
-			"A proxy in front of the cluster or the application may be treating HTTPS requests as plain HTTP.",
+			"The application, or a proxy in front of the cluster, may be treating HTTPS requests as plain HTTP.",
 		}
 		check.Hint = `list the proxy's addresses with "skein router set --trusted-proxies CIDR", and make the application use X-Forwarded-Proto`
 		return check
@@ -198,7 +200,7 @@ func (p *prober) request(ctx context.Context, report *skeinv1.SiteReport, u *url
 		check.Details = append(check.Details, "The request was redirected to "+resp.Request.URL.String()+".")
 	}
 	if next, err := resp.Location(); err == nil {
-		check.Details = append(check.Details, "It redirects to "+next.String()+".")
+		check.Details = append(check.Details, "The response redirects to "+next.String()+".")
 	}
 	if resp.TLS != nil {
 		p.checkTrust(check, report, resp.TLS.PeerCertificates)
@@ -206,7 +208,8 @@ func (p *prober) request(ctx context.Context, report *skeinv1.SiteReport, u *url
 	return check
 }
 
-// checkTrust adds to check why this computer does not trust a certificate chain.
+// checkTrust verifies a certificate chain. If this computer does not trust the chain, it adds the
+// reason to check.
 func (p *prober) checkTrust(check *skeinv1.SiteCheck, report *skeinv1.SiteReport, chain []*x509.Certificate) {
 	options := x509.VerifyOptions{DNSName: report.GetHost(), Roots: p.roots, Intermediates: x509.NewCertPool()}
 	for _, cert := range chain[1:] {

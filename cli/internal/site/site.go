@@ -1,6 +1,6 @@
-// Package site waits for the hosts of Ingresses and explains why a URL does or does not work. The
-// cluster checks its own configuration; this package adds DNS and connections as this computer
-// sees them.
+// Package site waits until the hosts of an Ingress are served, and explains why a URL does or does
+// not work. The cluster checks its own configuration. This package adds DNS and connection checks
+// from the user's computer.
 package site
 
 import (
@@ -31,8 +31,8 @@ func Require(ctx context.Context, cluster *client.Cluster) error {
 	return Unsupported(err)
 }
 
-// Unsupported replaces the error of a call that an older cluster does not implement. It returns
-// other errors unchanged.
+// Unsupported returns a message that suggests an upgrade if err means that the cluster does not
+// implement the call. It returns other errors unchanged.
 func Unsupported(err error) error {
 	if connect.CodeOf(err) == connect.CodeUnimplemented {
 		return clierr.Failed(`upgrade all nodes; "skein version" shows the current version`,
@@ -41,7 +41,8 @@ func Unsupported(err error) error {
 	return err
 }
 
-// checkSites calls CheckSites. A lab's nodes are only reachable through the host's loopback address.
+// checkSites calls CheckSites. In a lab, it replaces the routers' addresses with the loopback
+// address, because the host can reach the lab's nodes only through that address.
 func checkSites(ctx context.Context, s *cmdutil.Session, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
 	resp, err := s.Cluster.CheckSites(ctx, req)
 	if err == nil && s.InLab() && len(resp.GetAddresses()) > 0 {

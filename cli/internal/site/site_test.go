@@ -24,7 +24,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// The name in the certificate of httptest, and addresses in a network that the tests simulate.
+// The host name in httptest's certificate, and the addresses of a simulated network.
 const (
 	testHost = "example.com"
 	node1    = "192.0.2.1"
@@ -78,11 +78,11 @@ func TestExplain(t *testing.T) {
 		{name: "elsewhere", addrs: stranger, result: "problem", want: []string{"does not work: the name resolves to 203.0.113.9, which is not one of your nodes."}},
 		{name: "NAT", addrs: gateway, result: "ok", want: []string{"where the cluster's certificate is presented"}},
 		{name: "stale AAAA", addrs: node1 + " 2001:db8::1", result: "warning", want: []string{"AAAA record for 2001:db8::1"}},
-		{name: "excluded node", addrs: node3, result: "problem", want: []string{"does not answer at this address of node n3"}},
+		{name: "excluded node", addrs: node3, result: "problem", want: []string{"192.0.2.3, an address of node n3 on which the router does not listen"}},
 		{name: "firewall", addrs: node2, result: "problem", want: []string{"port 443 of 192.0.2.2: timed out", "firewalls"}},
 		{name: "one firewall", addrs: node1 + " " + node2, result: "warning", want: []string{"port 443 of 192.0.2.2: timed out"}},
 		{name: "loop", addrs: node1, path: "/loop", result: "problem", want: []string{"redirected in a loop"}},
-		{name: "other host", addrs: node1, path: "/away", result: "ok", want: []string{"It redirects to https://other.test/."}},
+		{name: "other host", addrs: node1, path: "/away", result: "ok", want: []string{"The response redirects to https://other.test/."}},
 		{name: "backend", addrs: node1, path: "/down", result: "problem", want: []string{"does not work: refused.", "502 Bad Gateway"}},
 		{
 			name: "other server", addrs: gateway, change: func(r *skeinv1.SiteReport) { r.CertificateSha256 = []byte("other") },
@@ -94,7 +94,7 @@ func TestExplain(t *testing.T) {
 		},
 		{
 			name: "hosts file", addrs: node1, change: func(r *skeinv1.SiteReport) { r.Acme, r.Resolved = true, []string{stranger} },
-			result: "warning", want: []string{"In the cluster, it resolves to 203.0.113.9."},
+			result: "warning", want: []string{"In the cluster, the name resolves to 203.0.113.9."},
 		},
 		{
 			name: "cause in the cluster", addrs: node1, path: "/down", result: "problem", want: []string{`does not work: no Pods\x1b[2J.`},
@@ -121,14 +121,15 @@ func TestExplain(t *testing.T) {
 	}
 }
 
-// ordering is a cluster whose certificate is pending for some time, and then has a final result.
-type ordering struct {
+// orderingCluster is a fake cluster whose certificate order is pending until a given time, and then
+// has a final result.
+type orderingCluster struct {
 	skeinv1connect.ExplainServiceClient
 	until time.Time
 	final skeinv1.SiteCheck_Result
 }
 
-func (o ordering) CheckSites(context.Context, *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
+func (o orderingCluster) CheckSites(context.Context, *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
 	check := newCheck("certificate", o.final, "the order ended")
 	if time.Now().Before(o.until) {
 		check = newCheck("certificate", pending, "the certificate is being ordered")
@@ -160,14 +161,14 @@ func TestAwait(t *testing.T) {
 				start := time.Now()
 				s := &cmdutil.Session{
 					Stderr: &stderr, Now: time.Now,
-					Cluster: &client.Cluster{ExplainServiceClient: ordering{until: start.Add(tt.order), final: tt.final}},
+					Cluster: &client.Cluster{ExplainServiceClient: orderingCluster{until: start.Add(tt.order), final: tt.final}},
 				}
 				w := &wait.Waiter{Session: s, Timeout: time.Minute, Progress: output.NewProgress(&stderr, false, nil)}
 				p := &prober{lookup: resolvesTo(tt.addrs), dial: func(context.Context, string, string) (net.Conn, error) { return nil, errors.ErrUnsupported }}
 				req := &skeinv1.CheckSitesRequest{Ingresses: []*skeinv1.ObjectRef{{Kind: "ingress", Name: "web"}}, Hosts: []string{testHost}}
 				code := s.Report(t.Context(), p.await(t.Context(), w, &stdout, req))
 				if took := time.Since(start); took < tt.took || took > tt.took+maxPoll {
-					t.Errorf("took %v, want %v", took, tt.took)
+					t.Errorf("await took %v, want %v", took, tt.took)
 				}
 				if code != tt.code || !strings.Contains(stderr.String(), tt.stderr) || (stdout.String() == "https://example.com\n") != (code == 0) {
 					t.Errorf("exit code %d, want %d and %q; output:\n%s%s", code, tt.code, tt.stderr, &stdout, &stderr)

@@ -1,6 +1,6 @@
 package spec
 
-// The parts of a Deployment that run sets, in conventional manifest order.
+// The fields of a Deployment that "skein run" sets, in conventional manifest order.
 type (
 	Meta struct {
 		Name      string            `json:"name,omitempty"`

@@ -8,8 +8,8 @@ import (
 // AnnotationTLS on an Ingress selects the issuer of its automatic certificates.
 const AnnotationTLS = "skein.dev/tls"
 
-// An Ingress, in conventional manifest order. The spec is complete, so that a stored one can be
-// modified and written back.
+// The fields of an Ingress, in conventional manifest order. All fields of the spec are included, so
+// that a stored Ingress can be modified and written back.
 type (
 	Ingress struct {
 		APIVersion string      `json:"apiVersion"`
@@ -93,7 +93,8 @@ func (s *IngressSpec) SetPath(host string, path IngressPath) {
 	last.HTTP.Paths = append(last.HTTP.Paths, path)
 }
 
-// AddTLS adds a host to the tls entry for a Secret. An empty host only adds the entry.
+// AddTLS adds a host to the tls entry for a Secret, creating the entry if necessary. If host is
+// empty, it only creates the entry.
 func (s *IngressSpec) AddTLS(host, secret string) {
 	i := slices.IndexFunc(s.TLS, func(entry IngressTLS) bool { return entry.SecretName == secret })
 	if i < 0 {

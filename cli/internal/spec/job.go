@@ -40,8 +40,8 @@ type JobSpec struct {
 	} `json:"template"`
 }
 
-// NewJob returns the manifest of a Job named after its only container. A nil retries uses the
-// default backoff limit.
+// NewJob returns the manifest of a Job named after its only container. If retries is nil, the Job
+// uses the default backoff limit.
 func NewJob(c *cli.Context, main Container, mounted []PodVolume, labels map[string]string, retries *int) ([]byte, error) {
 	job := Job{APIVersion: "batch/v1", Kind: "Job", Metadata: Meta{Name: main.Name, Namespace: c.String("namespace"), Labels: labels}}
 	job.Spec.BackoffLimit = retries

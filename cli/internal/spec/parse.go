@@ -16,8 +16,8 @@ import (
 // InvalidNameChars matches runs of characters other than lowercase letters and digits.
 var InvalidNameChars = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`[^a-z0-9]+`) })
 
-// PublishCommand returns " && " and the command that is equivalent to Docker's -p
-// [ADDRESS:][PORT:]PORT for a Deployment.
+// PublishCommand returns the equivalent of Docker's -p [ADDRESS:][PORT:]PORT for a Deployment. The
+// command starts with " && ", so that it can be appended to another command.
 func PublishCommand(name, published string) string {
 	parts := strings.Split(published, ":")
 	containerPort, _, _ := strings.Cut(parts[len(parts)-1], "/")
@@ -74,7 +74,8 @@ func ParseEnv(texts []string) ([]EnvVar, error) {
 	return variables, nil
 }
 
-// CheckUTF8 rejects a variable that JSON would silently alter.
+// CheckUTF8 rejects an environment variable that is not valid UTF-8, because JSON encoding would
+// silently alter it.
 func CheckUTF8(name, value string) error {
 	if utf8.ValidString(name) && utf8.ValidString(value) {
 		return nil

@@ -21,7 +21,7 @@ type InteractiveContainer struct {
 	TTY       bool `json:"tty,omitempty"`
 }
 
-// The parts of a readiness probe that run sets.
+// The fields of a readiness probe that "skein run" sets.
 type (
 	Probe struct {
 		HTTP   *ProbeHTTP `json:"httpGet,omitempty"`
@@ -44,7 +44,7 @@ type MountedVolume struct {
 	ReadOnly, Shared bool
 }
 
-// The parts of volumes and claims that run sets.
+// The fields of volumes and claims that "skein run" sets.
 type (
 	VolumeMount struct {
 		Name      string `json:"name"`

@@ -1,6 +1,6 @@
 package spec
 
-// The parts of a Service that expose sets, in conventional manifest order.
+// The fields of a Service that "skein expose" sets, in conventional manifest order.
 type (
 	Service struct {
 		APIVersion string      `json:"apiVersion"`

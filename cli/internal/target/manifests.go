@@ -14,8 +14,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Refs returns the objects in m or, if m is nil, those in the arguments, where a kind alone means
-// all objects of that kind.
+// Refs returns the objects in m or, if m is nil, the objects that the arguments name. A kind
+// without a name stands for all objects of that kind.
 func Refs(s *cmdutil.Session, c *cli.Context, m *manifest.Manifest, namespace string) ([]*skeinv1.ObjectRef, error) {
 	if m == nil {
 		return resource.ParseRefs(c.Args().Slice(), namespace)

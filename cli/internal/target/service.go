@@ -18,9 +18,13 @@ import (
 )
 
 // EnterProject switches to the namespace of the Compose project in the working directory, so that
-// names refer to its services as in docker compose. It does not switch if -n is given, if the
-// project lacks one of the names, or if a KIND/NAME is given and the default namespace has one of
-// the names. If both namespaces have a name, it prints which one is used.
+// names refer to the project's services, as in docker compose. It does not switch in these cases:
+//
+//   - -n is given.
+//   - One of the names does not exist in the project.
+//   - A name has the form KIND/NAME, and one of the names also exists in the default namespace.
+//
+// If a name exists in both namespaces, it prints which namespace is used.
 func EnterProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, names ...string) {
 	project, err := project.Name(s, c) // commands that need the Compose file report its errors
 	if err != nil || project == "" || project == cluster.Namespace || !hasAll(c.Context, cluster, project, names) {
@@ -36,8 +40,9 @@ func EnterProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, n
 	}
 }
 
-// ConnectFor connects for a command whose arguments name objects. It switches to the project in the
-// working directory if all of the objects exist there and not in the default namespace.
+// ConnectFor connects to the cluster for a command whose arguments name objects. It switches to the
+// project in the working directory if all of the objects exist in the project's namespace and none
+// exists in the default namespace.
 func ConnectFor(s *cmdutil.Session, c *cli.Context, args []string) (*client.Cluster, error) {
 	cluster, err := s.Connect(c)
 	if err != nil {

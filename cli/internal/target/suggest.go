@@ -19,8 +19,9 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// SuggestName adds a hint to a not-found error. It suggests a Deployment with that name in another
-// namespace, as reported by the server, or else a Pod or workload with a similar name.
+// SuggestName adds a hint to a not-found error. If the server reports a Deployment with that name
+// in another namespace, the hint suggests that Deployment. Otherwise it suggests a Pod or workload
+// with a similar name.
 func SuggestName(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, err error, names ...string) error {
 	if connect.CodeOf(err) != connect.CodeNotFound {
 		return err

@@ -1,7 +1,7 @@
 package textutil
 
 // Nearest returns the word closest to a mistyped one, or "" if none is close. The edit distance may
-// be at most a third of its length, or one for a short word.
+// be at most a third of the length of the mistyped word, or one if that word is short.
 func Nearest(typed string, words []string) string {
 	best, limit := "", max(1, len(typed)/3)
 	for _, word := range words {

@@ -28,7 +28,7 @@ func TestDistanceIsAMetric(t *testing.T) {
 			t.Errorf("distance(%q, %q) = %d, but reversed it is %d", a, b, d, distance(b, a))
 		}
 		if (d == 0) != (a == b) {
-			t.Errorf("distance(%q, %q) = %d", a, b, d)
+			t.Errorf("distance(%q, %q) = %d, want 0 if and only if the words are equal", a, b, d)
 		}
 		if most := max(len(a), len(b)); d > most {
 			t.Errorf("distance(%q, %q) = %d, want at most %d", a, b, d, most)

@@ -15,8 +15,8 @@ func ShellQuote(word string) string {
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
-// Sanitize strips control characters that could move the cursor or change colors. Names and
-// messages come from objects that other users wrote.
+// Sanitize strips control characters that could move the cursor or change colors. This is necessary
+// because names and messages may come from objects that other users wrote.
 func Sanitize(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '\n' || r == '\t' {

@@ -60,7 +60,8 @@ func (m *Meter) Add(n int) {
 // maxListing limits the size of the index files that are sent inline with an archive's entry list.
 const maxListing = 4 << 20
 
-// PushArchive uploads the parts of an image archive that the cluster lacks, and reports to out.
+// PushArchive uploads the parts of an image archive that the cluster lacks, and prints the result
+// to out.
 func PushArchive(s *cmdutil.Session, c *cli.Context, start *skeinv1.PushStart, archive io.ReadSeeker, out io.Writer) error {
 	entries, err := listEntries(archive)
 	if err != nil {
@@ -104,8 +105,9 @@ func PushArchive(s *cmdutil.Session, c *cli.Context, start *skeinv1.PushStart, a
 	return nil
 }
 
-// ImageArchive returns a seekable file with the image, because it is read twice. This is the file
-// given with -f, a copy of stdin, or the output of the local docker or podman.
+// ImageArchive returns a file that contains the image. It is the file given with -f, a copy of
+// stdin, or the output of the local docker or podman. The file is seekable, because the archive is
+// read twice.
 func ImageArchive(s *cmdutil.Session, c *cli.Context, ref string) (file *os.File, remove func(), err error) {
 	if name := c.String("file"); name != "" && name != "-" {
 		if file, err = os.Open(name); err != nil {
@@ -187,8 +189,8 @@ func walkArchive(archive io.ReadSeeker, visit func(i int, h *tar.Header, r io.Re
 	}
 }
 
-// listEntries returns the entries of an archive: a digest for each file, and the contents of the
-// index files that the server needs to interpret it.
+// listEntries returns the entries of an archive. Each file has its digest. Index files also have
+// their contents, because the server needs them to interpret the archive.
 func listEntries(archive io.ReadSeeker) ([]*skeinv1.PushEntry, error) {
 	var out []*skeinv1.PushEntry
 	err := walkArchive(archive, func(_ int, h *tar.Header, r io.Reader) error {

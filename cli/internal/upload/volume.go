@@ -8,8 +8,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// SendArchives sends archives in sequence. It returns only read errors: after a failed send, the
-// stream's response has the cause.
+// SendArchives sends archives in sequence. It returns only errors from reading them. After a failed
+// send it returns nil, because the stream's response has the cause.
 func SendArchives(send func(*skeinv1.RestoreVolumeRequest) error, start *skeinv1.RestoreVolumeStart, archives []io.Reader) error {
 	if send(&skeinv1.RestoreVolumeRequest{Start: start}) != nil {
 		return nil //nolint:nilerr // the response reports send errors

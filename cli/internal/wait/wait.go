@@ -63,8 +63,8 @@ func New(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) (*Waiter, 
 // maxWaits limits the number of concurrent waits. A node allows each user 256 open streams.
 const maxWaits = 100
 
-// A wait that starts after the deadline still gets lastCheck to see whether its object is ready,
-// unless the deadline has passed by more than maxOverrun.
+// A wait that starts after the deadline is still given lastCheck to see whether its object is
+// ready. The deadline is never extended by more than maxOverrun.
 const (
 	lastCheck  = time.Second
 	maxOverrun = 30 * time.Second
@@ -143,8 +143,9 @@ func (h trackingStream) Receive() (*skeinv1.AwaitResponse, error) {
 	return message, err
 }
 
-// Follow shows a progress stream until it reports an outcome. The change has already been made, or
-// is made by the time of the first response, so losing the leader only requires a retry.
+// Follow shows a progress stream until the stream reports an outcome. If the leader is lost, Follow
+// simply retries. That is safe because the change was made either before the call or before the
+// first response.
 func (w *Waiter) Follow(ctx context.Context, subject string, deadline time.Time, open func(context.Context, time.Duration) (AwaitStream, error)) error {
 	last := ""
 	defer func() { w.Progress.Done(subject, last) }()
@@ -229,7 +230,8 @@ func verdict(subject string, outcome *skeinv1.AwaitResponse) error {
 	return &clierr.Failure{Message: message, Hint: outcome.GetHint(), Code: int(outcome.GetExitCode())}
 }
 
-// UntilAccepted waits only for the first response, by which time the request has been stored.
+// UntilAccepted waits only for the first response. The server sends it after it has stored the
+// request.
 func UntilAccepted(ctx context.Context, s *cmdutil.Session, subject, action string, wait *Waiter, open func(context.Context, time.Duration) (AwaitStream, error)) error {
 	stream, err := open(ctx, wait.Timeout)
 	if err != nil {
