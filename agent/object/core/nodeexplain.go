@@ -31,7 +31,7 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 			e.Add("unready", since, title, kind.OneLine(c.Message))
 		case c.Type == NodeRouterReady:
 			if why := RouterProblem(n); why != "" {
-				e.Add("router", since, "The node does not serve Ingresses: "+c.Reason, why)
+				e.Add("router", since, "The node "+routerEffect(n)+": "+c.Reason, why)
 			}
 		case c.Reason == ReasonPrerequisiteMissing:
 			e.Add("prerequisite", since, "Missing host prerequisite: "+string(c.Type), c.Message)

@@ -34,7 +34,7 @@ func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 		out = append(out, fmt.Sprintf(`node %s is cordoned and accepts no new Pods; undo with "skein node uncordon %s"`, node.Name, node.Name))
 	}
 	if why := RouterProblem(node); why != "" {
-		out = append(out, fmt.Sprintf("node %s does not serve Ingresses: %s", node.Name, why))
+		out = append(out, fmt.Sprintf("node %s %s: %s", node.Name, routerEffect(node), why))
 	}
 	return kind.Health{Problems: append(out, prerequisiteProblems(node)...)}
 }

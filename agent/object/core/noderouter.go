@@ -38,3 +38,16 @@ func RouterServes(n *corev1.Node, tls bool) bool { //nolint:revive // tls select
 	c := NodeCondition(n, NodeRouterReady)
 	return c.Status == corev1.ConditionTrue || tls && c.Reason == ReasonRouterHTTPSOnly || !tls && c.Reason == ReasonRouterHTTPOnly
 }
+
+// routerEffect describes the effect of a RouterProblem. It follows the name of the node.
+func routerEffect(n *corev1.Node) string {
+	switch NodeCondition(n, NodeRouterReady).Reason {
+	case ReasonRouterHTTPOnly:
+		return "serves Ingresses only over HTTP"
+	case ReasonRouterHTTPSOnly:
+		return "serves Ingresses only over HTTPS"
+	case ReasonRouterFirewall:
+		return "may be unreachable for Ingress clients"
+	}
+	return "does not serve Ingresses"
+}
