@@ -32,6 +32,19 @@ func TestBrokenRulesAreIndependent(t *testing.T) {
 	}
 }
 
+func TestInvalidExpressionKeepsRestriction(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(ing("a/open", "x.test/"), ing("a/typo", "x.test/a(", "@use-regex: 'true'"))
+	c.apply(ing("a/closed", "x.test/adm(in|x)(?!y)", "@use-regex: 'true'", "@allowlist-source-range: 10.0.0.0/8"))
+	rules := c.site("x.test").Rules
+	for path, want := range map[string]string{"/admin": "closed", "/ADMIN/x": "closed", "/a": "typo", "/about": "open"} {
+		if got := rules[route.NewMatcher(rules).Match(path)].Ingress; got != want {
+			t.Errorf("%s goes to ingress %s, want %s", path, got, want)
+		}
+	}
+}
+
 func TestOlderRuleWins(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)

@@ -92,7 +92,7 @@ func setPath(rule *route.Rule, path *networkingv1.HTTPIngressPath, s *Settings) 
 	case s.UseRegex, o.Rewrite != "" && (specific || special):
 		re, err := route.Compile(rule.Path)
 		if err != nil {
-			setInvalidRegexp(rule, err)
+			setInvalidRegexp(rule, s, err)
 			return "", ""
 		}
 		rule.Type, groups = route.Regexp, re.NumSubexp()
@@ -123,7 +123,7 @@ func setPath(rule *route.Rule, path *networkingv1.HTTPIngressPath, s *Settings) 
 // matches the literal prefix of the expression, so that a less specific rule does not receive its
 // requests. If the expression has no literal prefix, the rule matches nothing, because it would
 // otherwise block the whole host.
-func setInvalidRegexp(rule *route.Rule, err error) {
+func setInvalidRegexp(rule *route.Rule, s *Settings, err error) {
 	cause := "it cannot be compiled"
 	if syntaxErr := (*syntax.Error)(nil); errors.As(err, &syntaxErr) {
 		cause = syntaxErr.Code.String()
@@ -132,5 +132,9 @@ func setInvalidRegexp(rule *route.Rule, err error) {
 	rule.Type = route.Regexp
 	if i := strings.IndexAny(rule.Path, regexpSyntax+"."); i > 0 && route.Clean(rule.Path[:i]) != "/" {
 		rule.Path, rule.Type = rule.Path[:i], route.Prefix
+		// A Prefix "/adm" would leave "/admin" open, although "/adm(in|x" was meant to protect it.
+		if o := &s.Options; o.BasicAuth != nil || len(o.AllowFrom)+len(o.DenyFrom)+len(s.Errors) > 0 {
+			rule.Type = route.Regexp
+		}
 	}
 }
