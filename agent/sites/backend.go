@@ -23,7 +23,7 @@ func (r *Resolver) checkRule(res *resolution, e *entry, rule *route.Rule, text s
 	}
 	reason := ReasonInvalidAuthSecret
 	if rule.Problem = r.authProblem(rule); rule.Problem == "" && rule.Options.Redirect == nil {
-		reason, rule.Problem = ReasonInvalidBackend, r.resolveBackend(rule)
+		reason, rule.Problem = ReasonInvalidBackend, r.backendProblem(rule)
 	}
 	if rule.Problem != "" {
 		res.add(e, Problem, reason, "requests for %s get status 503: %s", text, rule.Problem)
@@ -49,9 +49,8 @@ func (r *Resolver) authProblem(rule *route.Rule) string {
 	return ""
 }
 
-// resolveBackend applies the protocol that a rule's Service port declares. It returns why the
-// Service cannot be used, or "".
-func (r *Resolver) resolveBackend(rule *route.Rule) string {
+// backendProblem returns why a rule's Service cannot be used, or "".
+func (r *Resolver) backendProblem(rule *route.Rule) string {
 	key := state.Key{Kind: object.KindService, Namespace: rule.Namespace, Name: rule.Service}
 	svc, seen := r.services[key]
 	if !seen {
@@ -71,9 +70,6 @@ func (r *Resolver) resolveBackend(rule *route.Rule) string {
 		}
 		number := strconv.Itoa(int(p.Port))
 		if rule.Port == number || rule.Port == p.Name {
-			if p.AppProtocol != nil && rule.Options.Protocol == route.HTTP {
-				rule.Options.Protocol = appProtocols[strings.ToLower(*p.AppProtocol)]
-			}
 			return ""
 		}
 		if p.Name != "" {
@@ -88,9 +84,4 @@ func (r *Resolver) resolveBackend(rule *route.Rule) string {
 		return fmt.Sprintf("service %s has no TCP ports", rule.Service)
 	}
 	return fmt.Sprintf("service %s has no TCP port %s; it has %s", rule.Service, rule.Port, kind.ClipTo(strings.Join(ports, ", "), 100))
-}
-
-// appProtocols maps the values of a Service port's appProtocol that are not plain HTTP/1.1.
-var appProtocols = map[string]route.Protocol{
-	"kubernetes.io/h2c": route.H2C, "h2c": route.H2C, "grpc": route.H2C, "https": route.HTTPS, "kubernetes.io/wss": route.HTTPS,
 }

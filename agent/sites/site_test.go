@@ -60,9 +60,9 @@ func TestWarningsIncludeAppliedObjects(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	warnings := c.apply(ing("a/i", "x.test/ rpc:9000", "@auth-type: basic", "@auth-secret: users"),
-		service("a", "rpc", "{port: 9000, appProtocol: kubernetes.io/h2c}"),
+		service("a", "rpc", "{port: 9000}"),
 		"{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: a}, stringData: {auth: 'a:b'}}")
-	if rule := c.site("x.test").Rules[0]; warnings != "" || rule.Problem != "" || rule.Options.Protocol != route.H2C {
+	if rule := c.site("x.test").Rules[0]; warnings != "" || rule.Problem != "" {
 		t.Errorf("rule %+v, warnings %q", rule, warnings)
 	}
 }
