@@ -2,6 +2,8 @@ package sites
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/passwords"
 	"github.com/skein-dev/skein/internal/route"
 )
 
@@ -32,21 +35,46 @@ func (r *Resolver) checkRule(res *resolution, e *entry, rule *route.Rule, text s
 
 // authProblem returns why a rule's basic authentication cannot work, or "".
 func (r *Resolver) authProblem(rule *route.Rule) string {
-	auth := rule.Options.BasicAuth
-	if auth == nil {
+	if rule.Options.BasicAuth == nil {
 		return ""
 	}
-	name := strings.TrimPrefix(auth.Secret, rule.Namespace+"/")
-	secret := get[corev1.Secret](r, state.Key{Kind: object.KindSecret, Namespace: rule.Namespace, Name: name})
-	switch {
-	case secret == nil:
-		return fmt.Sprintf("secret %s, which holds the passwords, does not exist in namespace %s", name, rule.Namespace)
-	case auth.Map && len(secret.Data) == 0:
-		return fmt.Sprintf("secret %s has no users", name)
-	case !auth.Map && object.PlaintextSize(secret.Data["auth"]) == 0:
-		return fmt.Sprintf(`secret %s has no htpasswd file in the key "auth"`, name)
+	auth := *rule.Options.BasicAuth
+	problem, seen := r.authProblems[auth]
+	if !seen {
+		problem = r.checkPasswords(rule.Namespace, auth)
+		r.authProblems[auth] = problem
 	}
-	return ""
+	return problem
+}
+
+// checkPasswords returns why no user can log in, or "". The result reveals none of the Secret.
+func (r *Resolver) checkPasswords(namespace string, auth route.BasicAuth) string {
+	name := strings.TrimPrefix(auth.Secret, namespace+"/")
+	secret, exists, err := r.openSecret(state.Key{Kind: object.KindSecret, Namespace: namespace, Name: name})
+	switch {
+	case !exists:
+		return fmt.Sprintf("secret %s, which holds the passwords, does not exist in namespace %s", name, namespace)
+	case err != nil:
+		return fmt.Sprintf("secret %s cannot be read: %v", name, err)
+	case secret == nil:
+		return ""
+	}
+	hashes := secret.Data
+	if !auth.Map {
+		if len(hashes["auth"]) == 0 {
+			return fmt.Sprintf(`secret %s has no htpasswd file in the key "auth"`, name)
+		}
+		hashes = passwords.Split(hashes["auth"])
+	}
+	problem := fmt.Sprintf("secret %s has no users", name)
+	for _, user := range slices.Sorted(maps.Keys(hashes)) {
+		_, err := passwords.ParseHash(hashes[user])
+		if err == nil {
+			return ""
+		}
+		problem = fmt.Sprintf("secret %s has no usable password hash: %v", name, err)
+	}
+	return problem
 }
 
 // backendProblem returns why a rule's Service cannot be used, or "".

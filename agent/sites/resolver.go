@@ -27,17 +27,18 @@ type Resolver struct {
 	pendingIndex map[string][]state.Key
 	parsed       map[state.Key]*entry // outlives Reset
 
-	now         time.Time
-	router      *ingress.RouterSpec
-	classes     map[string]*networkingv1.IngressClass
-	services    map[state.Key]*corev1.Service
-	checked     map[state.Key]*checkedSecret
-	secretNames map[string][]string // namespaces, by Secret name
-	owners      map[string]*ownership
-	resolved    map[string]*resolution
+	now          time.Time
+	router       *ingress.RouterSpec
+	classes      map[string]*networkingv1.IngressClass
+	services     map[state.Key]*corev1.Service
+	checked      map[state.Key]*checkedSecret
+	secretNames  map[string][]string // namespaces, by Secret name
+	authProblems map[route.BasicAuth]string
+	owners       map[string]*ownership
+	resolved     map[string]*resolution
 }
 
-// New returns a Resolver. If sealer is nil, it assumes that every existing TLS Secret is usable.
+// New returns a Resolver. If sealer is nil, it assumes that every existing Secret is usable.
 func New(store *state.Store, sealer object.Sealer, now time.Time) *Resolver {
 	r := &Resolver{store: store, sealer: sealer, parsed: map[state.Key]*entry{}}
 	r.Reset(now)
@@ -48,6 +49,7 @@ func New(store *state.Store, sealer object.Sealer, now time.Time) *Resolver {
 func (r *Resolver) Reset(now time.Time) {
 	r.now, r.router, r.classes, r.secretNames = now, nil, nil, nil
 	r.services, r.checked = map[state.Key]*corev1.Service{}, map[state.Key]*checkedSecret{}
+	r.authProblems = map[route.BasicAuth]string{}
 	r.owners, r.resolved = map[string]*ownership{}, map[string]*resolution{}
 }
 
@@ -81,6 +83,18 @@ func get[T any](r *Resolver, key state.Key) *T {
 		return nil
 	}
 	return obj
+}
+
+// openSecret returns a decrypted Secret. It returns nil for a stored one if there is no sealer.
+func (r *Resolver) openSecret(key state.Key) (secret *corev1.Secret, exists bool, err error) {
+	if pending, ok := r.pending[key].(*corev1.Secret); ok {
+		return pending, true, nil
+	}
+	row, exists := r.store.Get(key)
+	if exists && r.sealer != nil {
+		secret, err = object.OpenSecret(row, r.sealer)
+	}
+	return secret, exists, err
 }
 
 // Router returns the router's settings.

@@ -45,6 +45,21 @@ func TestInvalidExpressionKeepsRestriction(t *testing.T) {
 	}
 }
 
+func TestUnusablePasswordsAreReported(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(ing("a/i", "x.test/", "@auth-type: basic", "@auth-secret: users"))
+	setFile := func(file string) {
+		c.apply(fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: a}, stringData: {auth: %q}}", file))
+	}
+	for file, want := range map[string]string{"": "no htpasswd file", "secret": "no users", "alice:secret": "htpasswd -B"} {
+		setFile(file)
+		c.wantIssue("a/i", sites.Problem, sites.ReasonInvalidAuthSecret, want)
+	}
+	setFile("alice:secret\nbob:{PLAIN}secret\n")
+	c.wantRules("x.test", "a/i:/")
+}
+
 func TestOlderRuleWins(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
@@ -61,7 +76,7 @@ func TestWarningsIncludeAppliedObjects(t *testing.T) {
 	c := newCluster(t)
 	warnings := c.apply(ing("a/i", "x.test/ rpc:9000", "@auth-type: basic", "@auth-secret: users"),
 		service("a", "rpc", "{port: 9000}"),
-		"{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: a}, stringData: {auth: 'a:b'}}")
+		"{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: a}, stringData: {auth: 'a:{PLAIN}b'}}")
 	if rule := c.site("x.test").Rules[0]; warnings != "" || rule.Problem != "" {
 		t.Errorf("rule %+v, warnings %q", rule, warnings)
 	}

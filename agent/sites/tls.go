@@ -129,19 +129,12 @@ func (r *Resolver) checkSecret(key state.Key) *checkedSecret {
 	}
 	s := &checkedSecret{}
 	r.checked[key] = s
-	secret, pending := r.pending[key].(*corev1.Secret)
-	if !pending {
-		row, exists := r.store.Get(key)
-		if s.missing = !exists; s.missing || r.sealer == nil {
-			return s
-		}
-		var err error
-		if secret, err = object.OpenSecret(row, r.sealer); err != nil {
-			s.problems = []ingress.TLSProblem{{Message: err.Error(), Fatal: true}}
-			return s
-		}
+	secret, exists, err := r.openSecret(key)
+	if s.missing = !exists; err != nil {
+		s.problems = []ingress.TLSProblem{{Message: err.Error(), Fatal: true}}
+	} else if secret != nil {
+		s.leaf, s.problems = ingress.CheckTLSSecret(secret.Data, nil, r.now)
 	}
-	s.leaf, s.problems = ingress.CheckTLSSecret(secret.Data, nil, r.now)
 	return s
 }
 

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/hmac"
@@ -11,14 +10,10 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"regexp"
-	"strconv"
 	"strings"
 	"sync/atomic"
 
-	"github.com/tg123/go-htpasswd"
-	"golang.org/x/crypto/bcrypt"
-
+	"github.com/skein-dev/skein/internal/passwords"
 	"github.com/skein-dev/skein/internal/route"
 )
 
@@ -36,26 +31,15 @@ type userSet struct {
 }
 
 type user struct {
-	hash htpasswd.EncodedPasswd
+	hash passwords.Hash
 	// accepted is a fast hash of the last correct password. Browsers send it with every request.
 	accepted atomic.Pointer[[sha256.Size]byte]
-}
-
-func splitHtpasswd(file []byte) map[string][]byte {
-	hashes := map[string][]byte{}
-	for line := range bytes.Lines(file) {
-		name, rest, ok := bytes.Cut(bytes.TrimSpace(line), []byte(":"))
-		if ok && !bytes.HasPrefix(name, []byte("#")) && hashes[string(name)] == nil {
-			hashes[string(name)], _, _ = bytes.Cut(rest, []byte(":")) // a comment may follow
-		}
-	}
-	return hashes
 }
 
 func newUserSet(log *slog.Logger, hashes map[string][]byte) *userSet {
 	set := &userSet{users: map[string]*user{}, salt: rand.Text(), turn: make(chan struct{}, 1)}
 	for name, text := range hashes {
-		hash, err := parseHash(string(bytes.TrimSpace(text)))
+		hash, err := passwords.ParseHash(text)
 		if err != nil {
 			log.Warn("ignoring user with an unusable password hash", "user", name, "err", err)
 			continue
@@ -64,33 +48,6 @@ func newUserSet(log *slog.Logger, hashes map[string][]byte) *userSet {
 		set.users[name] = set.decoy
 	}
 	return set
-}
-
-var shaCrypt = regexp.MustCompile(`^\$[56]\$(?:rounds=([1-9][0-9]{3,8})\$)?[^$=]{1,16}\$[^$]+$`)
-
-// parseHash rejects hashes that are too expensive to check. Its errors never contain the hash.
-func parseHash(text string) (htpasswd.EncodedPasswd, error) {
-	// Unmarked text is not accepted as a plain password, or an unsupported hash would be one.
-	parsers := []htpasswd.PasswdParser{htpasswd.AcceptMd5, htpasswd.AcceptSha, htpasswd.AcceptSsha}
-	if cost, err := bcrypt.Cost([]byte(text)); err == nil {
-		if cost > maxBcryptCost {
-			return nil, fmt.Errorf("bcrypt cost %d exceeds the limit of %d", cost, maxBcryptCost)
-		}
-		parsers = append(parsers, htpasswd.AcceptBcrypt)
-	} else if m := shaCrypt.FindStringSubmatch(text); m != nil {
-		if rounds, _ := strconv.Atoi(m[1]); rounds > maxCryptRounds {
-			return nil, fmt.Errorf("%d rounds exceed the limit of %d", rounds, maxCryptRounds)
-		}
-		parsers = append(parsers, htpasswd.AcceptCryptSha)
-	} else if password, ok := strings.CutPrefix(text, "{PLAIN}"); ok && password != "" {
-		return htpasswd.AcceptPlain(text)
-	}
-	for _, parse := range parsers {
-		if hash, err := parse(text); err == nil && hash != nil {
-			return hash, nil
-		}
-	}
-	return nil, errors.New("unsupported format; use htpasswd -B")
 }
 
 func (set *userSet) check(ctx context.Context, hashing chan struct{}, name, password string) (bool, error) {

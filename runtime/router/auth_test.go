@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
+	"github.com/skein-dev/skein/internal/passwords"
 	"github.com/skein-dev/skein/internal/route"
 )
 
@@ -64,7 +65,7 @@ func TestBasicAuth(t *testing.T) {
 func TestHashingIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		set, hashing := newUserSet(slog.New(slog.DiscardHandler), splitHtpasswd([]byte("a:"+sha1Hash))), make(chan struct{}, 1)
+		set, hashing := newUserSet(slog.New(slog.DiscardHandler), passwords.Split([]byte("a:"+sha1Hash))), make(chan struct{}, 1)
 		set.check(t.Context(), hashing, "a", "secret")
 		hashing <- struct{}{}
 		results := make(chan error, maxAuthQueue+1)
@@ -94,7 +95,7 @@ func FuzzHtpasswd(f *testing.F) {
 		if strings.Contains(file, "PLAIN") {
 			return
 		}
-		for name, u := range newUserSet(slog.New(slog.DiscardHandler), splitHtpasswd([]byte(file))).users {
+		for name, u := range newUserSet(slog.New(slog.DiscardHandler), passwords.Split([]byte(file))).users {
 			if u.hash.MatchesPassword("not in the corpus") {
 				t.Errorf("user %q accepts an arbitrary password", name)
 			}

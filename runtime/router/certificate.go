@@ -14,6 +14,7 @@ import (
 	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
 
+	"github.com/skein-dev/skein/internal/passwords"
 	"github.com/skein-dev/skein/internal/route"
 )
 
@@ -32,7 +33,7 @@ func (s *Server) compileSecret(key string, config *Secret, old *secret) *secret 
 	log := s.log.With("secret", key)
 	sec := &secret{
 		data:     config.Data,
-		htpasswd: sync.OnceValue(func() *userSet { return newUserSet(log, splitHtpasswd(config.Data["auth"])) }),
+		htpasswd: sync.OnceValue(func() *userSet { return newUserSet(log, passwords.Split(config.Data["auth"])) }),
 		userMap:  sync.OnceValue(func() *userSet { return newUserSet(log, config.Data) }),
 	}
 	if old != nil {

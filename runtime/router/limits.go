@@ -51,8 +51,6 @@ const (
 
 // Limits on basic authentication.
 const (
-	maxBcryptCost    = 14
-	maxCryptRounds   = 1_000_000
 	maxPasswordBytes = 256
 	maxAuthQueue     = 64 // per Secret
 	authTimeout      = 10 * time.Second
