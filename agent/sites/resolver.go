@@ -197,6 +197,15 @@ func (r *Resolver) list(index string) []*entry {
 	return slices.DeleteFunc(out, func(e *entry) bool { return e == nil || !r.Accepts(e.ing) })
 }
 
+// Accepted returns the keys of the Ingresses that the router serves.
+func (r *Resolver) Accepted() []state.Key {
+	var keys []state.Key
+	for _, e := range r.list("") {
+		keys = append(keys, e.key)
+	}
+	return keys
+}
+
 // Ingress returns an Ingress and the hosts that it claims, or nil. The result must not be modified.
 func (r *Resolver) Ingress(key state.Key) (*networkingv1.Ingress, []ingress.Host) {
 	if e := r.entry(key); e != nil {

@@ -65,7 +65,7 @@ func (s *Store) Apply(ctx context.Context, by Writer, manifests []manifest.Manif
 			return nil, err
 		}
 		if services {
-			s.serviceIPs.applied, s.serviceIPs.routerMoves = poolsIn(manifests), movesRouter(manifests)
+			s.serviceIPs.applied, s.serviceIPs.routerYields = poolsIn(manifests), movesRouter(manifests)
 			if err := s.serviceIPs.releasePorts(manifests); err != nil {
 				return nil, err
 			}

@@ -58,7 +58,7 @@ func (a *serviceIPs) awaitPorts(svc *corev1.Service, self string) bool {
 		if strings.HasPrefix(owner, "node ") {
 			return false
 		}
-		if p := &svc.Spec.Ports[i]; cause == networking.ReasonPortTaken && a.routerHolds(svc, p.Port, p.Protocol) {
+		if p := &svc.Spec.Ports[i]; cause == networking.ReasonPortTaken && a.waitsForRouter(svc, p) {
 			reason, cause = fmt.Sprintf("the router uses port %s on every node", key), networking.ReasonRouterHasPort
 		}
 		if owner != "" && reason == "" {

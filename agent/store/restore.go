@@ -34,6 +34,7 @@ func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved,
 		out = nil
 		s.serviceIPs.applied = poolsIn(prerequisites)
 		claims := s.newClaimRestorer(prerequisites)
+		s.serviceIPs.restoreRouterPorts(saved, claims)
 		for _, item := range saved {
 			op, result, err := s.restoreOne(by, item, prerequisites, claims)
 			if storeErr := (*Error)(nil); errors.As(err, &storeErr) && storeErr.Field != "" {

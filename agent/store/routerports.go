@@ -36,7 +36,7 @@ func movesRouter(manifests []manifest.Manifest) bool {
 // routerHolds reports whether the router has a port that svc requests on the nodes. A Service that
 // has the port, or is already first in line for it, keeps its place.
 func (a *serviceIPs) routerHolds(svc *corev1.Service, port int32, protocol corev1.Protocol) bool {
-	if !routernet.IsPort(port, protocol) || a.routerMoves {
+	if !routernet.IsPort(port, protocol) || a.routerYields {
 		return false
 	}
 	number := uint16(port) //nolint:gosec // 80 or 443
@@ -47,6 +47,24 @@ func (a *serviceIPs) routerHolds(svc *corev1.Service, port int32, protocol corev
 		}
 	}
 	return routernet.Holds(a.store(), number, nil)
+}
+
+// waitsForRouter reports whether a Service must wait for the router to release a port.
+func (a *serviceIPs) waitsForRouter(svc *corev1.Service, p *corev1.ServicePort) bool {
+	return a.behindRouter[object.KeyOf(svc)] && routernet.IsPort(p.Port, p.Protocol) || a.routerHolds(svc, p.Port, p.Protocol)
+}
+
+// restoreRouterPorts gives the router's ports to their owners in the backup, whether or not the
+// restored Ingresses have started the router yet. The router keeps them if it serves other Ingresses.
+func (a *serviceIPs) restoreRouterPorts(saved []*manifest.Saved, claims *claimRestorer) {
+	a.behindRouter = map[state.Key]bool{}
+	for _, item := range saved {
+		if svc, ok := item.Original().(*corev1.Service); ok {
+			a.behindRouter[item.Key()] = networking.AwaitsRouter(svc)
+		}
+	}
+	a.routerYields = len(a.behindRouter) > 0 &&
+		!slices.ContainsFunc(claims.resolver.Accepted(), func(key state.Key) bool { return !claims.restored[key] })
 }
 
 // reserveRouterAddress rejects an address that is not in an AddressPool or that a Service uses.

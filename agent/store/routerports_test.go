@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
@@ -97,6 +98,41 @@ func TestRouterKeepsPorts(t *testing.T) {
 	apply(portsPool+"\n---\n"+serviceOnPort("name: pooled", "", 80), "applied")
 	apply(routerAt("192.0.2.50"), "applied")
 	apply(deploymentOnPort("new", "a:1", "", 80), "applied")
+}
+
+func TestRestoreKeepsPortOwners(t *testing.T) {
+	t.Parallel()
+	s, apply := portsFixture(t)
+	apply(serviceOnPort("name: early", "", 443), "applied")
+	apply(portsIngress, "443")
+	startRouter(t, s)
+	apply(serviceOnPort("name: late", "", 80), "waiting")
+	var saved []*manifest.Saved
+	for _, row := range append(s.state().List(object.KindIngress, "", ""), s.state().List(object.KindService, "", "")...) {
+		item, err := manifest.FromSnapshot(row)
+		if err != nil {
+			t.Fatal(err)
+		}
+		saved = append(saved, item)
+	}
+	for _, tt := range []struct{ started, otherIngress bool }{{}, {started: true}, {true, true}} {
+		fresh, applyFresh := portsFixture(t)
+		if tt.otherIngress {
+			applyFresh(strings.Replace(portsIngress, "web", "other", 1), "status 503")
+		}
+		if tt.started {
+			startRouter(t, fresh)
+		}
+		if _, err := fresh.Restore(t.Context(), Writer{}, saved, []manifest.Manifest{saved[0].Manifest}, false); err != nil {
+			t.Fatal(err)
+		}
+		for _, row := range fresh.state().List(object.KindService, "", "") {
+			svc, err := object.Decode[corev1.Service](row)
+			if want := row.Key.Name == "late" || tt.otherIngress; err != nil || networking.AwaitsRouter(svc) != want {
+				t.Errorf("%+v: service %s waits for the router: %t, %v", tt, row.Key.Name, !want, err)
+			}
+		}
+	}
 }
 
 func TestRouterAddressIsReserved(t *testing.T) {

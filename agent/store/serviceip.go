@@ -29,7 +29,8 @@ type serviceIPs struct {
 	released      map[string]string     // ports that it releases, with their previous owner
 	hostPorts     map[string]string     // host ports of Pods, loaded on first use in each transaction
 	applied       []*object.AddressPool // pools that the transaction writes
-	routerMoves   bool                  // it gives the router a pool address
+	routerYields  bool                  // it gives the router a pool address, or restores all of its Ingresses
+	behindRouter  map[state.Key]bool    // restored Services that were waiting for the router's port
 	store         func() *state.Store
 	now           func() time.Time
 	canAwaitPorts bool // all nodes support Services that wait for a port
@@ -46,7 +47,7 @@ func (s *Store) commitServices(ctx context.Context, plan func() (*logv1.Txn, err
 			return nil, err
 		}
 		a.pending, a.leaving, a.hostPorts, a.store, a.now = map[string]string{}, nil, nil, s.state, s.cfg.Now
-		a.applied, a.released, a.routerMoves = nil, nil, false
+		a.applied, a.released, a.routerYields, a.behindRouter = nil, nil, false, nil
 		a.canAwaitPorts = s.cfg.Format == nil || s.cfg.Format() >= networking.FormatPortWait
 		return plan()
 	})

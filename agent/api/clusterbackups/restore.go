@@ -111,6 +111,8 @@ func (r *restore) run(ctx context.Context) error {
 func restoreRank(s *manifest.Saved) int {
 	rank := 3 * int(s.Kind.Restore)
 	switch {
+	case s.Kind.Name == object.KindIngress: // before the Services that wait for the router's ports
+		return rank - 1
 	case s.Kind.Name == object.KindResourceQuota:
 		return rank + 2
 	case s.Kind.PodTemplate != nil, s.Kind.Name == object.KindHorizontalPodAutoscaler:

@@ -238,7 +238,13 @@ func NextBatch(objects []*manifest.Saved) int {
 }
 
 func (s *Server) restore(ctx context.Context, content *snapshotContent, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
-	slices.SortStableFunc(content.objects, func(a, b *manifest.Saved) int { return int(a.Kind.Restore) - int(b.Kind.Restore) })
+	rank := func(o *manifest.Saved) int {
+		if o.Kind.Name == object.KindIngress { // before the Services that wait for the router's ports
+			return 2*int(o.Kind.Restore) - 1
+		}
+		return 2 * int(o.Kind.Restore)
+	}
+	slices.SortStableFunc(content.objects, func(a, b *manifest.Saved) int { return rank(a) - rank(b) })
 	prerequisites := []manifest.Manifest{}
 	for _, o := range content.objects {
 		if store.IsPrerequisite(o) {

@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/routernet"
+	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -92,9 +93,19 @@ func (w *Controller) requeuePolicies(namespace string) {
 	}
 }
 
+// routerRequestsPorts reports whether the router runs on the nodes' ports or is about to. After a
+// restore, the Ingresses exist before their Sites.
+func (w *Controller) routerRequestsPorts() bool {
+	if routernet.OnNodes(w.Store) {
+		return true
+	}
+	addr, _ := routernet.Address(w.Store)
+	return !addr.IsValid() && len(sites.New(w.Store, nil, w.Now()).Accepted()) > 0
+}
+
 // heldByRouter describes the router's port that a Service is waiting for, or returns "".
 func (w *Controller) heldByRouter(s *corev1.Service) string {
-	if !networking.AwaitsRouter(s) || !routernet.OnNodes(w.Store) {
+	if !networking.AwaitsRouter(s) || !w.routerRequestsPorts() {
 		return ""
 	}
 	for i := range s.Spec.Ports {

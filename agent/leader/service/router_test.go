@@ -125,8 +125,7 @@ func TestRouterEgressPolicies(t *testing.T) {
 func TestServiceWaitsForRouter(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		setAddress(w, "n1", "192.0.2.1")
-		remove := putSite(w)
-		w.Settle()
+		remove := putSite(w) // as in a restore, the Service may be seen before the Site exists
 		s := &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "web"},
 			Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Selector: map[string]string{"a": "b"}, Ports: []corev1.ServicePort{{Port: 80}}},
