@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -26,10 +27,11 @@ func (dg *Diagnoser) relateIngress(out *printer.Related, key state.Key) {
 // summarizeIngresses adds the most severe issue of each Ingress to o.
 func (dg *Diagnoser) summarizeIngresses(o *Overview) error {
 	r, sources := dg.siteResolver(), dg.newPodSources()
-	if problem := routernet.AddressProblem(dg.Cfg.Consensus.Store()); problem != "" {
+	store := dg.Cfg.Consensus.Store()
+	if problem := cmp.Or(routernet.AddressProblem(store), routernet.ExclusionProblem(store)); problem != "" {
 		o.Problems = append(o.Problems, problem)
 	}
-	for _, row := range dg.Cfg.Consensus.Store().List(object.KindIngress, "", "") {
+	for _, row := range store.List(object.KindIngress, "", "") {
 		report := r.Diagnose(row.Key)
 		if err := sources.summarizeBackends(o, row.Key, &report); err != nil {
 			return err

@@ -167,3 +167,11 @@ func AddressProblem(r Reader) string {
 	}
 	return ""
 }
+
+// ExclusionProblem reports a router that may not listen on any node, or returns "".
+func ExclusionProblem(r Reader) string {
+	if !OnNodes(r) || len(r.List(object.KindNode, "", "")) == 0 || len(servingNodes(r)) > 0 {
+		return ""
+	}
+	return "no site is reachable, because every node has the label " + corev1.LabelNodeExcludeBalancers + "; remove it from a node"
+}

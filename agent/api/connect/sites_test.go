@@ -221,3 +221,23 @@ func TestStatusReportsIngressWithoutPods(t *testing.T) {
 	w.Put(w.slice)
 	check("")
 }
+
+func TestStatusReportsExcludedNodes(t *testing.T) {
+	w := newSiteWorld(t)
+	for _, excluded := range []bool{false, true} {
+		for _, row := range w.Backend.Cfg.Consensus.Store().List(object.KindNode, "", "") {
+			n, err := object.Decode[corev1.Node](row)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if excluded {
+				n.Labels = map[string]string{corev1.LabelNodeExcludeBalancers: ""}
+				w.Put(n)
+			}
+		}
+		resp, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+		if err != nil || strings.Contains(resp.GetText(), "no site is reachable") != excluded {
+			t.Errorf("all nodes excluded: %t; got:\n%s%v", excluded, resp.GetText(), err)
+		}
+	}
+}
