@@ -161,6 +161,10 @@ func (s *secret) keyPair() string {
 	}
 	if !s.checked {
 		s.checked = true
+		// ParseKey rejects oversized keys, which would keep X509KeyPair busy for minutes.
+		if _, err := ingress.ParseKey(s.data[corev1.TLSPrivateKeyKey]); err != nil {
+			return ""
+		}
 		if _, err := tls.X509KeyPair(s.data[corev1.TLSCertKey], s.data[corev1.TLSPrivateKeyKey]); err == nil {
 			sum := sha256.Sum256(s.data[corev1.TLSCertKey])
 			s.digest = hex.EncodeToString(sum[:16])

@@ -3,6 +3,7 @@ package routing
 import (
 	"bytes"
 	"encoding/base64"
+	"encoding/pem"
 	"errors"
 	"os"
 	"syscall"
@@ -52,6 +53,12 @@ func TestPreviousCertificateIsKept(t *testing.T) {
 		mismatched[corev1.TLSPrivateKeyKey] = keyPair("other")[corev1.TLSPrivateKeyKey]
 		w.secrets(secrets{"shop/tls": mismatched})
 		w.expect("wrong key", state(), "[one [a.test]]")
+		oversized := keyPair("large")
+		key, _ := pem.Decode(oversized[corev1.TLSPrivateKeyKey])
+		key.Bytes = append(key.Bytes, make([]byte, 64<<10)...) // crypto/tls ignores the padding
+		oversized[corev1.TLSPrivateKeyKey] = pem.EncodeToMemory(key)
+		w.secrets(secrets{"shop/tls": oversized})
+		w.expect("oversized key", state(), "[one [a.test]]")
 		w.secrets(secrets{"shop/tls": nil})
 		w.expect("deleted Secret", state(), "[one [a.test]]")
 		w.reboot()
