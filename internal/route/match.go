@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"path"
 	"regexp"
+	"regexp/syntax"
 	"slices"
 	"strings"
 )
@@ -27,10 +28,34 @@ type pattern struct {
 func Compile(expr string) (*regexp.Regexp, error) {
 	// Compile the expression by itself first. Otherwise "a)|(b" would close the group early and
 	// escape the anchor.
-	if _, err := regexp.Compile(expr); err != nil {
+	parsed, err := syntax.Parse(expr, syntax.Perl)
+	if err != nil {
 		return nil, err
 	}
+	if expandedSize(parsed) > maxExpandedSize {
+		return nil, &syntax.Error{Code: syntax.ErrLarge, Expr: expr}
+	}
 	return regexp.Compile("(?is)^(?:" + expr + ")")
+}
+
+// maxExpandedSize limits the memory and the time that an expression costs every router. Counted
+// repetitions let 1 KiB of text compile to several megabytes.
+const maxExpandedSize = 2000
+
+// expandedSize returns the approximate length of re with its counted repetitions written out.
+func expandedSize(re *syntax.Regexp) int {
+	size := 0
+	for _, sub := range re.Sub {
+		size += expandedSize(sub)
+	}
+	switch re.Op {
+	case syntax.OpLiteral:
+		return len(re.Rune)
+	case syntax.OpRepeat:
+		return size * max(re.Min, re.Max, 1)
+	default:
+		return size + 1
+	}
 }
 
 // NewMatcher returns a Matcher for rules. Of two rules with the same type and path, the first one

@@ -88,3 +88,14 @@ func FuzzMatch(f *testing.F) {
 		}
 	})
 }
+
+func TestCompileLimitsSize(t *testing.T) {
+	t.Parallel()
+	for expr, valid := range map[string]bool{
+		"/[^/]{1,255}/[0-9a-f]{64}": true, strings.Repeat("/a", 512): true, strings.Repeat(".{1000}", 3): false, "/(abc){1000}": false,
+	} {
+		if _, err := Compile(expr); (err == nil) != valid {
+			t.Errorf("Compile(%.40q) = %v, want valid: %t", expr, err, valid)
+		}
+	}
+}
