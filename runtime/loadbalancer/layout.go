@@ -28,6 +28,7 @@ const (
 	countRefuse = 0x10000 + iota
 	countSilent
 	countSticky
+	countHold
 )
 
 // maxTracked limits the tracked connections of one Pod. The kernel's table holds about 260,000 in

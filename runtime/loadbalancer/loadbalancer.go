@@ -64,6 +64,9 @@ type Service struct {
 	Sources []netip.Prefix
 	// Silent drops connections instead of rejecting them when there are no Endpoints.
 	Silent bool
+	// Hold makes new TCP connections wait, regardless of Endpoints, until the Service changes. Other
+	// packets are rejected. See Table.Hold.
+	Hold bool
 	// Uncounted leaves the frontend out of Traffic. It is meant for frontends that only receive
 	// probes. Otherwise, the probes would make every call to Traffic scan the conntrack table.
 	Uncounted bool

@@ -55,15 +55,20 @@ func matchReply(link expr.Any) []expr.Any {
 }
 
 // supportsDup reports whether the kernel supports the dup expression, which sends a packet to
-// another node regardless of the packet's destination. It tests for support by creating a table and
-// deleting it in the same transaction.
+// another node regardless of the packet's destination.
 func (t *Table) supportsDup() (bool, error) {
+	return supports(t.conn, &expr.Immediate{Register: reg0, Data: make([]byte, 4)}, &expr.Dup{RegAddr: reg0})
+}
+
+// supports reports whether the kernel accepts a rule. It probes with a table that it deletes in the
+// same transaction.
+func supports(c *nftables.Conn, rule ...expr.Any) (bool, error) {
 	probe := &nftables.Table{Name: Name + "-probe", Family: nftables.TableFamilyIPv4}
-	t.conn.AddTable(probe)
-	chain := t.conn.AddChain(&nftables.Chain{Table: probe, Name: "probe"})
-	t.conn.AddRule(&nftables.Rule{Table: probe, Chain: chain, Exprs: []expr.Any{&expr.Immediate{Register: reg0, Data: make([]byte, 4)}, &expr.Dup{RegAddr: reg0}}})
-	t.conn.DelTable(probe)
-	switch err := t.conn.Flush(); {
+	c.AddTable(probe)
+	chain := c.AddChain(&nftables.Chain{Table: probe, Name: "probe"})
+	c.AddRule(&nftables.Rule{Table: probe, Chain: chain, Exprs: rule})
+	c.DelTable(probe)
+	switch err := c.Flush(); {
 	case err == nil:
 		return true, nil
 	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.EOPNOTSUPP):

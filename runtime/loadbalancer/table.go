@@ -27,6 +27,8 @@ type Table struct {
 
 	probed, hasDup bool // whether dup support was probed, and the result
 
+	hold holdState
+
 	writes    uint64 // number of full or partial writes
 	lastTally tally  // counters at the last call to Traffic
 	idleTally tally  // counters at the last time that no frontend had a tracked connection
@@ -240,6 +242,7 @@ func (t *Table) write(cfg Config, change Change) error {
 		return fmt.Errorf("update table %s: %w", Name, err)
 	}
 	t.cfg, t.inSync = cfg, true
+	t.releaseHeld()
 	t.cfg.Frontends = nil // kept in t.frontends
 	if change.LocalPods != nil {
 		t.cfg.LocalPods = slices.Clone(cfg.LocalPods) // the next change is compared with this, and the caller may modify its slice
@@ -282,6 +285,11 @@ func (t *Table) put(b *batch, f Frontend, s Service) error {
 	}
 	count := uint32(len(slots)) //nolint:gosec // bounded by MaxEndpoints
 	switch {
+	case s.Hold:
+		var err error
+		if count, err = t.holdCount(); err != nil {
+			return err
+		}
 	case count == 0 && s.Silent:
 		count = countSilent
 	case count == 0:
@@ -305,7 +313,8 @@ func (t *Table) put(b *batch, f Frontend, s Service) error {
 }
 
 func sameService(a, b Service) bool {
-	return a.Affinity == b.Affinity && a.PreserveSource == b.PreserveSource && a.External == b.External && a.Silent == b.Silent && slices.Equal(a.Endpoints, b.Endpoints) && slices.Equal(a.Sources, b.Sources)
+	return a.Affinity == b.Affinity && a.PreserveSource == b.PreserveSource && a.External == b.External && a.Silent == b.Silent && a.Hold == b.Hold &&
+		slices.Equal(a.Endpoints, b.Endpoints) && slices.Equal(a.Sources, b.Sources)
 }
 
 // setSources updates the clients that may connect to a frontend.
