@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"go.yaml.in/yaml/v3"
 )
@@ -49,6 +50,7 @@ var sections = []struct {
 	{"Containers", "Served at `/metrics` on the container's node. The names and meanings match cAdvisor.", &containerFamilies},
 	{"Hosts", "Served at `/metrics` on each node. The names and meanings match the Prometheus node exporter.", &hostFamilies},
 	{"Services", "Served at `/metrics` on each node. A connection is counted on the node where it entered, so sum over\nall nodes to get the total.", &trafficFamilies},
+	{"Router", "Served at `/metrics` on each node that runs the [router](ingress.md#metrics-and-access-log). Sum over\nall nodes to get the total.", &routerFamilies},
 	{"Pod network", "Served at `/metrics` on each node. See [Self-test](networking.md#self-test).", &selfTestFamilies},
 	{"Volumes", "Served at `/metrics` on the volume's node, and measured about once a minute. The names match the\nkubelet.", &volumeFamilies},
 	{"Agents", "Served at `/metrics` on each node, together with the standard `process_*` and `go_*` metrics. To\ncount agent restarts, use `changes(process_start_time_seconds[1h])`.", &selfFamilies},
@@ -103,6 +105,9 @@ func exposed(t *testing.T) map[string][]string {
 				t.Errorf("duplicate metric %s", f.name)
 			}
 			out[f.name] = append([]string{}, f.labels...)
+			if f.kind == prometheus.UntypedValue {
+				out[f.name+"_bucket"] = append([]string{"le"}, f.labels...)
+			}
 		}
 	}
 	s, _ := newServer(t)

@@ -33,6 +33,11 @@ func (f *families) counter(name, help string, labels ...string) *family {
 	return f.add(prometheus.CounterValue, name, help, labels)
 }
 
+// histogram adds a family for emitHistogram. Only histograms are untyped.
+func (f *families) histogram(name, help string, labels ...string) *family {
+	return f.add(prometheus.UntypedValue, name, help, labels)
+}
+
 // A sink holds the samples and errors of one scrape. It implements prometheus.Collector.
 type sink struct {
 	samples []prometheus.Metric
@@ -60,6 +65,16 @@ func (s *sink) emit(f *family, value float64, labels ...string) {
 		valid[i] = strings.ToValidUTF8(l, "\uFFFD") // device and mount names are arbitrary bytes
 	}
 	m, err := prometheus.NewConstMetric(f.desc, f.kind, value, valid...)
+	if err != nil {
+		s.fail(err)
+		return
+	}
+	s.samples = append(s.samples, m)
+}
+
+// emitHistogram adds a histogram with cumulative counts by upper bound.
+func (s *sink) emitHistogram(f *family, count uint64, sum float64, buckets map[float64]uint64, labels ...string) {
+	m, err := prometheus.NewConstHistogram(f.desc, count, sum, buckets, labels...)
 	if err != nil {
 		s.fail(err)
 		return

@@ -75,6 +75,8 @@ type Config struct {
 	Samples func(context.Context) ([]*skeinv1.ContainerSample, error)
 	// Traffic returns statistics on the Service traffic that passed through this node.
 	Traffic func(context.Context) ([]*skeinv1.ServiceTraffic, error)
+	// Router returns the state of the HTTP router, or nil if this node runs none. It may be nil.
+	Router func(context.Context) *Router
 	// SelfTest returns the state of the network self-test. It may be nil.
 	SelfTest func() SelfTest
 	// Volumes returns this node's volumes and their last measured usage. It is nil if there are
@@ -130,6 +132,9 @@ func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
 	trafficSource, usageSource := &traffic{}, &containers{pods: pods}
 	trafficSource.services, trafficSource.err = s.cfg.Traffic(ctx)
 	usageSource.samples, usageSource.err = s.cfg.Samples(ctx)
+	if s.cfg.Router != nil {
+		s.cfg.Router(ctx).collect(out)
+	}
 	if s.cfg.SelfTest != nil {
 		s.cfg.SelfTest().collect(out)
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/router"
 )
 
 // fakeConsensus is a Consensus whose leader is n1.
@@ -330,6 +331,9 @@ func TestEveryFamilyHasSamples(t *testing.T) {
 	pod.Spec.Containers[0].Resources.Limits = corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("64Mi")}
 	a.put(pod)
 	s.cfg.Samples = samples(pod)
+	s.cfg.Router = func(context.Context) *Router {
+		return &Router{Stats: router.Stats{Routes: []router.RouteStats{{Requests: map[int]uint64{200: 1}}}}}
+	}
 	out := scrape(t, s.Node()) + scrape(t, s.Cluster())
 	for _, section := range sections {
 		for _, f := range *section.families {

@@ -173,6 +173,16 @@ groups:
     annotations:
       summary: The cluster backup for schedule {{ $labels.schedule }} is overdue
       description: '"skein backup schedules" shows the last good backup.'
+  - alert: SkeinIngressErrors
+    # The second condition ignores a few failures on a host with little traffic.
+    expr: >-
+      sum by (host) (rate(skein_router_requests_total{code=~"5.."}[5m])) / sum by (host) (rate(skein_router_requests_total[5m])) > 0.05
+      and sum by (host) (rate(skein_router_requests_total{code=~"5.."}[5m])) > 0.02
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: More than 5% of the requests for {{ $labels.host }} fail
+      description: '"skein top ingress -A" shows the failing routes, and "skein explain https://{{ $labels.host }}" the cause.'
   - alert: SkeinContainerRestarts
     # The backoff is capped at 5 minutes, so a crash loop causes at least 3 restarts in 20 minutes.
     expr: >-

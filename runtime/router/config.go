@@ -119,6 +119,15 @@ type RouteStats struct {
 	LastErrorTime time.Time `json:"lastErrorTime,omitzero"`
 }
 
+// Started returns the number of requests that have finished or are in progress.
+func (r *RouteStats) Started() uint64 {
+	n := uint64(max(r.Active, 0))
+	for _, finished := range r.Requests {
+		n += finished
+	}
+	return n
+}
+
 // BackendStats describes the use of one backend.
 type BackendStats struct {
 	Requests uint64    `json:"requests"`          // started requests

@@ -33,7 +33,7 @@ type usageRow struct {
 	extra          []string // columns after the usage
 }
 
-// Top returns the current resource usage of nodes or Pods.
+// Top returns the current resource usage of nodes or Pods, or the requests for Ingresses.
 func (c *insideHandler) Top(ctx context.Context, req *skeinv1.TopRequest) (*skeinv1.TopResponse, error) {
 	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
 		return nil, err
@@ -42,14 +42,17 @@ func (c *insideHandler) Top(ctx context.Context, req *skeinv1.TopRequest) (*skei
 	if err != nil {
 		return nil, err
 	}
+	match, err := object.MatchLabels(req.GetLabelSelector())
+	if err != nil {
+		return nil, backend.BadRequest("%v", err)
+	}
+	if kind.Name == object.KindIngress {
+		return c.topIngresses(ctx, req, match)
+	}
 	switch req.GetSortBy() {
 	case "", "cpu", "memory":
 	default:
 		return nil, backend.BadRequest("cannot sort by %q: must be cpu or memory", req.GetSortBy())
-	}
-	match, err := object.MatchLabels(req.GetLabelSelector())
-	if err != nil {
-		return nil, backend.BadRequest("%v", err)
 	}
 	var (
 		rows []usageRow
@@ -66,7 +69,7 @@ func (c *insideHandler) Top(ctx context.Context, req *skeinv1.TopRequest) (*skei
 		out.Table.Columns = topColumns(req)
 		rows, out.Notices, err = c.topPods(ctx, req, match)
 	default:
-		return nil, backend.BadRequest("top supports nodes and pods, not %s", kind.Plural)
+		return nil, backend.BadRequest("top supports nodes, pods and ingresses, not %s", kind.Plural)
 	}
 	if err != nil {
 		return nil, err

@@ -148,3 +148,17 @@ tests:
     - {labels: '{alertname="SkeinCronJobLate"}', value: 1}
     - {labels: '{alertname="SkeinQuotaFull"}', value: 1}
     - {labels: '{alertname="SkeinServiceWithoutEndpoints"}', value: 1}
+- name: a high share of server errors fires
+  interval: 1m
+  input_series:
+  - {series: 'skein_raft_term{job="skein"}', values: 1+0x20}
+  - {series: 'skein_router_requests_total{host="failing",code="200"}', values: 0+90x20}
+  - {series: 'skein_router_requests_total{host="failing",code="502"}', values: 0+10x20}
+  - {series: 'skein_router_requests_total{host="busy",code="200"}', values: 0+900x20}
+  - {series: 'skein_router_requests_total{host="busy",code="502"}', values: 0+10x20}
+  - {series: 'skein_router_requests_total{host="quiet",code="502"}', values: 0+1x20}
+  promql_expr_test:
+  - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="SkeinIngressErrors",host="failing"}', value: 1}

@@ -1,0 +1,200 @@
+package streaming
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/router"
+)
+
+// requestWindow is the time over which "top ingress" measures.
+const requestWindow = 2 * time.Second
+
+// A routeID identifies a row of "top ingress".
+type routeID struct{ namespace, ingress, host, path, service string }
+
+func routeOf(s *router.RouteStats) routeID {
+	return routeID{s.Namespace, s.Ingress, s.Host, s.Path, s.Service}
+}
+
+// routeUsage sums the requests for one route over all nodes.
+type routeUsage struct {
+	perSecond                            float64
+	finished, clientErrors, serverErrors uint64
+	active                               int64
+	latency                              [len(router.LatencyBuckets) + 1]uint64
+}
+
+// topIngresses measures the requests for the rules of the selected Ingresses.
+func (c *insideHandler) topIngresses(ctx context.Context, req *skeinv1.TopRequest, match func(map[string]string) bool) (*skeinv1.TopResponse, error) {
+	if by := req.GetSortBy(); by != "" && by != "requests" {
+		return nil, backend.BadRequest("cannot sort by %q: must be requests", by)
+	}
+	routes, err := c.selectRoutes(req, match)
+	if err != nil {
+		return nil, err
+	}
+	out := &skeinv1.TopResponse{Table: &skeinv1.Table{
+		Columns: []string{"NAMESPACE", "NAME", "HOST", "PATH", "SERVICE", "REQUESTS/S", "4XX%", "5XX%", "P50", "P99", "ACTIVE"},
+	}}
+	if len(routes) > 0 {
+		out.Notices = c.measureRoutes(ctx, routes)
+	}
+	first := 1
+	if req.GetAllNamespaces() {
+		first = 0
+	}
+	out.Table.Columns = out.Table.Columns[first:]
+	for _, id := range slices.SortedFunc(maps.Keys(routes), func(a, b routeID) int {
+		busier := 0
+		if req.GetSortBy() != "" {
+			busier = cmp.Compare(routes[b].perSecond, routes[a].perSecond)
+		}
+		return cmp.Or(busier, slices.Compare(a.cells(), b.cells()))
+	}) {
+		cells := append(id.cells(), routes[id].cells()...)
+		out.Table.Rows = append(out.Table.Rows, &skeinv1.TableRow{Key: id.namespace + "/" + id.ingress + "/" + id.host + id.path, Cells: cells[first:]})
+	}
+	return out, nil
+}
+
+// selectRoutes returns an empty usage for each rule of the selected Ingresses.
+func (c *insideHandler) selectRoutes(req *skeinv1.TopRequest, match func(map[string]string) bool) (map[routeID]*routeUsage, error) {
+	store, ns := c.Cfg.Consensus.Store(), backend.NamespaceOrDefault(req.GetNamespace())
+	if req.GetName() != "" {
+		if _, _, err := c.Row(&skeinv1.ObjectRef{Kind: "ingress", Namespace: ns, Name: req.GetName()}); err != nil {
+			return nil, err
+		}
+	} else if req.GetAllNamespaces() {
+		ns = ""
+	}
+	selected := map[[2]string]bool{}
+	for _, row := range store.List(object.KindIngress, ns, "") {
+		selected[[2]string{row.Key.Namespace, row.Key.Name}] = cmp.Or(req.GetName(), row.Key.Name) == row.Key.Name && match(object.Labels(row))
+	}
+	routes := map[routeID]*routeUsage{}
+	for _, row := range store.List(object.KindSite, "", "") {
+		site, err := object.Decode[ingress.Site](row)
+		if err != nil {
+			return nil, err
+		}
+		for i := range site.Spec.Rules {
+			if r := &site.Spec.Rules[i]; selected[[2]string{r.Namespace, r.Ingress}] {
+				routes[routeID{r.Namespace, r.Ingress, site.Spec.Host, r.Path, r.Service}] = &routeUsage{}
+			}
+		}
+	}
+	return routes, nil
+}
+
+// measureRoutes samples every node's router twice. It returns a notice for each node that fails.
+func (c *insideHandler) measureRoutes(ctx context.Context, routes map[routeID]*routeUsage) (notices []string) {
+	ctx, cancel := context.WithTimeout(ctx, topTimeout)
+	defer cancel()
+	var (
+		mu sync.Mutex
+		wg sync.WaitGroup
+	)
+	for _, node := range c.Cfg.Consensus.Store().List(object.KindNode, "", "") {
+		wg.Go(func() {
+			var after router.Stats
+			before, err := c.routerStats(ctx, node.Key.Name)
+			start := time.Now()
+			if err == nil {
+				select {
+				case <-ctx.Done():
+				case <-time.After(requestWindow):
+				}
+				after, err = c.routerStats(ctx, node.Key.Name)
+			}
+			elapsed := time.Since(start)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				notices = append(notices, fmt.Sprintf("cannot get requests from node %s: %s", node.Key.Name, c.ErrorText(ctx, err)))
+				return
+			}
+			addRequests(routes, &before, &after, elapsed)
+		})
+	}
+	wg.Wait()
+	slices.Sort(notices)
+	return notices
+}
+
+func (c *insideHandler) routerStats(ctx context.Context, node string) (stats router.Stats, err error) {
+	resp, err := c.RouterOn(ctx, node, &skeinv1.RouterStatusRequest{Stats: true})
+	if err == nil && len(resp.GetStats()) > 0 {
+		err = json.Unmarshal(resp.GetStats(), &stats)
+	}
+	return stats, err
+}
+
+// addRequests adds the requests that one router has finished between two samples.
+func addRequests(routes map[routeID]*routeUsage, before, after *router.Stats, elapsed time.Duration) {
+	earlier := map[routeID]router.RouteStats{}
+	for i := range before.Routes {
+		earlier[routeOf(&before.Routes[i])] = before.Routes[i]
+	}
+	for i := range after.Routes {
+		now := &after.Routes[i]
+		u, old := routes[routeOf(now)], earlier[routeOf(now)]
+		if u == nil {
+			continue
+		}
+		if !before.Started.Equal(after.Started) || old.Started() > now.Started() { // the counters were reset
+			old = router.RouteStats{}
+		}
+		for code, total := range now.Requests {
+			n := total - min(total, old.Requests[code])
+			u.finished, u.perSecond = u.finished+n, u.perSecond+float64(n)/elapsed.Seconds()
+			switch code / 100 {
+			case 4:
+				u.clientErrors += n
+			case 5:
+				u.serverErrors += n
+			}
+		}
+		for i, total := range now.Latency {
+			u.latency[i] += total - min(total, old.Latency[i])
+		}
+		u.active += now.Active
+	}
+}
+
+func (id routeID) cells() []string {
+	return []string{id.namespace, id.ingress, cmp.Or(id.host, "*"), cmp.Or(id.path, "(default)"), cmp.Or(id.service, "<none>")}
+}
+
+func (u *routeUsage) cells() []string {
+	active := strconv.FormatInt(u.active, 10)
+	if u.finished == 0 {
+		return []string{"0.0", "-", "-", "-", "-", active}
+	}
+	percent := func(n uint64) string { return fmt.Sprintf("%.1f%%", 100*float64(n)/float64(u.finished)) }
+	return []string{fmt.Sprintf("%.1f", u.perSecond), percent(u.clientErrors), percent(u.serverErrors), u.quantile(0.5), u.quantile(0.99), active}
+}
+
+// quantile estimates a latency by interpolating within its bucket, as Prometheus does.
+func (u *routeUsage) quantile(q float64) string {
+	rank, lower := q*float64(u.finished), time.Duration(0)
+	for i, upper := range router.LatencyBuckets {
+		n := float64(u.latency[i])
+		if rank <= n {
+			return fmt.Sprintf("%.1fms", 1000*(lower.Seconds()+(upper-lower).Seconds()*rank/n))
+		}
+		rank, lower = rank-n, upper
+	}
+	return ">" + lower.String()
+}
