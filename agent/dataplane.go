@@ -49,6 +49,8 @@ type DataPlane struct {
 	Floating dataplane.Floating
 	// Listen opens a loopback port. If it is nil, Pods are not reachable over loopback.
 	Listen func(ctx context.Context, at netip.AddrPort) (net.Listener, error)
+	// Connect checks that a Pod accepts TCP connections. It may be nil.
+	Connect func(ctx context.Context, at netip.AddrPort) error
 	// Links watches Pod interfaces and reports broken ones. It may be nil.
 	Links func(ctx context.Context, broken func(link string, addr netip.Addr)) error
 	// Prober sends the packets of the network self-test. If it is nil, the self-test is disabled.
@@ -79,7 +81,7 @@ func openDataPlane(cfg Config, upstreams func() []string, log *slog.Logger) (Dat
 	probes := filepath.Join(cfg.RunDir, "probes")
 	return DataPlane{
 		Table: table, Floating: floatingAddrs, Overlay: fabric, Names: names, Listener: network.Listener, Listeners: new(network.Listeners).List, Links: network.WatchLinks, Listen: listenAt,
-		PortUsers: new(network.Listeners).OnPorts, Prober: netprobe.New(probes),
+		PortUsers: new(network.Listeners).OnPorts, Prober: netprobe.New(probes), Connect: connectTo,
 		IPv6: ports.HostHasIPv6, Firewall: ports.HostFirewall{ProbeDir: probes},
 	}, nil
 }
@@ -132,6 +134,7 @@ func (a *Agent) connect() error {
 		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkID(a.id.ClusterID()), Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
 		Replica: a.replica, Table: plane.Table, Overlay: plane.Overlay, Names: plane.Names, Listener: plane.Listener, Listeners: plane.Listeners, Floating: plane.Floating, LeaseAddresses: a.leaseAddresses, Links: plane.Links, Listen: plane.Listen, RepairPod: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
 		PortUsers: plane.PortUsers, Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, ReadinessReports: a.readinessReports,
+		Wake: a.wake, Connect: plane.Connect,
 		BeforeAck: func(ctx context.Context) { a.routing.Sync(ctx) },
 		Ack:       a.cluster.AckEndpoints, LeaderChanged: a.cluster.LeaderChanged, DialFrom: a.driver.Dial, SelfTest: plane.Prober != nil, Logger: a.log,
 	})

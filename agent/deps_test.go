@@ -141,6 +141,7 @@ var leaderImports = map[string][]string{
 	"ipam":                 {"cache", "controller"},
 	"scheduler":            {"cache", "controller", "volume/binding"},
 	"service":              {"cache", "controller"},
+	"sleep":                {"cache", "controller"},
 	"volume/binding":       {"cache", "controller"},
 	"volume/replica":       {"cache", "controller", "disruption", "workload"},
 	"volume/restore":       {"cache", "controller"},

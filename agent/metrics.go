@@ -24,6 +24,7 @@ func (a *Agent) pages() []api.Page {
 		Traffic: func(ctx context.Context) ([]*skeinv1.ServiceTraffic, error) {
 			return dataPlaneReport{DataPlane: a.dataplane}.Traffic(ctx)
 		},
+		Router:   a.routerMetrics,
 		SelfTest: a.selfTest.metrics,
 		Sealer:   a.cluster.VoterKeys(),
 		Volumes: func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error) {

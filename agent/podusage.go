@@ -31,6 +31,15 @@ func (u podUsage) Traffic(ctx context.Context, node string, services []string) (
 	return res.GetServices(), nil
 }
 
+func (u podUsage) Requests(ctx context.Context, node string, objects []string) (map[string]int64, error) {
+	count := activity{agent: u.agent}.RouterRequests
+	if node != u.agent.cfg.Name {
+		count = u.agent.cluster.Router(node).RouterRequests
+	}
+	res, err := count(ctx, &skeinv1.RouterRequestsRequest{Objects: objects})
+	return res.GetStarted(), err
+}
+
 func (u podUsage) OpenByEndpoint(ctx context.Context, node string, addresses []string) (map[string]int64, error) {
 	if node == u.agent.cfg.Name {
 		return u.agent.dataplane.OpenByEndpoint(ctx, addresses)

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/skein-dev/skein/agent/metrics"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/routing"
 	"github.com/skein-dev/skein/agent/routing/ports"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -40,13 +42,26 @@ func (a *Agent) openRouting() error {
 	if err != nil {
 		return fmt.Errorf("derive the key for the router's Secrets: %w", err)
 	}
-	a.router = a.cfg.Host.Router(routerConfig(a.cfg))
+	supervisor := routerConfig(a.cfg)
+	supervisor.OnWait = a.dataplane.WakeBackend
+	a.router = a.cfg.Host.Router(supervisor)
 	a.routing = routing.New(routing.Config{
 		Node: a.cfg.Name, Store: a.replica.Store(), Process: a.router, Endpoints: a.dataplane, Network: routing.PlannedNetwork{Planner: a.routerPorts},
 		FollowSecrets: a.cluster.FollowRouterSecrets, SecretsFile: filepath.Join(a.cfg.DataDir, routerSecretsFile), Key: key,
 		Write: a.disk.Do, Now: a.cfg.Host.Now, Logger: a.log,
 	})
 	return nil
+}
+
+// routerMetrics returns the state of this node's router, or nil if it should not run.
+func (a *Agent) routerMetrics(ctx context.Context) *metrics.Router {
+	status, err := a.routing.Status(ctx, &skeinv1.RouterStatusRequest{})
+	if err != nil || status.GetReason() == "" || status.GetReason() == core.ReasonRouterExcluded {
+		return nil
+	}
+	out := &metrics.Router{Ready: status.GetReady(), Restarts: a.router.Status().Restarts}
+	out.Stats, out.Err = a.routerStats(ctx)
+	return out
 }
 
 // routerLogs reads a log of this node's router.

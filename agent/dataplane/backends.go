@@ -159,6 +159,7 @@ func (t *DataPlane) backend(s *service, w *watchedBackend) *router.Backend {
 		targets := func(list []candidate) []netip.AddrPort { return t.backendTargets(s, port, w.port, list) }
 		ready, fallback := t.targets(s)
 		b.Endpoints = t.model.admitted(s, orFallback(targets(ready), targets(fallback)))
+		b.Wakeable = t.wakeable(s) && (len(ready) == 0 || len(b.Endpoints) > 0) // waiting does not help against a policy
 		if port != nil && port.AppProtocol != nil {
 			b.Protocol = appProtocols[strings.ToLower(*port.AppProtocol)]
 		}

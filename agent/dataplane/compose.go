@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/consensus/state"
@@ -99,6 +100,12 @@ func (t *DataPlane) members(s *service) (running, terminating []candidate) {
 // Compose service prefers healthy Pods, and falls back to unhealthy ones as a last resort.
 func (t *DataPlane) targets(s *service) (ready, fallback []candidate) {
 	ready, fallback = t.candidates(s), t.terminatingEndpoints(s)
+	if t.wakeable(s) { // clients wait for a new Pod rather than use one that is about to stop
+		if s.Annotations[autoscaling.AnnotationOnDemand] == autoscaling.OnDemandClosing {
+			return nil, nil
+		}
+		return slices.DeleteFunc(ready, func(c candidate) bool { return isTrue(c.Conditions.Terminating) }), nil
+	}
 	if !isCompose(s) {
 		return ready, fallback
 	}

@@ -54,6 +54,7 @@ type Table interface {
 	Forget(stale loadbalancer.Stale) (uint, error)
 	Traffic(ctx context.Context) (map[loadbalancer.Frontend]loadbalancer.Traffic, error)
 	OpenByEndpoint(ctx context.Context) (map[netip.Addr]uint64, error)
+	Hold(ctx context.Context, held func(f loadbalancer.Frontend, port uint16)) error
 	// ReturnsReplies reports whether this node sends replies back through the node that accepted the
 	// client's connection.
 	ReturnsReplies() bool
@@ -153,7 +154,12 @@ type Config struct {
 	// BeforeAck returns once the HTTP router has applied the current result of Backends, or has
 	// timed out. It may be nil.
 	BeforeAck func(ctx context.Context)
-	Logger    *slog.Logger
+	// Wake asks the leader to start the sleeping workloads of a Service.
+	Wake func(ctx context.Context, service state.Key) error
+	// Connect opens and closes a TCP connection. If it is nil, held connections are released as soon
+	// as a Pod is ready.
+	Connect func(ctx context.Context, at netip.AddrPort) error
+	Logger  *slog.Logger
 }
 
 // A DataPlane maintains this node's part of the cluster network.
@@ -167,6 +173,9 @@ type DataPlane struct {
 	mtuChanged     notify.Signal // the Pod MTU has changed
 	floating       *floating
 	pending        podChangeQueue
+	demandChanged  notify.Signal
+	wakes          chan state.Key // Services for which the router has a waiting request
+	holdErr        atomic.Pointer[error]
 	topology       atomic.Pointer[selftest.Topology]
 
 	mu             sync.Mutex
@@ -182,6 +191,7 @@ type DataPlane struct {
 	tunnels        []netip.Addr                           // nodes reached over VXLAN, as written to the table
 	retargeted     map[loadbalancer.Frontend][]netip.Addr // new targets of changed UDP frontends
 	backends       backendFeed
+	demands        map[state.Key]*demand // by on-demand Service
 
 	routerFrontends map[loadbalancer.Frontend]loadbalancer.Service // as written to the table
 }
@@ -192,6 +202,7 @@ func New(cfg Config) *DataPlane {
 	return &DataPlane{
 		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, log), acks: newAcks(cfg.BeforeAck, cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), retargetSignal: notify.New(), mtuChanged: notify.New(),
 		retargeted: map[loadbalancer.Frontend][]netip.Addr{}, backends: newBackendFeed(),
+		demands: map[state.Key]*demand{}, demandChanged: notify.New(), wakes: make(chan state.Key, 256),
 		model: newModel(cfg.Node), suspect: map[string]bool{}, localPods: map[string]localPod{}, ready: make(chan struct{}),
 	}
 }
@@ -225,6 +236,7 @@ func (t *DataPlane) Run(ctx context.Context) error {
 	group.Go(func() error { return t.flushConntrack(ctx) })
 	group.Go(func() error { return t.loopback.run(ctx) })
 	group.Go(func() error { return t.floating.run(ctx) })
+	group.Go(func() error { return t.serveDemands(ctx) })
 	group.Go(func() error {
 		select { // the resolver address exists once the overlay is set up
 		case <-ctx.Done():
@@ -357,6 +369,7 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 // initialize writes the full state for the first time. It is retried until it succeeds.
 func (t *DataPlane) initialize(ctx context.Context) {
 	t.setOverlay(ctx)
+	maps.DeleteFunc(t.demands, func(key state.Key, _ *demand) bool { return t.model.services[key] == nil })
 	t.peers, t.tunnels = t.returnPeers(), t.tunneled()
 	cfg := loadbalancer.Config{
 		Pods: object.PodRange, Services: object.ServiceRange, Resolver: Resolver, Tunnel: object.TunnelPort, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
@@ -369,6 +382,7 @@ func (t *DataPlane) initialize(ctx context.Context) {
 	for _, key := range t.model.all() {
 		s := t.model.services[key]
 		frontends := t.frontends(s)
+		t.holdFrontends(s, frontends)
 		maps.Copy(cfg.Frontends, frontends)
 		t.retargetChanged(s, frontends) // the previous agent may have had other targets
 		s.frontends = frontends
@@ -412,10 +426,12 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 				change.Delete = append(change.Delete, f)
 			}
 			delete(t.model.deletedFrontends, key)
+			delete(t.demands, key)
 			deleted = append(deleted, key.String())
 			continue
 		}
 		frontends := t.frontends(s)
+		t.holdFrontends(s, frontends)
 		for f := range s.frontends {
 			if _, ok := frontends[f]; !ok {
 				change.Delete = append(change.Delete, f)

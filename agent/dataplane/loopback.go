@@ -22,7 +22,7 @@ import (
 const (
 	maxLoopbackPorts      = 512 // maximum number of ports
 	loopbackRetryInterval = 5 * time.Second
-	loopbackDialTimeout   = 5 * time.Second // timeout for connecting to a Pod
+	loopbackDialTimeout   = 2 * time.Minute // timeout for connecting to a Pod, which may be asleep
 )
 
 // A loopback proxies connections from the host's 127.0.0.1 to Pods.

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -64,6 +65,7 @@ type podSource struct {
 	serves bool   // its Pods are meant to receive traffic
 	labels map[string]string
 	spec   *corev1.PodSpec
+	asleep bool
 }
 
 // podSources loads the workloads of each namespace on demand and caches them.
@@ -92,7 +94,7 @@ func (p podSources) list(namespace string) ([]podSource, error) {
 				return nil, err
 			}
 			t := kind.PodTemplate(obj)
-			all = append(all, podSource{kind.Singular + "/" + obj.GetName(), kind.Pods.Serve == object.Yes, t.Meta.Labels, t.Spec})
+			all = append(all, podSource{kind.Singular + "/" + obj.GetName(), kind.Pods.Serve == object.Yes, t.Meta.Labels, t.Spec, autoscaling.Asleep(obj)})
 		}
 	}
 	p.byNamespace[namespace] = all

@@ -103,6 +103,9 @@ func (c *siteChecker) checkService(t *siteTarget, rule *route.Rule) error {
 	case b.ready > 0:
 		t.add("service", checkOK, "%s has %s", svc.Name, backend.Plural(b.ready, "ready endpoint"))
 		return nil
+	case b.asleep != "":
+		t.add("service", checkOK, "%s is sleeping; the next request starts it", b.asleep)
+		return nil
 	}
 	check := t.add("service", checkProblem, "service %s has no ready endpoints", svc.Name)
 	check.Hint = fmt.Sprintf(`run "skein -n %s explain svc/%s"`, svc.Namespace, svc.Name)
@@ -128,6 +131,7 @@ func (c *siteChecker) checkService(t *siteTarget, rule *route.Rule) error {
 // fields that is set gives the reason.
 type backendState struct {
 	ready   int
+	asleep  string      // its workload, if the next request starts that
 	stopped string      // its workload, if that has no Pods
 	mistake string      // why it cannot have endpoints
 	unready *corev1.Pod // the Pod in the worst state
@@ -151,6 +155,10 @@ func (p podSources) backendState(svc *corev1.Service) (b backendState, err error
 		return b, err
 	}
 	pods = slices.DeleteFunc(pods, func(pod *corev1.Pod) bool { return pod.DeletionTimestamp != nil || core.PodFinished(pod) })
+	if i := slices.IndexFunc(workloads, func(w podSource) bool { return w.asleep && networking.Selects(svc, w.labels) }); i >= 0 {
+		b.asleep = workloads[i].name
+		return b, nil
+	}
 	if i := slices.IndexFunc(workloads, func(w podSource) bool { return networking.Selects(svc, w.labels) }); i >= 0 && len(pods) == 0 {
 		b.stopped = workloads[i].name
 		return b, nil

@@ -41,6 +41,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/preemption"
 	"github.com/skein-dev/skein/agent/leader/scheduler"
 	"github.com/skein-dev/skein/agent/leader/service"
+	"github.com/skein-dev/skein/agent/leader/sleep"
 	"github.com/skein-dev/skein/agent/leader/volume/backup"
 	"github.com/skein-dev/skein/agent/leader/volume/ephemeral"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
@@ -75,6 +76,8 @@ type Config struct {
 	Observers func() func(node string) []string
 	// Sampler fetches Pod resource usage from nodes. If nil, autoscaling is disabled.
 	Sampler autoscale.Sampler
+	// Activity fetches the use of Services from nodes. If nil, no Deployment sleeps.
+	Activity sleep.Sampler
 	// VolumeUsage fetches volume usage from nodes. If nil, there are no warnings about full
 	// volumes.
 	VolumeUsage size.UsageFetcher
@@ -137,6 +140,7 @@ type leadership struct {
 	restores    *restore.Placer
 	disruptions *disruption.Controller
 	preemption  *preemption.Controller
+	sleep       *sleep.Controller
 	owners      workload.Planners
 	controllers []*controller.Controller
 }
@@ -170,6 +174,9 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller())
 	if l.cfg.Sampler != nil {
 		r.controllers = append(r.controllers, autoscale.New(t, l.cfg.Sampler, owners).Controller())
+	}
+	if r.sleep = sleep.New(t, l.cfg.Activity); l.cfg.Activity != nil {
+		r.controllers = append(r.controllers, r.sleep.Controller())
 	}
 	if l.cfg.VolumeUsage != nil {
 		r.controllers = append(r.controllers, size.New(t, l.cfg.VolumeUsage).Controller())
@@ -284,6 +291,15 @@ func (l *Leader) DrainEndpoint(ctx context.Context, key state.Key, uid string) (
 		return nil, consensus.ErrNotLeader
 	}
 	return r.services.DrainEndpoint(ctx, key, uid)
+}
+
+// Wake starts the sleeping Deployments that a Service selects.
+func (l *Leader) Wake(ctx context.Context, service state.Key) error {
+	r := l.active()
+	if r == nil {
+		return consensus.ErrNotLeader
+	}
+	return r.sleep.Wake(ctx, service)
 }
 
 // Lease grants a node the leases for its own Pods and returns the UIDs that were granted.

@@ -14,7 +14,7 @@ import (
 func TestAutoscalerErrors(t *testing.T) {
 	checkErrors(t, "autoscaler_errors.txt", objecttest.HorizontalPodAutoscaler, []mutation{
 		{"autoscaling/v2", "autoscaling/v3"},
-		{"minReplicas: 2", "minReplicas: 0"},
+		{"minReplicas: 2", "minReplicas: -1"},
 		{"minReplicas: 2", "minReplicas: 11"},
 		{"  maxReplicas: 10\n", ""},
 		{"    name: web\n", ""},

@@ -74,6 +74,7 @@ func Patch(row *state.Row, req *skeinv1.PatchRequest) (*Patched, error) {
 	if len(p.List) > 0 {
 		return nil, join(locateProblems(req.GetEdit().GetFilename(), title(old), 1, p.lines, p.List))
 	}
+	p.endSleep(next, req)
 	out.Action, err = finishUpdate(next, old)
 	return out, err
 }

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -98,6 +99,9 @@ func toManifest(kind *object.Kind, obj object.Object, row *state.Row) ([]byte, e
 	doc["metadata"] = meta
 	if spec, ok := doc["spec"].(map[string]any); ok && kind.Name == object.KindPod {
 		delete(spec, "nodeName") // the node may no longer exist
+	}
+	if spec, ok := doc["spec"].(map[string]any); ok && autoscaling.Asleep(obj) {
+		spec["replicas"] = 1 // without its annotation, it would be off
 	}
 	return json.Marshal(doc)
 }

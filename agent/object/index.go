@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -32,6 +33,10 @@ func ScalesIndex(kindName, name string) string { return kind.IndexScales + kindN
 
 // AddressIndex returns the index string of the user-defined endpoints that contain a Pod address.
 func AddressIndex(addr string) string { return kind.IndexAddress + addr }
+
+// IndexOnDemand is the index string of sleeping Deployments, and of the Services that hold
+// connections for a Deployment that may sleep.
+const IndexOnDemand = "on-demand"
 
 // A Hint is an index string that lets a reader skip rows without decoding them. Older builds
 // write no hints, so a hint must be tested with [MayHave] and never used to list rows.
@@ -102,6 +107,9 @@ func indexOf(obj Object) []string {
 		out = k.Index(obj)
 	}
 	out = append(out, hintsOf(obj)...)
+	if a := obj.GetAnnotations(); a[autoscaling.AnnotationAsleep] != "" || a[autoscaling.AnnotationOnDemand] != "" {
+		out = append(out, IndexOnDemand)
+	}
 	if k.NoLabelIndex {
 		return out
 	}

@@ -100,7 +100,8 @@ const (
 //	   CronJobs with "@every" or a schedule that is never due; local volumes for ReadWriteMany and ReadOnlyMany claims;
 //	   the compose.skein.dev/* Pod annotations, which older nodes ignore;
 //	   Services that forward all ports; Compose networks, links and Pod host names;
-//	   Ingress, IngressClass, Router, Site and TLSCertificate
+//	   Ingress, IngressClass, Router, Site and TLSCertificate;
+//	   HorizontalPodAutoscalers with minReplicas 0 or the metric requests_per_second
 const FormatNewest = 12
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.

@@ -22,6 +22,9 @@ func (d *description) horizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAuto
 		replicas += fmt.Sprintf("; %d ready (run %q for details)", d.related.Ready, command)
 	}
 	d.put("Replicas", replicas)
+	if autoscaling.ScalesToZero(a) {
+		d.put("Idle timeout", kind.FormatDuration(autoscaling.IdleTimeout(a)))
+	}
 	// Right after scaling, the metrics still reflect the previous number of Pods.
 	justScaled := a.Status.LastScaleTime != nil && d.now.Sub(a.Status.LastScaleTime.Time) < 20*time.Second
 	for i, target := range autoscaling.DescribeTargets(a) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
+	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -119,6 +120,9 @@ func (d *description) deployment(o *appsv1.Deployment) error {
 		kind.Deref(o.Spec.Replicas), s.Replicas, s.UpdatedReplicas, s.ReadyReplicas, s.AvailableReplicas))
 	if s.ObservedGeneration < o.Generation {
 		d.put("Note", fmt.Sprintf("generation %d has not been processed yet; this status is from generation %d", o.Generation, s.ObservedGeneration))
+	}
+	if autoscaling.Asleep(o) {
+		d.put("State", "Sleeping; the next request starts it")
 	}
 	d.put("Rollout", apps.RolloutState(o)) // the condition has the details
 	d.put("Strategy", strategyText(&o.Spec))

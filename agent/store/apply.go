@@ -262,6 +262,7 @@ func (s *Store) planUpdate(by Writer, m *manifest.Manifest, row *state.Row, out 
 		return "", false, err
 	}
 	claimed, err = m.Confirm(out.next, s.manager(by, true))
+	wakeForRollout(out.old, out.next)
 	return action, claimed, err
 }
 

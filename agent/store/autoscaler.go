@@ -3,6 +3,7 @@ package store
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
@@ -48,7 +49,7 @@ func (s *Store) deferToAutoscaler(m *manifest.Manifest, row *state.Row) ([]strin
 		return nil, err
 	}
 	live := *m.Kind.Scale(old)
-	if live == nil || !m.KeepReplicas() || *live == **m.Kind.Scale(m.Object) {
+	if live == nil || !m.KeepReplicas() || autoscaling.Asleep(old) || *live == **m.Kind.Scale(m.Object) {
 		return nil, nil
 	}
 	text := fmt.Sprintf("%s/%s keeps %d replicas instead of the manifest's %d, because horizontalpodautoscaler/%s controls the count",
@@ -74,21 +75,29 @@ func (s *Store) warnAutoscaler(set *applySet, i int) ([]string, error) {
 		return prefixAutoscaler(a, out), err
 	}
 	out, err := s.warnScaleTarget(set, a)
-	return append(out, prefixAutoscaler(a, s.missingServices(a, set.out.Objects))...), err
+	if err != nil {
+		return nil, err
+	}
+	objects := s.missingObjects(a, set.out.Objects)
+	if len(objects) == 0 {
+		objects, err = s.warnUnrouted(a, set.manifests)
+	}
+	return append(out, prefixAutoscaler(a, objects)...), err
 }
 
-// missingServices names the Services of Object metrics that are neither stored nor applied
+// missingObjects names the objects of Object metrics that are neither stored nor applied
 // with the autoscaler.
-func (s *Store) missingServices(a *autoscalingv2.HorizontalPodAutoscaler, set []object.Object) []string {
+func (s *Store) missingObjects(a *autoscalingv2.HorizontalPodAutoscaler, set []object.Object) []string {
 	var out []string
 	for _, m := range a.Spec.Metrics {
 		if m.Object == nil {
 			continue
 		}
-		key := state.Key{Kind: object.KindService, Namespace: a.Namespace, Name: m.Object.DescribedObject.Name}
+		key := state.Key{Kind: m.Object.DescribedObject.Kind, Namespace: a.Namespace, Name: m.Object.DescribedObject.Name}
 		_, stored := s.state().Get(key)
 		if !stored && !slices.ContainsFunc(set, func(o object.Object) bool { return object.KeyOf(o) == key }) {
-			out = append(out, fmt.Sprintf("service %q does not exist yet; until it does, %s is unknown and the autoscaler does not scale down", key.Name, m.Object.Metric.Name))
+			out = append(out, fmt.Sprintf("%s %q does not exist yet; until it does, %s is unknown and the autoscaler does not scale down",
+				strings.ToLower(key.Kind), key.Name, m.Object.Metric.Name))
 		}
 	}
 	return out
@@ -131,7 +140,7 @@ func (s *Store) warnScaleTarget(set *applySet, a *autoscalingv2.HorizontalPodAut
 	if err != nil {
 		return nil, err
 	}
-	if n := *kind.Scale(target); n != nil && *n == 0 {
+	if n := *kind.Scale(target); n != nil && *n == 0 && !autoscaling.Asleep(target) {
 		out = append(out, fmt.Sprintf(`%s/%s has 0 replicas, which disables autoscaling; start it with "skein scale %s/%s --replicas 1"`, kind.Singular, key.Name, kind.Singular, key.Name))
 	}
 	return prefixAutoscaler(a, out), nil
@@ -146,7 +155,8 @@ func (s *Store) unmeasured(a *autoscalingv2.HorizontalPodAutoscaler, workload ob
 	if err != nil {
 		return nil, err
 	}
-	return autoscaling.MetricWarnings(a, &podFromTemplate(workload.GetNamespace(), template.Spec, ranges).Spec), nil
+	sleep, err := s.warnSleep(a, workload, set)
+	return append(autoscaling.MetricWarnings(a, &podFromTemplate(workload.GetNamespace(), template.Spec, ranges).Spec), sleep...), err
 }
 
 func prefixAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler, texts []string) []string {
@@ -159,7 +169,8 @@ func prefixAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler, texts []string) 
 // warnManualScale explains how an autoscaler will react to a replica count that was set manually.
 func (s *Store) warnManualScale(old, next object.Object) ([]string, error) {
 	kind := object.KindOf(next)
-	if kind.Scale == nil || *kind.Scale(old) == nil || *kind.Scale(next) == nil || **kind.Scale(old) == **kind.Scale(next) {
+	if kind.Scale == nil || *kind.Scale(old) == nil || *kind.Scale(next) == nil ||
+		**kind.Scale(old) == **kind.Scale(next) && autoscaling.Asleep(old) == autoscaling.Asleep(next) {
 		return nil, nil
 	}
 	a, err := s.findAutoscaler(object.KeyOf(next))

@@ -58,6 +58,7 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if out.Warnings, err = s.warnManualScale(old, next); err != nil {
 			return nil, err
 		}
+		wakeForRollout(old, next)
 		reused, err := s.warnScaleUpData(old, next)
 		if err != nil {
 			return nil, err

@@ -116,6 +116,7 @@ var chapters = []chapter{
 	{"redis", durability(redis())},
 	{"large", large},
 	{"scaling", scaling},
+	{"wake", wake},
 	{"cut", cut},
 	{"names", names},
 	{"certificates", certificates},

@@ -142,6 +142,7 @@ type Config struct {
 	Copies       VolumeCopies // nil if this agent does not replicate volumes
 	DataPlane    DataPlane
 	Router       Router // may be nil
+	Activity     Activity
 	Images       Images
 	ImageManager ImageManager
 	// RouterLogs sends batches of lines from a log of this node's router.

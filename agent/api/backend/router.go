@@ -12,6 +12,14 @@ type Router interface {
 	Status(ctx context.Context, req *skeinv1.RouterStatusRequest) (*skeinv1.RouterStatusResponse, error)
 }
 
+// Activity measures the use of Services and Ingresses through this node. On the leader, it also
+// wakes their workloads.
+type Activity interface {
+	RouterRequests(ctx context.Context, req *skeinv1.RouterRequestsRequest) (*skeinv1.RouterRequestsResponse, error)
+	ServiceActivity(ctx context.Context, req *skeinv1.ServiceActivityRequest) (*skeinv1.ServiceActivityResponse, error)
+	WakeService(ctx context.Context, req *skeinv1.WakeServiceRequest) (*skeinv1.WakeServiceResponse, error)
+}
+
 // routerCallTimeout bounds a request for a router's status, including the time that the router
 // waits to reach the requested log index.
 const routerCallTimeout = 8 * time.Second

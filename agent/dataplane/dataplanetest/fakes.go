@@ -23,6 +23,7 @@ type Table struct {
 	traffic map[loadbalancer.Frontend]loadbalancer.Traffic
 	open    map[netip.Addr]uint64
 	targets map[loadbalancer.Frontend][]netip.Addr
+	held    func(loadbalancer.Frontend, uint16)
 	changes int // number of Apply calls
 }
 
@@ -97,6 +98,26 @@ func (*Table) Repair(ctx context.Context) (bool, error) { return false, ctx.Err(
 func (*Table) Watch(ctx context.Context, _ func()) error {
 	<-ctx.Done()
 	return nil
+}
+
+// Hold passes the connections from Connect to held until ctx is canceled.
+func (t *Table) Hold(ctx context.Context, held func(loadbalancer.Frontend, uint16)) error {
+	t.mu.Lock()
+	t.held = held
+	t.mu.Unlock()
+	<-ctx.Done()
+	return nil
+}
+
+// Connect simulates a new connection to a frontend, and reports whether it is held.
+func (t *Table) Connect(f loadbalancer.Frontend) bool {
+	t.mu.Lock()
+	held, hold := t.held, t.cfg.Frontends[f].Hold
+	t.mu.Unlock()
+	if hold && held != nil {
+		held(f, f.Port)
+	}
+	return hold
 }
 
 // Check reports no problems.

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -40,7 +41,8 @@ type Controller struct {
 	// The remaining fields are used only by reconcile.
 	autoscalers map[string]*autoscaler // by UID
 	samples     samples
-	traffic     traffic
+	traffic     traffic // connections
+	requests    traffic
 	nodes       []string              // nodes that are polled for traffic
 	counts      map[string]countedPod // by UID
 }
@@ -57,7 +59,7 @@ type autoscaler struct {
 func New(t *controller.Term, sampler Sampler, owners workload.Planners) *Controller {
 	return &Controller{
 		Term: t, sampler: sampler, owners: owners, queue: controller.NewQueue(),
-		autoscalers: map[string]*autoscaler{}, samples: newSamples(), traffic: traffic{},
+		autoscalers: map[string]*autoscaler{}, samples: newSamples(), traffic: traffic{}, requests: traffic{},
 		counts: map[string]countedPod{},
 	}
 }
@@ -88,15 +90,15 @@ type evaluation struct {
 func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
 	evals, errs := c.load()
 	if len(evals) == 0 {
-		c.samples, c.traffic = newSamples(), traffic{}
+		c.samples, c.traffic, c.requests = newSamples(), traffic{}, traffic{}
 		c.expireConnections(0)
 		return errors.Join(errs...)
 	}
 	c.expireConnections(connectionCountTTL)
 	pods := cache.Pods{}
 	for _, e := range evals {
-		for key, p := range e.pods {
-			pods[key] = p
+		if len(e.hpa.Spec.Metrics) > 0 {
+			maps.Copy(pods, e.pods)
 		}
 	}
 	nodeErrs := c.samples.collect(ctx, c.sampler, pods)
@@ -226,6 +228,9 @@ func (c *Controller) decide(e *evaluation, nodeErrs map[string]error) (outcome, 
 	}
 	now := time.Now()
 	o.decision = e.scaler.Step(now, &e.hpa.Spec, e.target.replicas, o.readings)
+	if e.target.replicas == 0 && autoscaling.Asleep(e.target.object) {
+		o.decision.Active = Asleep
+	}
 	o.window, o.extended = e.scaler.DownWindow(now, &e.hpa.Spec)
 	return o, nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
@@ -60,6 +61,8 @@ func (c *Controller) setConditions(e *evaluation, o outcome, s *autoscalingv2.Ho
 			break
 		}
 		set(autoscalingv2.ScalingActive, metav1.ConditionFalse, d.Active, o.missingText())
+	case Asleep:
+		set(autoscalingv2.ScalingActive, metav1.ConditionTrue, d.Active, "")
 	case ScalingDisabled:
 		off := set(autoscalingv2.ScalingActive, metav1.ConditionFalse, d.Active, "")
 		off.Message = disabledText(e.hpa, off.LastTransitionTime.Time)
@@ -77,12 +80,15 @@ func (c *Controller) setConditions(e *evaluation, o outcome, s *autoscalingv2.Ho
 }
 
 // conditionOrder matches the order in Kubernetes.
-var conditionOrder = []autoscalingv2.HorizontalPodAutoscalerConditionType{autoscalingv2.AbleToScale, autoscalingv2.ScalingActive, autoscalingv2.ScalingLimited}
+var conditionOrder = []autoscalingv2.HorizontalPodAutoscalerConditionType{
+	autoscalingv2.AbleToScale, autoscalingv2.ScalingActive, autoscalingv2.ScalingLimited, autoscaling.ConditionIdle,
+}
 
 // trackMissing records when metrics started to be missing.
 func (a *autoscaler) trackMissing(o *outcome, now time.Time) {
 	switch {
-	case o.decision.Active == ScalingDisabled || !slices.ContainsFunc(o.readings, func(r Reading) bool { return r.Err != nil || r.Missing > 0 }):
+	case o.decision.Active == ScalingDisabled || o.decision.Active == Asleep,
+		!slices.ContainsFunc(o.readings, func(r Reading) bool { return r.Err != nil || r.Missing > 0 }):
 		a.missingSince = time.Time{}
 	case a.missingSince.IsZero():
 		a.missingSince = now

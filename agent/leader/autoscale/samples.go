@@ -16,6 +16,9 @@ type Sampler interface {
 	Samples(ctx context.Context, node string, pods []string) ([]*skeinv1.ContainerSample, error)
 	// Traffic returns one node's traffic counters for the given Services, named NAMESPACE/NAME.
 	Traffic(ctx context.Context, node string, services []string) ([]*skeinv1.ServiceTraffic, error)
+	// Requests returns the number of requests that one node's router has received for the given
+	// Ingresses and Services, named NAMESPACE/KIND/NAME.
+	Requests(ctx context.Context, node string, objects []string) (map[string]int64, error)
 	// OpenByEndpoint returns the number of open connections through one node to each Pod address.
 	// Older builds return none of the addresses.
 	OpenByEndpoint(ctx context.Context, node string, addresses []string) (map[string]int64, error)

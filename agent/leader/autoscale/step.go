@@ -6,6 +6,8 @@ import (
 	"time"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
+
+	"github.com/skein-dev/skein/agent/object/autoscaling"
 )
 
 // Defaults for spec.behavior: scale up once the load has lasted for two syncs, scale down after a
@@ -49,9 +51,10 @@ type Reason string
 
 const (
 	ValidMetricFound    Reason = "ValidMetricFound"
-	FailedGetMetrics    Reason = "FailedGetMetrics" // no metric has a value
-	AwaitingMetrics     Reason = "AwaitingMetrics"  // likewise, because the Pods have just started
-	ScalingDisabled     Reason = "ScalingDisabled"  // the workload was scaled to zero
+	FailedGetMetrics    Reason = "FailedGetMetrics"       // no metric has a value
+	AwaitingMetrics     Reason = "AwaitingMetrics"        // likewise, because the Pods have just started
+	ScalingDisabled     Reason = "ScalingDisabled"        // the workload was scaled to zero
+	Asleep              Reason = autoscaling.ReasonAsleep // likewise, until the next request
 	ReadyForNewScale    Reason = "ReadyForNewScale"
 	ScaleUpStabilized   Reason = "ScaleUpStabilized"
 	ScaleDownStabilized Reason = "ScaleDownStabilized"
@@ -105,6 +108,11 @@ func (s *Scaler) step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscaler
 		return d
 	}
 
+	if len(readings) == 0 { // the only valid count is 1
+		d.Active = ValidMetricFound
+		return d
+	}
+
 	up, down := behaviorRules(spec.Behavior)
 	down.window, _ = s.DownWindow(now, spec)
 	desired := d.recommend(replicas, readings, up.tolerance, down.tolerance)
@@ -130,15 +138,19 @@ func (s *Scaler) step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscaler
 	}
 	if d.Replicas <= minReplicas && desired < minReplicas {
 		d.Replicas, d.Limited = minReplicas, TooFewReplicas
+		if spec.MinReplicas != nil && *spec.MinReplicas == 0 {
+			d.Limited = DesiredWithinRange
+		}
 	}
 	s.recordChange(now, replicas, d.Replicas)
 	return d
 }
 
+// bounds returns the range in which metrics decide. Package sleep removes the last replica.
 func bounds(spec *autoscalingv2.HorizontalPodAutoscalerSpec) (minReplicas, maxReplicas int32) {
 	minReplicas = 1
 	if spec.MinReplicas != nil {
-		minReplicas = *spec.MinReplicas
+		minReplicas = max(*spec.MinReplicas, 1)
 	}
 	return minReplicas, max(minReplicas, spec.MaxReplicas)
 }

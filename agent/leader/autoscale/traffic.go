@@ -25,7 +25,8 @@ import (
 // window would mostly measure noise.
 const rateWindow = 5 * time.Second
 
-// A count holds a node's Service counters at one time, by NAMESPACE/NAME.
+// A count holds a node's counters at one time. Connections are keyed by NAMESPACE/NAME, and
+// requests by NAMESPACE/KIND/NAME.
 type count struct {
 	at       time.Time
 	services map[string]*skeinv1.ServiceTraffic
@@ -35,8 +36,33 @@ type count struct {
 // last poll has none.
 type traffic map[string][]count
 
-// collect polls the given nodes for the given Services and forgets all other nodes.
-func (t traffic) collect(ctx context.Context, sampler Sampler, nodes, services []string) {
+// A counter returns one node's counters for the named objects.
+type counter func(ctx context.Context, node string, names []string) (map[string]*skeinv1.ServiceTraffic, error)
+
+func (c *Controller) countConnectionsOn(ctx context.Context, node string, services []string) (map[string]*skeinv1.ServiceTraffic, error) {
+	list, err := c.sampler.Traffic(ctx, node, services)
+	out := map[string]*skeinv1.ServiceTraffic{}
+	for _, s := range list {
+		out[s.GetNamespace()+"/"+s.GetName()] = s
+	}
+	return out, err
+}
+
+func (c *Controller) countRequestsOn(ctx context.Context, node string, objects []string) (map[string]*skeinv1.ServiceTraffic, error) {
+	started, err := c.sampler.Requests(ctx, node, objects)
+	out := map[string]*skeinv1.ServiceTraffic{}
+	for name, n := range started {
+		out[name] = &skeinv1.ServiceTraffic{Begun: n}
+	}
+	return out, err
+}
+
+func requestKey(namespace string, m *autoscalingv2.ObjectMetricSource) string {
+	return namespace + "/" + m.DescribedObject.Kind + "/" + m.DescribedObject.Name
+}
+
+// collect polls the given nodes for the given objects and forgets all other nodes.
+func (t traffic) collect(ctx context.Context, read counter, nodes, services []string) {
 	if len(services) == 0 {
 		clear(t)
 		return
@@ -50,11 +76,8 @@ func (t traffic) collect(ctx context.Context, sampler Sampler, nodes, services [
 	)
 	for _, node := range nodes {
 		wg.Go(func() {
-			list, err := sampler.Traffic(ctx, node, services)
-			now := count{time.Now(), map[string]*skeinv1.ServiceTraffic{}}
-			for _, s := range list {
-				now.services[s.GetNamespace()+"/"+s.GetName()] = s
-			}
+			counters, err := read(ctx, node, services)
+			now := count{time.Now(), counters}
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -110,25 +133,34 @@ func (c *Controller) countTraffic(ctx context.Context, evals []*evaluation) {
 	}
 	c.Cache.Unlock()
 	slices.Sort(c.nodes)
-	var services []string
+	var services, routed []string
 	for _, e := range evals {
 		for _, m := range e.hpa.Spec.Metrics {
-			if m.Object != nil && e.target.err == nil {
+			switch {
+			case m.Object == nil || e.target.err != nil || e.target.replicas == 0:
+			case autoscaling.CountsRequests(m.Object):
+				routed = append(routed, requestKey(e.hpa.Namespace, m.Object))
+			default:
 				services = append(services, e.hpa.Namespace+"/"+m.Object.DescribedObject.Name)
 			}
 		}
 	}
 	slices.Sort(services)
-	c.traffic.collect(ctx, c.sampler, c.nodes, slices.Compact(services))
+	c.traffic.collect(ctx, c.countConnectionsOn, c.nodes, slices.Compact(services))
+	c.requests.collect(ctx, c.countRequestsOn, c.nodes, routed)
 }
 
-// readTraffic reads a metric of a Service.
+// readTraffic reads a metric of a Service or an Ingress.
 func (c *Controller) readTraffic(namespace string, m *autoscalingv2.ObjectMetricSource, ready int, replicas int32) (Reading, autoscalingv2.MetricValueStatus) {
 	name := autoscaling.ObjectMetric(m)
-	if err := c.checkCountable(namespace, m.DescribedObject.Name); err != nil {
+	if err := c.checkCountable(namespace, m); err != nil {
 		return Reading{Metric: name, Err: err}, autoscalingv2.MetricValueStatus{}
 	}
-	value, open, unknown := c.traffic.total(namespace+"/"+m.DescribedObject.Name, c.nodes)
+	counts, key := c.traffic, namespace+"/"+m.DescribedObject.Name
+	if autoscaling.CountsRequests(m) {
+		counts, key = c.requests, requestKey(namespace, m)
+	}
+	value, open, unknown := counts.total(key, c.nodes)
 	if m.Metric.Name == autoscaling.OpenConnections {
 		value = open
 	}
@@ -143,11 +175,15 @@ func (c *Controller) readTraffic(namespace string, m *autoscalingv2.ObjectMetric
 	return r, status
 }
 
-// checkCountable returns an error if connections to a Service cannot be counted.
-func (c *Controller) checkCountable(namespace, name string) error {
-	row, ok := c.Store.Get(state.Key{Kind: object.KindService, Namespace: namespace, Name: name})
+// checkCountable returns an error if a metric cannot be measured.
+func (c *Controller) checkCountable(namespace string, m *autoscalingv2.ObjectMetricSource) error {
+	name := m.DescribedObject.Name
+	row, ok := c.Store.Get(state.Key{Kind: m.DescribedObject.Kind, Namespace: namespace, Name: name})
 	if !ok {
-		return fmt.Errorf("service %s not found", name)
+		return fmt.Errorf("%s %s not found", strings.ToLower(m.DescribedObject.Kind), name)
+	}
+	if autoscaling.CountsRequests(m) {
+		return nil
 	}
 	s, err := object.Decode[corev1.Service](row)
 	if err == nil && (networking.Headless(s) || s.Spec.Type == corev1.ServiceTypeExternalName) {

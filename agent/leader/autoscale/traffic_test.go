@@ -10,6 +10,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -33,6 +34,40 @@ func (l *load) Traffic(_ context.Context, node string, services []string) ([]*sk
 		out = append(out, &skeinv1.ServiceTraffic{Namespace: namespace, Name: name, Begun: int64(total), Open: l.open})
 	}
 	return out, nil
+}
+
+// Requests implements autoscale.Sampler. The Service web gets two requests for each connection, and
+// the Ingress web three.
+func (l *load) Requests(ctx context.Context, node string, objects []string) (map[string]int64, error) {
+	connections, err := l.Traffic(ctx, node, []string{"default/web"})
+	if err != nil {
+		return nil, err
+	}
+	out := map[string]int64{}
+	for _, name := range objects {
+		out[name] = connections[0].GetBegun() * map[string]int64{"default/Service/web": 2, "default/Ingress/web": 3}[name]
+	}
+	return out, nil
+}
+
+func TestScalesOnRequests(t *testing.T) {
+	for kind, want := range map[string]int32{object.KindService: 4, object.KindIngress: 6} {
+		t.Run(kind, func(t *testing.T) {
+			underLoad(t, []string{"n1", "n2"}, func(l *load) {
+				l.arrivals = map[string]float64{"n1": 29, "n2": 10}
+				l.serveWeb()
+				l.Put(&networkingv1.Ingress{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default", UID: "ingress-web"}})
+				l.Deploy("web", 1, "web:1")
+				l.autoscale("web", "web", 0, 10, byTraffic(autoscaling.RequestsPerSecond, average("20")),
+					func(a *autoscalingv2.HorizontalPodAutoscaler) { a.Spec.Metrics[0].Object.DescribedObject.Kind = kind })
+				l.wantReplicas("web", 20*time.Second, 1, want)
+				l.mu.Lock()
+				l.arrivals = map[string]float64{"n1": 0, "n2": 0}
+				l.mu.Unlock()
+				l.wantReplicas("web", 3*time.Minute, want, 1) // metrics never remove the last Pod
+			})
+		})
+	}
 }
 
 // byTraffic makes an autoscaler use a metric of the Service web.

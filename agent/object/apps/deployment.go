@@ -88,7 +88,7 @@ var deploymentColumns = []kind.ColumnOf[appsv1.Deployment]{
 	{Name: "SELECTOR", Wide: true, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string {
 		return metav1.FormatLabelSelector(d.Spec.Selector)
 	}},
-	{Name: "STATUS", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return RolloutState(d) }}, // last, because kubectl has no such column
+	{Name: "STATUS", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return State(d) }}, // last, because kubectl has no such column
 }
 
 func validateDeployment(p *schema.Problems, d *appsv1.Deployment) {

@@ -29,6 +29,9 @@ func explainDeployment(e *kind.Explanation, d *appsv1.Deployment, facts kind.Fac
 	}
 	pods := facts.Pods(d)
 	e.State = fmt.Sprintf("%s has %d of %d replicas ready", e.Object, d.Status.ReadyReplicas, kind.Deref(d.Spec.Replicas))
+	if autoscaling.Asleep(d) {
+		e.State = e.Object + " is sleeping; the next request starts it"
+	}
 	slices.SortFunc(revisions, func(a, b *Revision) int { return cmp.Compare(b.Spec.Number, a.Spec.Number) })
 	target := kind.JSONAnnotation[RollbackTarget](d, AnnotationRollbackTarget)
 	missing := MissingConfig(d)
@@ -48,6 +51,11 @@ func explainDeployment(e *kind.Explanation, d *appsv1.Deployment, facts kind.Fac
 			last := all[len(all)-1]
 			e.Add("scaled", last.At, fmt.Sprintf("The replica count is %d: hpa/%s sets it", kind.Deref(d.Spec.Replicas), a.Name),
 				e.When(last.At), fmt.Sprintf("scaled from %d to %d: %s", last.From, last.To, last.Why))
+		}
+		for _, c := range a.Status.Conditions {
+			if c.Type == autoscaling.ConditionIdle && c.Status == corev1.ConditionFalse {
+				e.Add("held", c.LastTransitionTime.Time, "Why it is not scaling to zero: "+kind.OneLine(c.Message))
+			}
 		}
 	}
 	explainProgress(e, d)

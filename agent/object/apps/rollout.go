@@ -7,6 +7,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
@@ -89,6 +90,14 @@ func RolloutState(d *appsv1.Deployment) string {
 	return cmp.Or(rolloutStates[Progress(d).Reason], "Updating")
 }
 
+// State is like RolloutState, but returns "Sleeping" for a Deployment that the next request starts.
+func State(d *appsv1.Deployment) string {
+	if autoscaling.Asleep(d) {
+		return "Sleeping"
+	}
+	return RolloutState(d)
+}
+
 // MissingConfig returns a message about the missing ConfigMaps or Secrets that block a Deployment's
 // desired revision, or "". If the message is not empty, the rest of the status refers to an older
 // revision.
@@ -125,6 +134,9 @@ func RolloutText(d *appsv1.Deployment) string {
 	}
 	switch c.Reason {
 	case ReasonComplete:
+		if autoscaling.Asleep(d) {
+			return "complete: sleeping; the next request starts " + newest
+		}
 		return fmt.Sprintf("complete: %d of %d Pods are available on %s", s.AvailableReplicas, want, newest)
 	case ReasonRollingBack, ReasonRolledBack:
 		return kind.OneLine(c.Message)

@@ -1,6 +1,8 @@
 package autoscaling
 
 import (
+	"slices"
+
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -26,6 +28,12 @@ func adapterMetric(m *autoscalingv2.MetricSpec) string {
 }
 
 func horizontalPodAutoscalerFormat(a *autoscalingv2.HorizontalPodAutoscaler) (format uint32, cause string) {
+	if ScalesToZero(a) {
+		return formatOnDemand, "minReplicas 0"
+	}
+	if slices.ContainsFunc(a.Spec.Metrics, func(m autoscalingv2.MetricSpec) bool { return CountsRequests(m.Object) }) {
+		return formatOnDemand, "the metric " + RequestsPerSecond
+	}
 	for i := range a.Spec.Metrics {
 		if name := adapterMetric(&a.Spec.Metrics[i]); name != "" {
 			return formatAdapterMetrics, "the metric " + name

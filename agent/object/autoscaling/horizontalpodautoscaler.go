@@ -27,6 +27,7 @@ func HorizontalPodAutoscalerKind(workloads ...*kind.Kind) *kind.Kind {
 		Validate: func(p *schema.Problems, a *autoscalingv2.HorizontalPodAutoscaler) {
 			validateScaleTarget(p, &a.Spec, workloads)
 			validateHorizontalPodAutoscaler(p, a)
+			validateScaleToZero(p, a)
 		},
 		Spec:   func(a *autoscalingv2.HorizontalPodAutoscaler) any { return &a.Spec },
 		Status: func(next, old *autoscalingv2.HorizontalPodAutoscaler) { next.Status = old.Status },
@@ -41,7 +42,11 @@ func HorizontalPodAutoscalerKind(workloads ...*kind.Kind) *kind.Kind {
 func horizontalPodAutoscalerHealth(a *autoscalingv2.HorizontalPodAutoscaler, _ func() []*corev1.Pod) kind.Health {
 	var out kind.Health
 	for _, c := range a.Status.Conditions {
-		if c.Type != autoscalingv2.ScalingLimited && c.Status == corev1.ConditionFalse && c.Reason != "ScalingDisabled" { // disabled on purpose by a user
+		switch {
+		case c.Status != corev1.ConditionFalse:
+		case c.Type == ConditionIdle: // it costs resources, but no request fails
+			out.Notes = append(out.Notes, fmt.Sprintf("horizontalpodautoscaler %s/%s: %s", a.Namespace, a.Name, kind.OneLine(c.Message)))
+		case c.Type != autoscalingv2.ScalingLimited && c.Reason != "ScalingDisabled": // disabled on purpose by a user
 			out.Problems = append(out.Problems, fmt.Sprintf("horizontalpodautoscaler %s/%s is not scaling: %s (%s)", a.Namespace, a.Name, kind.OneLine(c.Message), c.Reason))
 		}
 	}
@@ -63,6 +68,10 @@ func explainHorizontalPodAutoscaler(e *kind.Explanation, a *autoscalingv2.Horizo
 		partial := c.Status == corev1.ConditionTrue && c.Message != "" // for ScalingActive: only some metrics have values
 		c.Message = cmp.Or(c.Message, c.Reason)
 		switch {
+		case c.Type == ConditionIdle && c.Status == corev1.ConditionTrue:
+			e.Add("asleep", c.LastTransitionTime.Time, "Why there are no Pods: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
+		case c.Type == ConditionIdle:
+			e.Add("held", c.LastTransitionTime.Time, "Why it is not scaling to zero: "+kind.OneLine(c.Message))
 		case c.Type == autoscalingv2.ScalingActive && c.Status == corev1.ConditionUnknown:
 			e.Add("unknown", e.Now, "The autoscaler has no metrics yet: "+kind.OneLine(c.Message), "Scaling starts as soon as metrics arrive.")
 		case c.Type == autoscalingv2.ScalingActive && partial:
@@ -114,7 +123,7 @@ func Ready(pods []*corev1.Pod) (n int32) {
 
 const (
 	noMetrics   = "application metrics are not available"
-	useResource = "use a metric of type Resource (cpu, memory), ContainerResource, or Object (connections to a Service)"
+	useResource = "use a metric of type Resource (cpu, memory), ContainerResource, or Object (requests or connections)"
 )
 
 var horizontalPodAutoscalerRules = append([]schema.Rule{
@@ -126,7 +135,7 @@ var horizontalPodAutoscalerRules = append([]schema.Rule{
 		"spec.metrics.resource.name", "spec.metrics.containerResource.name", "spec.metrics.containerResource.container",
 	),
 	schema.Unservable(noMetrics+": "+useResource, "spec.metrics.pods", "spec.metrics.external"),
-	schema.Refuse("all connections to the Service are counted", "spec.metrics.object.metric.selector"),
+	schema.Refuse("all requests and connections are counted", "spec.metrics.object.metric.selector"),
 	schema.Refuse("use value or averageValue", "spec.metrics.object.target.averageUtilization"),
 	schema.ClusterSets("status"),
 }, append(append(append(
@@ -154,7 +163,7 @@ const defaultUtilization = 80
 func defaultHorizontalPodAutoscaler(a *autoscalingv2.HorizontalPodAutoscaler) {
 	s := &a.Spec
 	schema.SetDefault(&s.MinReplicas, 1)
-	if len(s.Metrics) == 0 {
+	if len(s.Metrics) == 0 && (*s.MinReplicas != 0 || s.MaxReplicas != 1) { // requests alone decide between 0 and 1
 		percent := int32(defaultUtilization)
 		s.Metrics = []autoscalingv2.MetricSpec{{Type: autoscalingv2.ResourceMetricSourceType, Resource: &autoscalingv2.ResourceMetricSource{
 			Name: corev1.ResourceCPU, Target: autoscalingv2.MetricTarget{Type: autoscalingv2.UtilizationMetricType, AverageUtilization: &percent},
@@ -210,9 +219,7 @@ func validateScaleTarget(p *schema.Problems, s *autoscalingv2.HorizontalPodAutos
 func validateHorizontalPodAutoscaler(p *schema.Problems, a *autoscalingv2.HorizontalPodAutoscaler) {
 	s := &a.Spec
 	switch minReplicas := *s.MinReplicas; {
-	case minReplicas == 0:
-		p.Hint("spec.minReplicas", `to stop the workload, run "skein scale --replicas 0"; the autoscaler stays idle until you scale it up again`, "cannot be 0, because load cannot be measured without a Pod")
-	case !p.Between("spec.minReplicas", int64(minReplicas), 1, maxReplicas):
+	case !p.Between("spec.minReplicas", int64(minReplicas), 0, maxReplicas):
 	case s.MaxReplicas == 0:
 		p.Hint("spec.maxReplicas", "set the maximum number of Pods", "is required")
 	case s.MaxReplicas < minReplicas:
@@ -299,7 +306,7 @@ var horizontalPodAutoscalerColumns = []kind.ColumnOf[autoscalingv2.HorizontalPod
 		return a.Spec.ScaleTargetRef.Kind + "/" + a.Spec.ScaleTargetRef.Name
 	}},
 	{Name: "TARGETS", Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
-		return strings.Join(Targets(a), ", ")
+		return kind.OrNone(strings.Join(Targets(a), ", "))
 	}},
 	{Name: "MINPODS", Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
 		return kind.Itoa(kind.Deref(a.Spec.MinReplicas))

@@ -2,29 +2,40 @@ package autoscaling
 
 import (
 	"fmt"
+	"strings"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// Service metrics, which the nodes collect.
+// Object metrics, which the nodes collect.
 const (
 	ConnectionsPerSecond = "connections_per_second" // new connections
 	OpenConnections      = "open_connections"
+	RequestsPerSecond    = "requests_per_second" // through the router, for a Service or an Ingress
 )
+
+// CountsRequests reports whether m, which may be nil, is measured by the router.
+func CountsRequests(m *autoscalingv2.ObjectMetricSource) bool {
+	return m != nil && m.Metric.Name == RequestsPerSecond
+}
 
 // ObjectMetric returns the display name of an object metric.
 func ObjectMetric(m *autoscalingv2.ObjectMetricSource) string {
-	return fmt.Sprintf("%s of service/%s", m.Metric.Name, m.DescribedObject.Name)
+	return fmt.Sprintf("%s of %s/%s", m.Metric.Name, strings.ToLower(m.DescribedObject.Kind), m.DescribedObject.Name)
 }
 
 func validateObjectMetric(p *schema.Problems, m *autoscalingv2.ObjectMetricSource, path string) {
-	p.OneOf(path+".describedObject.kind", m.DescribedObject.Kind, "Service")
+	p.OneOf(path+".describedObject.kind", m.DescribedObject.Kind, "Service", "Ingress")
 	if m.DescribedObject.Name == "" {
 		p.Add(path+".describedObject.name", "is required")
 	}
-	p.OneOf(path+".metric.name", m.Metric.Name, ConnectionsPerSecond, OpenConnections)
+	if m.DescribedObject.Kind == "Ingress" {
+		p.OneOf(path+".metric.name", m.Metric.Name, RequestsPerSecond)
+	} else {
+		p.OneOf(path+".metric.name", m.Metric.Name, ConnectionsPerSecond, OpenConnections, RequestsPerSecond)
+	}
 	t := &m.Target
 	switch {
 	case t.Type == autoscalingv2.ValueMetricType && t.Value != nil && t.AverageValue == nil:

@@ -28,7 +28,7 @@ func NewTopCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "top",
 		Category: cmdutil.GroupInspect,
-		Usage:    "show the CPU and memory usage of nodes and Pods",
+		Usage:    "show the resource usage of nodes and Pods, and the requests for Ingresses",
 		Subcommands: []*cli.Command{
 			{
 				Name: "nodes", Aliases: []string{"node", "no"}, ArgsUsage: "[NODE]",
@@ -50,6 +50,19 @@ skein top pods -o wide           add CPU throttling and the node`,
 					&cli.BoolFlag{Name: "containers", Usage: "show each container separately"}, sortFlag(), output(), header(),
 				},
 				Action: func(c *cli.Context) error { return top(s, c, "pods") },
+			},
+			{
+				Name: "ingress", Aliases: []string{"ingresses", "ing"}, ArgsUsage: "[INGRESS]",
+				Usage: "show the request rate, errors and latency of each host and path",
+				UsageText: `skein top ingress
+skein top ingress -A --sort-by requests  all namespaces, busiest first`,
+				Description: "Measures the requests on all nodes for two seconds. P50 and P99 are estimates of the time until the " +
+					"response header. ACTIVE counts requests in progress, including WebSockets.",
+				Flags: []cli.Flag{
+					cmdutil.SelectorFlag(), &cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces"},
+					&cli.StringFlag{Name: "sort-by", Usage: "sort by `COLUMN`, highest first: requests (default: by name)"}, header(),
+				},
+				Action: func(c *cli.Context) error { return top(s, c, "ingresses") },
 			},
 		},
 	}
@@ -84,7 +97,7 @@ func top(s *cmdutil.Session, c *cli.Context, kind string) error {
 		Kind: kind, Namespace: cluster.Namespace, AllNamespaces: c.Bool("all-namespaces"), Name: name,
 		LabelSelector: selector, Containers: c.Bool("containers"), SortBy: c.String("sort-by"), Wide: c.String("output") == "wide",
 	}
-	if kind == "pods" && name == "" && !request.GetAllNamespaces() {
+	if kind != "nodes" && name == "" && !request.GetAllNamespaces() {
 		if err := topProject(s, c, cluster, request); err != nil {
 			return err
 		}

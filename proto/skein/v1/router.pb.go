@@ -416,6 +416,334 @@ func (x *RouterSecret) GetData() map[string][]byte {
 	return nil
 }
 
+type RouterRequestsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Objects       []string               `protobuf:"bytes,1,rep,name=objects,proto3" json:"objects,omitempty"` // NAMESPACE/KIND/NAME, where KIND is Ingress or Service
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouterRequestsRequest) Reset() {
+	*x = RouterRequestsRequest{}
+	mi := &file_skein_v1_router_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouterRequestsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouterRequestsRequest) ProtoMessage() {}
+
+func (x *RouterRequestsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_router_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouterRequestsRequest.ProtoReflect.Descriptor instead.
+func (*RouterRequestsRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_router_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *RouterRequestsRequest) GetObjects() []string {
+	if x != nil {
+		return x.Objects
+	}
+	return nil
+}
+
+type RouterRequestsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Started       map[string]int64       `protobuf:"bytes,1,rep,name=started,proto3" json:"started,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // requests for each object since the router started
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RouterRequestsResponse) Reset() {
+	*x = RouterRequestsResponse{}
+	mi := &file_skein_v1_router_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RouterRequestsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RouterRequestsResponse) ProtoMessage() {}
+
+func (x *RouterRequestsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_router_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RouterRequestsResponse.ProtoReflect.Descriptor instead.
+func (*RouterRequestsResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_router_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *RouterRequestsResponse) GetStarted() map[string]int64 {
+	if x != nil {
+		return x.Started
+	}
+	return nil
+}
+
+type ServiceActivityRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Services []string               `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"` // NAMESPACE/NAME
+	// The response is delayed until the callee has applied the changes to Services up to this index.
+	WaitIndex     uint64 `protobuf:"varint,2,opt,name=wait_index,json=waitIndex,proto3" json:"wait_index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServiceActivityRequest) Reset() {
+	*x = ServiceActivityRequest{}
+	mi := &file_skein_v1_router_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceActivityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceActivityRequest) ProtoMessage() {}
+
+func (x *ServiceActivityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_router_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceActivityRequest.ProtoReflect.Descriptor instead.
+func (*ServiceActivityRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_router_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ServiceActivityRequest) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+func (x *ServiceActivityRequest) GetWaitIndex() uint64 {
+	if x != nil {
+		return x.WaitIndex
+	}
+	return 0
+}
+
+type ServiceActivityResponse struct {
+	state         protoimpl.MessageState      `protogen:"open.v1"`
+	Services      map[string]*ServiceActivity `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServiceActivityResponse) Reset() {
+	*x = ServiceActivityResponse{}
+	mi := &file_skein_v1_router_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceActivityResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceActivityResponse) ProtoMessage() {}
+
+func (x *ServiceActivityResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_router_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceActivityResponse.ProtoReflect.Descriptor instead.
+func (*ServiceActivityResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_router_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ServiceActivityResponse) GetServices() map[string]*ServiceActivity {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+// ServiceActivity describes the use of a Service through one node.
+type ServiceActivity struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An opaque value that changes whenever a connection or request starts, a request ends, or a
+	// counter is reset.
+	Revision      string `protobuf:"bytes,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	Open          int64  `protobuf:"varint,2,opt,name=open,proto3" json:"open,omitempty"` // open connections and requests in progress
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServiceActivity) Reset() {
+	*x = ServiceActivity{}
+	mi := &file_skein_v1_router_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceActivity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceActivity) ProtoMessage() {}
+
+func (x *ServiceActivity) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_router_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceActivity.ProtoReflect.Descriptor instead.
+func (*ServiceActivity) Descriptor() ([]byte, []int) {
+	return file_skein_v1_router_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ServiceActivity) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+func (x *ServiceActivity) GetOpen() int64 {
+	if x != nil {
+		return x.Open
+	}
+	return 0
+}
+
+type WakeServiceRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WakeServiceRequest) Reset() {
+	*x = WakeServiceRequest{}
+	mi := &file_skein_v1_router_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WakeServiceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WakeServiceRequest) ProtoMessage() {}
+
+func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_router_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WakeServiceRequest.ProtoReflect.Descriptor instead.
+func (*WakeServiceRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_router_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *WakeServiceRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *WakeServiceRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type WakeServiceResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WakeServiceResponse) Reset() {
+	*x = WakeServiceResponse{}
+	mi := &file_skein_v1_router_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WakeServiceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WakeServiceResponse) ProtoMessage() {}
+
+func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_router_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WakeServiceResponse.ProtoReflect.Descriptor instead.
+func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_router_proto_rawDescGZIP(), []int{12}
+}
+
 var File_skein_v1_router_proto protoreflect.FileDescriptor
 
 const file_skein_v1_router_proto_rawDesc = "" +
@@ -451,10 +779,36 @@ const file_skein_v1_router_proto_rawDesc = "" +
 	"\x04data\x18\x02 \x03(\v2 .skein.v1.RouterSecret.DataEntryR\x04data\x1a7\n" +
 	"\tDataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x012\xb6\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"1\n" +
+	"\x15RouterRequestsRequest\x12\x18\n" +
+	"\aobjects\x18\x01 \x03(\tR\aobjects\"\x9d\x01\n" +
+	"\x16RouterRequestsResponse\x12G\n" +
+	"\astarted\x18\x01 \x03(\v2-.skein.v1.RouterRequestsResponse.StartedEntryR\astarted\x1a:\n" +
+	"\fStartedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"S\n" +
+	"\x16ServiceActivityRequest\x12\x1a\n" +
+	"\bservices\x18\x01 \x03(\tR\bservices\x12\x1d\n" +
+	"\n" +
+	"wait_index\x18\x02 \x01(\x04R\twaitIndex\"\xbe\x01\n" +
+	"\x17ServiceActivityResponse\x12K\n" +
+	"\bservices\x18\x01 \x03(\v2/.skein.v1.ServiceActivityResponse.ServicesEntryR\bservices\x1aV\n" +
+	"\rServicesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.skein.v1.ServiceActivityR\x05value:\x028\x01\"A\n" +
+	"\x0fServiceActivity\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\tR\brevision\x12\x12\n" +
+	"\x04open\x18\x02 \x01(\x03R\x04open\"F\n" +
+	"\x12WakeServiceRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\x15\n" +
+	"\x13WakeServiceResponse2\xaf\x03\n" +
 	"\x11RouterPeerService\x12M\n" +
 	"\fRouterStatus\x12\x1d.skein.v1.RouterStatusRequest\x1a\x1e.skein.v1.RouterStatusResponse\x12R\n" +
-	"\rRouterSecrets\x12\x1e.skein.v1.RouterSecretsRequest\x1a\x1f.skein.v1.RouterSecretsResponse0\x01B\x8f\x01\n" +
+	"\rRouterSecrets\x12\x1e.skein.v1.RouterSecretsRequest\x1a\x1f.skein.v1.RouterSecretsResponse0\x01\x12S\n" +
+	"\x0eRouterRequests\x12\x1f.skein.v1.RouterRequestsRequest\x1a .skein.v1.RouterRequestsResponse\x12V\n" +
+	"\x0fServiceActivity\x12 .skein.v1.ServiceActivityRequest\x1a!.skein.v1.ServiceActivityResponse\x12J\n" +
+	"\vWakeService\x12\x1c.skein.v1.WakeServiceRequest\x1a\x1d.skein.v1.WakeServiceResponseB\x8f\x01\n" +
 	"\fcom.skein.v1B\vRouterProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -469,29 +823,47 @@ func file_skein_v1_router_proto_rawDescGZIP() []byte {
 	return file_skein_v1_router_proto_rawDescData
 }
 
-var file_skein_v1_router_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_skein_v1_router_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_skein_v1_router_proto_goTypes = []any{
-	(*RouterStatusRequest)(nil),   // 0: skein.v1.RouterStatusRequest
-	(*RouterStatusResponse)(nil),  // 1: skein.v1.RouterStatusResponse
-	(*RouterListener)(nil),        // 2: skein.v1.RouterListener
-	(*RouterSecretsRequest)(nil),  // 3: skein.v1.RouterSecretsRequest
-	(*RouterSecretsResponse)(nil), // 4: skein.v1.RouterSecretsResponse
-	(*RouterSecret)(nil),          // 5: skein.v1.RouterSecret
-	nil,                           // 6: skein.v1.RouterSecret.DataEntry
+	(*RouterStatusRequest)(nil),     // 0: skein.v1.RouterStatusRequest
+	(*RouterStatusResponse)(nil),    // 1: skein.v1.RouterStatusResponse
+	(*RouterListener)(nil),          // 2: skein.v1.RouterListener
+	(*RouterSecretsRequest)(nil),    // 3: skein.v1.RouterSecretsRequest
+	(*RouterSecretsResponse)(nil),   // 4: skein.v1.RouterSecretsResponse
+	(*RouterSecret)(nil),            // 5: skein.v1.RouterSecret
+	(*RouterRequestsRequest)(nil),   // 6: skein.v1.RouterRequestsRequest
+	(*RouterRequestsResponse)(nil),  // 7: skein.v1.RouterRequestsResponse
+	(*ServiceActivityRequest)(nil),  // 8: skein.v1.ServiceActivityRequest
+	(*ServiceActivityResponse)(nil), // 9: skein.v1.ServiceActivityResponse
+	(*ServiceActivity)(nil),         // 10: skein.v1.ServiceActivity
+	(*WakeServiceRequest)(nil),      // 11: skein.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),     // 12: skein.v1.WakeServiceResponse
+	nil,                             // 13: skein.v1.RouterSecret.DataEntry
+	nil,                             // 14: skein.v1.RouterRequestsResponse.StartedEntry
+	nil,                             // 15: skein.v1.ServiceActivityResponse.ServicesEntry
 }
 var file_skein_v1_router_proto_depIdxs = []int32{
-	2, // 0: skein.v1.RouterStatusResponse.listeners:type_name -> skein.v1.RouterListener
-	5, // 1: skein.v1.RouterSecretsResponse.puts:type_name -> skein.v1.RouterSecret
-	6, // 2: skein.v1.RouterSecret.data:type_name -> skein.v1.RouterSecret.DataEntry
-	0, // 3: skein.v1.RouterPeerService.RouterStatus:input_type -> skein.v1.RouterStatusRequest
-	3, // 4: skein.v1.RouterPeerService.RouterSecrets:input_type -> skein.v1.RouterSecretsRequest
-	1, // 5: skein.v1.RouterPeerService.RouterStatus:output_type -> skein.v1.RouterStatusResponse
-	4, // 6: skein.v1.RouterPeerService.RouterSecrets:output_type -> skein.v1.RouterSecretsResponse
-	5, // [5:7] is the sub-list for method output_type
-	3, // [3:5] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	2,  // 0: skein.v1.RouterStatusResponse.listeners:type_name -> skein.v1.RouterListener
+	5,  // 1: skein.v1.RouterSecretsResponse.puts:type_name -> skein.v1.RouterSecret
+	13, // 2: skein.v1.RouterSecret.data:type_name -> skein.v1.RouterSecret.DataEntry
+	14, // 3: skein.v1.RouterRequestsResponse.started:type_name -> skein.v1.RouterRequestsResponse.StartedEntry
+	15, // 4: skein.v1.ServiceActivityResponse.services:type_name -> skein.v1.ServiceActivityResponse.ServicesEntry
+	10, // 5: skein.v1.ServiceActivityResponse.ServicesEntry.value:type_name -> skein.v1.ServiceActivity
+	0,  // 6: skein.v1.RouterPeerService.RouterStatus:input_type -> skein.v1.RouterStatusRequest
+	3,  // 7: skein.v1.RouterPeerService.RouterSecrets:input_type -> skein.v1.RouterSecretsRequest
+	6,  // 8: skein.v1.RouterPeerService.RouterRequests:input_type -> skein.v1.RouterRequestsRequest
+	8,  // 9: skein.v1.RouterPeerService.ServiceActivity:input_type -> skein.v1.ServiceActivityRequest
+	11, // 10: skein.v1.RouterPeerService.WakeService:input_type -> skein.v1.WakeServiceRequest
+	1,  // 11: skein.v1.RouterPeerService.RouterStatus:output_type -> skein.v1.RouterStatusResponse
+	4,  // 12: skein.v1.RouterPeerService.RouterSecrets:output_type -> skein.v1.RouterSecretsResponse
+	7,  // 13: skein.v1.RouterPeerService.RouterRequests:output_type -> skein.v1.RouterRequestsResponse
+	9,  // 14: skein.v1.RouterPeerService.ServiceActivity:output_type -> skein.v1.ServiceActivityResponse
+	12, // 15: skein.v1.RouterPeerService.WakeService:output_type -> skein.v1.WakeServiceResponse
+	11, // [11:16] is the sub-list for method output_type
+	6,  // [6:11] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_router_proto_init() }
@@ -505,7 +877,7 @@ func file_skein_v1_router_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_router_proto_rawDesc), len(file_skein_v1_router_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

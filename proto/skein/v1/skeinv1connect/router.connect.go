@@ -30,6 +30,15 @@ const (
 	// RouterPeerServiceRouterSecretsProcedure is the procedure name of the RouterPeerService's
 	// RouterSecrets RPC.
 	RouterPeerServiceRouterSecretsProcedure = "/skein.v1.RouterPeerService/RouterSecrets"
+	// RouterPeerServiceRouterRequestsProcedure is the procedure name of the RouterPeerService's
+	// RouterRequests RPC.
+	RouterPeerServiceRouterRequestsProcedure = "/skein.v1.RouterPeerService/RouterRequests"
+	// RouterPeerServiceServiceActivityProcedure is the procedure name of the RouterPeerService's
+	// ServiceActivity RPC.
+	RouterPeerServiceServiceActivityProcedure = "/skein.v1.RouterPeerService/ServiceActivity"
+	// RouterPeerServiceWakeServiceProcedure is the procedure name of the RouterPeerService's
+	// WakeService RPC.
+	RouterPeerServiceWakeServiceProcedure = "/skein.v1.RouterPeerService/WakeService"
 )
 
 var (
@@ -47,6 +56,27 @@ var (
 			Procedure:  RouterPeerServiceRouterSecretsProcedure,
 		}
 	})
+	routerPeerServiceRouterRequestsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_router_proto.Services().ByName("RouterPeerService").Methods().ByName("RouterRequests"),
+			Procedure:  RouterPeerServiceRouterRequestsProcedure,
+		}
+	})
+	routerPeerServiceServiceActivitySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_router_proto.Services().ByName("RouterPeerService").Methods().ByName("ServiceActivity"),
+			Procedure:  RouterPeerServiceServiceActivityProcedure,
+		}
+	})
+	routerPeerServiceWakeServiceSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_router_proto.Services().ByName("RouterPeerService").Methods().ByName("WakeService"),
+			Procedure:  RouterPeerServiceWakeServiceProcedure,
+		}
+	})
 )
 
 // RouterPeerServiceClient is a client for the skein.v1.RouterPeerService service.
@@ -56,6 +86,13 @@ type RouterPeerServiceClient interface {
 	// RouterSecrets streams the Secrets that Sites and TLSCertificates reference: the full set, then
 	// every change. The responding voter derives the set from its own store.
 	RouterSecrets(context.Context, *v1.RouterSecretsRequest) (RouterPeerServiceRouterSecretsClientStream, error)
+	// RouterRequests counts the requests that the callee's router has received for some objects.
+	RouterRequests(context.Context, *v1.RouterRequestsRequest) (*v1.RouterRequestsResponse, error)
+	// ServiceActivity reports the use of Services through the callee, by connections and by requests.
+	// It fails if the callee cannot hold connections to a sleeping workload.
+	ServiceActivity(context.Context, *v1.ServiceActivityRequest) (*v1.ServiceActivityResponse, error)
+	// WakeService asks the leader to start the sleeping workloads of a Service.
+	WakeService(context.Context, *v1.WakeServiceRequest) (*v1.WakeServiceResponse, error)
 }
 
 // NewRouterPeerServiceClient constructs a client for the skein.v1.RouterPeerService service.
@@ -92,6 +129,13 @@ type RouterPeerServiceHandler interface {
 	// RouterSecrets streams the Secrets that Sites and TLSCertificates reference: the full set, then
 	// every change. The responding voter derives the set from its own store.
 	RouterSecrets(context.Context, *v1.RouterSecretsRequest, RouterPeerServiceRouterSecretsServerStream) error
+	// RouterRequests counts the requests that the callee's router has received for some objects.
+	RouterRequests(context.Context, *v1.RouterRequestsRequest) (*v1.RouterRequestsResponse, error)
+	// ServiceActivity reports the use of Services through the callee, by connections and by requests.
+	// It fails if the callee cannot hold connections to a sleeping workload.
+	ServiceActivity(context.Context, *v1.ServiceActivityRequest) (*v1.ServiceActivityResponse, error)
+	// WakeService asks the leader to start the sleeping workloads of a Service.
+	WakeService(context.Context, *v1.WakeServiceRequest) (*v1.WakeServiceResponse, error)
 }
 
 // RegisterRouterPeerServiceHandler registers svc as the skein.v1.RouterPeerService implementation
@@ -101,6 +145,9 @@ func RegisterRouterPeerServiceHandler(server *connect.Server, svc RouterPeerServ
 	server.Register(
 		connect.Method{Spec: routerPeerServiceRouterStatusSpec(), Handler: adapter.routerStatus},
 		connect.Method{Spec: routerPeerServiceRouterSecretsSpec(), Handler: adapter.routerSecrets},
+		connect.Method{Spec: routerPeerServiceRouterRequestsSpec(), Handler: adapter.routerRequests},
+		connect.Method{Spec: routerPeerServiceServiceActivitySpec(), Handler: adapter.serviceActivity},
+		connect.Method{Spec: routerPeerServiceWakeServiceSpec(), Handler: adapter.wakeService},
 	)
 }
 
@@ -131,6 +178,18 @@ func (UnimplementedRouterPeerServiceHandler) RouterSecrets(context.Context, *v1.
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.RouterPeerService.RouterSecrets is not implemented")
 }
 
+func (UnimplementedRouterPeerServiceHandler) RouterRequests(context.Context, *v1.RouterRequestsRequest) (*v1.RouterRequestsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RouterPeerService.RouterRequests is not implemented")
+}
+
+func (UnimplementedRouterPeerServiceHandler) ServiceActivity(context.Context, *v1.ServiceActivityRequest) (*v1.ServiceActivityResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RouterPeerService.ServiceActivity is not implemented")
+}
+
+func (UnimplementedRouterPeerServiceHandler) WakeService(context.Context, *v1.WakeServiceRequest) (*v1.WakeServiceResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.RouterPeerService.WakeService is not implemented")
+}
+
 type routerPeerServiceClient struct {
 	client *connect.Client
 }
@@ -149,6 +208,30 @@ func (c *routerPeerServiceClient) RouterSecrets(ctx context.Context, req *v1.Rou
 		return RouterPeerServiceRouterSecretsClientStream{}, err
 	}
 	return RouterPeerServiceRouterSecretsClientStream{stream: stream}, nil
+}
+
+func (c *routerPeerServiceClient) RouterRequests(ctx context.Context, req *v1.RouterRequestsRequest) (*v1.RouterRequestsResponse, error) {
+	var res v1.RouterRequestsResponse
+	if err := c.client.CallUnary(ctx, routerPeerServiceRouterRequestsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *routerPeerServiceClient) ServiceActivity(ctx context.Context, req *v1.ServiceActivityRequest) (*v1.ServiceActivityResponse, error) {
+	var res v1.ServiceActivityResponse
+	if err := c.client.CallUnary(ctx, routerPeerServiceServiceActivitySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *routerPeerServiceClient) WakeService(ctx context.Context, req *v1.WakeServiceRequest) (*v1.WakeServiceResponse, error) {
+	var res v1.WakeServiceResponse
+	if err := c.client.CallUnary(ctx, routerPeerServiceWakeServiceSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
 }
 
 type routerPeerServiceHandler struct{ svc RouterPeerServiceHandler }
@@ -171,4 +254,40 @@ func (h routerPeerServiceHandler) routerSecrets(ctx context.Context, _ connect.S
 		return err
 	}
 	return h.svc.RouterSecrets(ctx, &req, RouterPeerServiceRouterSecretsServerStream{stream: stream})
+}
+
+func (h routerPeerServiceHandler) routerRequests(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RouterRequestsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RouterRequests(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h routerPeerServiceHandler) serviceActivity(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ServiceActivityRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ServiceActivity(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h routerPeerServiceHandler) wakeService(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.WakeServiceRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.WakeService(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
 }

@@ -1,0 +1,274 @@
+package dataplane
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/autoscaling"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/runtime/loadbalancer"
+)
+
+const (
+	// leaderTimeout is how long clients wait if the leader cannot be asked to start their Pod. It
+	// exceeds the time of an election.
+	leaderTimeout     = 15 * time.Second
+	wakeCallTimeout   = 2 * time.Second
+	wakeRetryInterval = 200 * time.Millisecond
+	// listenTimeout is how long a Pod without a readiness probe may take to open its port.
+	listenTimeout = time.Minute
+	// dialTimeout bounds one check of a port. A NetworkPolicy may drop it.
+	dialTimeout = 100 * time.Millisecond
+)
+
+// A demandPhase says whether new connections to an on-demand Service are held, and why.
+type demandPhase int
+
+const (
+	serving  demandPhase = iota
+	noPod                // no endpoint is ready
+	noSocket             // an endpoint has become ready, but may not listen yet
+)
+
+// A demand is the state of a Service whose workload may sleep. The DataPlane's mu guards it.
+type demand struct {
+	phase     demandPhase
+	held      map[loadbalancer.Frontend]uint16 // the destination port of the last held connection
+	requested bool                             // the leader has to be asked to start the workload
+	noLeader  bool                             // asking has failed for leaderTimeout
+	// These are set while the corresponding goroutine runs.
+	waking, probing bool
+}
+
+// wakeable reports whether the clients of s wait for an endpoint. The caller holds mu.
+func (t *DataPlane) wakeable(s *service) bool {
+	if s.Annotations[autoscaling.AnnotationOnDemand] == "" {
+		return false
+	}
+	d := t.demands[object.KeyOf(s.Service)]
+	return d == nil || !d.noLeader
+}
+
+// holdFrontends updates the demand of s, and sets Hold on its frontends as required. The caller
+// holds mu.
+func (t *DataPlane) holdFrontends(s *service, frontends map[loadbalancer.Frontend]loadbalancer.Service) {
+	if s.Annotations[autoscaling.AnnotationOnDemand] == "" {
+		delete(t.demands, object.KeyOf(s.Service))
+		return
+	}
+	d := t.demands[object.KeyOf(s.Service)]
+	if d == nil {
+		d = &demand{held: map[loadbalancer.Frontend]uint16{}}
+		t.demands[object.KeyOf(s.Service)] = d
+	}
+	switch ready, _ := t.targets(s); {
+	case d.noLeader:
+		d.phase = serving
+	case len(ready) == 0:
+		d.phase = noPod
+	case d.phase == noPod:
+		d.phase = noSocket
+	}
+	t.demandChanged.Notify()
+	if d.phase == serving {
+		clear(d.held)
+		return
+	}
+	for f, svc := range frontends {
+		svc.Hold = f.Protocol != loadbalancer.UDP
+		frontends[f] = svc
+	}
+}
+
+// WakeBackend starts the workload behind one of the router's backends. It returns immediately.
+func (t *DataPlane) WakeBackend(name string) {
+	key, _ := parseBackend(name)
+	select {
+	case t.wakes <- key:
+	default: // the router repeats the call every second
+	}
+}
+
+// connectionHeld starts the workload behind a frontend.
+func (t *DataPlane) connectionHeld(f loadbalancer.Frontend, port uint16) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for key, d := range t.demands {
+		if t.model.services[key].frontends[f].Hold {
+			d.held[f], d.requested = port, d.requested || d.phase == noPod
+			t.demandChanged.Notify()
+		}
+	}
+}
+
+// serveDemands runs the goroutines that the on-demand Services need.
+func (t *DataPlane) serveDemands(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	holding := false
+	for {
+		var woken state.Key
+		select {
+		case <-ctx.Done():
+			return nil
+		case woken = <-t.wakes:
+		case <-t.demandChanged:
+		}
+		t.mu.Lock()
+		for key, d := range t.demands {
+			if !holding {
+				holding = true
+				wg.Go(func() { t.holdConnections(ctx) })
+			}
+			if d.requested = d.requested || key == woken; d.requested && !d.waking {
+				d.waking = true
+				wg.Go(func() { t.wake(ctx, key, d) })
+			}
+			if d.phase == noSocket && !d.probing {
+				d.probing = true
+				wg.Go(func() { t.awaitSocket(ctx, key, d) })
+			}
+		}
+		t.mu.Unlock()
+	}
+}
+
+// holdConnections reads the kernel's queue of held connections until ctx is canceled.
+func (t *DataPlane) holdConnections(ctx context.Context) {
+	for logged := false; ; logged = true {
+		err := t.cfg.Table.Hold(ctx, t.connectionHeld)
+		if err != nil && !logged {
+			t.log.Warn("cannot hold connections to sleeping workloads", "err", err)
+		}
+		t.holdErr.Store(&err)
+		if !pause(ctx, 5*time.Second) {
+			return
+		}
+		t.holdErr.Store(nil)
+	}
+}
+
+// HoldError returns the reason why this node cannot hold connections, or nil.
+func (t *DataPlane) HoldError() error {
+	if err := t.holdErr.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// wake asks the leader to start the workload of a Service, until that succeeds. After leaderTimeout,
+// the Service's clients are no longer held.
+func (t *DataPlane) wake(ctx context.Context, key state.Key, d *demand) {
+	for start := time.Now(); ; {
+		t.mu.Lock()
+		d.requested = false
+		t.mu.Unlock()
+		call, cancel := context.WithTimeout(ctx, wakeCallTimeout)
+		err := t.cfg.Wake(call, key)
+		cancel()
+
+		t.mu.Lock()
+		current := t.demands[key] == d
+		if failed := err != nil && time.Since(start) >= leaderTimeout; current && failed != d.noLeader {
+			if d.noLeader = failed; failed {
+				t.log.Warn("cannot start a sleeping workload; refusing its connections", "service", key.Namespace+"/"+key.Name, "err", err)
+			}
+			t.change(ctx, &loadbalancer.Change{}, []state.Key{key})
+		}
+		t.mu.Unlock()
+		// After a success, the pause limits the rate of calls during a burst of connections.
+		if !pause(ctx, wakeRetryInterval) || err == nil || !current {
+			break
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	d.waking = false
+	t.demandChanged.Notify()
+}
+
+// awaitSocket releases the held connections once the new Pod listens. A Pod without a readiness
+// probe is ready as soon as it runs, and would reset them.
+func (t *DataPlane) awaitSocket(ctx context.Context, key state.Key, d *demand) {
+	for start, delay := time.Now(), time.Duration(0); time.Since(start) < listenTimeout; {
+		t.mu.Lock()
+		var targets []netip.AddrPort
+		if t.demands[key] == d && d.phase == noSocket {
+			targets = probeTargets(t.model.services[key], d)
+		}
+		needAll := len(d.held) > 0 // otherwise the ports that the Pod really opens are unknown
+		t.mu.Unlock()
+		refused := slices.DeleteFunc(slices.Clone(targets), func(at netip.AddrPort) bool { return !t.refuses(ctx, at) })
+		if len(refused) == 0 || !needAll && len(refused) < len(targets) {
+			break
+		}
+		if delay = min(delay+5*time.Millisecond, 250*time.Millisecond); !pause(ctx, delay) {
+			return
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	d.probing = false
+	if t.demands[key] == d && d.phase == noSocket {
+		d.phase = serving
+		t.change(ctx, &loadbalancer.Change{}, []state.Key{key})
+	}
+}
+
+// probeTargets returns an endpoint for each frontend with a held connection, or for each frontend if
+// there is no such connection.
+func probeTargets(s *service, d *demand) []netip.AddrPort {
+	var out []netip.AddrPort
+	for f, svc := range s.frontends {
+		port, held := d.held[f]
+		switch {
+		case !svc.Hold || len(svc.Endpoints) == 0 || !held && len(d.held) > 0:
+		case f.Protocol == loadbalancer.TCP:
+			out = append(out, svc.Endpoints[0])
+		case held:
+			out = append(out, netip.AddrPortFrom(svc.Endpoints[0].Addr(), port))
+		}
+	}
+	slices.SortFunc(out, netip.AddrPort.Compare)
+	return slices.Compact(out)
+}
+
+func (t *DataPlane) refuses(ctx context.Context, at netip.AddrPort) bool {
+	if t.cfg.Connect == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	return errors.Is(t.cfg.Connect(ctx, at), syscall.ECONNREFUSED)
+}
+
+// AwaitIndex waits until the changes to Services up to a log index are in effect.
+func (t *DataPlane) AwaitIndex(ctx context.Context, index uint64) error {
+	for {
+		t.mu.Lock()
+		reached := t.initialized && t.index >= index
+		t.mu.Unlock()
+		if reached {
+			return nil
+		}
+		if !pause(ctx, 5*time.Millisecond) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// pause waits for d. It returns false if ctx is canceled first.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}

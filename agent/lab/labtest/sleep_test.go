@@ -1,0 +1,74 @@
+//go:build lab
+
+package labtest
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+func TestScaleToZero(t *testing.T) {
+	l := startLab(t, 3)
+	s := l.startSite()
+	l.skein("patch", "svc/shop", "-p", `{"spec":{"type":"NodePort"}}`)
+	var service corev1.Service
+	l.object(&service, "svc/shop")
+	clusterIP := fmt.Sprintf("%s:%d", service.Spec.ClusterIP, service.Spec.Ports[0].Port)
+	nodePort := fmt.Sprintf("%s:%d", s.addrs["n3"], service.Spec.Ports[0].NodePort)
+	awaitSleep := func() {
+		t.Helper()
+		l.await(time.Minute, "the Deployment to sleep", func() string {
+			if table := l.skein("get", "deploy/shop"); !strings.Contains(table, "Sleeping") || len(l.pods("app=shop")) > 0 {
+				return table
+			}
+			return ""
+		})
+	}
+	l.skein("autoscale", "deploy/shop", "--min", "0", "--idle-timeout", "2s")
+	awaitSleep()
+	l.skein("status")
+	l.skein("rollout", "status", "deploy/shop")
+	for _, target := range []string{"deploy/shop", "https://shop.test"} {
+		if got := l.try("explain", target).stdout; !strings.Contains(got, "is sleeping") {
+			t.Errorf("explain %s:\n%s", target, got)
+		}
+	}
+
+	direct, routed := l.onHost("n2").Client(false), s.client("n2", "n3")
+	direct.Timeout = routed.Timeout
+	for i, url := range []string{"https://shop.test/", "http://" + clusterIP, "http://" + nodePort} {
+		client := direct
+		if i == 0 {
+			client = routed // its connection stays open, which must not count as use
+		}
+		if _, err := getBody(client, url); err != nil {
+			t.Fatalf("first request to %s: %v", url, err)
+		}
+		awaitSleep()
+	}
+
+	conn, err := l.onHost("n1").Dial(t.Context(), "tcp", clusterIP)
+	l.check(err)
+	pod := l.onlyPod("shop")
+	time.Sleep(4 * time.Second)
+	if got := l.skein("get", "deploy/shop"); strings.Contains(got, "Sleeping") || l.onlyPod("shop") != pod {
+		t.Errorf("the Pod was stopped during a silent connection:\n%s", got)
+	}
+	l.check(conn.Close())
+	awaitSleep()
+
+	l.skein("scale", "deploy/shop", "--replicas", "0")
+	for url, client := range map[string]*http.Client{"http://" + clusterIP: direct, "https://shop.test/": routed} {
+		if _, err := getBody(client, url); err == nil {
+			t.Errorf("%s answers while the Deployment is off", url)
+		}
+	}
+	if pods := l.pods("app=shop"); len(pods) > 0 {
+		t.Errorf("a request started %d Pods of a Deployment that is off", len(pods))
+	}
+}

@@ -1,0 +1,78 @@
+package store
+
+import (
+	"fmt"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/autoscaling"
+	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/schema"
+)
+
+// wakeForRollout wakes a sleeping Deployment whose template changes. The user who applies a broken
+// version then sees it fail and roll back, rather than the next client.
+func wakeForRollout(old, next object.Object) {
+	if autoscaling.Asleep(next) && !schema.SameJSON(old.(*appsv1.Deployment).Spec.Template, next.(*appsv1.Deployment).Spec.Template) {
+		autoscaling.Wake(next)
+	}
+}
+
+// warnSleep warns about the clients that cannot wake a workload that may sleep.
+func (s *Store) warnSleep(a *autoscalingv2.HorizontalPodAutoscaler, workload object.Object, set []manifest.Manifest) ([]string, error) {
+	d, ok := workload.(*appsv1.Deployment)
+	if !ok || !autoscaling.ScalesToZero(a) {
+		return nil, nil
+	}
+	services, err := listWithSet[corev1.Service](s, set, object.KindService, d.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	ingresses, err := listWithSet[networkingv1.Ingress](s, set, object.KindIngress, d.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	services = autoscaling.ServicesOf(d, services)
+	if !slices.ContainsFunc(services, func(svc *corev1.Service) bool { return autoscaling.CanWake(svc, ingresses) }) {
+		return []string{autoscaling.NoWakerText(d)}, nil
+	}
+	var out []string
+	for _, svc := range services {
+		switch {
+		case networking.Headless(svc):
+			out = append(out, fmt.Sprintf("service/%s is headless: Pods that connect to it neither wake deployment/%s nor keep it awake", svc.Name, d.Name))
+		case slices.ContainsFunc(svc.Spec.Ports, func(p corev1.ServicePort) bool { return p.Protocol == corev1.ProtocolUDP }):
+			out = append(out, fmt.Sprintf("UDP packets to service/%s do not wake deployment/%s, and are refused while it sleeps", svc.Name, d.Name))
+		}
+		if svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
+			out = append(out, fmt.Sprintf("service/%s has externalTrafficPolicy Local, so external clients cannot rely on waking deployment/%s: "+
+				"no node has its Pod while it sleeps", svc.Name, d.Name))
+		}
+	}
+	return out, nil
+}
+
+// warnUnrouted warns about request metrics of Services that the router does not use.
+func (s *Store) warnUnrouted(a *autoscalingv2.HorizontalPodAutoscaler, set []manifest.Manifest) ([]string, error) {
+	var out []string
+	for _, m := range a.Spec.Metrics {
+		if !autoscaling.CountsRequests(m.Object) || m.Object.DescribedObject.Kind != object.KindService {
+			continue
+		}
+		ingresses, err := listWithSet[networkingv1.Ingress](s, set, object.KindIngress, a.Namespace)
+		if err != nil {
+			return nil, err
+		}
+		if name := m.Object.DescribedObject.Name; !autoscaling.Routed(name, ingresses) {
+			out = append(out, fmt.Sprintf("no Ingress uses service/%s yet, so %s is 0: only requests through the router are counted",
+				name, autoscaling.RequestsPerSecond))
+		}
+	}
+	return out, nil
+}
