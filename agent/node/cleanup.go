@@ -12,7 +12,8 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// cleanupDelay batches removals before garbage collection, which writes to disk.
+// cleanupDelay is how long garbage collection waits after a container is removed. The delay batches
+// removals, because each collection writes to disk.
 const cleanupDelay = 30 * time.Second
 
 // cleanup frees the disk space of removed containers. It first releases the root file systems of

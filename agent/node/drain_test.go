@@ -15,10 +15,10 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-// fakeNetwork is a Network whose Release and Vacant methods the test provides.
+// fakeNetwork is a Network whose Release and CheckHostPorts methods the test provides.
 type fakeNetwork struct {
-	release func() error
-	vacant  func() error // if nil, all ports are free
+	release    func() error
+	checkPorts func() error // if nil, all ports are free
 }
 
 func (fakeNetwork) MTU() int                                             { return 1500 }
@@ -27,14 +27,14 @@ func (fakeNetwork) Dismiss(context.Context, string) error                { retur
 func (n fakeNetwork) Release(context.Context, *corev1.Pod) error         { return n.release() }
 
 func (n fakeNetwork) CheckHostPorts(*corev1.Pod) error {
-	if n.vacant == nil {
+	if n.checkPorts == nil {
 		return nil
 	}
-	return n.vacant()
+	return n.checkPorts()
 }
 
-// runAndDelete runs a Pod with a preStop hook on a node with the given network, then deletes it. It
-// stores the time of the deletion in start, and stops the agent ten seconds later.
+// runAndDelete runs a Pod with a preStop hook on a node with the given network, then deletes the
+// Pod. It stores the time of the deletion in start, and stops the agent ten seconds later.
 func (w *world) runAndDelete(network Network, grace int64, start *time.Time) {
 	n := w.newNode()
 	n.cfg.Network = network
@@ -95,7 +95,8 @@ func TestPodStopsAfterConnectionsDrain(t *testing.T) {
 	}
 }
 
-// A leader election during the release must not cause connections to be dropped.
+// A leader election while the node waits for traffic to a terminating Pod to stop must not cause
+// connections to be dropped.
 func TestReleaseSurvivesElection(t *testing.T) {
 	for name, tt := range map[string]struct {
 		election time.Duration

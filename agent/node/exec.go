@@ -102,15 +102,15 @@ func (n *Node) Samples(ctx context.Context, pods ...string) ([]*skeinv1.Containe
 	return n.meter.Samples(ctx, pods...)
 }
 
-// Usage returns the current resource usage of this node's containers. CPU usage is averaged over
-// the last one or few seconds.
+// Usage returns the current resource usage of this node's containers. CPU usage is averaged over a
+// short interval, typically one to a few seconds.
 func (n *Node) Usage(ctx context.Context) ([]*skeinv1.ContainerUsage, error) {
 	return n.meter.Read(ctx)
 }
 
-// VolumeUsage returns the usage of this node's persistent volumes. The leader passes size limits by
-// volume ID, and they are enforced if the file system supports it. sizes is nil for a user's
-// request.
+// VolumeUsage returns the usage of this node's persistent volumes. sizes holds the size limits by
+// volume ID, which are enforced if the file system supports limits. Only the leader passes sizes;
+// it is nil for a user's request.
 func (n *Node) VolumeUsage(ctx context.Context, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
 	return n.volumeMeter.Read(ctx, sizes)
 }

@@ -82,7 +82,7 @@ const minGracePeriod = 2 * time.Second
 // signal and waits for the rest of the period.
 func (w *podWorker) stopContainer(ctx context.Context, pod *corev1.Pod, id container.ID, grace time.Duration) error {
 	deadline := time.Now().Add(grace)
-	_, hookRan := w.preStopDone.Load(id) // ran before the grace period was shortened
+	_, hookRan := w.preStopDone.Load(id) // true if the grace period was shortened after the hook ran
 	if c := containerspec.ContainerNamed(pod, id.Name); c != nil && grace > 0 && !hookRan && c.Lifecycle != nil && c.Lifecycle.PreStop != nil {
 		t := w.target(pod, c, id)
 		hctx, cancel := context.WithDeadline(ctx, deadline)
@@ -91,7 +91,7 @@ func (w *podWorker) stopContainer(ctx context.Context, pod *corev1.Pod, id conta
 		cancel()
 		switch {
 		case ctx.Err() != nil:
-			return ctx.Err() // not signaled yet; the next call starts over
+			return ctx.Err() // the container was not signaled yet; the next call starts over
 		case timedOut:
 			w.event(pod, corev1.EventTypeWarning, "FailedPreStopHook", fmt.Sprintf("container %s: preStop hook did not finish within the grace period of %s", c.Name, grace.Round(time.Second)))
 		case err != nil && !errors.Is(err, container.ErrNotFound):

@@ -33,7 +33,7 @@ func TestPullWithoutSpaceTriggersImageGC(t *testing.T) {
 	})
 }
 
-// fakeImageDisk is a disk that is full with ten images.
+// fakeImageDisk is an image store whose disk is full when it holds ten images.
 type fakeImageDisk struct {
 	mu      sync.Mutex
 	images  []image.Image

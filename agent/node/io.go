@@ -23,7 +23,7 @@ import (
 // returns at the end of the logs or, when following, when ctx is done.
 func (n *Node) PodLogs(ctx context.Context, req *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
 	notice := n.logNotice()
-	if notice != "" { // before reading, which may block on the same disk
+	if notice != "" { // send it first: reading may block on the same disk
 		if err := send(&skeinv1.LogsResponse{Pod: req.Pod, Notice: notice}); err != nil {
 			return err
 		}
@@ -60,7 +60,8 @@ func (n *Node) readLogs(ctx context.Context, id container.ID, opt container.LogO
 		}
 		return nil
 	}
-	// As in Docker, the whole log of a Compose service includes the attempt before a restart.
+	// As in Docker, the complete log of a Compose service includes the output from before its last
+	// restart.
 	if pod, _ := n.pod(types.UID(id.Pod)); pod != nil && isComposeService(pod) && id.Attempt > 0 && opt.Tail < 0 && !req.Previous {
 		previous := container.ID{Pod: id.Pod, Name: id.Name, Attempt: id.Attempt - 1}
 		if err := n.cfg.Driver.Logs(ctx, previous, container.LogOptions{Tail: -1, Since: opt.Since}, put); err != nil && !errors.Is(err, container.ErrNotFound) {
@@ -160,7 +161,7 @@ func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []cont
 		}
 	}
 	if !w.hasSandbox && len(statuses) == 0 {
-		v.podIP = "" // not in use yet; the next agent may assign a different address
+		v.podIP = "" // the address is not in use yet, and a restarted agent may assign another
 	}
 	_, v.expired = w.expiry(pod)
 	v.evicted = w.evicted

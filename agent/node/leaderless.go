@@ -14,23 +14,27 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// syncTimeout is how long a restarted node waits for its local state to sync before it starts the
-// Pods that were last assigned to it. Those Pods may run elsewhere by now, but a node without a
-// leader must not wait forever.
+// syncTimeout is how long a restarted agent waits for its local state to sync. After that, it
+// starts the Pods that the local state assigns to this node. Those Pods may run elsewhere by now,
+// but a node without a leader must not wait forever.
 const syncTimeout = 3 * time.Second
 
 // leaderRetry is how often a Pod that is waiting for a leader checks for one.
 const leaderRetry = time.Second
 
-// reasonWaitingForLeader is the waiting reason of a container whose data may have a new owner.
+// reasonWaitingForLeader is the waiting reason of a container that must not start until the node
+// has synced with a leader; see [Node.mayStart].
 const reasonWaitingForLeader = "WaitingForLeader"
 
 // mayStart returns the earliest time at which the Pod's containers may start, or the zero time if
-// they may start now. Running containers are adopted regardless.
+// they may start now. It does not affect containers that are already running.
 //
-// Two kinds of Pod wait indefinitely for a leader, and why explains the wait. One has a volume with
-// a replica on another node: if the volume has failed over, writes on this node would be lost. The
-// other has no containers, and a newer Pod that may have replaced it is running here.
+// In two cases, a Pod waits until the node reaches a leader, however long that takes, and why is
+// the message for the user:
+//   - The Pod's volume has a replica on another node. If the volume has failed over, writes on
+//     this node would be lost.
+//   - The Pod has no containers, and this node is running a Pod that is newer than the local
+//     state. The newer Pod may be its replacement.
 func (n *Node) mayStart(pod *corev1.Pod, now time.Time) (at time.Time, why string) {
 	if at := n.started.Add(syncTimeout); !n.cfg.Replica.Synced() && now.Before(at) {
 		return at, ""
@@ -79,7 +83,7 @@ func (n *Node) replicatedClaim(pod *corev1.Pod) string {
 		}
 		bound, err := core.PodVolumeOf(pod, claim.ClaimName)
 		if err != nil || bound.Manual != nil {
-			continue // this data never moves
+			continue // a manually provisioned volume never moves
 		}
 		if v, ok := assigned.Volumes[bound.ID]; ok && (v.Owner != "" || len(v.Replicas) > 0 || v.Move != nil) {
 			return claim.ClaimName
@@ -96,9 +100,10 @@ func (n *Node) podVersion(pod *corev1.Pod) string {
 	return n.cfg.Replica.Store().StoreID() + "/" + pod.ResourceVersion
 }
 
-// stateIsStale reports whether the local state is older than one of the Pod's containers. If so,
-// the Pod's absence does not mean that it was deleted. This can happen while there is no leader: a
-// restarted agent may follow a voter that is behind the one it followed before.
+// stateIsStale reports whether one of the Pod's containers was started for a Pod version that is
+// newer than the local state. If so, the Pod's absence from the local state does not mean that the
+// Pod was deleted. This can happen while there is no leader: a restarted agent may follow a voter
+// that lags behind the voter it followed before.
 func (n *Node) stateIsStale(uid types.UID) bool {
 	store := n.cfg.Replica.Store()
 	return slices.ContainsFunc(n.statuses(uid), func(s container.Status) bool {

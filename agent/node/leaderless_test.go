@@ -49,7 +49,7 @@ func TestLeaderlessNodeDoesNotStartReplicatedVolumes(t *testing.T) {
 		if s := w.get("copied").Status.ContainerStatuses; len(s) != 1 || s[0].State.Waiting == nil || s[0].State.Waiting.Reason != reasonWaitingForLeader {
 			t.Errorf("container statuses = %+v, want WaitingForLeader", s)
 		}
-		w.leaderless.Store(true) // it reaches a voter in the same partition
+		w.leaderless.Store(true) // the node reaches a voter in its partition, but no leader
 		close(w.synced)
 		advance(outage)
 		if got := len(w.running("copied")); got != 0 {

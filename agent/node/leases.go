@@ -32,13 +32,14 @@ const (
 	// leaseStartWindow is how long a lease is renewed for a Pod that is about to start and has no
 	// process yet. Its image may still be downloading.
 	leaseStartWindow = 30 * time.Second
-	// leaseBackoff is how long to stop requesting a lease after the driver failed to enforce it. By
-	// then the leader has released the lease.
+	// leaseBackoff is how long the node stops requesting a lease after the driver failed to enforce
+	// it. The delay is long enough for the leader to release the lease.
 	leaseBackoff = 2 * lease.Wait
 )
 
-// leases renews the leases of this node's exclusive Pods. It also renews those of Pods that must
-// stop when the node is isolated; the leader does not wait for these to expire.
+// leases renews the leases of this node's exclusive Pods. It also renews the leases of Pods that
+// must stop when the node is isolated, although the leader replaces those Pods without waiting for
+// their leases to expire.
 //
 // The driver enforces the leases, so the agent may safely crash at any point. If the driver's shim
 // is dead, leases kills the containers itself.
@@ -52,7 +53,7 @@ type leases struct {
 	mu           sync.Mutex
 	holder       *lease.Holder
 	reported     map[string]bool      // Pods whose lease expiry was reported
-	renewUntil   map[string]time.Time // by Pod UID: renew until then, even without a process
+	renewUntil   map[string]time.Time // by Pod UID: renew until this time, even if no process runs
 	starts       map[string]int       // by Pod UID: container starts in progress
 	backoffUntil map[string]time.Time // by Pod UID: end of leaseBackoff
 }
@@ -61,8 +62,8 @@ func newLeases(n *Node, log *slog.Logger) *leases {
 	return &leases{node: n, log: log, signal: notify.New(), bound: map[string]bool{}, holder: lease.NewHolder(), reported: map[string]bool{}, renewUntil: map[string]time.Time{}, starts: map[string]int{}, backoffUntil: map[string]time.Time{}}
 }
 
-// mayStart reports whether the Pod's lease allows a container to start now. If not, the Pod's
-// worker is woken when it does.
+// mayStart reports whether the Pod's lease allows a container to start now. If it does not, the
+// Pod's worker is woken when the lease is granted.
 func (l *leases) mayStart(pod *corev1.Pod) bool {
 	if !core.Leased(pod.Annotations) {
 		return true
@@ -77,8 +78,9 @@ func (l *leases) mayStart(pod *corev1.Pod) bool {
 	return false
 }
 
-// hold keeps renewing the Pod's lease until done is called at the end of a start. A start can queue
-// behind many others for a long time, and a Pod that is frozen meanwhile would block them all.
+// hold keeps renewing the Pod's lease while a container starts. The caller must call done when the
+// start has finished. A start can wait behind many other starts for a long time. If the lease
+// lapsed meanwhile, the Pod would be frozen and would block all the other starts.
 func (l *leases) hold(pod *corev1.Pod) (done func()) {
 	uid := string(pod.UID)
 	l.mu.Lock()
@@ -90,7 +92,7 @@ func (l *leases) hold(pod *corev1.Pod) (done func()) {
 		if l.starts[uid]--; l.starts[uid] == 0 {
 			delete(l.starts, uid)
 		}
-		l.renewUntil[uid] = time.Now().Add(leaseStartWindow) // until the container has been listed
+		l.renewUntil[uid] = time.Now().Add(leaseStartWindow) // covers the time until the container is listed
 	}
 }
 
@@ -109,7 +111,7 @@ func (l *leases) run(ctx context.Context) error {
 		if len(pods) > 0 {
 			request, now := pods, time.Now()
 			if next = lease.Renew - now.Sub(renewed); next > 0 {
-				request = l.unheld(pods) // the others are not due yet
+				request = l.unheld(pods) // the other leases are not due for renewal yet
 			} else {
 				renewed, next = now, lease.Renew
 			}
@@ -130,8 +132,9 @@ func (l *leases) run(ctx context.Context) error {
 	}
 }
 
-// leased returns the Pods on this node that run under a lease and need it now. A Pod is not
-// replaced while its lease is renewed. Only run may call leased.
+// leased returns the Pods on this node that run under a lease and need the lease now. Other Pods
+// are omitted because the leader does not replace a Pod while its lease is being renewed. Only run
+// may call leased.
 func (l *leases) leased(mirror *state.Mirror) []string {
 	deleted, updated := mirror.Update()
 	for _, row := range slices.Concat(deleted, updated) {
@@ -157,7 +160,7 @@ func (l *leases) needsLease(uid string) bool {
 	return l.starts[uid] > 0 || now.Before(l.renewUntil[uid]) || slices.ContainsFunc(statuses, func(s container.Status) bool { return s.State == container.Running })
 }
 
-// unheld returns the Pods in pods that hold no lease that allows a start.
+// unheld returns those of pods that do not hold a lease that allows a container to start.
 func (l *leases) unheld(pods []string) (out []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -202,7 +205,7 @@ func (l *leases) renew(ctx context.Context, pods []string) error {
 	return nil
 }
 
-// enforce kills containers that have outlived their lease, in case the shim has not.
+// enforce kills the containers whose lease has expired, in case the shim has not killed them.
 func (l *leases) enforce(ctx context.Context, work *sync.WaitGroup, pods []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

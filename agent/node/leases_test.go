@@ -39,7 +39,8 @@ func (a *recordingLessor) sinceLast() time.Duration {
 
 func exclusive(p *corev1.Pod) { p.Annotations = map[string]string{object.AnnotationExclusive: "true"} }
 
-// A renewed lease blocks the Pod's replacement, so a Pod without a process must let it expire.
+// A Pod is not replaced while its lease is renewed, so the node must let the lease of a Pod without
+// a process expire.
 func TestLeaseNotRenewedWithoutProcess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(spec container.Spec) containertest.Process {
@@ -129,8 +130,8 @@ func TestLeaseRenewedDuringSlowStart(t *testing.T) {
 	})
 }
 
-// A restarted agent renews the lease of a running Pod, even if it lists the container late and the
-// store does not change.
+// A restarted agent renews the lease of a running Pod, even if listing the containers is slow and
+// the store does not change.
 func TestLeaseRenewedForLateListedContainer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })

@@ -36,8 +36,8 @@ func (d *timeline) read() string {
 	return strings.Join(d.lines, ", ")
 }
 
-// scriptedWorld returns a world whose containers behave as given by name, and a timeline of their
-// starts and execs.
+// scriptedWorld returns a world in which each container behaves as the process with its name, and a
+// timeline of the containers' starts and execs.
 func scriptedWorld(t *testing.T, processes map[string]containertest.Process) (*world, *timeline) {
 	d := &timeline{start: time.Now()}
 	return newWorld(t, func(spec container.Spec) containertest.Process {
@@ -98,7 +98,7 @@ func TestInitContainersRunInOrder(t *testing.T) {
 		}
 		pod = w.get("a")
 		if pod.Status.Phase != corev1.PodRunning || len(pod.Status.InitContainerStatuses) != 2 || !pod.Status.InitContainerStatuses[0].Ready {
-			t.Errorf("phase %q, init %+v", pod.Status.Phase, pod.Status.InitContainerStatuses)
+			t.Errorf("phase %q, init container statuses %+v; want Running, with two statuses and the first ready", pod.Status.Phase, pod.Status.InitContainerStatuses)
 		}
 	})
 }
@@ -117,7 +117,7 @@ func TestInitContainerFailure(t *testing.T) {
 				t.Errorf("%s: phase %q, want %q; %s", policy, pod.Status.Phase, want, d.read())
 			}
 			if n := strings.Count(d.read(), "one starts"); (policy == corev1.RestartPolicyNever) != (n == 1) || n > 6 {
-				t.Errorf("%s: the init container started %d times in a minute", policy, n)
+				t.Errorf("%s: the init container started %d times in a minute, want 1 with Never and otherwise 2 to 6", policy, n)
 			}
 			stop()
 		}
@@ -145,7 +145,7 @@ func TestSidecarStartOrderAndRestart(t *testing.T) {
 		advance(10 * time.Second)
 		lines := d.read()
 		if !strings.HasPrefix(lines, "side starts at 0s") || !strings.Contains(lines, "one starts at 4s") && !strings.Contains(lines, "one starts at 5s") {
-			t.Errorf("got %s", lines)
+			t.Errorf("timeline = %s, want the sidecar to start at 0s and the init container at 4s or 5s", lines)
 		}
 		// The sidecar restarts without restarting the app.
 		w.driver.Exit(container.ID{Pod: "uid-a", Name: "side"}, 1)
@@ -219,7 +219,7 @@ func TestHooksRun(t *testing.T) {
 		w.putObject(newPod("a", withHooks(execHook("post"), execHook("pre"))))
 		advance(time.Second)
 		if s := w.get("a").Status.ContainerStatuses[0]; s.Ready || s.Started == nil || *s.Started {
-			t.Errorf("ready %v, started %v during postStart", s.Ready, s.Started)
+			t.Errorf("during postStart: ready %v, started %v; want both false", s.Ready, s.Started)
 		}
 		advance(4 * time.Second)
 		if s := w.get("a").Status.ContainerStatuses[0]; !s.Ready {

@@ -24,8 +24,8 @@ type LogFiles interface {
 // logFilesDebounce is how long Pod changes are batched. Each update scans all Pods on the node.
 const logFilesDebounce = time.Second
 
-// logFilesRetention is how long the files are kept after the last collector is gone. A new version
-// of the collector may be about to start.
+// logFilesRetention is how long the files are kept after the last log collector is gone, because a
+// new version of the collector may be about to start.
 const logFilesRetention = 10 * time.Minute
 
 // writeLogFiles writes the output of all containers to files while a Pod on this node mounts the
@@ -72,8 +72,8 @@ func (n *Node) writeLogFiles(ctx context.Context) error {
 	}
 }
 
-// loggedPods updates readers. It returns all Pods on this node if there is a reader, and nil
-// otherwise.
+// loggedPods updates readers, the set of Pods that read the log files. It returns all Pods on this
+// node if there is a reader, and nil otherwise.
 func loggedPods(mirror *state.Mirror, readers map[string]bool) (pods []*corev1.Pod) {
 	deleted, updated := mirror.Update()
 	for _, row := range slices.Concat(deleted, updated) {

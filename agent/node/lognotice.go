@@ -7,7 +7,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// logNotice returns a warning if the disk keeps the shim from storing output, or "".
+// logNotice returns a warning if a disk problem prevents the shim from storing container output.
+// Otherwise it returns "".
 func (n *Node) logNotice() string {
 	var problem string
 	switch pressure := n.cfg.Pressure(); {
@@ -23,7 +24,8 @@ func (n *Node) logNotice() string {
 	return "the disk of node " + n.cfg.Name + " " + problem + ", so recent output may be missing from the logs"
 }
 
-// watchLogNotices passes each new warning to put until ctx ends. last is the one already sent.
+// watchLogNotices passes each new warning to put until ctx is done. last is the warning that the
+// caller has already sent.
 func (n *Node) watchLogNotices(ctx context.Context, pod, last string, put func(*skeinv1.LogsResponse) bool) {
 	for {
 		changed := n.cfg.PressureChanged()

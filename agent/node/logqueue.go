@@ -9,9 +9,9 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// logQueue buffers log lines between the readers of a Pod's containers and a single sender. It lets
-// the sender batch lines, because one message per line would dominate the cost. Readers block while
-// the queue is full, which leaves the output in the shim's files.
+// logQueue buffers log lines between the readers of a Pod's containers and a single sender. The
+// buffer lets the sender batch lines, because the overhead of one message per line would be most of
+// the cost. Readers block while the queue is full, and the unread output stays in the shim's files.
 type logQueue struct {
 	mu      sync.Mutex
 	cond    sync.Cond

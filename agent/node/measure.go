@@ -31,8 +31,8 @@ type measurement struct {
 
 // measure evicts the Pod if it exceeds an ephemeral storage limit. As in Kubernetes, that is the
 // case if a volume exceeds its sizeLimit, if a container has written more than its limit, or if all
-// containers and volumes together exceed the sum of the limits. Memory-backed volumes do not count.
-// Neither do logs, which have their own bound.
+// containers and volumes together exceed the sum of the containers' limits. Memory-backed volumes
+// do not count. Logs do not count either, because their size is limited separately.
 func (w *podWorker) measure(ctx context.Context, pod *corev1.Pod, statuses []container.Status, now time.Time) (next time.Time) {
 	if w.evicted != "" || !hasStorageLimit(pod) {
 		return time.Time{}

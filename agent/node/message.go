@@ -21,13 +21,13 @@ const (
 	maxLogBytes        = 2048     // bytes of log output used in place of a message
 	maxLogLines        = 80
 	defaultLogLines    = 10          // for containers without FallbackToLogsOnError
-	logTailTimeout     = time.Second // wait for the end of the output to be written
+	logTailTimeout     = time.Second // how long to wait for the last output to be written
 )
 
 // lastOutput returns the termination messages of exited containers. A message is the content of the
-// container's message file or, if that is empty and the container failed, the tail of its log.
-// FallbackToLogsOnError selects a longer tail. Containers of a CronJob get their last line even if
-// they succeeded.
+// container's message file. If that file is empty and the container failed, the message is the tail
+// of the container's log, and the policy FallbackToLogsOnError selects a longer tail. For a
+// CronJob's container that succeeded, the message defaults to the last log line.
 func (w *podWorker) lastOutput(ctx context.Context, pod *corev1.Pod, statuses []container.Status) map[container.ID]string {
 	members := containerspec.Members(pod)
 	limit := min(container.MaxMessage, maxPodMessageBytes/len(members))

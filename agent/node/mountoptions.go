@@ -15,7 +15,8 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// tmpfsMount returns a tmpfs that belongs to one container, with Docker's default options.
+// tmpfsMount returns the mount of a tmpfs that is private to one container. It uses Docker's
+// default options.
 func tmpfsMount(pod *corev1.Pod, m *corev1.VolumeMount, empty *corev1.EmptyDirVolumeSource, o mountopts.Options) container.Mount {
 	options := []string{"nosuid", "nodev"}
 	if !o.Exec {
@@ -28,7 +29,7 @@ func tmpfsMount(pod *corev1.Pod, m *corev1.VolumeMount, empty *corev1.EmptyDirVo
 		options = append(options, fmt.Sprintf("size=%d", size))
 	}
 	if root := (mountopts.Options{Mode: o.Mode, UID: o.UID, GID: o.GID}).String(); root != "" {
-		options = append(options, root) // the kernel uses the same syntax
+		options = append(options, root) // tmpfs accepts these options in the same syntax
 	}
 	return container.Mount{Type: "tmpfs", Source: "tmpfs", Target: path.Clean("/" + m.MountPath), Options: options}
 }
@@ -56,8 +57,8 @@ func chownFile(source string, o mountopts.Options) error {
 	return os.Lchown(source, idOrZero(o.UID), idOrZero(o.GID))
 }
 
-// mountDevices mounts the device at source, or every device below it if it is a directory. The
-// mounts are numbered from first.
+// mountDevices mounts the device at source or, if source is a directory, every device below it. The
+// mounts get consecutive numbers, starting at first.
 func (w *podWorker) mountDevices(m *corev1.VolumeMount, source string, spec *container.Spec, first int) ([]container.Mount, error) {
 	source, err := filepath.EvalSymlinks(source)
 	if err != nil {

@@ -30,7 +30,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// Replica is the node's local state: its copy of the rows that concern it.
+// Replica is the node's local state: a copy of the rows that this node needs.
 type Replica interface {
 	Store() *state.Store
 	// Synced reports whether the local state has caught up since the agent started. Until then, a
@@ -51,8 +51,8 @@ type Images interface {
 	Config(ctx context.Context, digest string) (image.Config, error)
 	Mounts(ctx context.Context, key, digest string) ([]container.Mount, error)
 	Release(ctx context.Context, key string) error
-	// Used returns the bytes that a root file system uses on top of its image. over is true if it
-	// contains more than entries files.
+	// Used returns the bytes that a root file system uses in addition to its image. over is true if
+	// the root file system contains more than the given number of entries.
 	Used(ctx context.Context, key string, entries int) (bytes int64, over bool, err error)
 	Snapshots(ctx context.Context) ([]string, error)
 	// Collect frees content that no image name or root file system references.
@@ -67,8 +67,8 @@ type Images interface {
 type Network interface {
 	// MTU returns the MTU of Pod interfaces, in bytes.
 	MTU() int
-	// Admit connects a Pod that has its own address, before its containers start. Dismiss
-	// disconnects it after they are gone. Both are idempotent.
+	// Admit connects a Pod that has its own address to the network, before the Pod's containers
+	// start. Dismiss disconnects the Pod after its containers are removed. Both are idempotent.
 	Admit(ctx context.Context, pod *corev1.Pod, addr netip.Addr) error
 	Dismiss(ctx context.Context, uid string) error
 	// CheckHostPorts returns an error if a host port that the Pod requests is in use. It is called before
@@ -81,7 +81,7 @@ type Network interface {
 // A StatusSource contributes to the status that the node reports.
 type StatusSource interface {
 	AddTo(status *corev1.NodeStatus)
-	// Changed signals that AddTo has something new.
+	// Changed returns a channel that is signaled when the status that AddTo adds has changed.
 	Changed() <-chan struct{}
 }
 
@@ -100,17 +100,17 @@ type Config struct {
 	// VolumeSizes measures persistent volumes. If nil, they are not measured.
 	VolumeSizes usage.VolumeStore
 	Machine     containerspec.Machine // the host's properties and capacity
-	// Resolv returns the host's resolv.conf, for Pods that resolve names as the host does. It is
-	// nil if the host has none.
-	Resolv  func(own bool) string // own: the Pod uses the host network
-	Network Network               // if nil, Pods have no network of their own
+	// Resolv returns the host's resolv.conf, for Pods that resolve names as the host does. Resolv
+	// is nil if the host has no such file.
+	Resolv  func(hostNetwork bool) string
+	Network Network // if nil, Pods have no network of their own
 	// NetworkStatus is the result of the network self-test. It may be nil.
 	NetworkStatus StatusSource
-	RouterStatus  StatusSource // whether the HTTP router serves; may be nil
+	RouterStatus  StatusSource // the HTTP router's status; may be nil
 	// Pressure returns the host's current resource shortages and problems, as messages by condition
 	// type.
 	Pressure        func() map[string]string
-	DiskHangs       func() bool            // refines DiskSlow: the disk does not respond at all; may be nil
+	DiskHangs       func() bool            // whether a slow disk does not respond at all; may be nil
 	PressureChanged func() <-chan struct{} // closed when Pressure changes; if nil, Pressure is polled
 	Now             func() time.Time       // wall clock for reported times; defaults to time.Now
 	LogFiles        LogFiles               // if nil, no log files are written
@@ -130,7 +130,7 @@ type Node struct {
 	imageGC           *imagegc.Collector
 	freed             chan struct{} // signaled when a removal leaves disk space to free
 	containersRemoved notify.Signal // signaled when a terminating Pod's containers are gone
-	hookLocks         keylock.Set   // volumes between their before-copy and after-copy hooks
+	hookLocks         keylock.Set   // locked from a volume's before-copy hook to its after-copy hook
 	started           time.Time     // when Run was called
 	meter             *usage.Meter
 
@@ -204,14 +204,14 @@ func (n *Node) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Unacknowledged returns the Pods whose change to ready or unready was reported but has not reached
-// a leader. changed is closed when the result changes.
+// Unacknowledged returns the Pods that have become ready or unready but whose report has not
+// reached a leader. changed is closed when the result changes.
 func (n *Node) Unacknowledged() (ready, unready []types.UID, changed <-chan struct{}) {
 	return n.reports.Unacknowledged()
 }
 
-// RemoveImages deletes the images that a user requested and returns them. In a dry run, it only
-// returns them.
+// RemoveImages deletes the images that a user asked to remove, and returns them. In a dry run, it
+// returns the images without deleting them.
 func (n *Node) RemoveImages(ctx context.Context, r imagegc.Request) ([]image.Image, error) {
 	return n.imageGC.Remove(ctx, r)
 }
@@ -222,7 +222,8 @@ func (n *Node) monotonic(stamp time.Time) time.Time {
 	return time.Now().Add(-max(0, n.cfg.Now().Sub(stamp)))
 }
 
-// Wake triggers a sync of a Pod whose sandbox may have been changed externally.
+// Wake triggers a sync of a Pod and makes the sync prepare the Pod's sandbox again. Call it if
+// something other than the worker may have changed the sandbox.
 func (n *Node) Wake(uid string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -286,8 +287,8 @@ func (n *Node) pod(uid types.UID) (*corev1.Pod, error) {
 	return object.Decode[corev1.Pod](row)
 }
 
-// row returns the row of a Pod that is assigned to this node, or nil. It uses key if set, and
-// otherwise scans the node's Pods.
+// row returns the row of a Pod that is assigned to this node, or nil. It looks the Pod up by key if
+// key is not zero, and otherwise scans the node's Pods.
 func (n *Node) row(uid types.UID, key state.Key) *state.Row {
 	store, nodeIndex := n.cfg.Replica.Store(), object.NodeIndex(n.cfg.Name)
 	if key != (state.Key{}) {

@@ -89,7 +89,7 @@ func TestUnsyncedStateStopsNoPods(t *testing.T) {
 		if len(w.running("a")) != 1 {
 			t.Fatal("an agent that has not synced stopped a Pod")
 		}
-		close(fresh.synced) // synced from a source that is behind the container
+		close(fresh.synced) // the synced state is older than the container
 		advance(time.Hour)
 		if len(w.running("a")) != 1 {
 			t.Fatal("a Pod was stopped because it is missing from state that is older than its container")
@@ -499,7 +499,7 @@ func TestSamples(t *testing.T) {
 			t.Errorf("samples of bb (-want +got):\n%s", diff)
 		}
 		if all, err := n.Samples(t.Context()); err != nil || len(all) != 2 {
-			t.Errorf("samples of all Pods: %v, %v", all, err)
+			t.Errorf("Samples for all Pods = %v, %v; want 2 samples", all, err)
 		}
 	})
 }

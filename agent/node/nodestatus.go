@@ -71,15 +71,15 @@ func (n *Node) pressures() map[string]string {
 }
 
 const (
-	// statusInterval bounds how late a pressure condition is reported.
+	// statusInterval is the longest delay before a pressure condition is reported.
 	statusInterval = 5 * time.Second
-	// statusRecheckDelay is when to check again after a pressure change, which periodic
-	// measurements may not reflect yet.
+	// statusRecheckDelay is the delay before the status is checked again after a pressure change.
+	// The periodic measurements may not reflect the change at the first check.
 	statusRecheckDelay = 2100 * time.Millisecond
 )
 
-// allocatableDiskPercent is the share of the disk that is allocatable to Pods. The node has disk
-// pressure when less than the remainder is free.
+// allocatableDiskPercent is the percentage of the disk that is allocatable to Pods. The node has
+// disk pressure when its free space falls below the remaining percentage.
 const allocatableDiskPercent = 90
 
 // statusKey returns a key for comparing statuses, ignoring timestamps.
@@ -104,7 +104,7 @@ func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]
 	}
 	users := cfg.Driver.Features().Users == nil
 	status := &corev1.NodeStatus{
-		// Kubernetes reports features per handler. There is only one handler here.
+		// Kubernetes reports features per runtime handler. skein has only one handler.
 		RuntimeHandlers: []corev1.NodeRuntimeHandler{{Features: &corev1.NodeRuntimeHandlerFeatures{UserNamespaces: &users}}},
 
 		Capacity:    capacity,
@@ -119,7 +119,8 @@ func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]
 	if cfg.Machine.Addresses != nil {
 		status.Addresses = append(status.Addresses, cfg.Machine.Addresses()...)
 	}
-	// The standard Kubernetes conditions are always reported; skein's own only while they are true.
+	// The standard Kubernetes conditions are always reported. skein's own conditions are reported
+	// only while they are true.
 	conditions := map[string]string{
 		string(corev1.NodeDiskPressure): "", string(corev1.NodeMemoryPressure): "", string(corev1.NodePIDPressure): "",
 	}

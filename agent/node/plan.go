@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Restart backoff is as in Kubernetes, except that the first restart is immediate: 0s, 10s, 20s, up
-// to 300s. It resets after an attempt has run for ten minutes.
+// The restart backoff is the same as in Kubernetes, except that the first restart is immediate: 0s,
+// 10s, 20s, and so on up to 300s. The backoff resets after an attempt has run for ten minutes.
 const (
 	backoffBase  = 10 * time.Second
 	backoffMax   = 300 * time.Second
@@ -27,7 +27,7 @@ type stepKind string
 const (
 	doNothing stepKind = ""
 	doStart   stepKind = "start"   // start step.attempt
-	doWait    stepKind = "wait"    // start it, but not before step.at
+	doWait    stepKind = "wait"    // start step.attempt, but not before step.at
 	doRestart stepKind = "restart" // stop the running attempt; the next sync restarts it
 )
 
@@ -37,12 +37,13 @@ type step struct {
 	attempt int
 	streak  int
 	at      time.Time
-	remove  []container.ID // old attempts that can no longer be requested
+	remove  []container.ID // old attempts whose status and logs are no longer served
 }
 
 // planContainer returns the next step for a container with the given attempts. shouldRestart
-// reports whether an exited attempt is restarted. unhealthy is true if the newest attempt failed
-// its liveness or startup probe. ended is when that attempt exited, on the same clock as now.
+// reports whether an exited attempt is to be restarted. unhealthy is true if the newest attempt
+// failed its liveness or startup probe. ended is when the newest attempt exited, on the same clock
+// as now.
 func planContainer(shouldRestart func(container.Status) bool, attempts []container.Status, unhealthy bool, ended, now time.Time) step {
 	if len(attempts) == 0 {
 		return step{kind: doStart}

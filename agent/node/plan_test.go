@@ -73,7 +73,7 @@ func TestBackoffGrowsAndIsBounded(t *testing.T) {
 		n := rapid.IntRange(0, 10_000).Draw(t, "n")
 		a, b := backoff(n), backoff(n+1)
 		if a > b || b > backoffMax {
-			t.Fatalf("backoff(%d) = %s, backoff(%d) = %s", n, a, n+1, b)
+			t.Fatalf("backoff(%d) = %s, backoff(%d) = %s; want a non-decreasing delay of at most backoffMax", n, a, n+1, b)
 		}
 	})
 }

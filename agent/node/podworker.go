@@ -23,7 +23,7 @@ import (
 )
 
 // podWorker reconciles one Pod. It syncs whenever it is woken, regardless of the cause, and exits
-// when nothing of the Pod is left on the node.
+// when all of the Pod's resources have been removed from the node.
 type podWorker struct {
 	node  *Node
 	uid   types.UID
@@ -42,7 +42,7 @@ type podWorker struct {
 	lastOutputs    map[container.ID]string    // termination messages of exited containers
 	exits          map[string]exitTime        // exit times of the newest attempts, by container name
 	pod            *corev1.Pod                // as last seen
-	seen           atomic.Pointer[corev1.Pod] // pod, for other goroutines
+	seen           atomic.Pointer[corev1.Pod] // the same as pod, for use by other goroutines
 	record         *record
 
 	pullSecretsDeadline time.Time     // when to stop waiting for pull Secrets; zero if none is missing
@@ -53,11 +53,11 @@ type podWorker struct {
 	hasSandbox   bool              // the sandbox existed at the last sync
 	sandbox      container.Sandbox // as last prepared
 	preparedAt   time.Time         // when sandbox was prepared
-	sandboxStale atomic.Bool       // the sandbox was changed externally
+	sandboxStale atomic.Bool       // the sandbox may have changed; see [Node.Wake]
 	firstSeen    time.Time         // when this agent first saw the Pod
 	needsSlot    bool              // the current sync holds or awaits a start slot
 	terminal     bool              // the Pod has finished, and only its logs remain
-	portsFree    bool              // the host ports were free before the Pod took them
+	portsFree    bool              // the Pod's host ports were found to be free
 
 	preStopDone   sync.Map          // IDs of attempts whose preStop hook has finished
 	volumeMu      sync.Mutex        // held while volumes are set up
@@ -128,8 +128,8 @@ func (w *podWorker) run(ctx context.Context) {
 	}
 }
 
-// sync reconciles the Pod once. It returns when to sync next, and whether nothing of the Pod is
-// left.
+// sync reconciles the Pod once. It returns the time of the next sync. done is true if the Pod has
+// been deleted and all of its resources have been removed.
 func (w *podWorker) sync(ctx context.Context) (next time.Time, done bool, err error) {
 	w.needsSlot = false
 	defer func() {
@@ -137,7 +137,7 @@ func (w *podWorker) sync(ctx context.Context) (next time.Time, done bool, err er
 			w.node.startQueue.Release(w.uid)
 		}
 	}()
-	synced := w.node.cfg.Replica.Synced() // read first: the state may sync concurrently
+	synced := w.node.cfg.Replica.Synced() // read before the rows: the state may sync concurrently
 	pod, err := w.node.pod(w.uid)
 	if pod != nil && w.seen.Swap(pod) == nil {
 		pod, err = w.node.pod(w.uid) // re-read: a deletion may have raced with setting seen
@@ -209,7 +209,7 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 	if len(statuses) > 0 {
 		w.refreshVolumes(pod)
 	}
-	var acts []func(context.Context) outcome
+	var actions []func(context.Context) outcome
 	n := containerspec.Due(members, statuses, w.isUp(statuses))
 	next = earlier(next, w.prefetch(ctx, pod, members[n:], statuses))
 	for _, m := range members[:n] {
@@ -219,17 +219,17 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 		act := w.prepare(ctx, pod, m, statuses)
 		next = earlier(next, act.at)
 		if act.run != nil {
-			acts = append(acts, act.run)
+			actions = append(actions, act.run)
 		}
 	}
-	if len(acts) > 0 && !w.hasSandbox {
+	if len(actions) > 0 && !w.hasSandbox {
 		defer time.AfterFunc(startSlotTimeout, func() { w.node.startQueue.Release(w.uid) }).Stop()
 		if err := w.ensureSandbox(ctx, pod, addr); err != nil {
-			w.needsSlot = false // let other Pods try
+			w.needsSlot = false // release the start slot to other Pods
 			return time.Time{}, false, err
 		}
 	}
-	for _, act := range acts {
+	for _, act := range actions {
 		wg.Go(func() {
 			out := act(ctx)
 			mu.Lock()
@@ -242,10 +242,10 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 		next = earlier(next, w.applyOutcome(ctx, pod, out))
 		errs = append(errs, out.err)
 	}
-	if len(acts) > 0 {
+	if len(actions) > 0 {
 		w.needsSlot = false // give up the start slot
 		if slices.ContainsFunc(outcomes, func(out outcome) bool { return out.unwanted }) {
-			return time.Now(), false, errors.Join(errs...) // do not report a status for the outdated Pod
+			return time.Now(), false, errors.Join(errs...) // the Pod should no longer run, so report no status
 		}
 		statuses = w.relist(ctx, statuses)
 	}
@@ -258,7 +258,7 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 }
 
 // initialReportDelay is how long a new Pod's first status is withheld if nothing goes wrong. Most
-// Pods are running by then, and every status is written by all voters.
+// Pods are running by then, so the delay saves a status update that all voters would have to write.
 const initialReportDelay = time.Second
 
 // reportNotBefore returns the time until which the status of a starting Pod is withheld.
@@ -331,7 +331,7 @@ func (n *Node) address(pod *corev1.Pod) (netip.Addr, error) {
 }
 
 // checkHostPorts returns an error if a host port that the Pod requests is in use. It stops checking
-// once the Pod has a container, which may itself be the listener.
+// once the Pod has a container, because that container may be the one that listens on the port.
 func (w *podWorker) checkHostPorts(pod *corev1.Pod) error {
 	if !w.portsFree && w.node.cfg.Network != nil && len(w.node.statuses(w.uid)) == 0 {
 		if err := w.node.cfg.Network.CheckHostPorts(pod); err != nil {
@@ -355,7 +355,8 @@ func (w *podWorker) waitForNetwork(ctx context.Context, pod *corev1.Pod, reason 
 	return time.Now().Add(time.Second)
 }
 
-// Waiting reasons of containers that have no network yet. Kubernetes uses the first for nodes.
+// Waiting reasons of containers that have no network yet. Kubernetes uses NetworkNotReady for
+// nodes.
 const (
 	reasonNetwork = "NetworkNotReady"
 	reasonPort    = "HostPortTaken"

@@ -19,7 +19,7 @@ func TestPodWaitsForHostPort(t *testing.T) {
 		var taken atomic.Bool
 		taken.Store(true)
 		n := w.newNode()
-		n.cfg.Network = fakeNetwork{vacant: func() error {
+		n.cfg.Network = fakeNetwork{checkPorts: func() error {
 			if taken.Load() {
 				return errors.New(`port 22/tcp of this node is taken by "sshd" (process 7)`)
 			}
@@ -41,7 +41,7 @@ func TestPodWaitsForHostPort(t *testing.T) {
 		if len(w.running("a")) != 1 {
 			t.Fatal("the Pod is not running after the port was freed")
 		}
-		taken.Store(true) // by the Pod itself
+		taken.Store(true) // the Pod itself now listens on the port
 		advance(time.Minute)
 		if len(w.running("a")) != 1 || w.get("a").Status.ContainerStatuses[0].State.Running == nil {
 			t.Error("the Pod was stopped because of its own port")

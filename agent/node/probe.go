@@ -26,7 +26,7 @@ type prober struct {
 	failed        bool // the startup or liveness probe has failed
 	failedProbe   *corev1.Probe
 	lastFailure   string // output of the last failure
-	reasonUpdates int    // how often the reported failure was replaced
+	reasonUpdates int    // how often the reported failure message was replaced
 }
 
 func (p *prober) unhealthy() bool {
@@ -81,8 +81,8 @@ func (w *podWorker) stopProbes() {
 	}
 }
 
-// startProbe starts a prober. Its initial state comes from the Pod's status for the same attempt,
-// so that an agent restart does not make Pods unready.
+// startProbe starts a prober. If the Pod's stored status describes the same attempt, the prober
+// starts from that state, so that an agent restart does not make Pods unready.
 func (w *podWorker) startProbe(ctx context.Context, pod *corev1.Pod, c *corev1.Container, run container.Status) *prober {
 	ctx, cancel := context.WithCancel(ctx)
 	p := &prober{id: run.ID, cancel: cancel, done: make(chan struct{})}
@@ -168,17 +168,17 @@ func (w *podWorker) reportUnready(p *prober, t healthcheck.Target) {
 	w.wake()
 }
 
-// failureReportDelay is how long a container must have run before a failure that does not count yet
-// is reported. Many containers do not respond right after starting, and every status update is a
-// write to the store.
+// failureReportDelay is how long a container must have run before the failure of an early probe is
+// reported in its status. Many containers do not respond right after starting, and every status
+// update is a write to the store.
 const failureReportDelay = 2 * time.Second
 
 // maxReasonUpdates bounds how often the failure message of one attempt is replaced. A container's
 // response may differ every time, and every status update is a write to the store.
 const maxReasonUpdates = 5
 
-// explain records why the container is not ready, for its status. It reports whether the reason is
-// new: the first failure, or a different kind of failure.
+// explain records why the container is not ready, for use in its status. It reports whether the
+// reason changed. The reason changes at the first failure and when the kind of failure changes.
 func (p *prober) explain() bool {
 	return p.set(func(h *health) {
 		switch {
@@ -192,8 +192,8 @@ func (p *prober) explain() bool {
 	})
 }
 
-// grace returns the grace period for a container that failed a probe: the probe's own if it has
-// one, otherwise the Pod's.
+// grace returns the grace period for a container that failed a probe. It returns the probe's
+// terminationGracePeriodSeconds if that is set, and otherwise pod, the Pod's grace period.
 func (p *prober) grace(pod time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -225,7 +225,7 @@ func (w *podWorker) probeLoop(ctx context.Context, p *prober, t healthcheck.Targ
 		plan.AllowStartPeriod(t, since)
 	}
 	if probe == t.Container.LivenessProbe {
-		plan.Early = plan.Due // an early liveness success is of no use
+		plan.Early = plan.Due // a liveness probe gains nothing from early probes
 	}
 	var count healthcheck.Counter
 	timer := time.NewTimer(time.Until(plan.Next()))

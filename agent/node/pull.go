@@ -33,8 +33,9 @@ type pull struct {
 	retryAt time.Time // earliest retry
 }
 
-// pollImage returns the digest to run, or when to call it again. It never blocks; the worker is
-// woken when the pull finishes.
+// pollImage returns the digest of the image to run. If the image is not available yet, it returns
+// the time at which to poll again, or the zero time while a pull is in progress. It never blocks;
+// the worker is woken when the pull finishes.
 func (w *podWorker) pollImage(ctx context.Context, pod *corev1.Pod, c *corev1.Container) (digest string, again time.Time) {
 	p := w.pulls[c.Name]
 	if p == nil {
@@ -62,14 +63,15 @@ func (w *podWorker) prefetch(ctx context.Context, pod *corev1.Pod, later []conta
 		}
 		_, at := w.pollImage(ctx, pod, m.Container)
 		if w.pulls[m.Name] != nil {
-			delete(w.waitingReasons, m.Name) // it is waiting for other containers
+			delete(w.waitingReasons, m.Name) // the container is waiting for earlier ones, not for its image
 		}
 		again = earlier(again, at)
 	}
 	return again
 }
 
-// credentialsChanged reports whether the Pod's pull credentials differ from those that p used.
+// credentialsChanged reports whether the Pod's pull credentials differ from those that the pull p
+// used.
 func (w *podWorker) credentialsChanged(pod *corev1.Pod, p *pull) bool {
 	if len(pod.Spec.ImagePullSecrets) == 0 {
 		return false
@@ -85,7 +87,7 @@ func (w *podWorker) startPull(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		return again
 	}
 	if err != nil {
-		w.event(pod, corev1.EventTypeWarning, "FailedToRetrieveImagePullSecret", "pulling without some credentials: "+oneLine(err))
+		w.event(pod, corev1.EventTypeWarning, "FailedToRetrieveImagePullSecret", "pulling the image without the Secrets that cannot be used: "+oneLine(err))
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	p := &pull{cancel: cancel, tries: tries + 1, prevReason: prevReason, keys: keys}
@@ -125,8 +127,8 @@ func (w *podWorker) startPull(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 // maxPullBackoff is the longest delay between two attempts to pull an image.
 const maxPullBackoff = 5 * time.Minute
 
-// pullBackoff returns the delay after the given number of attempts. It honors a longer delay that
-// the registry requests, up to maxPullBackoff.
+// pullBackoff returns the delay after the given number of attempts. If the registry requests a
+// longer delay, that delay is used. The result is at most maxPullBackoff.
 func pullBackoff(tries int, err error) time.Duration {
 	delay := time.Second << min(tries, 10)
 	var refusal image.RetryError

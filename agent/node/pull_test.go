@@ -31,7 +31,7 @@ func TestPullBackoff(t *testing.T) {
 	}
 	for _, tt := range tests {
 		if got := pullBackoff(tt.tries, tt.err); got != tt.want {
-			t.Errorf("after %d attempts, %v: got %v, want %v", tt.tries, tt.err, got, tt.want)
+			t.Errorf("pullBackoff(%d, %v) = %v, want %v", tt.tries, tt.err, got, tt.want)
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 type ImagePull struct {
 	Image       string // the reference in the Pod spec
 	Pods        []types.UID
-	Done, Total int   // layers present and in total; zero until known
+	Done, Total int   // layers present and layers in total; zero until known
 	Bytes       int64 // compressed bytes present
 	Size        int64
 	Fetched     int64 // bytes downloaded by this pull

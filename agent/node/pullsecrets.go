@@ -14,8 +14,8 @@ import (
 const pullSecretsTimeout = 2 * time.Second
 
 // pullCredentials returns the Pod's image pull credentials in Docker's config format. retryAt is
-// when to call it again, or zero if the result is final. err describes the Secrets that are
-// unusable; as in Kubernetes, the image is pulled without them.
+// when to call pullCredentials again, or zero if the result is final. err describes the Secrets
+// that are unusable; as in Kubernetes, the image is pulled without them.
 func (w *podWorker) pullCredentials(pod *corev1.Pod) (keys [][]byte, retryAt time.Time, err error) {
 	var errs []error
 	missing := false
@@ -30,7 +30,7 @@ func (w *podWorker) pullCredentials(pod *corev1.Pod) (keys [][]byte, retryAt tim
 			corev1.SecretTypeDockerConfigJson: corev1.DockerConfigJsonKey, corev1.SecretTypeDockercfg: corev1.DockerConfigKey,
 		}[kind]
 		if !ok {
-			errs = append(errs, fmt.Errorf("secret %q has type %q, want %s", ref.Name, kind, corev1.SecretTypeDockerConfigJson))
+			errs = append(errs, fmt.Errorf("secret %q has type %q, but an image pull Secret must have type %s", ref.Name, kind, corev1.SecretTypeDockerConfigJson))
 			continue
 		}
 		keys = append(keys, data[key])

@@ -32,8 +32,8 @@ func withPullSecrets(names ...string) func(*corev1.Pod) {
 	}
 }
 
-// A pull waits for the Pod's Secrets. If one stays missing, an Event reports it and the pull
-// proceeds without it.
+// A pull waits for the Pod's image pull Secrets. If a Secret stays missing, the node records an
+// Event and pulls without that Secret.
 func TestPullUsesPodCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)

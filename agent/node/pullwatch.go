@@ -23,7 +23,7 @@ type podPullWatcher struct {
 	goneReported bool       // the ImageGone Event was recorded
 }
 
-// Pulling lists the pull and records an Event.
+// Pulling adds the pull to the node's list of pulls and records an Event.
 func (a *podPullWatcher) Pulling(progress *image.Progress) {
 	a.pull = a.worker.node.pulls.Begin(a.image, a.pod.UID, progress)
 	a.worker.event(a.pod, corev1.EventTypeNormal, "Pulling", fmt.Sprintf("pulling image %q", a.image))
@@ -41,8 +41,8 @@ func (a *podPullWatcher) Gone(oldDigest, newDigest string) {
 		return
 	}
 	a.goneReported = true
-	a.worker.event(a.pod, corev1.EventTypeWarning, "ImageGone", fmt.Sprintf("the registry of image %q no longer has %.19s; using %.19s, which the tag now points to. "+
-		"Restart the Deployment to record this as a new revision", a.image, oldDigest, newDigest))
+	a.worker.event(a.pod, corev1.EventTypeWarning, "ImageGone", fmt.Sprintf("the registry of image %q no longer has the pinned digest %.19s; using the tag's current digest %.19s instead. "+
+		"Restart the Deployment to record the new digest in a new revision", a.image, oldDigest, newDigest))
 }
 
 // end records the result of the pull. The caller reports failures.
@@ -73,7 +73,7 @@ func (o *userPullWatcher) Pulling(progress *image.Progress) {
 	o.pull <- o.node.pulls.Begin(o.ref, "", progress)
 }
 
-// Stale saves err, which is reported as a failure at the end.
+// Stale saves err, so that it is reported as a failure when the pull ends.
 func (o *userPullWatcher) Stale(err error) {
 	select {
 	case o.staleErr <- err:
@@ -85,7 +85,7 @@ func (o *userPullWatcher) Stale(err error) {
 func (*userPullWatcher) Gone(string, string) {}
 
 // Pull pulls the image that ref currently resolves to at its registry. It calls progress
-// periodically, and always with the final state. An error from progress cancels the pull.
+// periodically, and once more with the final state. An error from progress cancels the pull.
 func (n *Node) Pull(ctx context.Context, ref string, progress func(ImagePull) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -126,6 +126,6 @@ func (n *Node) Pull(ctx context.Context, ref string, progress func(ImagePull) er
 	}
 }
 
-// Pulls lists the images that are on their way to this node, and those that just
-// came. changed is closed when one begins or ends.
+// Pulls lists the image pulls on this node that are in progress or have just finished. changed is
+// closed when a pull starts or finishes.
 func (n *Node) Pulls() (out []ImagePull, changed <-chan struct{}) { return n.pulls.All() }

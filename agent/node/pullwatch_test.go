@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// A pull is listed while it runs and shortly afterwards, once for all Pods that wait for it. Each
-// Pod gets Events.
+// A pull is listed while it runs and shortly afterwards. It is listed only once, even if several
+// Pods wait for it, but each Pod gets its own Events.
 func TestPullProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
@@ -47,7 +47,7 @@ func TestPullProgress(t *testing.T) {
 		}
 		for _, pod := range []string{"a", "b"} {
 			if got := w.reasons(t, pod); !slices.Equal(got, []string{"Pulling", "Pulled", "Started"}) {
-				t.Errorf("events of %s: %v", pod, got)
+				t.Errorf("events of %s = %v, want Pulling, Pulled, Started", pod, got)
 			}
 		}
 	})
@@ -65,7 +65,7 @@ func TestUnreachableRegistryEvent(t *testing.T) {
 		w.putObject(newPod("a"))
 		advance(time.Second)
 		if got := w.reasons(t, "a"); !slices.Equal(got, []string{"RegistryUnreachable", "Started"}) {
-			t.Errorf("events: %v", got)
+			t.Errorf("events = %v, want RegistryUnreachable, Started", got)
 		}
 	})
 }

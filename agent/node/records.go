@@ -29,14 +29,14 @@ const (
 	maxRunLines     = 10        // lines of output
 	maxRunOutput    = 2 << 10   // bytes
 	maxStopReason   = 1 << 10   // bytes
-	orphanRecordTTL = time.Hour // retention if no agent saw the Pod's deletion
+	orphanRecordTTL = time.Hour // how long a record is kept if no agent saw the Pod's deletion
 )
 
 // legacyTempSuffix is the suffix of the temporary files that older builds used to write records.
 const legacyTempSuffix = ".new"
 
-// records stores the container history of each Pod on disk. A user may ask why a container exited
-// hours later, and after the agent has restarted.
+// records stores the container history of each Pod on disk, because a user may ask why a container
+// exited hours after the exit, or after the agent has restarted.
 type records struct {
 	dir string // if empty, records are kept in memory only
 	log *slog.Logger
@@ -56,7 +56,7 @@ type record struct {
 	stopReasons map[container.ID]string     // why each attempt is being stopped
 	durations   map[container.ID][2]time.Duration
 	changed     bool
-	deleted     bool // deleted; do not write it again
+	deleted     bool // the Pod was deleted; do not write the record again
 }
 
 func newRecords(dir string, log *slog.Logger) *records {
@@ -142,7 +142,7 @@ func (n *Node) hasPod(uid string) bool {
 // PodRecord returns the record of a local Pod as JSON.
 func (n *Node) PodRecord(uid string) ([]byte, error) {
 	n.records.mu.Lock()
-	r := n.records.open[types.UID(uid)] // do not open it: the Pod may be being deleted
+	r := n.records.open[types.UID(uid)] // do not open the record: the Pod's deletion may be in progress
 	n.records.mu.Unlock()
 	if r == nil {
 		return nil, container.ErrNotFound
@@ -289,8 +289,8 @@ func (n *Node) lastOutput(ctx context.Context, id container.ID) (lines []string)
 	return lines
 }
 
-// save writes the record to disk. A file that is corrupted by a power loss is later discarded. The
-// caller must hold mu.
+// save writes the record to disk without syncing it. If a power loss corrupts the file, the file is
+// discarded when it is next read. The caller must hold mu.
 func (r *record) save() {
 	r.changed = false
 	if r.parent.dir == "" || r.deleted {

@@ -45,7 +45,7 @@ func TestRecordSurvivesAgentRestart(t *testing.T) {
 		w.recordDir = dir
 		w.putObject(newPod("web"))
 		stop := w.run()
-		advance(6 * time.Second) // exits, restarts immediately, exits, and backs off
+		advance(6 * time.Second) // the container exits, restarts at once, exits again and backs off
 		stop()
 		stop = w.run()
 		defer stop()
@@ -57,11 +57,11 @@ func TestRecordSurvivesAgentRestart(t *testing.T) {
 		}
 		for i, run := range runs {
 			if run.Attempt != 1-i || run.ExitCode != 3 || run.Reason != "Error" || run.Ended.Sub(run.Started) != 2*time.Second || strings.Join(run.Output, ",") != "hello,out of ideas" {
-				t.Errorf("run %d: %+v", i, run)
+				t.Errorf("run %d = %+v, want exit code 3 and reason Error after 2s, with both lines of output", i, run)
 			}
 		}
 		if next := r.Next["c"]; next.Ends != 2 || next.At.Sub(runs[0].Ended) != 10*time.Second {
-			t.Errorf("next restart at %v after %d exits, want 10s after %v and 2", next.At, next.Ends, runs[0].Ended)
+			t.Errorf("next restart at %v after %d exits, want 10s after %v and 2 exits", next.At, next.Ends, runs[0].Ended)
 		}
 	})
 }

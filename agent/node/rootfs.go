@@ -7,15 +7,15 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// isComposeService reports whether a Pod was converted from a Compose service, all of which pin
-// their images.
+// isComposeService reports whether a Pod was converted from a Compose service. Such Pods are
+// recognized by their pinned image digests.
 func isComposeService(pod *corev1.Pod) bool {
 	return pod.Annotations[object.AnnotationImageDigests] != ""
 }
 
 // rootKey returns the key of the root file system of an attempt. As in Kubernetes, each attempt has
-// its own. The attempts of a Compose service share one, because Docker keeps a container's files
-// when it restarts it.
+// its own root file system. The attempts of a Compose service are the exception: they share one,
+// because Docker keeps a container's files across restarts.
 func rootKey(pod *corev1.Pod, id container.ID, digest string) string {
 	if !isComposeService(pod) {
 		return id.String()
@@ -23,8 +23,9 @@ func rootKey(pod *corev1.Pod, id container.ID, digest string) string {
 	return sharedRootKey(id, digest)
 }
 
-// sharedRootKey returns the key that the attempts of a container with the same image share. It is
-// released with the Pod, not with an attempt.
+// sharedRootKey returns the key of the root file system that is shared by all attempts of a
+// container that use the same image. This root file system is released when the Pod is removed, not
+// when an attempt is removed.
 func sharedRootKey(id container.ID, digest string) string {
 	return id.Pod + "." + id.Name + "." + digest
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Thresholds for declaring the runtime failing. Only consecutive failures that are not the
-// container's fault count. They must involve several images, because a broken image can look like a
-// broken host.
+// Thresholds for declaring the runtime failing. Only consecutive start failures count, and only if
+// the container's spec did not cause them. The failures must involve several images, because a
+// broken image can look like a broken host.
 const (
 	failingImages   = 3
 	slowStart       = 30 * time.Second // a slower start counts as a failure
@@ -21,9 +21,9 @@ const (
 	maxRuntimeRetry = time.Hour
 )
 
-// runtimeHealth tracks whether the runtime can start containers. A failing node gets no Pods and
-// therefore no new results, so the condition is cleared after a delay. The delay doubles each time
-// the runtime turns out to be still failing.
+// runtimeHealth tracks whether the runtime can start containers. No Pods are scheduled to a failing
+// node, so no successful start could clear the condition. The condition is therefore cleared after
+// a delay, which doubles each time the runtime turns out to be still failing.
 type runtimeHealth struct {
 	mu           sync.Mutex
 	failed       map[string]time.Time // last failure by image, since the last successful start
@@ -41,7 +41,7 @@ func newRuntimeHealth() *runtimeHealth {
 func (h *runtimeHealth) started(ctx context.Context, image string, took time.Duration, err error) {
 	var specErr *container.SpecError
 	if ctx.Err() != nil || errors.As(err, &specErr) || errors.Is(err, container.ErrNoProfile) || errors.Is(err, container.ErrNotAllowed) {
-		return // canceled, or the Pod's own fault
+		return // the start was canceled, or the Pod's spec caused the error
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -96,10 +96,11 @@ func (h *runtimeHealth) problem() string {
 		clear(h.failed)
 		return ""
 	}
-	return "containers of several images failed to start in a row: " + h.lastErr
+	return "several containers in a row, with different images, failed to start: " + h.lastErr
 }
 
-// changed returns a channel that is closed when the result of problem changes, except by expiry.
+// changed returns a channel that is closed when the result of problem changes. The channel is not
+// closed when the problem is cleared because the retry delay has passed.
 func (h *runtimeHealth) changed() <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// services returns the Services for which the Pod gets environment variables: all that currently
-// exist in its namespace.
+// services returns the Services for which the Pod gets environment variables. These are all
+// Services that currently exist in the Pod's namespace.
 func (w *podWorker) services(pod *corev1.Pod) ([]*corev1.Service, error) {
 	if links := pod.Spec.EnableServiceLinks; links != nil && !*links {
 		return nil, nil

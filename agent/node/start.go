@@ -31,15 +31,15 @@ type retryState struct {
 	config bool // an object that the Pod references was missing or not allowed
 }
 
-// action is one step for one container: a function to run now, concurrently with the other
-// containers' actions, and the time of the next sync.
+// action is one step for one container. run, if set, is called immediately and concurrently with
+// the actions of the other containers. at is the time of the next sync.
 type action struct {
 	run func(context.Context) outcome
 	at  time.Time
 }
 
-// outcome is the result of an action. Actions run concurrently, so they do not modify the worker;
-// applyOutcome does.
+// outcome is the result of an action. Actions run concurrently, so they must not modify the worker.
+// applyOutcome applies their results afterwards.
 type outcome struct {
 	container string
 	started   bool
@@ -109,9 +109,9 @@ func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspe
 // earlySlotTimeout is how long a Pod may hold a start slot before it has its image.
 const earlySlotTimeout = 200 * time.Millisecond
 
-// reserveEarly takes a start slot, if one is free, and requests the lease while the Pod's image is
-// being resolved, because most images are already present. Without a slot, the lease would only
-// expire unused.
+// reserveEarly takes a start slot, if one is free, and requests the Pod's lease while the image is
+// still being resolved. This saves time because most images are already present. If no slot is
+// free, it requests no lease, because the lease would expire unused.
 func (w *podWorker) reserveEarly(pod *corev1.Pod) bool {
 	if w.hasSandbox || !w.node.startQueue.Idle() || !w.node.startQueue.Acquire(pod) {
 		return false
@@ -220,13 +220,13 @@ func (w *podWorker) applyOutcome(ctx context.Context, pod *corev1.Pod, out outco
 		f.config = out.waiting.reason == reasonConfig
 		w.failed[out.container] = f
 		if out.permanent && f.tries == 1 {
-			return f.at // report it once a second attempt confirms it
+			return f.at // report the error only if a second attempt also fails
 		}
 		if out.permanent {
 			out.waiting.reason = object.ReasonStartError
 		}
 		if f.config && f.tries == 1 {
-			return f.at // referenced objects arrive shortly after a new Pod
+			return f.at // do not report yet: referenced objects may arrive just after the Pod
 		}
 		w.waitingReasons[out.container] = out.waiting
 		w.event(pod, corev1.EventTypeWarning, out.waiting.reason, out.waiting.message)
@@ -235,8 +235,8 @@ func (w *podWorker) applyOutcome(ctx context.Context, pod *corev1.Pod, out outco
 	return time.Time{}
 }
 
-// errUnwanted aborts a start whose Pod was deleted or marked finished while an earlier step
-// blocked.
+// errUnwanted aborts a container start if the Pod was deleted or marked as finished while an
+// earlier step of the start was blocked.
 var errUnwanted = errors.New("pod should no longer run")
 
 // unwanted reports whether the Pod has been deleted or has finished.
@@ -246,7 +246,7 @@ func (w *podWorker) unwanted() bool {
 }
 
 func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Container, s step, digest string) (reason string, err error) {
-	if w.unwanted() { // the sandbox may have taken long
+	if w.unwanted() { // creating the sandbox may have taken a long time
 		return "", errUnwanted
 	}
 	defer w.node.leases.hold(pod)()
@@ -282,7 +282,7 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	if spec.RootFS, err = w.node.cfg.Images.Mounts(ctx, rootKey(pod, spec.ID, digest), digest); err != nil {
 		return "CreateContainerError", fmt.Errorf("unpack image %s: %w", c.Image, err)
 	}
-	if w.unwanted() { // unpacking may have taken long
+	if w.unwanted() { // unpacking may have taken a long time
 		return "", errUnwanted
 	}
 	if !w.node.leases.mayStart(pod) {

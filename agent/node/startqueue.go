@@ -9,12 +9,13 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// startSlotTimeout is how long a Pod may hold a start slot. A slower start is waiting for something
-// other than the host, such as a volume that is being populated.
+// startSlotTimeout is how long a Pod may hold a start slot. A start that takes longer is not
+// limited by the host's load but is waiting for something else, such as a volume that is being
+// populated.
 const startSlotTimeout = 30 * time.Second
 
-// startQueue bounds how many Pods start concurrently. Waiting Pods have no resources yet, because
-// each sandbox slows down later starts and each lease must be renewed.
+// startQueue limits how many Pods start concurrently. A Pod gets no sandbox and no lease while it
+// waits in the queue, because each sandbox slows down later starts and each lease must be renewed.
 type startQueue struct {
 	wake func(types.UID)
 

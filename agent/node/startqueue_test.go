@@ -17,8 +17,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
 
-// startPods runs a node with two start slots and assigns it the given number of Pods. start returns
-// how long each container takes to start.
+// startPods runs a node with two start slots and assigns the given number of Pods to the node.
+// start returns how long each container takes to start.
 func startPods(t *testing.T, pods int, start func(container.Spec) time.Duration) (w *world, stop func()) {
 	w = newWorld(t, func(spec container.Spec) containertest.Process {
 		return containertest.Process{StartTime: start(spec), Runs: containertest.Forever}

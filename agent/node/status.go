@@ -29,7 +29,8 @@ type view struct {
 	now            time.Time
 }
 
-// health is the probe state of a running container. Without probes, it is started and ready.
+// health is the probe state of a running container. A container without probes is always started
+// and ready.
 type health struct {
 	started, ready bool
 
@@ -141,7 +142,7 @@ func phase(v view, status corev1.PodStatus) corev1.PodPhase {
 	var running, succeeded, failed, waiting int
 	for i, m := range containerspec.Members(v.pod)[:len(status.InitContainerStatuses)] {
 		if m.Role == containerspec.RoleSidecar && containerspec.AppsTerminated(v.pod, v.statuses) && status.InitContainerStatuses[i].State.Running != nil {
-			running++ // about to be stopped
+			running++ // the sidecar is about to be stopped
 		}
 	}
 	for _, s := range status.ContainerStatuses {
@@ -180,7 +181,8 @@ func setConditions(out *corev1.PodStatus, v view) {
 		}
 	}
 	for _, s := range out.ContainerStatuses {
-		// A Compose service that has succeeded is in its desired state.
+		// A Compose service that exited with code 0 and stays stopped is in its desired state, so
+		// it does not make the Pod unready.
 		if code, stopped := v.stopped(s.Name); !s.Ready && (!stopped || code != 0) {
 			unready = append(unready, s.Name)
 		}
@@ -213,7 +215,7 @@ func setConditions(out *corev1.PodStatus, v view) {
 		c.Type, c.LastTransitionTime = t, metav1.Time{Time: now.Truncate(time.Second)}
 		out.Conditions = append(out.Conditions, c)
 	}
-	for _, c := range old.Conditions { // keep conditions that others set, such as the scheduler
+	for _, c := range old.Conditions { // keep conditions set by other components, such as the scheduler
 		if c.Type != corev1.PodInitialized && c.Type != corev1.PodReady && c.Type != corev1.ContainersReady {
 			out.Conditions = append(out.Conditions, c)
 		}
@@ -234,8 +236,8 @@ func conditionOrder(t corev1.PodConditionType) int {
 	}, t)
 }
 
-// notReady returns a one-line description of what the Pod is waiting for, and whether it includes a
-// probe's output.
+// notReady returns a one-line description of what the Pod is waiting for. probed is true if the
+// description includes a probe's output.
 func notReady(v view, out *corev1.PodStatus, unready []string) (message string, probed bool) {
 	withProbeOutput := func(name, text string) (string, bool) {
 		if why := v.health[name].why; why != "" {

@@ -9,11 +9,12 @@ import (
 	"github.com/skein-dev/skein/agent/node/healthcheck"
 )
 
-// reasonStopped is the reason of the Ready condition of a Pod with a container that has failed and
-// that its Docker restart policy leaves stopped.
+// reasonStopped is a reason of the Ready condition. It means that a container has failed and that
+// the container's Docker restart policy does not restart it.
 const reasonStopped = "ContainerStopped"
 
-// stopped returns the exit code of a container that its Docker restart policy leaves stopped.
+// stopped returns the exit code of the named container. ok is true if the container has exited and
+// its Docker restart policy does not restart it.
 func (v view) stopped(name string) (exitCode int, ok bool) {
 	attempts := containerspec.Attempts(name, v.statuses)
 	for _, m := range containerspec.Members(v.pod) {

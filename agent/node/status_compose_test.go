@@ -46,7 +46,7 @@ func TestDockerRestartPolicies(t *testing.T) {
 				t.Errorf("phase %s, Ready has the reason %q; want Running, %q", pod.Status.Phase, got, tt.want)
 			}
 			if stopped := tt.want != restarts; stopped != (pod.Status.PodIP == "") || stopped != (pod.Status.ContainerStatuses[0].State.Terminated != nil) {
-				t.Errorf("stopped is %v, but the status is %+v", stopped, pod.Status)
+				t.Errorf("status = %+v; want no Pod IP and a terminated container if and only if stopped (stopped: %v)", pod.Status, stopped)
 			}
 		})
 	}
@@ -60,6 +60,6 @@ func TestOnlyComposeServicesShareTheirRootFileSystem(t *testing.T) {
 		t.Error("the attempts of a plain container share a root file system")
 	}
 	if rootKey(service, first, "a") != rootKey(service, second, "a") || rootKey(service, first, "a") == rootKey(service, second, "b") {
-		t.Error("the attempts of a service must share a root file system exactly if they have the same image")
+		t.Error("the attempts of a Compose service must share a root file system if and only if they have the same image")
 	}
 }

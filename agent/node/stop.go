@@ -16,8 +16,9 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// stopFinished stops the remaining containers of a finished Pod, which the leader gave up on while
-// this node was unreachable. It then releases the Pod's resources.
+// stopFinished stops the remaining containers of a finished Pod and then releases the Pod's
+// resources. Containers remain if the leader marked the Pod as finished while this node was
+// unreachable.
 func (w *podWorker) stopFinished(ctx context.Context, pod *corev1.Pod) error {
 	w.stopProbes()
 	statuses := w.node.statuses(w.uid)
@@ -37,8 +38,9 @@ func (w *podWorker) stopFinished(ctx context.Context, pod *corev1.Pod) error {
 	return nil
 }
 
-// releaseResources releases the volumes, network attachment and namespaces of a finished Pod, which
-// is kept only for inspection. The Pod keeps its address, because its status still lists it.
+// releaseResources releases the volumes, network attachment and namespaces of a finished Pod. Such
+// a Pod is kept only for inspection. It keeps its IP address, because the address is still listed
+// in its status.
 func (w *podWorker) releaseResources(ctx context.Context) error {
 	if w.node.cfg.Volumes != nil {
 		if err := w.node.cfg.Volumes.Remove(string(w.uid)); err != nil {
@@ -54,7 +56,7 @@ func (w *podWorker) releaseResources(ctx context.Context) error {
 	return nil
 }
 
-// delete stops the Pod within its grace period and reports to the leader that it is gone.
+// delete stops the Pod within its grace period and reports to the leader that the Pod is gone.
 func (w *podWorker) delete(ctx context.Context, pod *corev1.Pod) (time.Time, bool, error) {
 	for name := range w.probes {
 		w.stopProbe(name)
@@ -73,8 +75,9 @@ func (w *podWorker) delete(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 	return time.Time{}, false, err
 }
 
-// onlyFilesLeft reports whether all that remains of the Pod are files that cannot be removed from a
-// read-only disk. Such files must not delay a replacement on another node.
+// onlyFilesLeft reports whether the Pod has no running containers and its cleanup failed only
+// because the disk is read-only. The files that remain must not delay the Pod's replacement on
+// another node.
 func (w *podWorker) onlyFilesLeft(ctx context.Context, err error) bool {
 	if !errors.Is(err, syscall.EROFS) {
 		return false
@@ -88,22 +91,22 @@ func (w *podWorker) onlyFilesLeft(ctx context.Context, err error) bool {
 const releaseTimeout = 6 * time.Second
 
 // release waits until the Pod receives no new connections and has answered the pending ones. The
-// Pod is signaled only after that, so no request is lost. A Pod without a grace period does not
-// wait.
+// containers are signaled only after release returns, so no request is lost. release does not wait
+// if the Pod has no grace period.
 func (w *podWorker) release(ctx context.Context, pod *corev1.Pod) {
 	if w.released || w.remainingGrace(pod) == 0 || w.node.cfg.Network == nil {
 		return
 	}
 	releaseCtx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
-	var leaderlessSince time.Time // since when there has been no leader
+	var leaderlessSince time.Time // when the node lost contact with the leader
 	for releaseCtx.Err() == nil {
 		tried := time.Now()
 		err := w.node.cfg.Network.Release(releaseCtx, pod)
 		if err == nil {
 			break
 		}
-		if leaderlessSince.IsZero() || time.Since(tried) > releaseRetry { // a leader was handling the request until now
+		if leaderlessSince.IsZero() || time.Since(tried) > releaseRetry { // a slow failure means that a leader existed until now
 			leaderlessSince = time.Now()
 		}
 		if time.Since(leaderlessSince) > leaderlessTimeout {
@@ -119,13 +122,13 @@ func (w *podWorker) release(ctx context.Context, pod *corev1.Pod) {
 	w.drainConnections(ctx, pod)
 }
 
-// drainTimeout bounds how long a Pod may take to accept and answer pending connections. A quarter
-// of its grace period is a second bound.
+// drainTimeout limits how long a Pod may take to accept and answer pending connections. The wait is
+// also limited to a quarter of the Pod's remaining grace period.
 const drainTimeout = 2 * time.Second
 
 // drainConnections waits until the Pod has answered its pending connections. When a process exits,
-// the kernel resets the connections that it has not accepted yet, and on a busy host it may be slow
-// to accept them.
+// the kernel resets the connections that the process has not accepted yet. On a busy host, a
+// process may be slow to accept connections.
 func (w *podWorker) drainConnections(ctx context.Context, pod *corev1.Pod) {
 	ctx, cancel := context.WithTimeout(ctx, min(drainTimeout, w.remainingGrace(pod)/4))
 	defer cancel()
@@ -136,13 +139,14 @@ func (w *podWorker) drainConnections(ctx context.Context, pod *corev1.Pod) {
 
 const releaseRetry = 50 * time.Millisecond
 
-// leaderlessTimeout is how long release retries without a leader. It is longer than most elections.
-// If no leader is elected, other nodes receive no updates and waiting is useless.
+// leaderlessTimeout is how long release retries without a leader. Most elections take less time. If
+// no leader is elected, further waiting is useless, because other nodes receive no updates.
 const leaderlessTimeout = 1500 * time.Millisecond
 
-// terminationDeadline returns when a terminating Pod must be gone. The grace period starts at the
-// first call, when the first container is signaled, so it does not depend on another node's clock.
-// If the grace period is shortened later, the earlier deadline applies.
+// terminationDeadline returns the time by which a terminating Pod must have stopped. The grace
+// period starts at the first call, which is made when the first container is signaled. The deadline
+// therefore does not depend on another node's clock. If the grace period is shortened later, the
+// earlier deadline applies.
 func (w *podWorker) terminationDeadline(pod *corev1.Pod) time.Time {
 	grace := deletionGrace(pod)
 	if deadline := time.Now().Add(grace); w.stopDeadline.IsZero() || grace < w.gracePeriod && deadline.Before(w.stopDeadline) {
@@ -167,7 +171,7 @@ func deletionGrace(pod *corev1.Pod) time.Duration {
 	return 0
 }
 
-// orphanDeadline returns when a Pod whose row has disappeared must be gone.
+// orphanDeadline returns the time by which a Pod must have stopped if it is no longer in the store.
 func (w *podWorker) orphanDeadline() time.Time {
 	if w.pod == nil || w.pod.DeletionTimestamp != nil {
 		w.gracePeriod = 0
@@ -205,7 +209,7 @@ func (w *podWorker) clean(ctx context.Context, deadline func() time.Time) error 
 	}
 	w.containersRemoved.Store(true)
 	w.node.containersRemoved.Notify()
-	if w.node.cfg.Volumes != nil { // before the sandbox, whose presence triggers a retry of this cleanup
+	if w.node.cfg.Volumes != nil { // before the sandbox: the cleanup is retried while the sandbox exists
 		if err := w.node.cfg.Volumes.Remove(string(w.uid)); err != nil {
 			return err
 		}
@@ -234,7 +238,7 @@ func (w *podWorker) stopAll(ctx context.Context, pod *corev1.Pod, list []contain
 	go func() { result <- w.stopInOrder(ctx, pod, list, deadline, minGrace) }()
 	woken := false
 	defer func() {
-		if woken { // the wakeup may have had other causes
+		if woken { // pass the wakeup on: it may have had other causes too
 			w.wake()
 		}
 	}()
@@ -247,7 +251,7 @@ func (w *podWorker) stopAll(ctx context.Context, pod *corev1.Pod, list []contain
 			if at, ok := w.mustStopBy(); ok && at.Before(deadline.Add(-time.Second)) {
 				cancel()
 				if err := <-result; err == nil {
-					return nil // it stopped just in time
+					return nil // the containers stopped just in time
 				}
 				return errors.New("grace period was shortened")
 			}
@@ -275,7 +279,8 @@ func (w *podWorker) stopInOrder(ctx context.Context, pod *corev1.Pod, list []con
 	return nil
 }
 
-// mustStopBy returns when the Pod must be gone according to the store.
+// mustStopBy returns the time by which the Pod must have stopped, according to the Pod's current
+// state in the store.
 func (w *podWorker) mustStopBy() (time.Time, bool) {
 	pod, err := w.node.pod(w.uid)
 	if err != nil {

@@ -55,14 +55,14 @@ func (n *Node) sweepVolumes(ctx context.Context) error {
 		}
 	}
 	now := n.cfg.Now()
-	maps.DeleteFunc(deleted, func(id string, until time.Time) bool { // still being replicated; trash it afterwards
+	maps.DeleteFunc(deleted, func(id string, until time.Time) bool { // replication is in progress; trash the volume afterwards
 		return now.Before(until) && volumes[id].Owner == "" && len(volumes[id].Replicas) > 0
 	})
 	return errors.Join(n.adoptDeleted(ctx, deleted, volumes), n.cfg.Volumes.Deleted(deleted, now))
 }
 
-// adoptDeleted promotes the local replicas of deleted volumes that have moved to this node. No Pod
-// will start and promote them.
+// adoptDeleted promotes the local replicas of deleted volumes that have moved to this node. A
+// replica is normally promoted when a Pod mounts it, but no Pod will mount a deleted volume.
 func (n *Node) adoptDeleted(ctx context.Context, deleted map[string]time.Time, volumes map[string]storage.NodeVolume) error {
 	existing, err := n.cfg.Volumes.Volumes()
 	if err != nil {

@@ -33,7 +33,7 @@ type Volumes interface {
 	Persistent(ctx context.Context, pod, container string, number int, v volume.Persistent, sub string) (string, error)
 	// Manual mounts a manually provisioned volume.
 	Manual(ctx context.Context, pod, container string, number int, v volume.Manual, sub string) (string, error)
-	// Volumes lists the persistent volumes. Adopt promotes the local replica of one.
+	// Volumes lists the persistent volumes. Adopt promotes the local replica of a volume.
 	Volumes() (deleted map[string]bool, err error)
 	Adopt(ctx context.Context, id string, generation int64, aside string) error
 	// Deleted keeps volumes in the trash until the given times, and then removes them.
@@ -42,8 +42,8 @@ type Volumes interface {
 	Release(pod, container string) error
 	// Remove removes all mounts and ephemeral volumes of a Pod.
 	Remove(pod string) error
-	// Used returns the bytes that an emptyDir volume uses. over is true if it contains more than
-	// entries files.
+	// Used returns the bytes that an emptyDir volume uses. over is true if the volume contains more
+	// than the given number of entries.
 	Used(pod, name string, entries int) (bytes int64, over bool, err error)
 	containerspec.MemoryFiles
 }
@@ -115,7 +115,7 @@ func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1
 		return err
 	}
 	var mounts, devices []container.Mount
-	single := corev1.Container{} // the volume mounts that correspond to mounts
+	single := corev1.Container{} // single.VolumeMounts[i] corresponds to mounts[i]
 	for i := range c.VolumeMounts {
 		m := &c.VolumeMounts[i]
 		v := containerspec.VolumeNamed(pod, m.Name)
@@ -153,7 +153,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 	switch {
 	case v.HostPath != nil:
 		if !spec.Security.Allowed.HostPaths {
-			return out, fmt.Errorf("namespace %q does not allow hostPath volumes (annotation %s)", pod.Namespace, object.AnnotationHostPath)
+			return out, fmt.Errorf("namespace %q does not allow hostPath volumes (controlled by the namespace annotation %s)", pod.Namespace, object.AnnotationHostPath)
 		}
 		kind := volume.HostAny
 		if v.HostPath.Type != nil {
@@ -164,7 +164,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		sub = ""
 	case v.NFS != nil:
 		if !spec.Security.Allowed.NFS {
-			return out, fmt.Errorf("namespace %q does not allow nfs volumes (annotation %s)", pod.Namespace, core.AnnotationNFS)
+			return out, fmt.Errorf("namespace %q does not allow nfs volumes (controlled by the namespace annotation %s)", pod.Namespace, core.AnnotationNFS)
 		}
 		readOnly = readOnly || v.NFS.ReadOnly
 		// PersistentVolume names cannot contain an underscore, so this name cannot collide.
@@ -182,7 +182,8 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 			readOnly = readOnly || bound.Manual.ReadOnly
 			out.Source, err = w.mountManual(ctx, attempt, number, containerspec.ManualVolume(pod, &bound), sub)
 		default:
-			// Once a container has started with the volume, a missing volume is lost, not new.
+			// Once a container has started with the volume, the volume must exist. If it is
+			// missing, its data was lost, and it must not be created again as a new, empty volume.
 			persistent := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Quarantined: bound.Quarantined, Owner: containerspec.VolumeOwner(pod)}
 			persistent.Root, persistent.Populate = volumeRoot(options), options.Populate && spec.ID.Attempt == 0
 			if sub == "" && storage.PopulatedFromImage(pod, v) {

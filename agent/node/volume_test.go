@@ -71,7 +71,7 @@ func TestConfigMapVolume(t *testing.T) {
 		w.sendSources()
 		advance(time.Second)
 		if s := w.get("a").Status.ContainerStatuses[0].State.Waiting; s == nil || s.Reason != reasonConfig || !strings.Contains(s.Message, `ConfigMap "app"`) {
-			t.Errorf("unexpected waiting state %+v", s)
+			t.Errorf("waiting state = %+v, want a configuration error that names the ConfigMap", s)
 		}
 		advance(10 * time.Minute) // reach the maximum backoff
 		w.sendSources(sourceUpdate(object.KindConfigMap, "app", map[string]string{"mode": "one"}))
@@ -106,7 +106,7 @@ func TestLateConfigMapCausesNoWarning(t *testing.T) {
 		w.putObject(newPod("a", withVolumes(fromConfigMap("app"))))
 		advance(100 * time.Millisecond)
 		if s := w.get("a").Status.ContainerStatuses; len(s) > 0 && s[0].State.Waiting.Reason != "ContainerCreating" {
-			t.Errorf("unexpected waiting state %+v", s[0].State.Waiting)
+			t.Errorf("waiting state = %+v, want ContainerCreating", s[0].State.Waiting)
 		}
 		w.sendSources(sourceUpdate(object.KindConfigMap, "app", nil))
 		advance(100 * time.Millisecond)
@@ -125,7 +125,7 @@ func TestSourceCacheSurvivesAgentRestart(t *testing.T) {
 		stop := w.run()
 		w.sendSources(sourceUpdate(object.KindConfigMap, "app", map[string]string{"mode": "one"}), sourceUpdate(object.KindSecret, "old", map[string]string{"k": "v"}))
 		stop()
-		defer w.run()() // and no voter answers
+		defer w.run()() // no voter sends sources to the new agent
 		w.putObject(newPod("a", withVolumes(fromConfigMap("app"))))
 		w.putObject(newPod("b", withVolumes(fromConfigMap("new"))))
 		advance(10 * time.Second)
@@ -166,7 +166,7 @@ func TestDownwardFilesFollowThePod(t *testing.T) {
 		w.putObject(pod)
 		advance(time.Second)
 		if got := w.files("a", "down")["labels"]; !strings.Contains(got, `tier="back"`) {
-			t.Errorf("after a change of labels: %q", got)
+			t.Errorf("labels file after a label change = %q, want the new value", got)
 		}
 	})
 }
@@ -229,9 +229,9 @@ func TestEphemeralStorageHasLimits(t *testing.T) {
 				s := w.get("a").Status
 				switch {
 				case tt.want == "" && s.Phase != corev1.PodRunning:
-					t.Errorf("%s %s %q", s.Phase, s.Reason, s.Message)
+					t.Errorf("phase %s, reason %s, message %q; want Running", s.Phase, s.Reason, s.Message)
 				case tt.want != "" && (s.Phase != corev1.PodFailed || s.Reason != reasonEvicted || !strings.Contains(s.Message, tt.want) || len(w.running("a")) > 0):
-					t.Errorf("%s %s %q, want %q", s.Phase, s.Reason, s.Message, tt.want)
+					t.Errorf("phase %s, reason %s, message %q; want an eviction with %q", s.Phase, s.Reason, s.Message, tt.want)
 				}
 			})
 		})
@@ -259,14 +259,14 @@ func TestNodeEnforcesMountPolicy(t *testing.T) {
 			w.sendSources()
 			advance(time.Minute)
 			if s := w.get("a").Status.ContainerStatuses[0].State.Waiting; s == nil || s.Reason != reasonConfig || !strings.Contains(s.Message, policy) {
-				t.Errorf("without %s: %+v", policy, s)
+				t.Errorf("without %s: waiting state = %+v, want a configuration error that names the annotation", policy, s)
 			}
 			w.sendSources(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: "default", Allows: []string{policy}}})
 			advance(time.Minute)
 			mu.Lock()
 			defer mu.Unlock()
 			if len(w.running("a")) != 1 || len(seen.Mounts) != 1 || seen.Security.Allowed.HostPaths != (policy == object.AnnotationHostPath) {
-				t.Errorf("with %s: %d running, spec %+v", policy, len(w.running("a")), seen)
+				t.Errorf("with %s: %d running, spec %+v; want 1 running with the mount", policy, len(w.running("a")), seen)
 			}
 		})
 	}
@@ -308,14 +308,14 @@ func TestNodeEnforcesPrivilegedPolicy(t *testing.T) {
 		w.sendSources()
 		advance(time.Minute)
 		if s := w.get("a").Status.ContainerStatuses[0].State.Waiting; s == nil || s.Reason != reasonConfig || !strings.Contains(s.Message, object.AnnotationPrivileged) {
-			t.Errorf("without the policy: %+v", s)
+			t.Errorf("without the policy: waiting state = %+v, want a configuration error that names the annotation", s)
 		}
 		w.sendSources(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: "default", Allows: []string{object.AnnotationPrivileged}}})
 		advance(time.Minute)
 		mu.Lock()
 		defer mu.Unlock()
 		if len(w.running("a")) != 1 || !seen.Security.Privileged {
-			t.Errorf("with the policy: %d running, security %+v", len(w.running("a")), seen.Security)
+			t.Errorf("with the policy: %d running, security %+v; want 1 privileged container", len(w.running("a")), seen.Security)
 		}
 	})
 }
@@ -337,7 +337,7 @@ func TestNodeEnforcesCapabilityPolicy(t *testing.T) {
 		allow("NET_ADMIN")
 		s := w.get("a").Status.ContainerStatuses[0].State.Waiting
 		if s == nil || s.Reason != reasonConfig || !strings.Contains(s.Message, "SYS_TIME") || !strings.Contains(s.Message, object.AnnotationCapabilities) {
-			t.Errorf("without the policy: %+v", s)
+			t.Errorf("without the policy: waiting state = %+v, want a configuration error that names the annotation", s)
 		}
 		if len(w.running("b")) != 1 {
 			t.Error("a Pod that adds a default capability is not running")
@@ -369,7 +369,7 @@ func TestHostPathDevice(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if len(seen) != 3 || !seen["char"].Device || !seen["block"].Device || seen["any"].Device {
-			t.Errorf("mounts %+v", seen)
+			t.Errorf("mounts = %+v, want device access only for the character and block device types", seen)
 		}
 		if slices.Contains(seen["char"].Options, "nodev") {
 			t.Error("the device is mounted with nodev")
@@ -391,7 +391,7 @@ func TestContainerWaitsForSeccompProfile(t *testing.T) {
 		w.sendSources()
 		advance(time.Minute)
 		if s := w.get("a").Status.ContainerStatuses[0].State.Waiting; s == nil || s.Reason != reasonConfig || !strings.Contains(s.Message, profile) {
-			t.Errorf("without the profile: %+v", s)
+			t.Errorf("without the profile: waiting state = %+v, want a configuration error that names the profile", s)
 		}
 		w.driver.AddProfile(profile)
 		advance(10 * time.Minute)

@@ -17,7 +17,8 @@ import (
 // hungNFS is a volume store whose NFS server never responds.
 type hungNFS struct{ volumeStore }
 
-// volumeStore can be embedded without hiding the method Volumes.
+// volumeStore is an alias that lets a struct embed Volumes. A field named Volumes would hide the
+// method of the same name.
 type volumeStore = Volumes
 
 func (hungNFS) Manual(ctx context.Context, _, _ string, _ int, _ volume.Manual, _ string) (string, error) {

@@ -43,8 +43,8 @@ func (n *Node) volumePods(ids ...string) ([]*corev1.Pod, error) {
 	return out, nil
 }
 
-// VolumeImages returns the images of the Pods that use a volume, as pinned digests by reference.
-// The digest is "" if the Pod does not pin the image.
+// VolumeImages returns the images of the Pods that use a volume. The result maps each image
+// reference to its pinned digest, or to "" if the Pod does not pin the image.
 func (n *Node) VolumeImages(id string) (map[string]string, error) {
 	pods, err := n.volumePods(id)
 	if err != nil {
@@ -89,7 +89,7 @@ func (n *Node) volumeUsers(ctx context.Context, ids ...string) ([]string, error)
 	return out, nil
 }
 
-// VolumeUsed reports whether a local Pod uses the volume or may start with it.
+// VolumeUsed reports whether a local Pod uses the volume or may be about to start using it.
 func (n *Node) VolumeUsed(ctx context.Context, id string) (bool, error) {
 	pods, err := n.volumePods(id)
 	if err != nil || slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return !finished(p) && !n.hasRemovedContainers(p.UID) }) {
@@ -102,8 +102,9 @@ func (n *Node) VolumeUsed(ctx context.Context, id string) (bool, error) {
 	return len(users) > 0, err
 }
 
-// VolumesFreed returns a channel that is signaled when the containers of a terminating Pod are
-// gone, which may change the result of VolumeUsed. It supports one receiver.
+// VolumesFreed returns a channel that is signaled when the containers of a terminating Pod have
+// been removed. The result of VolumeUsed may then have changed. The channel supports only one
+// receiver.
 func (n *Node) VolumesFreed() <-chan struct{} { return n.containersRemoved.C() }
 
 // hasRemovedContainers reports whether all of a Pod's containers are removed and no more will
@@ -128,8 +129,9 @@ func (n *Node) mayStartWithVolume(id string) bool {
 	return false
 }
 
-// FreezeVolumes pauses all Pods that use any of the volumes, calls work, and resumes them, at the
-// latest after timeout. It fails if another Pod starts to use one of the volumes meanwhile.
+// FreezeVolumes pauses all Pods that use any of the volumes and calls work. It resumes the Pods
+// when work returns or after timeout, whichever comes first. It fails if another Pod starts to use
+// one of the volumes meanwhile.
 func (n *Node) FreezeVolumes(ctx context.Context, ids []string, timeout time.Duration, work func(context.Context) error) error {
 	users, err := n.volumeUsers(ctx, ids...)
 	if err != nil {
@@ -169,7 +171,8 @@ func (w *podWorker) frozenSince(since time.Time) bool {
 	return until != nil && !since.After(*until)
 }
 
-// LockVolumes waits until no other caller holds any of the volumes. unlock may be called twice.
+// LockVolumes waits until no other caller has locked any of the volumes, and then locks them. It is
+// safe to call unlock twice.
 func (n *Node) LockVolumes(ctx context.Context, ids []string) (unlock func(), err error) {
 	return n.hookLocks.Lock(ctx, ids)
 }
@@ -178,9 +181,10 @@ func (n *Node) LockVolumes(ctx context.Context, ids []string) (unlock func(), er
 // database.
 const copyHookTimeout = 30 * time.Minute
 
-// VolumeHook runs the command in an annotation for each volume: in the first running Pod that uses
-// the volume and has the annotation, in its first container that mounts the volume. A Pod with
-// several of the volumes runs it once. VolumeHook reports whether there was a command.
+// VolumeHook runs the hook command that the given Pod annotation holds, once for each volume. The
+// command runs in the first running Pod that uses the volume and has the annotation, in the first
+// container that mounts the volume. If a Pod uses several of the volumes, the command runs only
+// once. VolumeHook reports whether it found a command.
 func (n *Node) VolumeHook(ctx context.Context, ids []string, annotation string) (ran bool, err error) {
 	pods, err := n.volumePods(ids...)
 	if err != nil {
@@ -194,7 +198,7 @@ func (n *Node) VolumeHook(ctx context.Context, ids []string, annotation string) 
 			continue
 		}
 		if _, err := n.runningContainer(string(pod.UID), name); errors.Is(err, container.ErrNotFound) {
-			continue // it is about to start, or in backoff
+			continue // the container is about to start, or is in backoff
 		}
 		if annotation == storage.AnnotationBeforeCopy {
 			n.records.markAfterCopy(pods)

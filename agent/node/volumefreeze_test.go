@@ -56,7 +56,7 @@ func TestFreezeVolumes(t *testing.T) {
 		}
 		for id, want := range map[string]bool{"v1": true, "v3": true, "v4": false} {
 			if used, err := w.node.VolumeUsed(t.Context(), id); err != nil || used != want {
-				t.Errorf("VolumeUsed(%s) = %v, %v", id, used, err)
+				t.Errorf("VolumeUsed(%s) = %v, %v; want %v", id, used, err, want)
 			}
 		}
 	})
@@ -113,7 +113,7 @@ func TestProbesIgnoreFreeze(t *testing.T) {
 		})
 		time.Sleep(5 * time.Second)
 		if after := w.running("a"); len(after) != 1 || len(before) != 1 || after[0].ID != before[0].ID || !core.PodReady(w.get("a")) {
-			t.Errorf("before %v, after %v, ready %v", before, after, core.PodReady(w.get("a")))
+			t.Errorf("containers before the freeze %v, after it %v, ready %v; want the same container, still ready", before, after, core.PodReady(w.get("a")))
 		}
 		hang.Store(true)
 		time.Sleep(5 * time.Second)
@@ -144,7 +144,8 @@ func TestVolumeUsedByPodDeletedDuringStart(t *testing.T) {
 	})
 }
 
-// A volume move waits for this signal.
+// A volume move waits for VolumesFreed, so the channel must be signaled even if the leader has not
+// deleted the Pod yet.
 func TestVolumesFreed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
@@ -166,7 +167,8 @@ func TestVolumesFreed(t *testing.T) {
 	})
 }
 
-// A failing command writes to stderr while a copy from stdout is already blocked.
+// A failing command writes to stderr while a copy from its stdout is blocked. The stderr output
+// must not be lost.
 func TestTailConcurrentStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out tail

@@ -17,9 +17,10 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Containers outlive the agent. If it crashes between a before-copy and an after-copy hook, the
-// application would stay locked. So a marker file exists in between, and the next agent runs the
-// after-copy hook for the markers that it finds.
+// Containers keep running when the agent crashes. If the agent crashed between a before-copy and an
+// after-copy hook, the application would stay locked. To prevent that, a marker file exists from
+// the first hook until the second, and a restarted agent runs the after-copy hook for each marker
+// that it finds.
 
 const (
 	// afterCopySuffix follows the Pod's UID in the name of its marker.
@@ -101,7 +102,7 @@ func (n *Node) resumePodAfterCopy(ctx context.Context, uid types.UID) error {
 	}
 	defer unlock()
 	if _, err := os.Stat(n.records.marker(uid)); errors.Is(err, fs.ErrNotExist) {
-		return nil // a newer copy has run the hook
+		return nil // a later copy has already run the hook
 	}
 	_, err = n.VolumeHook(ctx, ids, storage.AnnotationAfterCopy)
 	return err

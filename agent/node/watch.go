@@ -15,7 +15,7 @@ import (
 // resync is the interval of the full sync, which recovers from lost wakeups.
 const resync = time.Minute
 
-// watchPods runs a worker for every Pod that is assigned to this node or has left something on it.
+// watchPods runs a worker for every Pod that is assigned to this node or still has resources on it.
 // It wakes the worker when the Pod's row or containers change. The cost of a change does not depend
 // on the number of Pods.
 func (n *Node) watchPods(ctx context.Context) error {
@@ -62,7 +62,7 @@ func (n *Node) syncAll(ctx context.Context, rows *state.Mirror) error {
 		return err
 	}
 	n.addresses.Restore(sandboxes)
-	synced := n.cfg.Replica.Synced() // read first: the state may sync concurrently
+	synced := n.cfg.Replica.Synced() // read before the rows: the state may sync concurrently
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.updateLocked(ctx, rows, slices.Collect(maps.Keys(n.containers)), statuses)
@@ -75,7 +75,7 @@ func (n *Node) syncAll(ctx context.Context, rows *state.Mirror) error {
 	if !synced {
 		return nil
 	}
-	for _, s := range sandboxes { // there may be leftovers of unassigned Pods
+	for _, s := range sandboxes { // Pods that are no longer assigned may have left a sandbox
 		n.podWorkerLocked(ctx, types.UID(s.Pod))
 	}
 	for pod := range n.containers {

@@ -16,10 +16,11 @@ func onComposeNetwork(pod *corev1.Pod) bool {
 	return pod.Annotations[podspec.AnnotationNetworks] != "" && !pod.Spec.HostNetwork
 }
 
-// composeResolver returns the resolv.conf of such a Pod. The node's DNS server identifies the Pod
-// by its address, so it needs no cluster search domains, and forwards to the Pod's nameservers.
-// Search domains of the Pod replace those of the node.
-func composeResolver(pod *corev1.Pod, hostResolv func(own bool) string) resolver {
+// composeResolver returns the resolv.conf of a Pod on a Compose network. The node's DNS server
+// identifies the Pod by its address, so the file needs no cluster search domains. The DNS server
+// also forwards queries to the Pod's custom nameservers. If the Pod has search domains, they
+// replace those of the node.
+func composeResolver(pod *corev1.Pod, hostResolv func(hostNetwork bool) string) resolver {
 	r := resolver{servers: []string{clusterResolver}, options: []string{"ndots:0"}}
 	if hostResolv != nil {
 		r.domains = parseResolv(hostResolv(false)).domains
@@ -35,8 +36,8 @@ func composeResolver(pod *corev1.Pod, hostResolv func(own bool) string) resolver
 	return r
 }
 
-// linkHosts returns the lines of /etc/hosts for links to an address. They stand for extra_hosts whose
-// names hostAliases does not allow.
+// linkHosts returns the /etc/hosts lines for the Pod's links whose target is an IP address. Such
+// links represent extra_hosts entries whose names are not valid in hostAliases.
 func linkHosts(pod *corev1.Pod) string {
 	var out strings.Builder
 	links := podspec.Links(pod.Annotations)
@@ -49,7 +50,8 @@ func linkHosts(pod *corev1.Pod) string {
 }
 
 // composeHostNames returns the Pod's names in /etc/hosts as Docker writes them: the full name, and
-// then its first label. It returns "" if the Pod has neither of the annotations.
+// then its first label. It returns "" if the Pod has neither a hostname annotation nor a domainname
+// annotation.
 func composeHostNames(pod *corev1.Pod) string {
 	domain := pod.Annotations[podspec.AnnotationDomainname]
 	if domain == "" && pod.Annotations[podspec.AnnotationHostname] == "" {

@@ -21,15 +21,15 @@ import (
 // NodeContext holds the inputs to a container spec that do not come from the Pod.
 type NodeContext struct {
 	HostIP       string
-	Hostname     string                // the host's name
-	OnSkippedKey func(string)          // reports a key omitted from the environment; may be nil
-	PodIP        string                // empty if the Pod has no address of its own
-	MTU          int                   // MTU of the Pod's interface
-	ClusterDNS   bool                  // the node serves cluster DNS
-	Sources      *PodConfig            // may be nil
-	Machine      Machine               // provides the defaults for unset limits
-	Resolv       func(own bool) string // returns the host's resolv.conf; nil if it has none
-	Services     []*corev1.Service     // Services in the Pod's namespace, sorted by name
+	Hostname     string                        // the host's name
+	OnSkippedKey func(string)                  // reports a key omitted from the environment; may be nil
+	PodIP        string                        // empty if the Pod has no address of its own
+	MTU          int                           // MTU of the Pod's interface
+	ClusterDNS   bool                          // the node serves cluster DNS
+	Sources      *PodConfig                    // may be nil
+	Machine      Machine                       // provides the defaults for unset limits
+	Resolv       func(hostNetwork bool) string // returns the host's resolv.conf; nil if it has none
+	Services     []*corev1.Service             // Services in the Pod's namespace, sorted by name
 }
 
 func (p NodeContext) sources() *PodConfig {
@@ -39,8 +39,9 @@ func (p NodeContext) sources() *PodConfig {
 	return p.Sources
 }
 
-// annotationUnsetEnv, followed by a container's name, lists the variables that the container does not
-// inherit from its image, separated by spaces. Kubernetes can only override them.
+// annotationUnsetEnv, followed by a container's name, lists the variables that the container does
+// not inherit from its image, separated by spaces. A Kubernetes Pod spec can override an image's
+// variables but cannot unset them.
 const annotationUnsetEnv = "compose.skein.dev/unset-env."
 
 func environment(pod *corev1.Pod, c *corev1.Container, img image.Config, node NodeContext) (Variables, error) {
@@ -141,8 +142,9 @@ func valueFrom(pod *corev1.Pod, c *corev1.Container, from *corev1.EnvVarSource, 
 	return string(body), found, err
 }
 
-// notUTF8 is the error for a value that cannot be a variable. runc receives the environment as
-// JSON, which would replace each invalid byte with U+FFFD.
+// notUTF8 returns the error for a value that cannot be an environment variable because it is not
+// valid UTF-8. runc receives the environment as JSON, and encoding it would replace each invalid
+// byte with U+FFFD.
 func notUTF8(pod *corev1.Pod, kind, name, key string) error {
 	return fmt.Errorf("key %q of %s %q is not valid UTF-8: mount it as a file, or encode it", key, kind, manifestName(pod, name))
 }

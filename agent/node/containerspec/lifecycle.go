@@ -23,7 +23,7 @@ const (
 type Member struct {
 	*corev1.Container
 	Role role
-	once bool // never restarted
+	once bool // the container is never restarted
 }
 
 // Members returns a Pod's containers in start order.
@@ -44,8 +44,8 @@ func Members(pod *corev1.Pod) []Member {
 	return out
 }
 
-// restartPolicy returns a container's effective restart policy: its own if set, otherwise the
-// Pod's. An init container is not restarted after it succeeds.
+// restartPolicy returns a container's effective restart policy: the container's policy if it has
+// one, and otherwise the Pod's. An init container is not restarted after it succeeds.
 func restartPolicy(pod *corev1.Pod, m Member) corev1.RestartPolicy {
 	switch {
 	case m.Role == RoleSidecar:
@@ -58,7 +58,7 @@ func restartPolicy(pod *corev1.Pod, m Member) corev1.RestartPolicy {
 	return pod.Spec.RestartPolicy
 }
 
-// Restarts reports whether a container is restarted after the attempt last.
+// Restarts reports whether a container is restarted after its attempt last has exited.
 func Restarts(pod *corev1.Pod, m Member, last container.Status) bool {
 	policy := restartPolicy(pod, m)
 	if m.Role == RoleInit && last.Stale && last.ExitCode == 0 {
@@ -88,8 +88,9 @@ func matchesExitCodes(codes *corev1.ContainerRestartRuleOnExitCodes, last contai
 	return slices.Contains(codes.Values, code) == (codes.Operator == corev1.ContainerRestartRuleOnExitCodesOpIn)
 }
 
-// Due returns how many of members may run now: all up to and including the first init container
-// that has not succeeded or sidecar that is not up. started reports whether a sidecar is up.
+// Due returns how many of members, counted from the first, may run now. The count ends with the
+// first init container that has not succeeded or the first sidecar that is not up. started reports
+// whether a sidecar is up.
 func Due(members []Member, statuses []container.Status, started func(name string) bool) int {
 	for _, m := range members {
 		if attempts := Attempts(m.Name, statuses); m.Role == RoleApp && len(attempts) > 0 && !attempts[0].Stale {

@@ -29,7 +29,7 @@ func NestMounts(pod *corev1.Pod, c *corev1.Container, mounts []container.Mount) 
 		}
 		source := inner.Source
 		if inner.Type == "tmpfs" {
-			source = outer.Source // only its type matters: a directory
+			source = outer.Source // only the source's file type matters, which must be a directory
 		}
 		if err := volume.MountPoint(outer.Source, strings.TrimPrefix(inner.Target, outer.Target+"/"), source); err != nil {
 			return fmt.Errorf("volume %s inside volume %s: %w", c.VolumeMounts[i].Name, v.Name, err)

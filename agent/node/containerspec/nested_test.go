@@ -14,7 +14,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Mount points have mode 0555, so only root can create one inside another.
+// Mount points have mode 0555, so only root can create one inside another. That is why this test
+// has the kernel build tag.
 func TestNestMounts(t *testing.T) {
 	dir := t.TempDir()
 	pod, c := &corev1.Pod{}, &corev1.Container{}

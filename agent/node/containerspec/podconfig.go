@@ -28,8 +28,8 @@ type MemoryFiles interface {
 	Kept() ([][]byte, error)
 }
 
-// PodConfig caches the ConfigMaps and Secrets of this node's Pods, and the policies of their
-// namespaces. They are never written to disk.
+// PodConfig caches the ConfigMaps and Secrets of this node's Pods, and the policies of the Pods'
+// namespaces. The cached data is never written to disk.
 type PodConfig struct {
 	log   *slog.Logger
 	files MemoryFiles
@@ -38,7 +38,7 @@ type PodConfig struct {
 	sources  map[state.Key]*skeinv1.Source
 	policies map[string]*skeinv1.NamespacePolicy // by namespace
 	fresh    map[string]bool                     // names received since the last reset; nil once the snapshot is complete
-	synced   bool                                // has synced since the agent started
+	synced   bool                                // a snapshot has completed since the agent started
 	Changed  notify.Signal
 }
 
@@ -179,13 +179,13 @@ func Permit(namespace string, c container.Spec) error {
 	case err == nil:
 		return nil
 	case (c.Sandbox.HostPIDs || c.Sandbox.HostIPC) && !c.Security.Allowed.Privileged:
-		return fmt.Errorf("namespace %q does not allow hostPID or hostIPC (annotation %s)", namespace, object.AnnotationPrivileged)
+		return fmt.Errorf("namespace %q does not allow hostPID or hostIPC (controlled by the namespace annotation %s)", namespace, object.AnnotationPrivileged)
 	case c.Security.RaisesLimits && !c.Security.Allowed.HasCapability("SYS_RESOURCE"):
-		return fmt.Errorf("%w %q (annotation %s)", err, namespace, object.AnnotationCapabilities)
+		return fmt.Errorf("%w %q (controlled by the namespace annotation %s)", err, namespace, object.AnnotationCapabilities)
 	case c.Security.Privileged:
-		return fmt.Errorf("namespace %q does not allow securityContext.privileged (annotation %s)", namespace, object.AnnotationPrivileged)
+		return fmt.Errorf("namespace %q does not allow securityContext.privileged (controlled by the namespace annotation %s)", namespace, object.AnnotationPrivileged)
 	}
-	return fmt.Errorf("securityContext.capabilities.add: %w %q (annotation %s)", err, namespace, object.AnnotationCapabilities)
+	return fmt.Errorf("securityContext.capabilities.add: %w %q (controlled by the namespace annotation %s)", err, namespace, object.AnnotationCapabilities)
 }
 
 var (
@@ -194,8 +194,8 @@ var (
 	ErrNotSynced = errors.New("no voter has been reachable since the agent started")
 )
 
-// source returns a ConfigMap or Secret. The error wraps errNoSource if it does not exist, and
-// ErrNotSynced if that is not known yet.
+// source returns a ConfigMap or Secret. The error wraps errNoSource if the object does not exist,
+// and ErrNotSynced if the node does not know yet whether it exists.
 func (s *PodConfig) source(kind string, pod *corev1.Pod, name string) (*skeinv1.Source, error) {
 	src, err := s.lookup(state.Key{Kind: kind, Namespace: pod.Namespace, Name: name})
 	if err != nil {

@@ -43,7 +43,7 @@ func TestMissingKeyErrorUsesManifestName(t *testing.T) {
 		s.Update(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: &skeinv1.SourceKey{Kind: "Secret", Namespace: "shop", Name: name}}})
 		_, _, err := s.keyValue(pod, "Secret", name, "password", nil)
 		if err == nil || !strings.HasPrefix(err.Error(), `Secret "redis-main" in namespace "shop" has no key`) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("keyValue(%s) = %v, want an error with the manifest's name redis-main", name, err)
 		}
 	}
 }

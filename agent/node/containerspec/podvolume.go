@@ -201,7 +201,7 @@ func MountOptions(m *corev1.VolumeMount, readOnly, host bool) []string {
 func EmptyDir(pod *corev1.Pod, e *corev1.EmptyDirVolumeSource) volume.Empty {
 	out := volume.Empty{Memory: e.Medium == corev1.StorageMediumMemory, Owner: VolumeOwner(pod)}
 	if out.Memory {
-		out.Size = podMemoryLimit(pod) // it cannot hold more than the Pod's limit
+		out.Size = podMemoryLimit(pod) // the volume cannot hold more than the Pod's memory limit
 		if e.SizeLimit != nil && (out.Size == 0 || e.SizeLimit.Value() < out.Size) {
 			out.Size = e.SizeLimit.Value()
 		}
@@ -236,7 +236,8 @@ func VolumeOwner(pod *corev1.Pod) volume.Owner {
 	}
 }
 
-// FileOwner returns the owner of a volume's files that are not world-readable, or nil for root.
+// FileOwner returns the owner for those files of a volume that are not world-readable. It returns
+// nil if root owns them.
 func FileOwner(pod *corev1.Pod, volume string) (*container.Owner, error) {
 	ids, err := podspec.FileOwner(pod.Annotations, volume)
 	if ids == nil || err != nil {

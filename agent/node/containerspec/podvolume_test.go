@@ -58,10 +58,10 @@ func TestEnvironmentFromSources(t *testing.T) {
 		var skipped []string
 		got, err := environment(pod, &c, image.Config{}, NodeContext{Sources: src, OnSkippedKey: func(text string) { skipped = append(skipped, text) }})
 		if reported := strings.Contains(strings.Join(skipped, "\n"), `key "zero" of ConfigMap "app" was omitted from the environment of container c: its value contains a NUL`); reported != (name == "envFrom") {
-			t.Errorf("%s: skipped keys = %q", name, skipped)
+			t.Errorf("%s: skipped keys = %q, want the key with a NUL reported only for envFrom", name, skipped)
 		}
 		if (err == nil) != (tt.wantErr == "") || err != nil && (!strings.Contains(err.Error(), tt.wantErr) || strings.Contains(err.Error(), "p$(X)w")) {
-			t.Errorf("%s: %v, want %q", name, err, tt.wantErr)
+			t.Errorf("%s: environment returned error %v, want %q and no Secret value", name, err, tt.wantErr)
 			continue
 		}
 		delete(got.values, "PATH")
@@ -71,7 +71,7 @@ func TestEnvironmentFromSources(t *testing.T) {
 			list = append(list, fmt.Sprintf("%s=%s", k, got.values[k]))
 		}
 		if joined := strings.Join(list, " "); err == nil && joined != tt.want {
-			t.Errorf("%s: %q, want %q", name, joined, tt.want)
+			t.Errorf("%s: environment = %q, want %q", name, joined, tt.want)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestMemoryEmptyDirSize(t *testing.T) {
 			e.SizeLimit = ptr(resource.MustParse(tt.size))
 		}
 		if got := EmptyDir(pod, e).Size; got != tt.want {
-			t.Errorf("%s: %d bytes, want %d", name, got, tt.want)
+			t.Errorf("%s: EmptyDir size = %d bytes, want %d", name, got, tt.want)
 		}
 	}
 }

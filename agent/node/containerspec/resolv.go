@@ -25,15 +25,15 @@ type resolver struct{ servers, domains, options []string }
 // clusterResolver is the address of the DNS server on every node.
 const clusterResolver = "169.254.53.53"
 
-// Resolv returns the resolv.conf of a Pod's containers, or "" to keep the image's. A Pod on the
-// host network uses the host's resolver unless it requests cluster DNS.
+// Resolv returns the resolv.conf of a Pod's containers, or "" to keep the file from the image. A
+// Pod on the host network uses the host's resolver unless it requests cluster DNS.
 func Resolv(pod *corev1.Pod, node NodeContext) string {
 	return buildResolv(pod, node.Resolv, node.ClusterDNS)
 }
 
 // buildResolv implements [Resolv]. hostResolv reads the host's resolv.conf, and clusterDNS is true
 // if the node serves cluster DNS.
-func buildResolv(pod *corev1.Pod, hostResolv func(own bool) string, clusterDNS bool) string {
+func buildResolv(pod *corev1.Pod, hostResolv func(hostNetwork bool) string, clusterDNS bool) string {
 	if clusterDNS && onComposeNetwork(pod) {
 		return composeResolver(pod, hostResolv).String()
 	}
@@ -72,8 +72,8 @@ const dockerResolver = "127.0.0.11"
 // labelPartOf is set to the namespace's name on every object that is converted from a Compose file.
 const labelPartOf = "app.kubernetes.io/part-of"
 
-// resolverRedirect makes cluster DNS also available at Docker's address for the Pods of a Compose
-// file.
+// resolverRedirect returns the redirect that makes cluster DNS also available at dockerResolver.
+// Only Pods that were converted from a Compose file get the redirect.
 func resolverRedirect(pod *corev1.Pod, clusterDNS bool) container.Redirect {
 	if !clusterDNS || pod.Labels[labelPartOf] != pod.Namespace {
 		return container.Redirect{}

@@ -48,7 +48,7 @@ func TestResolv(t *testing.T) {
 		pod.Spec.DNSPolicy, pod.Spec.HostNetwork, pod.Spec.DNSConfig = tt.policy, tt.hostNetwork, tt.config
 		spec, err := ContainerSpec(pod, &c, image.Config{}, NodeContext{Resolv: hostResolv})
 		if err != nil || spec.Sandbox.Resolv != tt.want {
-			t.Errorf("%s: %v, %q, want %q", name, err, spec.Sandbox.Resolv, tt.want)
+			t.Errorf("%s: ContainerSpec returned error %v and resolv.conf %q, want %q", name, err, spec.Sandbox.Resolv, tt.want)
 		}
 	}
 }
@@ -63,7 +63,7 @@ func TestOnlyLoopback(t *testing.T) {
 		"nameserver x":                      false,
 	} {
 		if got := OnlyLoopback(text); got != want {
-			t.Errorf("%q: %v", text, got)
+			t.Errorf("OnlyLoopback(%q) = %v, want %v", text, got, want)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func TestDockerResolverRedirect(t *testing.T) {
 		config.Update(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: "shop", NoProject: tt.plain}})
 		got := Sandbox(pod, NodeContext{ClusterDNS: true, Sources: config, PodIP: "10.64.0.1"}).Resolver
 		if got.From.String() != tt.want || got.From.IsValid() && got.To.String() != clusterResolver {
-			t.Errorf("%s: from %s to %s, want from %s", name, got.From, got.To, tt.want)
+			t.Errorf("%s: redirect from %s to %s, want from %s", name, got.From, got.To, tt.want)
 		}
 	}
 }

@@ -11,14 +11,15 @@ import (
 )
 
 // annotationRestart, followed by a container's name, holds the Docker restart policy of a Compose
-// service: "no", "on-failure" or "on-failure:N". A Deployment replaces a Pod that has finished, so
-// Kubernetes' restartPolicy cannot keep such a container stopped.
+// service: "no", "on-failure" or "on-failure:N". Kubernetes' restartPolicy cannot express these
+// policies, because a Deployment replaces a Pod that has finished.
 const annotationRestart = "compose.skein.dev/restart."
 
-// StaysStopped reports whether a container's Docker restart policy leaves it stopped after the
-// attempt last. Its Pod remains in the phase Running.
+// StaysStopped reports whether a container's Docker restart policy prevents a restart after its
+// attempt last has exited. The Pod of such a container remains in the Running phase.
 func StaysStopped(pod *corev1.Pod, m Member, last container.Status) bool {
-	// A container that its node stopped, or lost in a reboot, did not exit by itself.
+	// The policy applies only if the container exited by itself, not if the node stopped it or
+	// rebooted.
 	if last.State != container.Exited || last.Stale || last.LeaseLost || last.ExitCode < 0 {
 		return false
 	}

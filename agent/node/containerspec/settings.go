@@ -21,7 +21,7 @@ func applySettings(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) e
 	spec.Resources.PIDs = cmp.Or(s.PIDs, spec.Resources.PIDs)
 	spec.Resources.CPUSet = s.CPUSet
 	if s.OOMScoreAdj != nil {
-		// Stay above the agent and the shim, which the kernel must kill last.
+		// Keep the score above those of the agent and the shim, so that the kernel kills them last.
 		spec.Resources.OOMScoreAdj = max(*s.OOMScoreAdj, oomGuaranteed)
 	}
 	spec.Umask, spec.LogLimit, spec.GroupNames = s.Umask, s.LogBytes, s.Groups
@@ -29,8 +29,9 @@ func applySettings(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) e
 	return nil
 }
 
-// isComposeService reports whether a Pod was converted from a Compose file. The output of "skein
-// convert" has no digests, and a service on the host's network has no networks.
+// isComposeService reports whether a Pod was converted from a Compose file. It checks two
+// annotations because either may be missing: the output of "skein convert" has no image digests,
+// and a service on the host network has no networks.
 func isComposeService(pod *corev1.Pod) bool {
 	return pod.Annotations[object.AnnotationImageDigests] != "" || pod.Annotations[podspec.AnnotationNetworks] != ""
 }

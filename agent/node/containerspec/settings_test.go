@@ -41,14 +41,14 @@ func TestRaisedLimitsNeedTheNamespacesPermission(t *testing.T) {
 	for settings, raised := range map[string]bool{"pids=4096 oom-score-adj=0": false, "pids=4097": true, "oom-score-adj=-1": true} {
 		pod, spec := specWithSettings(t, settings)
 		if got := object.PrivilegesOf(pod); (len(got) > 0) != raised {
-			t.Errorf("%s: privileges = %v", settings, got)
+			t.Errorf("%s: privileges = %v, want some only if the settings raise a limit", settings, got)
 		}
 		if err := Permit("shop", spec); (err != nil) != raised {
-			t.Errorf("%s: Permit = %v", settings, err)
+			t.Errorf("%s: Permit = %v, want an error only if the settings raise a limit", settings, err)
 		}
 		spec.Security.Allowed.Capabilities = []string{"SYS_RESOURCE"}
 		if err := Permit("shop", spec); err != nil {
-			t.Errorf("%s: Permit with SYS_RESOURCE = %v", settings, err)
+			t.Errorf("%s: Permit with SYS_RESOURCE = %v, want nil", settings, err)
 		}
 	}
 }

@@ -1,6 +1,6 @@
 // Package containerspec computes what a Pod requires of its node: container specs, environment
-// variables, volumes, name resolution, and the order in which containers start and stop. It does
-// not act on the results.
+// variables, volumes, name resolution, and the order in which containers start and stop. Package
+// node acts on the results.
 package containerspec
 
 import (
@@ -84,7 +84,8 @@ func Sandbox(pod *corev1.Pod, node NodeContext) container.Sandbox {
 	return s
 }
 
-// hostname returns the hostname that a Pod's processes see. On the host network, it is the host's.
+// hostname returns the hostname that a Pod's processes see. A Pod on the host network sees the
+// host's name.
 func (p NodeContext) hostname(pod *corev1.Pod) string {
 	if pod.Spec.HostNetwork && p.Hostname != "" && pod.Annotations[podspec.AnnotationHostname] == "" {
 		return p.Hostname
@@ -102,7 +103,8 @@ func podHostname(pod *corev1.Pod) string {
 	return shortHostname(pod)
 }
 
-// hostsNames returns the names of a Pod with a subdomain in /etc/hosts, as in Kubernetes.
+// hostsNames returns the names that /etc/hosts lists for the Pod's own address. As in Kubernetes, a
+// Pod with a subdomain is listed under its FQDN and its short hostname.
 func hostsNames(pod *corev1.Pod) string {
 	if names := composeHostNames(pod); names != "" {
 		return names
@@ -148,7 +150,7 @@ func StopSignal(c *corev1.Container, img image.Config) string {
 type Variables struct {
 	names     []string
 	values    map[string]string
-	inherited map[string]bool // not set by the Pod, and so not expanded by $(NAME)
+	inherited map[string]bool // not set by the Pod, so $(NAME) does not expand to them
 }
 
 // setInherited sets a variable that does not come from the Pod.
@@ -277,8 +279,9 @@ func extraHosts(pod *corev1.Pod) string {
 	return out.String() + linkHosts(pod)
 }
 
-// oomBurstable implements Kubernetes' formula: the larger the share of the node's memory that a
-// container requests, the later it is killed.
+// oomBurstable returns the OOM score adjustment of a container in a Burstable Pod. It uses
+// Kubernetes' formula: the larger the share of the node's memory that a container requests, the
+// later the container is killed.
 func oomBurstable(request, memory int64) int {
 	if memory <= 0 {
 		return 500

@@ -41,7 +41,7 @@ func TestOOMScore(t *testing.T) {
 	for name, tt := range tests {
 		c := corev1.Container{Name: "c", Resources: corev1.ResourceRequirements{Requests: tt.requests, Limits: tt.limits}}
 		if got := resources(podWith(c), &c, nodeMemory).OOMScoreAdj; got != tt.want {
-			t.Errorf("%s: %d, want %d", name, got, tt.want)
+			t.Errorf("%s: OOM score adjustment = %d, want %d", name, got, tt.want)
 		}
 	}
 }
@@ -53,7 +53,7 @@ func TestSysctlsAndHosts(t *testing.T) {
 	pod.Spec.HostAliases = []corev1.HostAlias{{IP: "192.0.2.7", Hostnames: []string{"db", "db.example"}}, {IP: "2001:db8::1", Hostnames: []string{"six"}}}
 	spec, err := ContainerSpec(pod, &c, image.Config{}, NodeContext{})
 	if err != nil || spec.Sysctls["net.ipv4.tcp_syncookies"] != "0" {
-		t.Errorf("sysctls %v, %v", spec.Sysctls, err)
+		t.Errorf("sysctls = %v, error %v; want net.ipv4.tcp_syncookies=0", spec.Sysctls, err)
 	}
 	if want := "192.0.2.7\tdb db.example\n2001:db8::1\tsix\n"; spec.Sandbox.Hosts != want {
 		t.Errorf("hosts %q, want %q", spec.Sandbox.Hosts, want)
@@ -76,7 +76,7 @@ func TestUlimitsReachTheContainer(t *testing.T) {
 	spec, err := ContainerSpec(pod, &pod.Spec.Containers[0], image.Config{Cmd: []string{"x"}}, NodeContext{})
 	want := []container.Ulimit{{Name: "core", Soft: container.Unlimited, Hard: container.Unlimited}, {Name: "nofile", Soft: 1024, Hard: 4096}}
 	if err != nil || !slices.Equal(spec.Ulimits, want) {
-		t.Errorf("%v, %v", spec.Ulimits, err)
+		t.Errorf("ulimits = %v, error %v; want %v", spec.Ulimits, err, want)
 	}
 }
 
@@ -104,10 +104,10 @@ func TestSandboxSharedNamespaces(t *testing.T) {
 	pod.Spec.ShareProcessNamespace, pod.Spec.HostIPC, pod.Spec.HostPID = &yes, true, true
 	got := Sandbox(pod, NodeContext{})
 	if !got.SharePIDs || !got.HostPIDs || !got.HostIPC {
-		t.Errorf("sandbox %+v", got)
+		t.Errorf("sandbox = %+v, want SharePIDs, HostPIDs and HostIPC", got)
 	}
 	if got = Sandbox(podWith(corev1.Container{Name: "c"}), NodeContext{}); got.SharePIDs || got.HostPIDs || got.HostIPC {
-		t.Errorf("sandbox of a Pod that shares nothing: %+v", got)
+		t.Errorf("sandbox = %+v, want no shared namespaces", got)
 	}
 	if err := Permit("team", container.Spec{Sandbox: container.Sandbox{HostPIDs: true}}); err == nil || !strings.Contains(err.Error(), object.AnnotationPrivileged) {
 		t.Errorf("Permit with hostPID = %v, want an error that names the annotation", err)

@@ -82,7 +82,7 @@ func TestPodEnvOverridesImage(t *testing.T) {
 func TestMissingCommand(t *testing.T) {
 	c := corev1.Container{Name: "c"}
 	if _, err := ContainerSpec(podWith(c), &c, image.Config{}, NodeContext{}); err == nil || !strings.Contains(err.Error(), "no command specified") {
-		t.Errorf("got %v, want an error about the missing command", err)
+		t.Errorf("ContainerSpec = %v, want an error about the missing command", err)
 	}
 }
 
@@ -112,7 +112,7 @@ func TestSecurityContext(t *testing.T) {
 			got, err := ContainerSpec(pod, &c, image.Config{User: tt.user}, NodeContext{})
 			if tt.err != "" {
 				if err == nil || !strings.Contains(err.Error(), tt.err) {
-					t.Fatalf("got %v, want %q", err, tt.err)
+					t.Fatalf("ContainerSpec = %v, want an error with %q", err, tt.err)
 				}
 				return
 			}
@@ -141,13 +141,13 @@ func TestAllowPrivilegeEscalation(t *testing.T) {
 	} {
 		c := corev1.Container{Name: "c", Command: []string{"/x"}, SecurityContext: tt.c}
 		if got, err := ContainerSpec(podWith(c), &c, image.Config{}, NodeContext{}); err != nil || got.Security.AllowPrivilegeEscalation != tt.want {
-			t.Errorf("%s: %v, %v; want %v", name, got.Security.AllowPrivilegeEscalation, err, tt.want)
+			t.Errorf("%s: AllowPrivilegeEscalation = %v, error %v; want %v", name, got.Security.AllowPrivilegeEscalation, err, tt.want)
 		}
 	}
 }
 
-// With runAsGroup, the user keeps its supplementary groups from the image. As in Docker, it has
-// none if the image itself specifies a group.
+// With runAsGroup, the user keeps its supplementary groups from the image. As in Docker, the user
+// has no supplementary groups if the image itself specifies a group.
 func TestRunAsGroupKeepsImageGroups(t *testing.T) {
 	for name, tt := range map[string]struct {
 		c    *corev1.SecurityContext
@@ -159,7 +159,7 @@ func TestRunAsGroupKeepsImageGroups(t *testing.T) {
 	} {
 		c := corev1.Container{Name: "c", Command: []string{"/x"}, SecurityContext: tt.c}
 		if got, err := ContainerSpec(podWith(c), &c, image.Config{User: "redis:redis"}, NodeContext{}); err != nil || got.UserGroups != tt.want {
-			t.Errorf("%s: %v, %v; want %v", name, got.UserGroups, err, tt.want)
+			t.Errorf("%s: UserGroups = %v, error %v; want %v", name, got.UserGroups, err, tt.want)
 		}
 	}
 }
@@ -207,7 +207,7 @@ func TestSandboxSharesAndHostname(t *testing.T) {
 	pod.Spec.Containers = append(pod.Spec.Containers, corev1.Container{Name: "b", Resources: half}, corev1.Container{Name: "c"})
 	node := NodeContext{Hostname: "metal"}
 	if got := Sandbox(pod, node); got.CPUShares != 1000 || got.Hostname != "web-1" {
-		t.Errorf("%+v, want 1000 shares and the name web-1", got)
+		t.Errorf("sandbox = %+v, want 1000 CPU shares and the hostname web-1", got)
 	}
 	pod.Spec.HostNetwork, pod.Spec.Hostname = true, "mine"
 	if got := Sandbox(pod, node); got.Hostname != "metal" {
@@ -222,7 +222,7 @@ func TestHostNames(t *testing.T) {
 		"h.sub.ns.svc.cluster.local": {Hostname: "h", Subdomain: "sub", SetHostnameAsFQDN: &yes},
 	} {
 		if got := podHostname(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "ns"}, Spec: spec}); got != want {
-			t.Errorf("got %s, want %s", got, want)
+			t.Errorf("podHostname = %s, want %s", got, want)
 		}
 	}
 }
@@ -237,7 +237,7 @@ func TestFQDNComesFirstInHosts(t *testing.T) {
 	} {
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web-1", Namespace: "ns"}, Spec: spec}
 		if got := Sandbox(pod, NodeContext{}).Names; got != want {
-			t.Errorf("got %q, want %q", got, want)
+			t.Errorf("names in /etc/hosts = %q, want %q", got, want)
 		}
 	}
 }

@@ -13,16 +13,17 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// The volume that automountServiceAccountToken adds. User-defined volume names cannot contain an
-// underscore.
+// The name and mount path of the volume that automountServiceAccountToken adds. The name cannot
+// collide, because user-defined volume names cannot contain an underscore.
 const (
 	accountVolume = "_serviceaccount"
 	accountDir    = "/var/run/secrets/kubernetes.io/serviceaccount"
 )
 
-// WithAccount expands automountServiceAccountToken. It returns a copy of pod that mounts a
-// directory with a token, the cluster's CA certificate and the Pod's namespace in each container
-// that has no other mount at that path. If the field is not true, it returns pod unchanged.
+// WithAccount expands automountServiceAccountToken. It returns a copy of pod with an additional
+// volume that holds a token, the cluster's CA certificate and the Pod's namespace. Each container
+// mounts the volume at accountDir, unless it already has a mount at that path. If
+// automountServiceAccountToken is not true, WithAccount returns pod unchanged.
 func WithAccount(pod *corev1.Pod) *corev1.Pod {
 	if !isTrue(pod.Spec.AutomountServiceAccountToken) {
 		return pod
@@ -48,7 +49,8 @@ func WithAccount(pod *corev1.Pod) *corev1.Pod {
 }
 
 // account adds the files of the service account volume, including the cluster's CA certificate. A
-// voter with an older build sends no certificate and signs no tokens, so both files are omitted.
+// voter with an older build sends no certificate and signs no tokens. In that case, the certificate
+// and the token are omitted.
 func (s fileSet) account(pod *corev1.Pod, p *corev1.ProjectedVolumeSource, node NodeContext) error {
 	issuer, err := node.sources().lookup(object.TokenIssuer)
 	if errors.Is(err, errNoSource) {

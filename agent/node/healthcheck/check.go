@@ -27,8 +27,8 @@ import (
 	"github.com/skein-dev/skein/runtime/container"
 )
 
-// Target is the container attempt that a probe checks. Probes connect from the Pod's network
-// namespace, whichever host they name, so they can reach only what the Pod can.
+// Target is the container attempt that a probe checks. Probes always connect from the Pod's network
+// namespace, even if they name another host, so they can reach only what the Pod can reach.
 type Target struct {
 	Driver    container.Driver
 	Pod       *corev1.Pod
@@ -55,10 +55,11 @@ func (t Target) Check(ctx context.Context, probe *corev1.Probe) error {
 	return errors.New("probe has no handler")
 }
 
-// maxTranscript is how many bytes of a command's output or a response body are kept.
-const maxTranscript = 512
+// maxOutput is how many bytes of a command's output or a response body are kept.
+const maxOutput = 512
 
-// MaxMessage bounds a whole failure message, in bytes. The request in it may be long, too.
+// MaxMessage limits the length of a whole failure message, in bytes. Limiting the output is not
+// enough, because the message also contains the request, which may be long.
 const MaxMessage = 900
 
 func Clip(text string, limit int) string {
@@ -79,7 +80,7 @@ type limitedBuffer struct {
 func (c *limitedBuffer) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if room := maxTranscript - c.text.Len(); room > 0 {
+	if room := maxOutput - c.text.Len(); room > 0 {
 		c.text.Write(p[:min(room, len(p))])
 	}
 	return len(p), nil
@@ -161,8 +162,8 @@ func (t Target) httpGet(ctx context.Context, get *corev1.HTTPGetAction) error {
 	transport := &http.Transport{
 		DialContext:       func(ctx context.Context, _, address string) (net.Conn, error) { return t.dial(ctx, address) },
 		DisableKeepAlives: true,
-		// As in Kubernetes, a probe checks only that the container responds. Verifying its
-		// certificate is up to its clients.
+		// As in Kubernetes, a probe checks only that the container responds. Verifying the
+		// container's certificate is up to its clients.
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // see above
 	}
 	if get.Scheme == corev1.URISchemeHTTPS {
@@ -193,12 +194,12 @@ func (t Target) httpGet(ctx context.Context, get *corev1.HTTPGetAction) error {
 	if resp.StatusCode >= 200 && resp.StatusCode < 400 {
 		return nil
 	}
-	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxTranscript)) // best effort; only used in the message
+	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxOutput)) // best effort; only used in the message
 	return fmt.Errorf("GET %s: %s: %s", u.String(), resp.Status, strings.TrimSpace(string(body)))
 }
 
-// withinHost follows redirects to the same host. As in the kubelet, a redirect to another host is
-// the final response.
+// withinHost follows only redirects to the same host. As in the kubelet, a redirect to another host
+// is treated as the final response.
 func withinHost(next *http.Request, via []*http.Request) error {
 	switch {
 	case next.URL.Hostname() != via[0].URL.Hostname():
@@ -243,7 +244,7 @@ func (t Target) grpc(ctx context.Context, g *corev1.GRPCAction) error {
 		return fmt.Errorf("grpc %s: %w", addr, cause(err))
 	}
 	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxTranscript))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxOutput))
 	if err != nil {
 		return fmt.Errorf("grpc %s: %w", addr, cause(err))
 	}
@@ -255,7 +256,7 @@ func (t Target) grpc(ctx context.Context, g *corev1.GRPCAction) error {
 		return fmt.Errorf("grpc %s: status %s: %s", addr, code, resp.Trailer.Get("Grpc-Message"))
 	}
 	if status := healthStatus(body); status != 1 {
-		return fmt.Errorf("grpc %s: health status %d, not serving", addr, status)
+		return fmt.Errorf("grpc %s: the service is not serving (health status %d)", addr, status)
 	}
 	return nil
 }

@@ -67,11 +67,11 @@ func TestHTTPProbe(t *testing.T) {
 	for path, ok := range map[string]bool{"/login": true, "/broken": false, "/away": true, "/port": true, "/round": false} {
 		get := &corev1.HTTPGetAction{Path: path, Port: intstr.FromInt32(80), HTTPHeaders: []corev1.HTTPHeader{{Name: "user-agent", Value: "mine"}}}
 		if err := target.httpGet(t.Context(), get); (err == nil) != ok {
-			t.Errorf("%s: %v", path, err)
+			t.Errorf("httpGet(%s) = %v, want success: %t", path, err, ok)
 		}
 	}
 	if len(headers) != 2 || headers[0] != "mine */*" {
-		t.Errorf("headers %q", headers)
+		t.Errorf("headers = %q, want two requests with the user's User-Agent and the default Accept", headers)
 	}
 	for _, address := range dialed {
 		if !strings.HasPrefix(address, "127.0.0.1:") {
@@ -90,8 +90,8 @@ func (d dialDriver) Dial(_ context.Context, _, network, address string) (net.Con
 	return d.dial(network, address)
 }
 
-// The kubelet probes from the node, which exposes the node's loopback and neighbors to a Pod's
-// author. skein must probe from inside the Pod.
+// The kubelet probes from the node, so a Pod's author can use a probe to reach the node's loopback
+// interface and its neighbors. skein must probe from inside the Pod.
 func TestProbeResolvesHostInsidePod(t *testing.T) {
 	c := corev1.Container{Name: "c"}
 	pod := &corev1.Pod{Spec: corev1.PodSpec{HostAliases: []corev1.HostAlias{{IP: "192.0.2.9", Hostnames: []string{"billing"}}}}}
@@ -147,7 +147,8 @@ func nameserver(t *testing.T, name, addr string) net.Conn {
 	return client
 }
 
-// A failing command writes to stderr while a copy from stdout is already blocked.
+// A failing command writes to stderr while a copy from its stdout is blocked. The stderr output
+// must not be lost.
 func TestLimitedBufferConcurrentStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out limitedBuffer
@@ -164,8 +165,8 @@ func TestLimitedBufferConcurrentStreams(t *testing.T) {
 		if got := out.String(); got != "no such table" {
 			t.Errorf("output = %q, want the error message", got)
 		}
-		if _, _ = io.Copy(&out, strings.NewReader(strings.Repeat("x", 2*maxTranscript))); len(out.String()) != maxTranscript {
-			t.Errorf("kept %d bytes, want maxTranscript", len(out.String()))
+		if _, _ = io.Copy(&out, strings.NewReader(strings.Repeat("x", 2*maxOutput))); len(out.String()) != maxOutput {
+			t.Errorf("kept %d bytes, want maxOutput", len(out.String()))
 		}
 	})
 }

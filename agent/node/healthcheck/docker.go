@@ -7,12 +7,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// annotationDocker, followed by a container's name, marks its readiness probe as the health check
-// of a Compose service. The value is "START_PERIOD,START_INTERVAL", which a probe cannot express.
+// annotationDocker, followed by a container's name, marks the container's readiness probe as the
+// health check of a Compose service. The value is "START_PERIOD,START_INTERVAL", two settings that
+// a Kubernetes probe cannot express.
 const annotationDocker = "compose.skein.dev/healthcheck."
 
-// ReasonUnhealthy is the reason of the Ready condition of a Pod whose Docker health check has
-// failed as often as its retries allow.
+// ReasonUnhealthy is a reason of the Ready condition. It means that a container's Docker health
+// check has used up its retries.
 const ReasonUnhealthy = "Unhealthy"
 
 // IsDocker reports whether a container's readiness probe is a Docker health check.

@@ -7,17 +7,20 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// schedule determines when to probe. As in Kubernetes, the first probe that counts runs after
-// initialDelaySeconds or after one period, whichever is longer, and then every periodSeconds.
+// schedule determines when to probe. There are two kinds of probe runs. Regular probes follow
+// Kubernetes' schedule, and their failures count toward failureThreshold. The first one runs after
+// initialDelaySeconds or after one period, whichever is longer, and later ones run every
+// periodSeconds.
 //
-// Between the initial delay and that first probe, early probes run frequently, so that a container
-// that is ready after 60ms need not wait ten seconds. Early probes take at most a tenth of the
-// time, and their failures do not count.
+// Early probes run frequently between the initial delay and the first regular probe, so that a
+// container that is ready after 60ms does not have to wait ten seconds. Their failures do not
+// count. To limit the load on the container, the pause after an early probe is normally at least
+// ten times as long as the probe took.
 type schedule struct {
 	period   time.Duration
-	Due      time.Time     // time of the next probe that counts
+	Due      time.Time     // time of the next regular probe
 	Early    time.Time     // time of the next early probe
-	pause    time.Duration // interval between the last two early probes
+	pause    time.Duration // pause after the last early probe
 	maxPause time.Duration // limits pause, if positive
 }
 
@@ -46,7 +49,8 @@ func (s *schedule) Next() time.Time {
 	return s.Due
 }
 
-// Counts reports whether the failure of a probe that started at start counts.
+// Counts reports whether a probe that started at start is a regular probe, whose failure counts
+// toward failureThreshold.
 func (s *schedule) Counts(start time.Time) bool { return !start.Before(s.Due) }
 
 // Record updates the schedule with the result of a probe.
@@ -83,7 +87,7 @@ func (c *Counter) Add(ok bool) {
 
 // FailureKind returns a failure message without the response details, for example "GET URL: 503
 // Service Unavailable" or "exec PROGRAM: exit code 1".
-func FailureKind(transcript string) string {
-	parts := strings.SplitN(transcript, ": ", 3)
+func FailureKind(message string) string {
+	parts := strings.SplitN(message, ": ", 3)
 	return strings.Join(parts[:min(2, len(parts))], ": ")
 }

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Failures of early probes never count, so a container gets as much time as in Kubernetes.
+// Failures of early probes never count, so a container gets as much time to start as in Kubernetes.
 func TestEarlyProbesDoNotCount(t *testing.T) {
 	start := time.Unix(0, 0)
 	for name, tt := range map[string]struct {
@@ -39,7 +39,7 @@ func TestEarlyProbesDoNotCount(t *testing.T) {
 				t.Errorf("failures count at %s, want %s", counted, tt.counts)
 			}
 			if often := early > 5; often != (tt.delay < tt.period) {
-				t.Errorf("got %d early probes", early)
+				t.Errorf("got %d early probes, want more than 5 only if the initial delay is below the period", early)
 			}
 		})
 	}

@@ -43,8 +43,8 @@ type ImageStore interface {
 	Held(ctx context.Context) ([]image.Image, error)
 	// Forget removes an image's names. The next Collect frees the content that no other image uses.
 	Forget(ctx context.Context, img image.Image) error
-	// Keeps reports whether the image must stay on this node, such as one of the two copies of a
-	// pushed image.
+	// Keeps reports whether the image must stay on this node, for example because this node holds
+	// one of the two copies of a pushed image.
 	Keeps(ctx context.Context, digest string) bool
 	// DiskUsed returns the used fraction of the disk that stores the images.
 	DiskUsed() (float64, error)
@@ -71,7 +71,7 @@ type Collector struct {
 	cfg     Config
 	log     *slog.Logger
 	trigger notify.Signal // a pull ran out of space
-	failing string        // reason of the current, already reported failure
+	failing string        // reason of the ongoing failure, which was already reported
 }
 
 // New returns a Collector. Call Run to start it.
@@ -114,7 +114,7 @@ func (c *Collector) Run(ctx context.Context) error {
 	}
 }
 
-// Trigger requests an immediate collection, after a pull ran out of space.
+// Trigger requests an immediate collection. It is called when a pull has run out of disk space.
 func (c *Collector) Trigger() {
 	c.trigger.Notify()
 }
@@ -178,8 +178,8 @@ func (c *Collector) awaitFreed(ctx context.Context, before float64) {
 	}
 }
 
-// nextVictim returns the next image to delete: the least recently used among the expired images or,
-// if the disk is full, among all unused images.
+// nextVictim returns the next image to delete. It picks the least recently used of the expired
+// images or, if the disk is full, of all unused images.
 func nextVictim(images []image.Image, used map[string]bool, keeps func(digest string) bool, full bool, r Policy, now time.Time) (image.Image, bool) {
 	images = slices.Clone(images)
 	slices.SortStableFunc(images, func(a, b image.Image) int { return a.Used.Compare(b.Used) })

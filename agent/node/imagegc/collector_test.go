@@ -40,7 +40,7 @@ func TestNextVictim(t *testing.T) {
 		r := Policy{MaxAge: tt.maxAge}.withDefaults()
 		got, ok := nextVictim(images, used, func(d string) bool { return slices.Contains(tt.sole, d) }, tt.full, r, now)
 		if name := strings.Join(got.References, " "); name != tt.want || ok != (tt.want != "") {
-			t.Errorf("%s: got %q, %v, want %q", desc, name, ok, tt.want)
+			t.Errorf("%s: nextVictim = %q, %v; want %q", desc, name, ok, tt.want)
 		}
 	}
 }

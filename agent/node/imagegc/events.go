@@ -56,7 +56,7 @@ func (c *Collector) report(r *round) {
 		fmt.Sprintf("removed %s %s: %s; disk usage went from %.0f%% to %.0f%%", count, why, list, 100*r.before, 100*r.after))
 }
 
-// fail records a warning Event, once for as long as the failure lasts.
+// fail records a warning Event. It records no further Event while the same failure persists.
 func (c *Collector) fail(reason, message string) {
 	if c.failing != reason {
 		c.failing = reason

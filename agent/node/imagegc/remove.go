@@ -18,7 +18,8 @@ type Request struct {
 	DryRun     bool
 }
 
-// Remove deletes the requested images and returns them. In a dry run, it only returns them.
+// Remove deletes the requested images and returns them. In a dry run, it returns the images without
+// deleting them.
 func (c *Collector) Remove(ctx context.Context, req Request) ([]image.Image, error) {
 	if c.cfg.ImageStore == nil {
 		return nil, nil

@@ -13,7 +13,7 @@ import (
 )
 
 // reuseDelay is how long a released address stays unassigned, so that clients of the old Pod do not
-// reach a different one.
+// reach a different Pod.
 const reuseDelay = time.Minute
 
 // Pool allocates addresses from this node's blocks. The blocks belong to this node alone, so no
@@ -57,7 +57,8 @@ func (p *Pool) Restore(list []container.Sandbox) {
 	}
 }
 
-// SetBlocks sets the node's address blocks. Pods keep addresses from blocks that were removed.
+// SetBlocks sets the node's address blocks. If a block is removed, the Pods that have an address
+// from it keep their address.
 func (p *Pool) SetBlocks(blocks []netip.Prefix) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -27,7 +27,8 @@ import (
 const (
 	minInterval = 50 * time.Millisecond
 	// backlogInterval is the interval for routine updates while Pods are queued to start. Each
-	// report is a Raft log entry and uses CPU time on every voter, which those Pods need.
+	// report is a Raft log entry, and it uses CPU time on every voter that the queued Pods need in
+	// order to start.
 	backlogInterval = 500 * time.Millisecond
 	minBackoff      = 200 * time.Millisecond
 	maxBackoff      = 2 * time.Second
@@ -59,7 +60,7 @@ type Queue struct {
 	first  int  // sequence number of events[0]
 
 	failing   bool               // the last report failed
-	readiness map[types.UID]bool // readiness of the Pods for which it differs from the store
+	readiness map[types.UID]bool // current readiness of each Pod whose stored readiness differs
 	changed   chan struct{}      // closed when the result of Unacknowledged changes
 }
 
@@ -87,7 +88,7 @@ func (q *Queue) Pod(pod *corev1.Pod, status corev1.PodStatus) {
 		return
 	}
 	var stored []byte
-	if pod.Status.Phase == status.Phase { // otherwise they cannot be equal
+	if pod.Status.Phase == status.Phase { // with different phases, the statuses cannot be equal
 		stored, err = json.Marshal(pod.Status)
 	}
 	q.mu.Lock()
@@ -152,8 +153,8 @@ func isRoutine(pod *corev1.Pod, s *corev1.PodStatus) bool {
 	}
 }
 
-// setReadiness records a Pod's readiness if it is unacknowledged, and clears it otherwise. The
-// caller must hold mu.
+// setReadiness records a Pod's readiness if unacked is true, and otherwise removes the Pod's entry.
+// The caller must hold mu.
 func (q *Queue) setReadiness(uid types.UID, isReady, unacked bool) {
 	was, tracked := q.readiness[uid]
 	switch {
@@ -184,8 +185,8 @@ func (q *Queue) setReachable(ok bool) {
 	}
 }
 
-// Unacknowledged returns the Pods whose change to ready or unready was reported but has not reached
-// a leader. changed is closed when the result changes.
+// Unacknowledged returns the Pods that have become ready or unready but whose report has not
+// reached a leader. changed is closed when the result changes.
 func (q *Queue) Unacknowledged() (ready, unready []types.UID, changed <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -111,7 +111,8 @@ func osName() string {
 
 // Resolv returns the host's resolv.conf. A file that lists only loopback nameservers is useless in
 // another network namespace. In that case, unless hostNetwork is true, Resolv returns
-// systemd-resolved's upstream configuration, as is usual for a kubelet.
+// systemd-resolved's list of upstream nameservers, which is also the usual configuration of a
+// kubelet.
 func Resolv(hostNetwork bool) string {
 	text, err := os.ReadFile("/etc/resolv.conf")
 	if err != nil {

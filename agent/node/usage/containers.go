@@ -13,8 +13,8 @@ import (
 )
 
 // Meter measures the resource usage of this node's containers. It samples only on request. The
-// first call waits for two samples; a call soon after another returns immediately with the usage
-// since then.
+// first call to Read takes two samples and waits between them. A call that follows soon after
+// another returns immediately, with the usage since the previous call.
 type Meter struct {
 	usage func(context.Context, ...string) ([]container.Usage, error)
 
@@ -24,7 +24,7 @@ type Meter struct {
 	result []*skeinv1.ContainerUsage
 }
 
-// Minimum, initial and maximum interval between two compared samples.
+// The minimum, initial and maximum interval between the two samples from which a rate is computed.
 const (
 	minSampleInterval   = 500 * time.Millisecond
 	firstSampleInterval = time.Second
@@ -46,7 +46,7 @@ func (m *Meter) Samples(ctx context.Context, pods ...string) ([]*skeinv1.Contain
 	out := make([]*skeinv1.ContainerSample, 0, len(list))
 	for _, u := range list {
 		out = append(out, &skeinv1.ContainerSample{
-			PodUid: u.ID.Pod, Container: u.ID.Name, Attempt: int32(u.ID.Attempt), AgeNs: time.Since(u.At).Nanoseconds(), //nolint:gosec // small
+			PodUid: u.ID.Pod, Container: u.ID.Name, Attempt: int32(u.ID.Attempt), AgeNs: time.Since(u.At).Nanoseconds(), //nolint:gosec // the restart count is small
 			CpuNs: u.CPU.Nanoseconds(), Periods: u.Periods, Throttled: u.Throttled, ThrottledNs: u.ThrottledTime.Nanoseconds(),
 			WorkingSetBytes: u.MemoryBytes, ChargedBytes: u.ChargedBytes, AnonymousBytes: u.AnonymousBytes,
 			FileBytes: u.FileBytes, UnreclaimedBytes: u.UnreclaimedBytes, Pids: u.PIDs, Processes: u.Processes,
@@ -55,8 +55,8 @@ func (m *Meter) Samples(ctx context.Context, pods ...string) ([]*skeinv1.Contain
 	return out, nil
 }
 
-// Read returns the containers' current usage. CPU usage is averaged over the last one or few
-// seconds.
+// Read returns the containers' current usage. CPU usage is averaged over a short interval,
+// typically one to a few seconds.
 func (m *Meter) Read(ctx context.Context) ([]*skeinv1.ContainerUsage, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -96,8 +96,8 @@ func (m *Meter) sample(ctx context.Context) error {
 	return nil
 }
 
-// rates computes usage from two samples. A container that is missing from the first is counted from
-// its start.
+// rates computes usage from two samples. If a container is missing from the first sample, its usage
+// is counted from the time it started.
 func rates(before, now map[container.ID]container.Usage, took time.Duration) []*skeinv1.ContainerUsage {
 	out := make([]*skeinv1.ContainerUsage, 0, len(now))
 	for id, u := range now {

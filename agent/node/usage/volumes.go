@@ -20,7 +20,7 @@ type VolumeStore interface {
 	Volumes() (deleted map[string]bool, err error)
 	// Use measures a volume. Without quotas, this is slow for a volume with many files.
 	Use(id string, deleted bool) (volume.Usage, error)
-	// Limit makes the file system enforce a size limit, if it supports that.
+	// Limit makes the file system enforce a size limit, if the file system supports limits.
 	Limit(id string, bytes int64) (enforced bool, err error)
 	// ClearReplicaLimits removes the limits of volumes that have become replicas of another node's volume.
 	ClearReplicaLimits() error
@@ -28,8 +28,8 @@ type VolumeStore interface {
 	Disk() (size, free int64, err error)
 }
 
-// Limits on the cost of measuring. The interval between two walks of a volume is at least this
-// multiple of the duration of a walk.
+// Limits on the cost of measuring. Measuring a volume walks its files. The interval between two
+// walks is at least the duration of the last walk multiplied by one of these factors.
 const (
 	walkIntervalFactor   = 5000 // normally: 0.02% of a core
 	urgentIntervalFactor = 100  // if the volume may be filling up, or on a user's request
@@ -63,8 +63,9 @@ type volumeSample struct {
 	diskUsed int64 // usage of the whole disk at that time
 }
 
-// due reports whether a volume of the given size should be measured again. A volume cannot have
-// grown by more than the disk usage has, unless other files were deleted.
+// due reports whether a volume of the given size should be measured again. It measures early if the
+// volume may have crossed one of volumeThresholds. The growth of the whole disk's usage is an upper
+// bound for the volume's growth, unless other files were deleted.
 func (s volumeSample) due(now time.Time, size, diskUsed int64, userRequest bool) bool {
 	age := now.Sub(s.at)
 	if s.at.IsZero() || age >= max(time.Minute, walkIntervalFactor*s.took) {
@@ -84,8 +85,9 @@ func (s volumeSample) due(now time.Time, size, diskUsed int64, userRequest bool)
 	return false
 }
 
-// Read returns the usage of this node's persistent volumes. The leader passes size limits by volume
-// ID, and they are enforced if the file system supports it. sizes is nil for a user's request.
+// Read returns the usage of this node's persistent volumes. sizes holds the size limits by volume
+// ID, which are enforced if the file system supports limits. Only the leader passes sizes; it is
+// nil for a user's request.
 func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error) {
 	store := m.store
 	if store == nil {
@@ -128,7 +130,7 @@ func (m *VolumeMeter) Read(ctx context.Context, sizes map[string]int64) (*skeinv
 				if !deleted {
 					continue
 				}
-				used = s.Usage // being removed; keep listing it, or the leader would forget it
+				used = s.Usage // the volume is being removed; keep listing it, or the leader would forget it
 			}
 			s = volumeSample{Usage: used, at: start, took: time.Since(start), diskUsed: disk - free}
 			samples[id] = s

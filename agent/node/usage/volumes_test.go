@@ -30,7 +30,7 @@ const gi = 1 << 30
 
 func TestVolumeMeterRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &walkCounter{fakeVolumes: &fakeVolumes{}, walkTime: 50 * time.Millisecond} // 10,000 files
+		s := &walkCounter{fakeVolumes: &fakeVolumes{}, walkTime: 50 * time.Millisecond} // the time to walk 10,000 files
 		if _, err := s.Persistent(t.Context(), "p", "c", 0, volume.Persistent{ID: "v", New: true}, ""); err != nil {
 			t.Fatal(err)
 		}
@@ -39,7 +39,7 @@ func TestVolumeMeterRateLimit(t *testing.T) {
 			t.Helper()
 			got, err := m.Read(t.Context(), sizes)
 			if err != nil || len(got.GetVolumes()) != 1 {
-				t.Fatalf("%v, %v", got, err)
+				t.Fatalf("Read = %v, %v; want one volume", got, err)
 			}
 			return got.GetVolumes()[0].GetBytes()
 		}
@@ -50,7 +50,7 @@ func TestVolumeMeterRateLimit(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		if s.walks > 24*60/4 {
-			t.Errorf("an unchanged volume was measured %d times in a day", s.walks)
+			t.Errorf("an unchanged volume was measured %d times in a day, want at most 360", s.walks)
 		}
 		read(size)
 		time.Sleep(time.Minute)
@@ -86,6 +86,6 @@ func TestPartlyRemovedVolumeIsListed(t *testing.T) {
 	m := NewVolumeMeter(halfRemoved{&fakeVolumes{}}, slog.New(slog.DiscardHandler))
 	got, err := m.Read(t.Context(), nil)
 	if err != nil || len(got.GetVolumes()) != 1 || !got.GetVolumes()[0].GetDeleted() {
-		t.Errorf("%v, %v", got, err)
+		t.Errorf("Read = %v, %v; want one deleted volume", got, err)
 	}
 }
