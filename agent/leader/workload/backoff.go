@@ -7,18 +7,19 @@ import (
 )
 
 const (
-	// InitialBackoff is the minimum time between the creation of a Pod that has terminated and the
-	// creation of its replacement. It prevents a hot loop when a node rejects the Pod immediately.
+	// InitialBackoff is the minimum time from the creation of a Pod to the creation of its
+	// replacement, if the Pod terminates. It prevents a hot loop when a node rejects each Pod
+	// immediately.
 	InitialBackoff = 10 * time.Second
 	// MaxBackoff is the upper limit of the backoff.
 	MaxBackoff = 5 * time.Minute
-	// backoffResetAfter is how long a Pod must have existed for its termination to reset the
-	// backoff.
+	// backoffResetAfter is the Pod lifetime that resets the backoff: if a Pod older than this
+	// terminates, the count starts over.
 	backoffResetAfter = 10 * time.Minute
 )
 
-// Backoff counts how often the Pod in one slot (a node or an ordinal) has terminated soon after
-// creation, for example because its node keeps rejecting it. The last Pod is kept during the
+// Backoff counts how often the Pods in one slot (a node or an ordinal) have terminated soon after
+// creation, for example because the node keeps rejecting them. The last Pod is kept during the
 // backoff so that users can inspect it. The count is not persisted across leader changes.
 type Backoff struct {
 	pod   string // UID of the last terminated Pod

@@ -15,8 +15,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Budgets is the part of the disruption controller that tracks changes to replica counts and the
-// workloads that are blocked by a budget. Its methods are called with the cache locked.
+// Budgets is the part of the disruption controller that a Driver uses. It is notified when replica
+// counts change, and it tracks the workloads that are blocked by a disruption budget. Its methods
+// are called with the cache locked.
 type Budgets interface {
 	MarkStale(namespace string)
 	Hold(workload state.Key, text string, requeue func()) (changed bool)
@@ -31,7 +32,8 @@ type DriverConfig struct {
 	// Propose plans the next step of a workload; see [Planner]. It is called with the cache locked
 	// and returns nil if the workload is not known yet.
 	Propose func(obj object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*Proposal, error)
-	// Reclaims enables adopting released Pods whose labels match the selector again.
+	// Reclaims makes the workload adopt a Pod that it released earlier if the Pod's labels match
+	// the selector again.
 	Reclaims bool
 	// Clear drops all per-workload state, and Forget drops the state of one deleted workload. Both
 	// are optional.
@@ -180,7 +182,7 @@ func (d *Driver) Plan(key state.Key, gone map[state.Key]bool, now time.Time) (*P
 	if gone == nil {
 		out := &Proposal{About: controller.AboutObject(obj)}
 		if released, err := out.Release(d.Store, object.KindOf(obj).Selector(obj), d.Cache.ByOwner[row.UID]); err != nil || released {
-			return out, err // the next step handles the remaining Pods
+			return out, err // the next step handles the Pods that were not released
 		}
 		if d.cfg.Reclaims {
 			if reclaimed, err := out.Reclaim(d.Store, obj, object.KindOf(obj).Selector(obj), appsv1.ControllerRevisionHashLabelKey, d.Cache.Unowned); err != nil || reclaimed {

@@ -11,9 +11,10 @@ import (
 // WhyOverQuota is the reason given for deleting the Pods that [OverQuota] returns.
 const WhyOverQuota = "the Pod it was meant to replace is no longer being evicted, and the namespace is over its quota"
 
-// OverQuota returns the pods that were admitted over a full quota only as replacements, and whose
-// predecessors are now staying because a drain was canceled. The Pods in deleting are already being
-// removed. The cache must be locked.
+// OverQuota returns the Pods that must be deleted because a drain was canceled. These Pods were
+// allowed to exceed the namespace's quota because they were replacing evicted Pods, and the evicted
+// Pods are now staying. deleting lists the Pods that are already being removed. The cache must be
+// locked.
 func OverQuota(c *cache.Cache, pods, deleting []*cache.Pod) (out []*cache.Pod) {
 	var gone []string
 	for _, p := range deleting {

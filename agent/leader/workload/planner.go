@@ -1,6 +1,6 @@
 // Package workload contains the logic shared by all controllers that create Pods. A Planner decides
-// what happens when a Pod is deleted, evicted or on a lost node. The subpackages implement how each
-// kind creates and replaces its Pods.
+// what happens when a Pod is deleted, is evicted or is on a lost node. The subpackages implement
+// how each kind creates and replaces its Pods.
 package workload
 
 import (
@@ -19,24 +19,28 @@ const (
 	NodeDrained              // the node is draining, shutting down or failing, but still runs the Pod
 )
 
-// Planner manages the Pods of one workload kind. It decides what happens when one of them is
-// deleted, evicted or on a lost node. All methods except Plan are called with the cache locked and
-// only read from memory.
+// Planner manages the Pods of one workload kind. It decides what happens when a Pod is deleted, is
+// evicted or is on a lost node. All methods except Plan are called with the cache locked and only
+// read from memory.
 type Planner interface {
 	// WorkloadOf returns the workload that owns p. ok is false if the workload was deleted.
 	WorkloadOf(p *cache.Pod) (workload state.Key, ok bool)
 	// Replicas returns the desired number of Pods of a workload.
 	Replicas(workload state.Key) int
-	// Leaves reports whether p must leave its node for the given cause. If so, the Pod is deleted.
-	// On a node that still runs it, it is instead marked as evicted, and Plan replaces it according
-	// to the workload's strategy. Otherwise the Pod stays in the store unchanged, because its data
-	// may exist only on that node or it may be tied to that node.
+	// Leaves reports whether p must leave its node for the given cause.
+	//
+	// If it returns true, the Pod is deleted, unless the node is still running it. In that case the
+	// Pod is marked as evicted, and Plan replaces it according to the workload's strategy.
+	//
+	// If it returns false, the Pod stays in the store unchanged. The Pod may be tied to its node,
+	// or its data may exist only on that node.
 	Leaves(p *cache.Pod, why Cause) bool
 	// Plan proposes the next step of a workload, assuming that the same transaction deletes the
-	// Pods in gone. A Pod that is recreated under the same name is written with the version of the
-	// deleted one. Plan returns nil if the workload was deleted.
+	// Pods in gone. If a Pod is recreated under the same name, its write is conditional on the
+	// version of the deleted Pod. Plan returns nil if the workload was deleted.
 	Plan(workload state.Key, gone map[state.Key]bool, now time.Time) (*Proposal, error)
-	// Images calls each with the images that templates refer to, even if no Pod uses them.
+	// Images calls each with the images that the workloads' Pod templates refer to, even if no Pod
+	// uses those images.
 	Images(each func(names []string))
 }
 

@@ -47,8 +47,8 @@ func (p *Proposal) Put(obj object.Object, expect uint64) error {
 	return nil
 }
 
-// Finish adds a write of the workload itself. row is the version that the proposal is based on. If
-// the workload is unchanged, Finish only adds a check that row is still current.
+// Finish adds a write of the workload itself. row is the stored workload on which the proposal is
+// based. If the workload is unchanged, Finish only adds a check that row is still current.
 func (p *Proposal) Finish(obj object.Object, row *state.Row) error {
 	op, err := object.Put(obj, row.Version)
 	if err != nil {
@@ -64,9 +64,9 @@ func (p *Proposal) Finish(obj object.Object, row *state.Row) error {
 	return nil
 }
 
-// Create adds a new Pod with the scheduler's choice c, if there is one. detail is appended to the
-// workload's Event and describes the Pod's revision. expect is the version of the Pod that it
-// replaces under the same name, or 0.
+// Create adds a write of a new Pod, and records the scheduler's choice c on the Pod if the
+// scheduler made one. expect is 0, or the version of the deleted Pod whose name the new Pod reuses.
+// detail describes the Pod's revision and is appended to the workload's Event.
 func (p *Proposal) Create(pod *corev1.Pod, expect uint64, request scheduling.Pod, c scheduling.Choice, now time.Time, detail string) error {
 	if c.Node != "" || c.Refused != nil {
 		controller.SetScheduled(pod, c, now)
@@ -99,21 +99,22 @@ func (p *Proposal) Stop(store *state.Store, pod *cache.Pod, why string, now time
 	return true, nil
 }
 
-// Hold records what is blocking the eviction of a Pod.
+// Hold records on an evicted Pod what is blocking its eviction.
 func (p *Proposal) Hold(store *state.Store, pod *cache.Pod, block core.EvictionBlock) {
 	if pod.Evicted == "" || pod.Eviction.Held == block {
 		return
 	}
 	op, err := controller.HoldPod(store, pod, block)
 	if err != nil {
-		return // the Pod has changed, which requeues the workload
+		return // the Pod has changed, so the workload will be requeued
 	}
 	p.Ops = append(p.Ops, op)
 	p.AddEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "EvictionHeld", "eviction from %s is blocked: %s", pod.Node, block.Message)
 }
 
-// HeldBy records that the named budgets are blocking a workload and emits an Event the first time.
-// Empty names clears the block. requeue is called when the budgets allow more disruptions.
+// HeldBy records that the named disruption budgets are blocking a workload, and emits an Event when
+// the block is new. If names is empty, HeldBy clears the block. requeue is called when the budgets
+// allow more disruptions.
 func (p *Proposal) HeldBy(b Budgets, workload state.Key, names []string, requeue func()) (text string) {
 	if len(names) == 0 {
 		b.Release(workload)

@@ -17,10 +17,10 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Release orphans the Pods whose labels no longer match the workload's selector, so that they are
-// replaced, and reports whether there were any. Released Pods keep running. An exclusive Pod is not
-// released, because its replacement must not start while it runs. An empty selector releases
-// nothing.
+// Release orphans the Pods whose labels no longer match the workload's selector, and reports
+// whether it orphaned any. Released Pods keep running, and the workload replaces them. An exclusive
+// Pod is not released, because its replacement must not start while it runs. An empty selector
+// releases nothing.
 func (p *Proposal) Release(store *state.Store, selector *metav1.LabelSelector, pods cache.Pods) (released bool, err error) {
 	match, err := metav1.LabelSelectorAsSelector(selector)
 	if err != nil {
@@ -30,7 +30,7 @@ func (p *Proposal) Release(store *state.Store, selector *metav1.LabelSelector, p
 		return false, nil
 	}
 	strays := cache.Pods{}
-	var matched *scheduling.Labels // shared by Pods with equal labels
+	var matched *scheduling.Labels // labels that last matched; Pods with equal labels share the pointer
 	for key, pod := range pods {
 		switch {
 		case matched != nil && pod.Neighbor == matched, !pod.Active(), pod.Exclusive:
@@ -61,10 +61,11 @@ func (p *Proposal) Release(store *state.Store, selector *metav1.LabelSelector, p
 	return released, nil
 }
 
-// Reclaim adopts previously released Pods that match the selector again, and reports whether there
-// were any. A Pod qualifies if its name and the label named mark show that it was created for
-// owner. Any resulting surplus is removed by the normal scale-down.
-func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *metav1.LabelSelector, mark string, unowned cache.Pods) (reclaimed bool, err error) {
+// Reclaim adopts previously released Pods that match the selector again, and reports whether it
+// adopted any. A Pod qualifies only if it was created for owner: its name must start with the
+// owner's name, and it must have the label hashLabel. If the workload then has too many Pods, the
+// normal scale-down removes the surplus.
+func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *metav1.LabelSelector, hashLabel string, unowned cache.Pods) (reclaimed bool, err error) {
 	match, err := metav1.LabelSelectorAsSelector(selector)
 	if err != nil {
 		return false, fmt.Errorf("selector of %s %s/%s: %w", p.About.Kind, p.About.Namespace, p.About.Name, err)
@@ -74,7 +75,7 @@ func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *me
 	}
 	strays := cache.Pods{}
 	for key, pod := range unowned {
-		if wasCreatedFor(pod, owner.GetNamespace(), owner.GetName(), mark) && pod.Active() && match.Matches(labels.Set(pod.Labels)) {
+		if wasCreatedFor(pod, owner.GetNamespace(), owner.GetName(), hashLabel) && pod.Active() && match.Matches(labels.Set(pod.Labels)) {
 			strays[key] = pod
 		}
 	}
@@ -97,18 +98,18 @@ func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *me
 	return reclaimed, nil
 }
 
-func wasCreatedFor(pod *cache.Pod, namespace, name, mark string) bool {
-	return pod.Owner == "" && pod.Key.Namespace == namespace && pod.Labels[mark] != "" && strings.HasPrefix(pod.Key.Name, name+"-")
+func wasCreatedFor(pod *cache.Pod, namespace, name, hashLabel string) bool {
+	return pod.Owner == "" && pod.Key.Namespace == namespace && pod.Labels[hashLabel] != "" && strings.HasPrefix(pod.Key.Name, name+"-")
 }
 
 // Reclaimable yields the workloads that could reclaim pod.
-func Reclaimable(pod *cache.Pod, mark string, workloads iter.Seq[state.Key]) iter.Seq[state.Key] {
+func Reclaimable(pod *cache.Pod, hashLabel string, workloads iter.Seq[state.Key]) iter.Seq[state.Key] {
 	return func(yield func(state.Key) bool) {
-		if pod == nil || pod.Owner != "" || pod.Labels[mark] == "" {
+		if pod == nil || pod.Owner != "" || pod.Labels[hashLabel] == "" {
 			return
 		}
 		for key := range workloads {
-			if wasCreatedFor(pod, key.Namespace, key.Name, mark) && !yield(key) {
+			if wasCreatedFor(pod, key.Namespace, key.Name, hashLabel) && !yield(key) {
 				return
 			}
 		}

@@ -25,8 +25,8 @@ type Revision struct {
 type Revisions struct {
 	All     []*Revision
 	Desired *Revision // matches the current template
-	// Reverted is true if the template was changed back to an earlier one, which renumbered
-	// Desired.
+	// Reverted is true if the template was changed back to that of an earlier Revision. Desired is
+	// then that Revision, with a new number.
 	Reverted bool
 }
 

@@ -7,9 +7,13 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 )
 
-// Surplus picks n Pods to delete. In order of precedence, it prefers Pods that are unscheduled, are
-// not ready, have the lowest deletion cost, have the fewest open connections, are on the node with
-// the most Pods, and are newest.
+// Surplus picks n Pods to delete. It prefers, in order of precedence:
+//   - unscheduled Pods
+//   - Pods that are not ready
+//   - Pods with the lowest deletion cost
+//   - Pods with the fewest open connections
+//   - Pods on the node that has the most Pods
+//   - the newest Pods
 func Surplus(pods []*cache.Pod, n int) []*cache.Pod {
 	if n <= 0 {
 		return nil
@@ -19,7 +23,8 @@ func Surplus(pods []*cache.Pod, n int) []*cache.Pod {
 	if n >= len(order) {
 		return order
 	}
-	// Rank each Pod by how many Pods its node will still have when its turn comes.
+	// A Pod's rank is the number of Pods that its node still has after all Pods earlier in the
+	// order have been deleted.
 	rank := make(map[*cache.Pod]int, len(order))
 	perNode := map[string]int{}
 	for _, p := range slices.Backward(order) {
@@ -37,7 +42,7 @@ func compareForDeletion(a, b *cache.Pod, rankA, rankB int) int {
 		compareBool(a.Ready, b.Ready),
 		cmp.Compare(a.Cost, b.Cost),
 		cmp.Compare(a.Connections.Open, b.Connections.Open),
-		compareBool(!a.Connections.Counted, !b.Connections.Counted), // an uncounted Pod may have more
+		compareBool(!a.Connections.Counted, !b.Connections.Counted), // an unknown count may be higher
 		cmp.Compare(rankB, rankA),
 		b.Created.Compare(a.Created),
 		cmp.Compare(a.Key.Name, b.Key.Name),

@@ -7,7 +7,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 )
 
-// Updates that never become ready must not take more Pods down than a single one does.
+// Several bad updates in a row must not take down more Pods than a single bad update does.
 func TestBadUpdatesDoNotAddUp(t *testing.T) {
 	for kind, put := range map[string]func(w *leadertest.World, image string){
 		"DaemonSet":   func(w *leadertest.World, image string) { w.PutDaemonSet("app", image) },

@@ -44,7 +44,7 @@ func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.
 	return c
 }
 
-// Controller returns the definition used to run c.
+// Controller returns the definition that the leader uses to run this controller.
 func (c *Controller) Controller() *controller.Controller {
 	out := c.Driver.Controller("daemonsets")
 	out.Watches.OnNode = c.nodeChanged
@@ -87,11 +87,11 @@ func (c *Controller) Replicas(key state.Key) int {
 	return 0
 }
 
-// Leaves returns true only if the node was removed. In all other cases a DaemonSet Pod stays on its
-// node.
+// Leaves returns true only if the node was removed. In all other cases a DaemonSet's Pod stays on
+// its node.
 func (c *Controller) Leaves(_ *cache.Pod, why workload.Cause) bool {
 	return why == workload.NodeRemoved
 }
 
-// Images reports nothing, because the images of Pods and Revisions are reported elsewhere.
+// Images lists no images, because the images of Pods and Revisions are reported elsewhere.
 func (c *Controller) Images(func(names []string)) {}

@@ -46,7 +46,8 @@ func TestDaemonSetFollowsNodeLabels(t *testing.T) {
 	})
 }
 
-// A dead node must not block the other nodes, and is updated when it returns.
+// A dead node must not block the update of the other nodes. The dead node is updated when it
+// returns.
 func TestDeadNodeDoesNotBlockUpdate(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
@@ -57,7 +58,7 @@ func TestDeadNodeDoesNotBlockUpdate(t *testing.T) {
 		w.Advance(5 * time.Second)
 		w.WantDaemonPods("logs", "n1 v2 ready, n2 v2 ready, n3 v1")
 		if p := object.KindsByName[object.KindDaemonSet].Progress(leadertest.Decode[appsv1.DaemonSet](w, leadertest.MustGet(w, leadertest.DaemonSetKey("logs"))), nil); !p.Done || !strings.Contains(p.Summary, "n3") {
-			t.Errorf("unexpected progress %+v", p)
+			t.Errorf("progress = %+v, want done, with a summary that mentions n3", p)
 		}
 		w.Restore("n3")
 		w.Advance(5 * time.Second)
@@ -78,7 +79,7 @@ func TestNodeLostAfterUpdateBlocksRollout(t *testing.T) {
 		none := func() []*corev1.Pod { return nil }
 		if h := object.KindsByName[object.KindDaemonSet].Health(leadertest.Decode[appsv1.DaemonSet](w, leadertest.MustGet(w, leadertest.DaemonSetKey("logs"))), none); len(h.Problems) != 1 ||
 			!strings.Contains(h.Problems[0], "node n2 is unreachable after being updated to revision 2") {
-			t.Errorf("unexpected problems %q", h.Problems)
+			t.Errorf("problems = %q, want only that n2 is unreachable after its update", h.Problems)
 		}
 		w.Restore("n2")
 		reportReady(w, "n2")
@@ -87,7 +88,7 @@ func TestNodeLostAfterUpdateBlocksRollout(t *testing.T) {
 	})
 }
 
-// A bad version stops at the first node, which then gets the last healthy version back.
+// A bad version stops at the first node. That node is then rolled back to the last healthy version.
 func TestDaemonSetRollsBackBadVersion(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
@@ -95,10 +96,10 @@ func TestDaemonSetRollsBackBadVersion(t *testing.T) {
 		w.PutDaemonSet("logs", "bad")
 		w.Advance(time.Minute)
 		w.WantDaemonPods("logs", "n1 bad, n2 v1 ready, n3 v1 ready")
-		w.Advance(10 * time.Minute) // it never crashes, so it has to time out
+		w.Advance(10 * time.Minute) // the bad Pod never crashes, so the revision has to time out
 		w.WantDaemonPods("logs", "n1 v1 ready, n2 v1 ready, n3 v1 ready")
 		if p := object.KindsByName[object.KindDaemonSet].Progress(leadertest.Decode[appsv1.DaemonSet](w, leadertest.MustGet(w, leadertest.DaemonSetKey("logs"))), nil); !p.RolledBack || !strings.Contains(p.Failure, "revision 2 was rolled back to revision 1") {
-			t.Errorf("unexpected progress %+v", p)
+			t.Errorf("progress = %+v, want a rollback from revision 2 to revision 1", p)
 		}
 		w.Join("n4")
 		w.Settle()
@@ -165,7 +166,7 @@ func uidsOn(w *leadertest.World, node, app string) string {
 	return strings.Join(out, " ")
 }
 
-// A Pod that does not fit on its node stays pending until there is room.
+// A Pod that does not fit on its node stays pending until the node has enough capacity.
 func TestDaemonSetPodWaitsForCapacity(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("big", 1, "big:v1", func(d *appsv1.Deployment) {
@@ -185,7 +186,7 @@ func TestDaemonSetPodWaitsForCapacity(t *testing.T) {
 	})
 }
 
-// A cordon only keeps out Pods that can run elsewhere.
+// A cordon only keeps out Pods that can run elsewhere, so it does not apply to a DaemonSet's Pods.
 func TestDaemonSetRunsOnCordonedNode(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.EditNode("n2", func(n *corev1.Node) { n.Spec.Unschedulable = true })
@@ -210,7 +211,9 @@ func daemonProgress(w *leadertest.World, name string) kind.Progress {
 	return object.KindsByName[object.KindDaemonSet].Progress(leadertest.Decode[appsv1.DaemonSet](w, leadertest.MustGet(w, leadertest.DaemonSetKey(name))), nil)
 }
 
-// minReadySeconds would delay the replacement of any old-revision Pod, so the test would see it.
+// A DaemonSet without Pods creates all its Pods from the new revision. The test sets
+// minReadySeconds so that a Pod of the old revision, if one were created, would last long enough to
+// be seen.
 func TestDaemonSetFromEmptyUsesNewRevision(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutDaemonSet("logs", "v1")
@@ -267,7 +270,7 @@ func TestDaemonSetKeepsPodOnTaintedNode(t *testing.T) {
 			t.Errorf("progress = %+v, want %q", p, want)
 		}
 		if h := health(); len(h.Problems) != 1 || !strings.Contains(h.Problems[0], "n2 is tainted") {
-			t.Errorf("unexpected health after update: %+v", h)
+			t.Errorf("health after update = %+v, want one problem about the taint on n2", h)
 		}
 		w.PutDaemonSet("logs", "v2", func(d *appsv1.DaemonSet) {
 			d.Spec.Template.Spec.Tolerations = []corev1.Toleration{{Key: "team", Operator: corev1.TolerationOpExists}}
@@ -275,7 +278,7 @@ func TestDaemonSetKeepsPodOnTaintedNode(t *testing.T) {
 		w.Advance(5 * time.Second)
 		w.WantDaemonPods("logs", "n1 v2 ready, n2 v2 ready, n3 v2 ready")
 		if p := daemonProgress(w, "logs"); p.Summary != "3 of 3 available" {
-			t.Errorf("unexpected progress with a toleration: %+v", p)
+			t.Errorf("progress with a toleration = %+v, want 3 of 3 available", p)
 		}
 	})
 }

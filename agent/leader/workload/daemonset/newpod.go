@@ -16,8 +16,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// defaultTolerations are added to every DaemonSet Pod, which must run whatever the condition of its
-// node.
+// defaultTolerations are added to every DaemonSet Pod, because such a Pod must run regardless of
+// its node's condition.
 var defaultTolerations = []corev1.Toleration{
 	{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute},
 	{Key: corev1.TaintNodeUnreachable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoExecute},

@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// trialSettleTime replaces the default settle time while a revision is replacing a healthy one, so
-// that a version that crashes on startup does not get past the first node.
+// trialSettleTime replaces the default settle time while a new revision is replacing a healthy
+// revision, so that a version that crashes on startup does not get past the first node.
 const trialSettleTime = 3 * time.Second
 
 // nodeState is the state of one node from the point of view of one DaemonSet.
@@ -21,8 +21,8 @@ type nodeState struct {
 	eligible      bool          // the DaemonSet should run here
 	keepsPods     bool          // not eligible, but existing Pods may stay
 	newlyEligible bool          // eligible for the new revision only
-	offline       bool          // unreachable or not accepting new Pods
-	lost          bool          // went down without announcing it
+	offline       bool          // the node is unreachable or is not accepting new Pods
+	lost          bool          // the node went down without announcing a shutdown
 	backoff       time.Duration // how long a terminated Pod is kept; at least workload.InitialBackoff
 	pods          []*cache.Pod  // the DaemonSet's Pods, oldest first
 }
@@ -36,11 +36,11 @@ type strategy struct {
 
 	update string // name of the Revision to run
 	number int64  // number of that Revision
-	stable string // last healthy Revision, the fallback while the update is on trial; may be empty
-	// fromEmpty is true if the DaemonSet had no Pods at some point during the update and no Pod of
-	// the stable revision has run since.
+	stable string // last healthy Revision; the fallback while update is on trial; may be empty
+	// fromEmpty is true if the DaemonSet had no Pods at some point during the update, and no Pod of
+	// the stable revision has run since then.
 	fromEmpty bool
-	// downBefore is the set of nodes whose old Pod was already broken when it was replaced.
+	// downBefore is the set of nodes whose old Pod was already broken when the update replaced it.
 	// Failures on these nodes do not count against the new revision.
 	downBefore map[string]bool
 }
@@ -60,7 +60,7 @@ type creation struct {
 type removal struct {
 	pod    *cache.Pod
 	why    string
-	broken bool // was failing by itself and is being replaced by another revision
+	broken bool // the Pod was already failing, and another revision is replacing it
 }
 
 // revisionOf returns the name of p's Revision.
@@ -121,8 +121,9 @@ func (w strategy) current(s *nodeState) *cache.Pod {
 	return out
 }
 
-// available reports whether p has been ready for long enough, and schedules a requeue if it only
-// needs more time. Both times are on the leader's clock: p.Since is when the leader saw the change.
+// available reports whether p has been ready for long enough. If p is ready but needs more time,
+// available schedules a requeue. now and p.Since are both on the leader's clock: p.Since is when
+// the leader saw the Pod's readiness change.
 func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	if p == nil || !p.Active() || !p.Ready {
 		return false
@@ -147,21 +148,23 @@ func (w strategy) isUp(d *step, s *nodeState, now time.Time) bool {
 	return slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return w.available(d, p, now) })
 }
 
-// isOutdated reports whether the node only has Pods of other revisions than the update revision.
+// isOutdated reports whether the node's current Pod belongs to a revision other than the update
+// revision.
 func (w strategy) isOutdated(s *nodeState) bool {
 	p := w.current(s)
 	return p != nil && revisionOf(p) != w.update
 }
 
-// isBroken reports whether the node's Pod is failing by itself, not because the node is lost.
+// isBroken reports whether the node's Pod is failing for a reason other than the loss of the node.
 func (w strategy) isBroken(s *nodeState) bool {
 	p := w.current(s)
 	return p != nil && !p.Ready && (p.Finished() || p.Problem != nil && p.Problem.Reason != core.ReasonNodeLost)
 }
 
-// missing counts the nodes other than except that the update has left without an available Pod. A
-// lost node counts only if it had already received the new revision. A node whose old Pod is broken
-// counts only if except has an available Pod to lose.
+// missing counts the nodes that the update has left without an available Pod. It omits except, the
+// node that the caller is about to update. A lost node counts only if it had already received the
+// new revision. A node whose old Pod is broken counts only if except has an available Pod, because
+// only then would updating except reduce availability.
 func (w strategy) missing(d *step, nodes []*nodeState, except *nodeState, now time.Time) int {
 	n, up := 0, w.isUp(d, except, now)
 	for _, s := range nodes {
@@ -185,8 +188,8 @@ func (w strategy) hasNew(s *nodeState) bool {
 	return slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return revisionOf(p) == w.update && p.Number == w.number })
 }
 
-// maxConcurrent returns how many nodes may be updated at a time. This is one until a Pod of the new
-// revision is available, so that a bad version does not get past the first node.
+// maxConcurrent returns how many nodes may be updated at a time. It returns 1 until a Pod of the
+// new revision is available, so that a bad version does not get past the first node.
 func (w strategy) maxConcurrent(d *step, nodes []*nodeState, limit int, now time.Time) int {
 	if w.stable == "" || slices.ContainsFunc(nodes, func(s *nodeState) bool {
 		return !s.offline && slices.ContainsFunc(s.pods, func(p *cache.Pod) bool { return revisionOf(p) == w.update && w.available(d, p, now) })
@@ -196,10 +199,11 @@ func (w strategy) maxConcurrent(d *step, nodes []*nodeState, limit int, now time
 	return 1
 }
 
-// createMissing creates Pods on nodes that have none. If a revision is on trial and the limit of
-// unavailable nodes is reached, it uses the stable revision instead. That fallback requires that
-// the stable revision still runs somewhere, or that an updated Pod is unavailable and the update
-// did not start from zero Pods.
+// createMissing creates Pods on nodes that have none. It normally uses the update revision. If that
+// revision is on trial and the limit of unavailable nodes is reached, it falls back to the stable
+// revision, provided that one of the following holds:
+//   - The stable revision still runs on some node.
+//   - An updated Pod is unavailable, and the update did not start from zero Pods.
 func (w strategy) createMissing(d *step, nodes []*nodeState, now time.Time) {
 	var occupied []*nodeState
 	for _, s := range nodes {
@@ -241,7 +245,8 @@ func hasPod(nodes []*nodeState, match func(*cache.Pod) bool) bool {
 	})
 }
 
-// makeRoom removes an old Pod whose replacement does not fit next to it, on one node at a time.
+// makeRoom removes an old Pod if its replacement does not fit on the node while the old Pod runs.
+// It does this on one node at a time.
 func (w strategy) makeRoom(d *step, nodes []*nodeState, now time.Time) {
 	for _, s := range nodes {
 		next := w.current(s)

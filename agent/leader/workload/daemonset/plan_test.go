@@ -226,8 +226,8 @@ func TestPlanConverges(t *testing.T) {
 	}
 }
 
-// From any state, an update removes at most maxUnavailable healthy Pods, and none if that many are
-// already missing.
+// From any state, an update removes at most maxUnavailable healthy Pods. It removes none if
+// maxUnavailable Pods are already missing.
 func TestPlanRespectsMaxUnavailable(t *testing.T) {
 	w := strategy{unavailable: 1, update: "v2", number: 2, stable: "v1"}
 	eachState(func(text string) {

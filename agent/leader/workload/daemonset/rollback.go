@@ -17,7 +17,8 @@ import (
 const (
 	// readyTimeout is how long a Pod of a new revision may take to become available.
 	readyTimeout = 10 * time.Minute
-	// trialPeriod is how long a revision is monitored after it became available on all nodes.
+	// trialPeriod is how long a revision is watched for failures after it has become available on
+	// all nodes.
 	trialPeriod = 5 * time.Minute
 	// steadyPeriod is how long a Pod must stay ready before its earlier crashes are ignored.
 	steadyPeriod = 2 * time.Minute
@@ -25,12 +26,12 @@ const (
 	maxCrashes = 2
 )
 
-// chooseRevision selects the revision to run: the one that matches the template or, if that has
-// failed, the last healthy one.
+// chooseRevision selects the revision to run. This is the revision that matches the template or, if
+// that revision has failed, the last healthy revision.
 func (u *update) chooseRevision() error {
 	desired := u.revisions.Desired
 	u.running = desired
-	if u.revisions.Reverted { // give it a fresh trial
+	if u.revisions.Reverted { // the user reverted to this revision, so evaluate it again
 		desired.Status.Failure = nil
 		delete(desired.Annotations, annotationDownBefore)
 		if stable := u.revisions.Stable(); stable != nil {
@@ -79,10 +80,10 @@ func (u *update) chooseRevision() error {
 	return nil
 }
 
-// failingPod returns a Pod that makes the desired revision fail, or nil. Until the revision has
-// been available on all nodes, one failing Pod is enough. During the trial period after that, one
-// is tolerated. Nodes whose previous Pod was also broken are ignored, since the node may be at
-// fault.
+// failingPod returns a Pod that causes the desired revision to fail, or nil. Until the revision has
+// been available on all nodes, one failing Pod fails the revision. During the trial period that
+// follows, one failing Pod is tolerated. Nodes whose previous Pod was also broken are ignored,
+// because the node may be the cause.
 func (u *update) failingPod() (found *cache.Pod, timedOut bool) {
 	desired := u.revisions.Desired
 	if u.set.Spec.UpdateStrategy.Type == "OnDelete" {
@@ -120,8 +121,9 @@ func (u *update) failingPod() (found *cache.Pod, timedOut bool) {
 	return found, timedOut
 }
 
-// healthyFor returns how long the desired revision has been healthy, according to this leader's
-// observation or the stored timestamp, whichever is longer.
+// healthyFor returns how long the desired revision has been healthy. It returns the longer of two
+// durations: the time since this leader first saw the revision healthy, and the time since the
+// stored timestamp.
 func (u *update) healthyFor() time.Duration {
 	desired := u.revisions.Desired
 	since, known := u.healthySince[string(desired.UID)]

@@ -68,8 +68,8 @@ func (u *update) count(s *appsv1.DaemonSetStatus, counts map[string]object.Revis
 	case !node.offline:
 		s.DesiredNumberScheduled++
 		s.CurrentNumberScheduled += has(func(*cache.Pod) bool { return true })
-		// With maxSurge the old Pod makes the node available, so the node only counts as updated
-		// once that Pod is gone.
+		// With maxSurge, the old Pod keeps the node available. The node therefore counts as updated
+		// only once the old Pod is gone.
 		if !slices.ContainsFunc(node.pods, func(p *cache.Pod) bool { return !p.Finished() && !updated(p) }) {
 			s.UpdatedNumberScheduled += has(updated)
 		}

@@ -22,9 +22,9 @@ import (
 // annotationDownBefore on a Revision lists the nodes whose previous Pod was already broken.
 const annotationDownBefore = "skein.dev/down-before"
 
-// annotationFromEmpty persists [strategy.fromEmpty] on a Revision. It cannot be derived from the
-// Pods: an unavailable Pod next to an empty node may be the very first Pod, or may have outlived
-// the last healthy one.
+// annotationFromEmpty persists [strategy.fromEmpty] on a Revision. The value cannot be derived from
+// the Pods. If one node has an unavailable Pod and another node has none, the unavailable Pod may
+// be the DaemonSet's very first Pod, or the last healthy Pod may have just been deleted.
 const annotationFromEmpty = "skein.dev/from-empty"
 
 // update holds the state for building one proposal. The cache is locked throughout.
@@ -81,7 +81,8 @@ func (u *update) write() error {
 	return nil
 }
 
-// loadNodes lists the relevant nodes with the Pods that are on them or pending for them.
+// loadNodes lists the nodes that are eligible or have Pods of the DaemonSet. A node's Pods include
+// the pending Pods that are pinned to it.
 func (u *update) loadNodes() error {
 	pods, err := u.podsByNode()
 	if err != nil {
@@ -208,9 +209,10 @@ func (u *update) removePods() error {
 	return nil
 }
 
-// nodeAtFault reports whether a broken Pod is more likely explained by its node than by its revision.
-// Only then may the update ignore a failure on that node. Otherwise each bad revision would excuse
-// the node that the previous one broke, and go on to break another.
+// nodeAtFault reports whether a broken Pod is more likely explained by its node than by its
+// revision. Only then may the update ignore a failure on that node. Without this check, each bad
+// revision would ignore its failure on the node that the previous bad revision broke, and would go
+// on to break another node.
 func (u *update) nodeAtFault(p *cache.Pod) bool {
 	rev := u.revisions.Named(revisionOf(p))
 	switch {
@@ -219,7 +221,7 @@ func (u *update) nodeAtFault(p *cache.Pod) bool {
 	case rev.Status.Healthy != nil, isDownBefore(rev.Revision, p.Node):
 		return true
 	case slices.ContainsFunc(u.revisions.All, func(r *workload.Revision) bool { return r.Status.Healthy != nil }):
-		return false // another revision has run on every node
+		return false // another revision has been healthy on every node
 	}
 	return hasPod(u.nodes, func(other *cache.Pod) bool { return other.Ready && revisionOf(other) == rev.Name })
 }
@@ -253,7 +255,7 @@ func (u *update) createPods() error {
 		u.Cache.SetLimits(p)
 		request := placement.Pod{Key: p.Namespace + "/" + p.Name, Owner: u.row.UID, Shape: cache.ShapeFor(p), Labels: &placement.Labels{Namespace: u.set.Namespace, Set: p.Labels}}
 		request.Shape.Pin = c.node
-		if len(request.Shape.Claims) == 0 { // otherwise the scheduler binds it together with its claims
+		if len(request.Shape.Claims) == 0 { // otherwise the scheduler binds the Pod together with its claims
 			choice := placement.Choose(u.Cache.View, []placement.Pod{request})[0]
 			controller.SetScheduled(p, choice, u.now)
 			if request.Node = choice.Node; request.Node != "" {

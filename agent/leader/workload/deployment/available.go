@@ -8,8 +8,9 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// firstSettleTime replaces the default settle time for the first Pods of a revision that replaces a
-// healthy one. No old Pod is removed until the new ones have stayed up this long.
+// firstSettleTime replaces the default settle time for the first Pods of a new revision that is
+// replacing a healthy revision. No old Pod is removed until the new Pods have stayed ready this
+// long.
 const firstSettleTime = 3 * time.Second
 
 // available reports whether p has been ready for long enough. If not, it also returns the remaining

@@ -7,8 +7,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload"
 )
 
-// paused regroups the Pods for a paused Deployment, which keeps all Pods of any revision except the
-// evicted ones.
+// paused regroups the Pods for a paused Deployment. A paused Deployment keeps all its Pods,
+// whatever their revision, unless they are evicted.
 func (c podSets) paused() podSets {
 	leaving := func(p *cache.Pod) bool { return p.Evicted != "" }
 	kept := slices.DeleteFunc(slices.Clone(c.old), leaving)
@@ -21,9 +21,10 @@ func (c podSets) paused() podSets {
 	return c
 }
 
-// planCanary keeps some Pods of the current revision next to those of the base revision: the canary
-// size or, if the rollout is paused, as many as exist. If the strategy allows surge, a Pod is only
-// removed once its replacement is available.
+// planCanary runs Pods of the current revision alongside Pods of the base revision. The current
+// revision gets as many Pods as the canary size or, if the rollout is paused, keeps the Pods that
+// it already has. If the strategy allows surge, a Pod is only removed once its replacement is
+// available.
 func (w strategy) planCanary(d *step, current, base, old podCounts) {
 	share := min(w.canary, w.replicas)
 	if w.paused {
@@ -54,5 +55,5 @@ func (w strategy) planCanary(d *step, current, base, old podCounts) {
 	if len(outgoing) == 0 && len(base.active) > rest {
 		outgoing = base.active
 	}
-	w.freeHostPort(d, current, outgoing, current.available+base.available+old.available)
+	w.unblockNewPod(d, current, outgoing, current.available+base.available+old.available)
 }

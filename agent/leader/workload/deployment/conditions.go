@@ -15,21 +15,21 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// conditions sets the Deployment's conditions, each with the most important problem. It returns
-// whether the rollout made progress, and the delay after which the conditions change through time
-// alone (0 for never).
+// conditions sets the Deployment's conditions. Each condition's message names the most important
+// problem. progressed is true if the rollout made progress. requeueAfter is the delay after which
+// the conditions will change even if nothing else happens, or 0 if they will not.
 func (e *rollout) conditions(s *appsv1.DeploymentStatus) (progressed bool, requeueAfter time.Duration) {
 	available := appsv1.DeploymentCondition{
 		Type: appsv1.DeploymentAvailable, Status: corev1.ConditionTrue, Reason: reasonAvailable,
 		Message: "minimum number of replicas is available",
 	}
 	minAvailable := max(0, e.strategy.replicas-e.strategy.unavailable)
-	if e.strategy.recreate { // Recreate may stop all replicas, but is only available with all of them
+	if e.strategy.recreate { // Recreate may stop all replicas, but Available still requires all of them
 		minAvailable = e.strategy.replicas
 	}
 	if int(s.AvailableReplicas) < minAvailable {
 		available.Status, available.Reason = corev1.ConditionFalse, reasonUnavailable
-		available.Message = fmt.Sprintf("at least %d required: %s", minAvailable, e.progressText(s))
+		available.Message = fmt.Sprintf("fewer replicas are available than the minimum of %d: %s", minAvailable, e.progressText(s))
 	}
 	e.setCondition(s, available, false)
 	c, progressed, requeueAfter := e.progress(s)
@@ -64,7 +64,7 @@ func (e *rollout) progress(s *appsv1.DeploymentStatus) (c appsv1.DeploymentCondi
 			s.AvailableReplicas, e.strategy.replicas, describeFailure(e.healthOf(e.current).failure), e.noRollbackText()), false, 0
 	}
 	progressed = e.hasProgressed(s)
-	if !e.isProgressing() { // it has been healthy, so missing Pods are not a rollout failure
+	if !e.isProgressing() { // the revision has been healthy, so missing Pods do not fail the rollout
 		return newCondition(corev1.ConditionTrue, ReasonProgress, "%s", e.progressText(s)), progressed, 0
 	}
 	left := e.progressDeadline()
@@ -77,7 +77,7 @@ func (e *rollout) progress(s *appsv1.DeploymentStatus) (c appsv1.DeploymentCondi
 	switch {
 	case progressed:
 	case existing.Reason == object.ReasonProgressDeadline:
-		left = 0 // stays exceeded until there is progress
+		left = 0 // the deadline stays exceeded until there is progress
 	default:
 		left -= idle
 	}
@@ -87,9 +87,10 @@ func (e *rollout) progress(s *appsv1.DeploymentStatus) (c appsv1.DeploymentCondi
 	return newCondition(corev1.ConditionTrue, ReasonProgress, "%s", e.progressText(s)), progressed, left + time.Second
 }
 
-// blockedBy returns the reason why a rollout is stalled through no fault of its revision: the old
-// Pods cannot be removed yet, or another old Pod would not fit anywhere either. It returns "" if a
-// scheduled Pod is not ready.
+// blockedBy returns the reason why a rollout is stalled if the new revision is not the cause. That
+// is the case if the old Pods cannot be removed yet, or if an additional Pod of the previous
+// revision would not fit on any node either. It returns "" if a scheduled Pod of the new revision
+// is not ready.
 func (e *rollout) blockedBy() string {
 	var waiting *cache.Pod
 	for _, p := range e.pods.current {
@@ -130,7 +131,8 @@ func (e *rollout) canaryReady(s *appsv1.DeploymentStatus) bool {
 		e.countsOf(e.current.uid).AvailableReplicas == s.UpdatedReplicas
 }
 
-// stage is the high-water mark of a rollout's progress. Pods that flap do not advance it.
+// stage is the high-water mark of a rollout's progress. Pods that alternate between ready and
+// unready do not advance it.
 type stage struct {
 	revision                  string    // UID of the Revision
 	created, ready, available int32     // Pods of that Revision
@@ -181,9 +183,10 @@ func (e *rollout) hasProgressed(s *appsv1.DeploymentStatus) bool {
 	return now.beyond(before)
 }
 
-// sinceProgress returns the time since the rollout last made progress. For the time before this
-// term it uses the condition's timestamp, which is from another leader's clock. known is false if
-// that is in the future, or so old that the cluster must have been without a leader.
+// sinceProgress returns the time since the rollout last made progress. If this leader has not
+// tracked the rollout yet, sinceProgress uses the timestamp of the Progressing condition, which may
+// come from another leader's clock. known is false if that timestamp is in the future, or is so old
+// that the cluster must have been without a leader.
 func (e *rollout) sinceProgress() (d time.Duration, known bool) {
 	if s, seen := e.stages[e.row.UID]; seen {
 		return time.Since(s.at), true
@@ -213,8 +216,8 @@ func (e *rollout) deadlineExceeded() bool {
 	return !e.hasProgressed(&s) && !e.isComplete(&s) && (e.strategy.canary == 0 || !e.canaryReady(&s))
 }
 
-// markHealthy marks the current revision as healthy once it is fully rolled out, which makes it a
-// valid rollback target.
+// markHealthy marks the current revision as healthy once it is fully rolled out. A healthy revision
+// is a valid rollback target.
 func (e *rollout) markHealthy(s *appsv1.DeploymentStatus) {
 	if e.current == nil || e.strategy.replicas == 0 || e.strategy.canary > 0 || e.failure != nil || e.rollback.By == object.ByRollback || !e.isComplete(s) {
 		return
@@ -257,7 +260,8 @@ func (e *rollout) noRollbackText() string {
 	return "not rolled back because " + cmp.Or(e.rollbackForbidden(), "no earlier revision was healthy")
 }
 
-// progressText returns the number of available Pods and the main reason why the rest are not.
+// progressText returns a message with the number of available Pods and the main reason why the
+// other Pods are unavailable.
 func (e *rollout) progressText(s *appsv1.DeploymentStatus) string {
 	text := fmt.Sprintf("%d of %d available", s.AvailableReplicas, e.strategy.replicas)
 	if why := e.quotaReason(); why != "" {
@@ -271,8 +275,8 @@ func (e *rollout) progressText(s *appsv1.DeploymentStatus) string {
 	return text
 }
 
-// worst returns the Pod that is blocking the rollout. Pods that are only waiting for an old Pod to
-// exit come last.
+// worst returns the Pod that is blocking the rollout. A Pod that is only waiting for an old Pod to
+// exit is returned only if no other Pod has a problem.
 func (e *rollout) worst(pods []*cache.Pod) *cache.Pod {
 	if e.pods.conflictingPod != nil || e.pods.holdsQuota != nil {
 		placed := slices.DeleteFunc(slices.Clone(pods), func(p *cache.Pod) bool { return p.Node == "" })

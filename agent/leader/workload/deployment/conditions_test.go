@@ -70,17 +70,18 @@ func TestNodeProblemsDoNotFailHealthyRevision(t *testing.T) {
 					t.Errorf("got %d Pods of the old version, want 0", got)
 				}
 				if s := revisionOf(w, "web:v2").Status; s.Healthy == nil || s.Failure != nil {
-					t.Errorf("unexpected revision status %+v", s)
+					t.Errorf("revision status = %+v, want healthy and no failure", s)
 				}
 				if c := w.Progressing("web"); c.Status != corev1.ConditionTrue {
-					t.Errorf("unexpected progress %s: %s", c.Reason, c.Message)
+					t.Errorf("progress = %s (%s), want the status True", c.Reason, c.Message)
 				}
 			})
 		})
 	}
 }
 
-// The drain starts when all Pods exist but minReadySeconds has not passed yet.
+// A drain that starts in the middle of a rollout must not fail the revision. The drain starts when
+// all new Pods exist but minReadySeconds has not passed yet.
 func TestDrainDoesNotFailRollout(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
@@ -104,10 +105,10 @@ func TestDrainDoesNotFailRollout(t *testing.T) {
 				w.Drain("n2", time.Hour, false)
 				w.Sleep(10 * time.Minute)
 				if got := podsByImage(w); got["web:v1"] > 0 || got["web:v2"] < 2 {
-					t.Errorf("unexpected Pods %v", got)
+					t.Errorf("Pods by image = %v, want no web:v1 and at least 2 of web:v2", got)
 				}
 				if s := revisionOf(w, "web:v2").Status; s.Healthy == nil || s.Failure != nil {
-					t.Errorf("unexpected revision status %+v", s)
+					t.Errorf("revision status = %+v, want healthy and no failure", s)
 				}
 			})
 		})
@@ -179,7 +180,8 @@ func TestBlockedRolloutResumes(t *testing.T) {
 	})
 }
 
-// The leader's wall clock may jump during a rollout, and a new leader's clock may differ.
+// The progress deadline must not depend on the wall clock. The leader's wall clock may jump during
+// a rollout, and a new leader's clock may differ.
 func TestProgressDeadlineIgnoresWallClock(t *testing.T) {
 	t.Parallel()
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {

@@ -16,11 +16,11 @@ import (
 )
 
 // A Revision keeps copies of the ConfigMaps and Secrets that its template refers to, and its Pods
-// read those copies. Changing one therefore creates a new revision, which is rolled out and rolled
-// back like any other.
+// read those copies. Changing a ConfigMap or Secret therefore creates a new revision, which is
+// rolled out and rolled back like any other revision.
 
-// maxCopies limits the total size in bytes of a Revision's copies, which are written in the same
-// transaction as the Revision.
+// maxCopies limits the total size in bytes of a Revision's copies, because the copies are written
+// in the same transaction as the Revision.
 const maxCopies = 5 << 19
 
 // configIndex tracks which Deployments refer to each ConfigMap and Secret, and which Revision owns
@@ -94,8 +94,8 @@ func (d *Controller) orphanCopies(uid string) {
 	}
 }
 
-// setReferences records the objects that Deployment d refers to, so that it is requeued when they
-// change. Every change to d triggers a sync, so the index is never stale.
+// setReferences records the objects that Deployment d refers to, so that d is requeued when one of
+// them changes. Every change to d triggers a sync, so the index is never stale.
 func (c *configIndex) setReferences(d state.Key, keys []state.Key) {
 	if slices.Equal(c.reads[d], keys) {
 		return
@@ -157,7 +157,8 @@ func (e *rollout) computeHash() {
 	case same != nil && len(e.missing) > 0 && rollbackOf(e.d).Wanted != desired.Hash:
 		e.hash = same.hash // keep running with the existing copies
 	case same != nil && same.hash == same.template:
-		// The revision predates config copies, so it adopts the current ConfigMaps and Secrets.
+		// The revision was created before Revisions had config copies, so it gets copies of the
+		// current ConfigMaps and Secrets.
 		e.hash, e.adopts = same.hash, same
 	default:
 		e.hash = desired.Hash
@@ -201,7 +202,7 @@ func (e *rollout) copyConfig(rev *object.Revision) error {
 		key := state.Key{Kind: c.Kind, Namespace: rev.Namespace, Name: c.Name}
 		c.Copy = e.copyName(key, rev.Name)
 		row, ok := e.Store.Get(key)
-		if !ok { // optional, and stays missing for this revision
+		if !ok { // the object is optional, and stays missing for this revision
 			e.out.Ops = append(e.out.Ops, object.Check(key, 0))
 			continue
 		}
@@ -227,7 +228,8 @@ func (e *rollout) copyConfig(rev *object.Revision) error {
 	return nil
 }
 
-// adoptConfig gives a Revision that predates config copies the current ConfigMaps and Secrets.
+// adoptConfig adds copies of the current ConfigMaps and Secrets to a Revision that was created
+// before Revisions had copies.
 func (e *rollout) adoptConfig(rev *object.Revision) error {
 	e.changed = true
 	err := e.copyConfig(rev)

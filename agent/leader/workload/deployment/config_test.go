@@ -51,8 +51,8 @@ func withConfig(d *appsv1.Deployment) {
 	}
 }
 
-// configSeen summarizes the config that the Pods read. "fast/secret1 2" means two Pods with that
-// mode and password.
+// configSeen summarizes the config that the Pods read. For example, "fast/secret1 2" means that two
+// Pods read the mode "fast" and the password "secret1".
 func configSeen(w *leadertest.World) string {
 	w.T.Helper()
 	got := map[string]int{}

@@ -142,8 +142,8 @@ func BenchmarkStep(b *testing.B) {
 	}
 }
 
-// While many Pods start, the ready count is written periodically instead of once per Pod. It is
-// written immediately when the last Pod is ready.
+// While many Pods start, the ready count is written periodically instead of once per Pod. The count
+// is written immediately when the last Pod becomes ready.
 func TestReadyCountWritesAreThrottled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -11,15 +11,16 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// clockSkew allows for clock differences between leaders. A Pod created up to this long before an
-// eviction still counts as the replacement.
+// clockSkew allows for clock differences between leaders. A Pod that was created up to this long
+// before an eviction still counts as the evicted Pod's replacement.
 const clockSkew = time.Minute
 
 // startsFirst reports whether a replacement is started before the old Pod is stopped.
 func (w strategy) startsFirst() bool { return !w.recreate && !w.exclusive && w.surge > 0 }
 
-// applyEvictions cancels premature removals. An evicted Pod is kept until its replacement is
-// available, or if no node could run a replacement. Pods that a budget needs are also kept.
+// applyEvictions cancels premature removals. It keeps an evicted Pod until the Pod's replacement is
+// available, and for as long as no node could run a replacement. It also keeps the Pods that a
+// disruption budget protects.
 func (e *rollout) applyEvictions() {
 	replaced := map[*cache.Pod]bool{}
 	var leaving []*cache.Pod
@@ -41,7 +42,7 @@ func (e *rollout) applyEvictions() {
 	}
 }
 
-// replaceEvicted removes as many evicted Pods as have available replacements.
+// replaceEvicted removes one evicted Pod for each replacement that is available.
 func (e *rollout) replaceEvicted(leaving []*cache.Pod) {
 	gone := map[*cache.Pod]bool{}
 	kept := e.step.remove[:0]
@@ -59,7 +60,7 @@ func (e *rollout) replaceEvicted(leaving []*cache.Pod) {
 		}
 	}
 	now := time.Now()
-	serving, available := 0, 0 // excluding replacements that are not available yet
+	serving, available := 0, 0 // serving excludes replacements that are not available yet
 	for _, list := range [][]*cache.Pod{e.pods.current, e.pods.base, e.pods.old} {
 		for _, p := range list {
 			if !p.Active() || gone[p] {
@@ -85,8 +86,9 @@ func (e *rollout) stopsAllAtOnce(p *cache.Pod) bool {
 	return (e.strategy.recreate || e.strategy.exclusive) && e.pods.isOutdated(p)
 }
 
-// keepUnplaceable keeps evicted Pods that must stop before they are recreated, if no node could run
-// their replacements. Of Pods that must stop together, it keeps either all or none.
+// keepUnplaceable cancels the removal of an evicted Pod if no node could run its replacement. It
+// applies to strategies that stop a Pod before they create its replacement. If the strategy stops
+// several Pods together, keepUnplaceable keeps either all of them or none.
 func (e *rollout) keepUnplaceable() {
 	var requests []scheduling.Pod
 	var gone []string // Pods that exit before their replacements start
@@ -141,19 +143,19 @@ func (e *rollout) shape() *scheduling.Shape {
 // shapeOf returns the scheduling requirements of a new Pod of rev.
 func (e *rollout) shapeOf(rev *revision) *scheduling.Shape {
 	if _, limited := e.Cache.Limits(rev.key.Namespace); limited {
-		if obj, err := e.read(rev); err == nil { // otherwise it has changed and will be requeued
+		if obj, err := e.read(rev); err == nil { // on error, the Revision has changed and the Deployment will be requeued
 			return e.Cache.ShapeNew(rev.key.Namespace, &obj.Spec.Template.Spec)
 		}
 	}
 	return rev.shape
 }
 
-// capacityPollInterval is how often a Pod that fits on no other node is checked again.
+// capacityPollInterval is how often the controller checks again whether a Pod fits on another node.
 const capacityPollInterval = 2 * time.Second
 
 // applyBudgets cancels removals that would violate a disruption budget. Budgets do not protect Pods
 // in excess of the replica count. They also do not block a strategy that stops all Pods at once,
-// because the user chose it explicitly.
+// because the user chose that strategy explicitly.
 func (e *rollout) applyBudgets(allowance *disruption.Allowance, replaced map[*cache.Pod]bool) {
 	ready := 0
 	for _, list := range [][]*cache.Pod{e.pods.current, e.pods.base, e.pods.old} {

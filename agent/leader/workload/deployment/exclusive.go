@@ -5,8 +5,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// planExclusive creates the single Pod only when no other Pod exists, not even a terminating one. A
-// Pod may still be running until its node reports that it has exited.
+// planExclusive creates the Deployment's single Pod only when no other Pod exists, not even a
+// terminating one. A terminating Pod may still be running until its node reports that it has
+// exited.
 func (w strategy) planExclusive(d *step, current, old podCounts, present int) {
 	d.removeAll(old.active, w.removalReason())
 	d.removeAll(workload.Surplus(current.active, len(current.active)-w.replicas), "the workload was scaled down")

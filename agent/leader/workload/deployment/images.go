@@ -14,8 +14,8 @@ import (
 
 // A Revision records the image digests that its first Pod ran, just as it keeps copies of its
 // ConfigMaps. If a tag moves, all Pods of the Revision still run the same image, and a rollback
-// restores the image that ran before. Pinning does not change the Revision's name or replace any
-// Pod.
+// restores the image that ran before. Recording the digests does not change the Revision's name or
+// replace any Pod.
 
 // maxPinReads is the maximum number of a Revision's Pods that one sync reads to find its digests.
 const maxPinReads = 3
@@ -50,7 +50,7 @@ func (d *Controller) pinImages(key state.Key) ([]*logv1.Op, error) {
 		for _, p := range u.pods {
 			pod, err := controller.ReadPod(d.Store, p)
 			if err != nil || !object.Pin(rev, pod) {
-				continue // it has changed and will be requeued, or not all containers have started
+				continue // the Pod has changed, or not all of its containers have started
 			}
 			op, err := object.Put(rev, u.row.Version)
 			if err != nil {

@@ -23,7 +23,8 @@ func reportDigest(w *leadertest.World, digest string) {
 	w.Settle()
 }
 
-// If a tag moves, all Pods of a revision still run the same image, and a rollback restores it.
+// If a tag moves, all Pods of a revision still run the same image, and a rollback restores that
+// image.
 func TestRevisionPinsImageDigests(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		digest1, digest2 := "sha256:"+strings.Repeat("1", 64), "sha256:"+strings.Repeat("2", 64)

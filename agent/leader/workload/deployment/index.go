@@ -55,7 +55,7 @@ func (d *Controller) putRevision(key state.Key, row *state.Row) error {
 	if err != nil {
 		return err
 	}
-	d.ageRevision(r)
+	d.setHealthyAt(r)
 	d.uids[r.key], d.revisions[r.uid] = r.uid, r
 	siblings := d.byParent[r.deployment]
 	if siblings == nil {
@@ -71,7 +71,7 @@ func (d *Controller) putRevision(key state.Key, row *state.Row) error {
 	return nil
 }
 
-func (d *Controller) ageRevision(r *revision) {
+func (d *Controller) setHealthyAt(r *revision) {
 	if r.status.Healthy == nil {
 		return
 	}

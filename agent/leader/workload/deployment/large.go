@@ -7,13 +7,15 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 )
 
-// A step can write the template seven times. For a template that does not fit into a transaction
-// that often, the step is split so that each part writes it three times.
+// isLarge reports whether the template is too large for a normal step. One step can write the
+// template up to seven times. If seven copies do not fit into a transaction, the step is split into
+// parts that each write the template at most three times.
 
 func (e *rollout) isLarge() bool { return controller.SpareBytes(e.largestObject()) == 0 }
 
-// splitLargeStep limits a step to either changes to Revisions or one kind of change to Pods.
-// Removals come first, because new Pods may be waiting for the capacity they free.
+// splitLargeStep limits the step of a large Deployment so that it either changes Revisions or makes
+// one kind of change to Pods. Removals come first, because new Pods may be waiting for the capacity
+// that the removals free.
 func (e *rollout) splitLargeStep() {
 	if !e.isLarge() {
 		return
@@ -37,8 +39,8 @@ func (e *rollout) healthChanges(rev *revision) bool {
 	return e.healthOf(rev) != revisionHealth{rev.status.Healthy, rev.status.Failure, rev.status.Failed}
 }
 
-// deferCounts reports whether a Revision in which only the Pod counts change must wait for a later
-// step, and schedules that step.
+// deferCounts reports whether a Revision update that only changes the Pod counts must wait for a
+// later step. If so, it schedules that step.
 func (e *rollout) deferCounts() bool {
 	if !e.isLarge() || controller.Bytes(e.out.Ops) == 0 && len(e.health) == 0 && !e.changed {
 		return false

@@ -31,7 +31,7 @@ func TestLargeTemplateIsRolledOut(t *testing.T) {
 					wantImages(w, "after a rollback", map[string]int{"web:v2": 1})
 				}
 				if before, after := revisionOf(w, "web:v1").Status, revisionOf(w, "web:v2").Status; before.Replicas != 0 || after.ReadyReplicas != 1 {
-					t.Errorf("%s: unexpected Revision statuses %+v and %+v", strategy, before, after)
+					t.Errorf("%s: old Revision status %+v, new Revision status %+v; want 0 old replicas and 1 ready new replica", strategy, before, after)
 				}
 			})
 		})

@@ -7,9 +7,10 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload"
 )
 
-// A trial is the phase of a rollout in which no Pod of the current revision is available yet. The
-// last healthy ("proven") revision serves all traffic and keeps the minimum number of available
-// Pods. Pods that are lost or added by scaling in this phase are created from the proven revision.
+// A trial is the phase of a rollout in which no Pod of the current revision is available yet.
+// During the trial, the last healthy revision, called the proven revision, serves all traffic and
+// keeps the minimum number of available Pods. If a Pod is lost or the Deployment is scaled up, the
+// missing Pods are created from the proven revision.
 type trial struct {
 	minAvailable int          // minimum number of serving Pods
 	keep         []*cache.Pod // Pods of the proven revision, including starting ones
@@ -26,7 +27,7 @@ func (w strategy) trialOf(proven string, current, old podCounts) trial {
 	}
 	others := old.failed
 	if slices.ContainsFunc(current.active, func(p *cache.Pod) bool { return p.Shape != nil && (len(p.Shape.Ports) > 0 || p.Shape.Rules.Excludes()) }) {
-		others++ // one may have been removed to free a host port or to satisfy anti-affinity
+		others++ // an old Pod may have been removed to free a host port or to satisfy anti-affinity
 	}
 	for _, p := range old.active {
 		switch {

@@ -14,9 +14,10 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A Pod stops counting against quota as soon as it is told to stop. New Pods of its Deployment take
-// the freed quota in the same transaction. Otherwise other Pods waiting for quota would take it
-// first, and the Deployment would have fewer Pods after the rollout than before.
+// A Pod stops counting against the quota as soon as its deletion is requested. New Pods of the same
+// Deployment take the freed quota in the same transaction. Otherwise, other Pods that are waiting
+// for quota would take it first, and the Deployment would have fewer Pods after the rollout than
+// before.
 
 // freesQuota returns the keys of the Pods that free quota in this step.
 func (e *rollout) freesQuota() (keys []string) {
@@ -28,8 +29,8 @@ func (e *rollout) freesQuota() (keys []string) {
 	return keys
 }
 
-// keepQuota brings the next step's Pod creations forward into this step if the removed Pods free
-// part of a full quota.
+// keepQuota moves the Pod creations of the next step into this step if this step removes Pods that
+// count against a full quota. The new Pods can then take the freed quota.
 func (e *rollout) keepQuota() {
 	if !slices.ContainsFunc(e.step.remove, func(r removal) bool { return e.fillsQuota(r.pod) }) ||
 		slices.ContainsFunc(e.pods.old, func(p *cache.Pod) bool { return p.Evicted != "" }) { // replacements of evicted Pods need no quota
@@ -55,7 +56,7 @@ func (e *rollout) keepQuota() {
 	}
 }
 
-// fillsQuota reports whether p counts against a quota that has no room for another such Pod.
+// fillsQuota reports whether p counts against a quota that would reject one more Pod like p.
 func (e *rollout) fillsQuota(p *cache.Pod) bool {
 	return p.Node != "" && p.Active() && e.lacksQuota(p)
 }
@@ -67,25 +68,27 @@ func (e *rollout) lacksQuota(p *cache.Pod) bool {
 	return overQuota(scheduling.Choice{Refused: e.Cache.View.Forbids(&probe)})
 }
 
-// yieldsToQuota reports whether a full quota allows stopping one Pod in excess of maxUnavailable.
-// It does not if maxUnavailable is explicitly 0, or if there is only one replica.
+// yieldsToQuota reports whether the rollout may stop one Pod more than maxUnavailable allows when
+// the quota is full. It returns false if maxUnavailable is explicitly 0, or if there is only one
+// replica.
 func (w strategy) yieldsToQuota() bool { return w.roundedDown && w.replicas > 1 }
 
-// holdsQuota returns an old Pod that may be stopped first because a new Pod is waiting for its
-// quota and can take it in the same step.
+// holdsQuota returns an old Pod that may be stopped before its replacement starts, or nil. An old
+// Pod qualifies if a new Pod is waiting for the old Pod's share of the quota and can take that
+// share in the same step.
 func (e *rollout) holdsQuota() (found *cache.Pod) {
 	if !e.strategy.yieldsToQuota() || len(e.pods.old) == 0 {
 		return nil
 	}
 	newPods := slices.Concat(e.pods.current, e.pods.base)
-	i := slices.IndexFunc(newPods, (*cache.Pod).Waiting) // the others are identical
+	i := slices.IndexFunc(newPods, (*cache.Pod).Waiting) // one is enough: the new Pods are identical
 	if i < 0 || len(newPods[i].Shape.Claims) > 0 || !e.lacksQuota(newPods[i]) {
 		return nil
 	}
 	view, request := e.Cache.View, newPods[i].Placed()
 	alongside := request
 	if alongside.Replacement = true; view.Refuse(alongside) != nil {
-		return nil // a terminating Pod holds its node capacity, and others would take the quota in the meantime
+		return nil // other Pods would take the quota while the new Pod waits for node capacity
 	}
 	running := slices.DeleteFunc(slices.Clone(e.pods.old), func(p *cache.Pod) bool { return p.Node == "" || p.Evicted != "" || !p.Active() })
 	for _, old := range workload.Surplus(running, len(running)) {
@@ -134,7 +137,7 @@ func (e *rollout) choose(requests []scheduling.Pod) (choices []scheduling.Choice
 			requests[i].Replacement, e.freed = true, e.freed[1:]
 		}
 	}
-	// A terminating Pod holds its node capacity until it exits.
+	// A terminating Pod frees its quota immediately, but holds its node capacity until it exits.
 	view.Without(lost, func() { choices = scheduling.Choose(view, requests) })
 	return choices
 }
@@ -160,7 +163,7 @@ func (e *rollout) takeQuota() error {
 			continue
 		}
 		row, ok := e.Store.Get(waiting[i].Key)
-		if !ok || row.Version != waiting[i].Version { // the old Pod must not be removed unless this one is scheduled
+		if !ok || row.Version != waiting[i].Version { // the old Pod must not be removed unless this Pod is scheduled
 			return &state.ConflictError{Key: waiting[i].Key, Want: waiting[i].Version}
 		}
 		pod, err := object.Decode[corev1.Pod](row)
@@ -179,8 +182,9 @@ func (e *rollout) takeQuota() error {
 	return nil
 }
 
-// needsUnavailable returns a hint if a new Pod is waiting for node capacity or quota held by an old
-// Pod that may not be stopped first.
+// needsUnavailable returns a hint for the user if a new Pod is waiting for node capacity or quota
+// that an old Pod holds, and the strategy does not allow stopping the old Pod first. Otherwise it
+// returns "".
 func (e *rollout) needsUnavailable(waiting *cache.Pod) string {
 	if e.strategy.unavailable > 0 || e.strategy.recreate {
 		return ""

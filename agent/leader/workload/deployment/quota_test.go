@@ -54,7 +54,8 @@ func unavailable(limit string) func(*appsv1.Deployment) {
 	}
 }
 
-// stoppingFirst lists strategies that stop one of two or three Pods first when the quota is full.
+// stoppingFirst lists the strategies under which a Deployment with two or three replicas stops an
+// old Pod first when the quota is full.
 var stoppingFirst = map[string]func(*appsv1.Deployment){
 	"default": func(*appsv1.Deployment) {}, "10%": unavailable("10%"), "one unavailable": leadertest.Rolling(1, 1), "no surge": leadertest.Rolling(0, 1),
 }
@@ -124,8 +125,8 @@ func TestRolloutReportsStopFirstForQuota(t *testing.T) {
 	})
 }
 
-// An old Pod that stops first passes its quota to a new Pod of the same Deployment. On rollback,
-// the bad Pod passes it to its replacement.
+// An old Pod that stops first passes its share of the quota to a new Pod of the same Deployment.
+// During a rollback, the bad Pod passes its share to its replacement.
 func TestRolloutKeepsItsQuota(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
@@ -263,8 +264,8 @@ func TestDrainFreesNoQuota(t *testing.T) {
 	})
 }
 
-// The replacement for a Pod on a draining node may exceed the quota. It is removed if the drain is
-// canceled.
+// The replacement for a Pod on a draining node may exceed the quota. The replacement is removed if
+// the drain is canceled.
 func TestCanceledDrainLeavesNoPodOverQuota(t *testing.T) {
 	t.Parallel()
 	for name, create := range map[string]func(w *leadertest.World, replicas int32){
@@ -298,7 +299,7 @@ func TestCanceledDrainLeavesNoPodOverQuota(t *testing.T) {
 					w.Advance(time.Minute)
 					byNode := w.PodsByNode()
 					if byNode["n1"]+byNode["n2"]+byNode["n3"] != 3 || byNode[""] != int(later)-3 || byNode["n2"] != before["n2"] {
-						t.Errorf("Pods by node = %v after a canceled drain with a quota of 3, was %v", byNode, before)
+						t.Errorf("Pods by node after a canceled drain = %v, before the drain %v; want 3 scheduled Pods and n2 unchanged", byNode, before)
 					}
 				})
 			})

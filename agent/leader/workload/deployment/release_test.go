@@ -60,7 +60,8 @@ func TestReleasedPodIsAdoptedAgain(t *testing.T) {
 	})
 }
 
-// An exclusive Pod must never run twice, regardless of its labels.
+// Two instances of an exclusive Pod must never run at once, so the Pod is not released and replaced
+// when its labels change.
 func TestExclusivePodIsNotReleased(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("ledger", 1, "v1", func(d *appsv1.Deployment) {

@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// recordReplaced annotates each new Pod with the Pod it replaces and the reason, because the old
-// Pod may be deleted before the user asks.
+// recordReplaced annotates each new Pod with the Pod that it replaces and the reason. The old Pod
+// may be deleted by the time a user asks why it was replaced.
 func (e *rollout) recordReplaced(created []*corev1.Pod) {
 	if e.toReplace == nil {
 		e.toReplace = append([]object.ReplacedPod{}, e.replaced()...)
@@ -26,8 +26,8 @@ func (e *rollout) recordReplaced(created []*corev1.Pod) {
 	e.toReplace = e.toReplace[n:]
 }
 
-// replaced returns the Pods being replaced in this step: those lost with their node, evicted or
-// terminated.
+// replaced returns the Pods that this step replaces because they were lost with their node, were
+// evicted or have terminated.
 func (e *rollout) replaced() (out []object.ReplacedPod) {
 	leaving := cache.Pods{}
 	hasReplacement := map[string]bool{} // Pods that already have a replacement
@@ -90,8 +90,9 @@ func (e *rollout) lostWithNode(p *cache.Pod) object.ReplacedPod {
 	return out
 }
 
-// removeOverQuota removes Pods that were admitted over quota for a drain that has since been
-// canceled. They are removed in preference to surplus pending Pods.
+// removeOverQuota removes replacement Pods that were allowed to exceed the quota during a drain, if
+// the drain has since been canceled. If the step was going to remove a surplus pending Pod, the
+// replacement is removed instead.
 func (e *rollout) removeOverQuota() {
 	removing := make([]*cache.Pod, len(e.step.remove))
 	for i, r := range e.step.remove {

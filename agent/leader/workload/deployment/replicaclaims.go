@@ -9,9 +9,10 @@ import (
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// assignReplicaClaims gives each new Pod the lowest free replica index, and points its per-replica
-// volumes at the claims of that index. Package ephemeral creates the claims. A Pod holds its index
-// until it has finished or is gone, so a claim never has two users.
+// assignReplicaClaims gives each new Pod the lowest free replica index, and points the Pod's
+// per-replica volumes at the claims of that index. Package ephemeral creates the claims. A Pod
+// holds its index until it has finished or is deleted, so two Pods never use the same claim at
+// once.
 func (e *rollout) assignReplicaClaims(pods []*corev1.Pod) {
 	options, _ := mountopts.Parse(pods[0].Annotations[mountopts.Annotation]) // the node reports errors
 	perReplica := func(v corev1.Volume) bool { return options[v.Name].PerReplica && v.PersistentVolumeClaim != nil }

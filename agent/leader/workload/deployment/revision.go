@@ -21,7 +21,7 @@ type revision struct {
 	version    uint64
 	deployment string // UID
 	number     int64
-	hash       string // hash of template and config as computed by this build; may differ from the name
+	hash       string // hash of template and config by this build; the name may contain another hash
 	template   string // hash of the template only
 	shape      *scheduling.Shape
 	labels     *scheduling.Labels // Pod labels
@@ -95,8 +95,8 @@ func scaledValue(n int, s string, roundUp bool) int {
 	return n * value / 100
 }
 
-// releasePods releases Pods whose labels no longer match the selector of their Revision, and adopts
-// Pods that match it again. It reports whether it did either.
+// releasePods releases the Pods whose labels no longer match the selector of their Revision, and
+// adopts released Pods that match the selector again. It reports whether it changed any Pod.
 func (e *rollout) releasePods() (released bool, err error) {
 	if e.Cache.Terminating[e.d.Namespace] || e.d.Spec.Selector == nil {
 		return false, nil

@@ -73,8 +73,8 @@ func (e *rollout) chooseRevision() {
 	e.chooseBase()
 }
 
-// isReapplied reports whether a revision that was replaced or rolled back has been requested again,
-// which makes it the newest.
+// isReapplied reports whether the user has requested a revision again that was replaced or rolled
+// back earlier. Such a revision becomes the newest revision.
 func (e *rollout) isReapplied() bool {
 	if e.current == nil || e.strategy.paused || e.rollback.By == object.ByRollback {
 		return false
@@ -84,15 +84,17 @@ func (e *rollout) isReapplied() bool {
 		e.current.status.Failure != nil && existing != nil && (existing.Reason == object.ReasonRolledBack || existing.Reason == object.ReasonRollingBack)
 }
 
-// isRequested reports whether hash identifies the requested revision. Another build may have
-// computed the hash differently, in which case it matches the Revision's name.
+// isRequested reports whether hash identifies the requested revision. Another build of skein may
+// have computed the hash differently, so hash is also compared with the hash in the Revision's
+// name.
 func (e *rollout) isRequested(hash string) bool {
 	return hash == e.hash || e.requested != nil && e.requested.key.Name == object.RevisionName(e.d.Name, hash)
 }
 
-// chooseBase selects the base revision, which runs alongside a canary or a paused rollout. There is
-// no base until some revision has been healthy. In all other rollouts the last healthy revision
-// becomes the proven revision instead.
+// chooseBase selects the base revision, which runs alongside a canary or a paused rollout. The base
+// is the last healthy revision, so there is no base until a revision has been healthy. In a rollout
+// that is neither a canary nor paused, the last healthy revision becomes the proven revision
+// instead.
 func (e *rollout) chooseBase() {
 	e.base, e.proven, e.strategy.canary = nil, nil, 0
 	if !e.isProgressing() || e.strategy.recreate || core.Exclusive(e.d.Spec.Template.Annotations) {
@@ -149,8 +151,8 @@ func (e *rollout) lastHealthy() *revision {
 	return nil
 }
 
-// resetHealth clears the health of a reapplied revision so that it is evaluated again. The most
-// recently healthy revision stays healthy.
+// resetHealth clears the health of a reapplied revision so that the revision is evaluated again. If
+// no newer revision has been healthy, rev keeps its healthy timestamp.
 func (e *rollout) resetHealth(rev *revision) {
 	m := e.healthOf(rev)
 	if last := e.lastHealthy(); last != nil && last.number > rev.number {
@@ -160,10 +162,10 @@ func (e *rollout) resetHealth(rev *revision) {
 	e.setHealth(rev, m)
 }
 
-// failingPod returns the Pod that causes the revision with the given number to fail, or nil. Before
-// the revision has been healthy, one crash-looping Pod or a second failed Pod is enough. After
-// that, more Pods must be failing than may be unavailable. Restarts of a Pod that has been ready
-// for steadyPeriod are ignored.
+// failingPod returns the Pod that causes the revision with the given number to fail, or nil. Until
+// the revision has been healthy, one crash-looping Pod or two failed Pods are enough. Once it has
+// been healthy, the number of failing Pods must exceed the number of Pods that may be unavailable.
+// Restarts of a Pod that has been ready for steadyPeriod are ignored.
 func (w strategy) failingPod(pods []*cache.Pod, number int64, m revisionHealth, now time.Time) *cache.Pod {
 	allowed := 0
 	wasHealthy, failed := m.healthy != nil, int(m.failed)
@@ -206,8 +208,8 @@ func (e *rollout) countFailedPod(p *cache.Pod) {
 }
 
 // detectFailure checks whether the current revision is failing. If so, it rolls back to the last
-// healthy revision, provided that there is one and rollback is enabled. The rollback target can
-// fail in turn if it was still in its trial period.
+// healthy revision, provided that such a revision exists and rollback is enabled. The rollback
+// target can itself fail later if it was still in its trial period.
 func (e *rollout) detectFailure() error {
 	if e.current == nil || e.strategy.paused || e.isReapplied() || e.current == e.adopts {
 		return nil
@@ -262,8 +264,8 @@ func (e *rollout) rollbackForbidden() string {
 	return ""
 }
 
-// rollBack runs another revision in place of the requested one. If that revision is still in its
-// trial period, the period restarts.
+// rollBack runs the fallback revision in place of the failed revision. If the fallback is still in
+// its trial period, the period restarts.
 func (e *rollout) rollBack(failed, fallback *revision) error {
 	if time.Since(fallback.healthyAt) < trialPeriod {
 		now := controller.Stamp(e.now)

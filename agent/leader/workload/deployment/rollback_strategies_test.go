@@ -137,7 +137,8 @@ func TestChangesDuringCanary(t *testing.T) {
 	})
 }
 
-// promoteAll promotes the way the API does, with the hash that includes the config.
+// promoteAll promotes a canary as the API does, using the hash that includes the ConfigMaps and
+// Secrets.
 func promoteAll(w *leadertest.World, name string) {
 	hash := object.DesiredRevisionOf(w.Deployment(name), w.Store.Get, object.ContentHash(leadertest.Sealer{})).Hash
 	w.EditDeployment(name, annotated(object.AnnotationPromoted, hash))

@@ -93,7 +93,7 @@ func TestCrashingVersionIsRolledBack(t *testing.T) {
 				f := revisionOf(w, "web:crash").Status.Failure
 				if f == nil || f.Message != why || f.Reason != "CrashLoopBackOff" || f.Container != "main" || f.Node == "" ||
 					!slices.Equal(f.Output, []string{"cannot open the database", "giving up"}) {
-					t.Errorf("unexpected revision failure %+v", f)
+					t.Errorf("revision failure = %+v, want CrashLoopBackOff of container main, with its node and last output", f)
 				}
 				w.Sleep(50 * time.Minute) // events are kept for an hour
 				repeats := 0
@@ -316,7 +316,8 @@ func TestRollbackTargetIsNeverTrimmed(t *testing.T) {
 	})
 }
 
-// A revision that was only briefly healthy may be as bad as its successor.
+// A revision that was only briefly healthy may be as bad as its successor, so it can fail after it
+// has become the rollback target.
 func TestRollbackTargetOnTrialCanFail(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()

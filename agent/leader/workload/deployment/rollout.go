@@ -29,15 +29,15 @@ type rollout struct {
 	strategy strategy
 
 	hash      string // hash of the desired revision
-	exact     string // like hash, but with the live ConfigMaps and Secrets, which no revision may have yet
+	exact     string // like hash, but always with the live ConfigMaps and Secrets
 	config    []object.RevisionConfig
 	missing   []state.Key           // config that a new revision needs but that does not exist
 	adopts    *revision             // revision without config copies that gets them in this step
 	requested *revision             // revision matching hash; nil until it is created
 	current   *revision             // revision to run: requested, unless rollback overrides it
-	base      *revision             // runs the replicas outside a canary or paused rollout, or nil
-	proven    *revision             // serves while current is on trial and there is no base, or nil
-	rollback  object.RollbackTarget // what runs in place of requested; zero if nothing does
+	base      *revision             // runs the other replicas during a canary or a pause; may be nil
+	proven    *revision             // serves while current is on trial; nil if there is a base
+	rollback  object.RollbackTarget // the revision that runs in place of requested; zero if none
 	revisions []*revision
 	pods      podSets
 	without   map[state.Key]bool   // Pods to treat as deleted
@@ -59,7 +59,7 @@ type rollout struct {
 	out     workload.Proposal
 	reached stage // progress once out is committed
 
-	onlyCounts bool // out only updates ready counts in mid-rollout
+	onlyCounts bool // out only updates the ready counts of an unfinished rollout
 }
 
 // load reads the Deployment's Revisions and Pods from the cache.
@@ -162,7 +162,7 @@ func (e *rollout) revision() error {
 		e.changed = true
 		e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "NewRevision", "created revision %d (%s)", e.number, e.target.Name)
 		if e.strategy.hostPath != "" && len(e.revisions) > 0 {
-			e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "StopFirst", "each old Pod is stopped before a new one starts because they write to host path %s", e.strategy.hostPath)
+			e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "StopFirst", "each old Pod is stopped before a new one starts, because both would write to host path %s", e.strategy.hostPath)
 		}
 		return e.copyConfig(e.target)
 	}
@@ -201,8 +201,8 @@ func (e *rollout) read(rev *revision) (*object.Revision, error) {
 	return object.Decode[object.Revision](row)
 }
 
-// create proposes new Pods. Pods that fit are scheduled immediately, which saves a second Raft
-// round trip for binding.
+// create proposes new Pods. Pods that fit on a node are scheduled immediately, so that binding them
+// does not need a second Raft round trip.
 func (e *rollout) create(rev *object.Revision, n int) error {
 	if n == 0 {
 		return nil
@@ -249,7 +249,8 @@ func (e *rollout) create(rev *object.Revision, n int) error {
 	return nil
 }
 
-// createUnplaced proposes unscheduled Pods. The scheduler binds them together with their claims.
+// createUnplaced proposes unscheduled Pods. The scheduler later binds each Pod together with its
+// claims.
 func (e *rollout) createUnplaced(rev *object.Revision, pods []*corev1.Pod) error {
 	for _, p := range pods {
 		if err := e.out.Put(p, 0); err != nil {
@@ -271,8 +272,8 @@ func (e *rollout) recordCreated(rev *object.Revision, n int) {
 	e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "ScaledUp", "created %s of revision %d, for a total of %s", controller.PodsText(n), rev.Spec.Number, total)
 }
 
-// podsAfterStep counts the Pods that count against maxSurge once the step is taken: none that
-// is terminating, and a failed one only while it waits for its replacement.
+// podsAfterStep returns how many Pods count against maxSurge once the step is taken. Terminating
+// Pods do not count. A failed Pod counts only while it is waiting to be replaced.
 func (e *rollout) podsAfterStep() int {
 	removed := map[*cache.Pod]bool{}
 	for _, gone := range e.step.remove {
@@ -292,7 +293,8 @@ func (e *rollout) podsAfterStep() int {
 	return n
 }
 
-// restored returns the revision that keeps Pods running alongside the current one.
+// restored returns the revision that keeps Pods running alongside the current revision: the base
+// revision or the proven revision.
 func (e *rollout) restored() *revision { return cmp.Or(e.base, e.proven) }
 
 // restore proposes Pods of the restored revision.
@@ -328,7 +330,8 @@ func (e *rollout) removePods() error {
 }
 
 // trimHistory proposes deleting old Revisions that have no Pods and exceed the history limit. It
-// keeps the rollback candidate, and the requested Revision, which records why it failed.
+// keeps the rollback candidate. It also keeps the requested Revision, because that Revision records
+// the reason for a rollback.
 func (e *rollout) trimHistory() {
 	keep := 10
 	if e.d.Spec.RevisionHistoryLimit != nil {

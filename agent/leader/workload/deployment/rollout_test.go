@@ -32,7 +32,7 @@ func TestDeploymentSpreadsPods(t *testing.T) {
 				t.Errorf("pod %s is owned by %v, want its Revision", p.Name, owner)
 			}
 			if p.Labels["app"] != "web" || p.Labels[object.LabelTemplateHash] == "" {
-				t.Errorf("pod %s has labels %v", p.Name, p.Labels)
+				t.Errorf("pod %s has labels %v, want app=web and a template hash", p.Name, p.Labels)
 			}
 		}
 		d := w.Deployment("web")

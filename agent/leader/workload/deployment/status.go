@@ -20,7 +20,7 @@ const (
 )
 
 // status sets the status that the Deployment will have once the proposal is committed. It returns
-// the delay after which the status changes through time alone, or 0 for never.
+// the delay after which the status will change even if nothing else happens, or 0 if it will not.
 func (e *rollout) status() time.Duration {
 	s, nextAvailable := e.count()
 	progressed, requeueAfter := e.conditions(&s)
@@ -45,8 +45,8 @@ func (e *rollout) status() time.Duration {
 }
 
 // countsInterval returns the minimum interval between writes that only update a Deployment's ready
-// counts. Without it, each of hundreds of starting Pods would add two Raft log entries. Large
-// Deployments are written less often, because each write triggers a sync of all their Pods.
+// counts. Without this limit, each of hundreds of starting Pods would add two Raft log entries.
+// Large Deployments are written less often, because each write triggers a sync of all their Pods.
 func countsInterval(replicas int) time.Duration {
 	return min(max(200*time.Millisecond, time.Duration(replicas)*4*time.Millisecond), time.Second)
 }
@@ -65,8 +65,8 @@ func (e *rollout) commitDelay() time.Duration {
 	return wait
 }
 
-// changesOnlyCounts reports whether only the ready counts changed since before, no condition
-// changed and the rollout is still incomplete.
+// changesOnlyCounts reports whether the new status differs from before only in its ready counts,
+// while the conditions are unchanged and the rollout is still incomplete.
 func (e *rollout) changesOnlyCounts(before *appsv1.DeploymentStatus) bool {
 	cur := &e.d.Status
 	if e.target != nil || len(e.out.Events) > 0 || len(e.health) > 0 || len(e.trimmed) > 0 || e.isComplete(cur) || slices.ContainsFunc(e.revisions, e.hasNewCause) {
@@ -78,8 +78,8 @@ func (e *rollout) changesOnlyCounts(before *appsv1.DeploymentStatus) bool {
 		})
 }
 
-// count returns the Pod counts after the step, and the delay until the next Pod becomes available
-// through time alone (0 for never).
+// count returns the Pod counts after the step. It also returns the delay until the next ready Pod
+// becomes available, or 0 if no Pod is waiting to become available.
 func (e *rollout) count() (s appsv1.DeploymentStatus, nextAvailable time.Duration) {
 	var due step
 	s = appsv1.DeploymentStatus{
@@ -179,8 +179,9 @@ func (e *rollout) revisionStatus() error {
 	return e.out.Put(e.target, expect)
 }
 
-// hasNewCause reports whether rev lacks the Deployment's current change cause. Users set the cause
-// before or after a change, so it applies to whichever Revision is requested at that time.
+// hasNewCause reports whether the Deployment's change cause must be copied to rev. Users may set
+// the cause before or after they make a change, so the cause applies to whichever Revision is
+// requested at the time.
 func (e *rollout) hasNewCause(rev *revision) bool {
 	owner := e.requested
 	if e.rollback.By == object.ByUndo {

@@ -10,12 +10,12 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// Normally a new Pod starts before an old one stops, as far as the strategy allows. The order is
-// reversed if the Pods need a resource that only one can hold, or write to a path that only one
-// should write to.
+// Normally a new Pod starts before an old Pod stops, as far as the strategy allows. The order is
+// reversed if the Pods need a resource that only one Pod can hold, or write to a path that only one
+// Pod should write to.
 
-// writableHostPath returns a host path that the Pod mounts writable, or "" if there is none. An old
-// and a new Pod would otherwise write to it concurrently without coordination.
+// writableHostPath returns a host path that the Pod mounts writable, or "" if there is none. If an
+// old and a new Pod overlapped, they would write to such a path concurrently without coordination.
 func writableHostPath(spec *corev1.PodSpec) string {
 	for i := range spec.Volumes {
 		v := &spec.Volumes[i]
@@ -56,8 +56,9 @@ func (e *rollout) neededPorts(pods []*cache.Pod) (out []scheduling.Port) {
 	return out
 }
 
-// conflictingPod returns an old Pod that keeps a new Pod off every node because of affinity or
-// spread rules. Without removing it, a rollout with one Pod per node would never finish.
+// conflictingPod returns an old Pod that prevents a new Pod from being scheduled on any node
+// because of affinity or spread rules. Unless that old Pod is removed, a rollout with one Pod per
+// node would never finish.
 func (e *rollout) conflictingPod(newPods, old []*cache.Pod) *cache.Pod {
 	for _, p := range newPods {
 		if p.Node != "" || !p.Active() {
@@ -81,9 +82,9 @@ func (e *rollout) conflictingPod(newPods, old []*cache.Pod) *cache.Pod {
 	return nil
 }
 
-// limitToRoom limits creations so that the total, including terminating Pods, does not exceed the
-// replica count.
-func (w strategy) limitToRoom(d *step, pods podSets) {
+// preventOverlap limits creations so that the number of Pods, including terminating Pods, does not
+// exceed the replica count. It applies only if old and new Pods must not overlap.
+func (w strategy) preventOverlap(d *step, pods podSets) {
 	if w.hostPath == "" && !w.noOverlap {
 		return
 	}
@@ -98,10 +99,11 @@ func (w strategy) limitToRoom(d *step, pods podSets) {
 	d.create = min(d.create, room-d.restore)
 }
 
-// freeHostPort removes one old Pod if a new Pod cannot be scheduled because old Pods hold the host
-// port or quota it needs, or must not run alongside it. This may make one Pod unavailable even if
-// the strategy allows none, because the rollout could not finish otherwise.
-func (w strategy) freeHostPort(d *step, current podCounts, old []*cache.Pod, available int) {
+// unblockNewPod removes one old Pod if that Pod prevents a new Pod from being scheduled. The old
+// Pod may hold a host port or quota that the new Pod needs, or the two may not be allowed to run
+// alongside each other. The removal may make one Pod unavailable even if the strategy allows none,
+// because the rollout could not finish otherwise.
+func (w strategy) unblockNewPod(d *step, current podCounts, old []*cache.Pod, available int) {
 	ports := current.neededPorts
 	if available < w.replicas {
 		return
@@ -119,7 +121,7 @@ func (w strategy) freeHostPort(d *step, current podCounts, old []*cache.Pod, ava
 	}
 	var holders []*cache.Pod
 	for _, p := range old {
-		// The node of an evicted Pod accepts no new Pods.
+		// Removing an evicted Pod would not help, because its node accepts no new Pods.
 		if p.Evicted == "" && p.Node != "" && slices.ContainsFunc(p.Shape.Ports, func(port scheduling.Port) bool { return slices.Contains(ports, port) }) {
 			holders = append(holders, p)
 		}

@@ -25,7 +25,7 @@ type strategy struct {
 	failing       bool   // the current revision failed and is not being rolled back
 	replaceReason string // why old Pods are removed; empty means the template changed
 	hostPath      string // host path that Pods write to; old and new Pods must not overlap
-	noOverlap     bool   // a Compose service without surge: terminating Pods count as replicas
+	noOverlap     bool   // terminating Pods count as replicas; set for Compose services without surge
 }
 
 // podSets groups the existing Pods of a Deployment. Old Pods are those to be replaced, because they
@@ -43,8 +43,8 @@ type podSets struct {
 	holdsQuota     *cache.Pod        // old Pod whose quota a new one needs; see [rollout.holdsQuota]
 }
 
-// isOutdated reports whether an old Pod belongs to another revision, as opposed to only being
-// evicted.
+// isOutdated reports whether an old Pod belongs to another revision. It returns false for an
+// evicted Pod of the current revision.
 func (c podSets) isOutdated(p *cache.Pod) bool { return p.Evicted == "" || p.Owner != c.currentUID }
 
 // step is the set of changes to make in one sync.
@@ -78,12 +78,12 @@ func (w strategy) Plan(pods podSets, now time.Time) step {
 	current := trusted.countPods(&d, pods.current, now)
 	current.neededPorts, current.conflictingPod, current.holdsQuota = pods.neededPorts, pods.conflictingPod, pods.holdsQuota
 	serving := w
-	serving.minReady, serving.settleTime = 0, 0 // any ready Pod is serving, so it must not be removed before it has a replacement
+	serving.minReady, serving.settleTime = 0, 0 // a ready old Pod is serving, so keep it until it is replaced
 	base := serving.countPods(&d, pods.base, now)
 	old := serving.countPods(&d, pods.old, now)
 	for _, p := range old.active {
 		if _, left := trusted.available(p, now); left > 0 && p.Evicted != "" {
-			old.available-- // it may be of the current revision, so it does not justify removing an old Pod yet
+			old.available-- // it may be a new Pod, so it must not justify a removal yet
 			d.requeueIn(left)
 		}
 	}
@@ -91,7 +91,7 @@ func (w strategy) Plan(pods podSets, now time.Time) step {
 	case w.exclusive:
 		w.planExclusive(&d, current, old, pods.present)
 	case w.recreate && slices.ContainsFunc(pods.old, pods.isOutdated):
-		// Terminating Pods count too.
+		// No new Pod is created while any old Pod exists, even a terminating one.
 		d.removeAll(old.active, w.removalReason())
 		d.removeAll(workload.Surplus(current.active, len(current.active)-w.replicas), "the workload was scaled down")
 	case pods.hasBase:
@@ -102,7 +102,7 @@ func (w strategy) Plan(pods podSets, now time.Time) step {
 			d.create = max(0, min(d.create, w.replicas-len(current.active)-current.failed-len(pods.old)))
 		}
 	}
-	w.limitToRoom(&d, pods)
+	w.preventOverlap(&d, pods)
 	return d
 }
 
@@ -147,7 +147,7 @@ func (w strategy) countPods(d *step, pods []*cache.Pod, now time.Time) podCounts
 }
 
 // planRolling creates as many new Pods as the surge allows, and removes as many old Pods as it can
-// while enough remain available.
+// while enough Pods remain available.
 func (w strategy) planRolling(d *step, current, old podCounts, proven string) {
 	total := len(current.active) + len(old.active) + current.failed
 	trial := w.trialOf(proven, current, old)
@@ -165,10 +165,11 @@ func (w strategy) planRolling(d *step, current, old podCounts, proven string) {
 			unavailable--
 		}
 	}
-	// Old Pods that are not ready serve no requests, so all but the starting ones can be removed.
+	// Old Pods that are not ready serve no requests, so they can be removed. The exception is the
+	// starting Pods that the proven revision needs.
 	spare := unavailable + max(0, min(old.available, min(current.available, w.replicas)+old.available-trial.minAvailable))
 	if d.removeAll(workload.Surplus(rest, spare), w.removalReason()); spare == 0 {
-		w.freeHostPort(d, current, old.active, current.available+old.available)
+		w.unblockNewPod(d, current, old.active, current.available+old.available)
 	}
 }
 

@@ -103,7 +103,8 @@ func TestRolloutPlan(t *testing.T) {
 	}
 }
 
-// While no Pod of the new revision is available, the previous revision serves and is scaled up.
+// While no Pod of the new revision is available, the previous revision serves traffic and gets the
+// Pods that a scale-up adds.
 func TestPlanScalesProvenRevision(t *testing.T) {
 	eight := strategy{replicas: 8, surge: 2, unavailable: 2}
 	tests := map[string]struct {
@@ -189,7 +190,7 @@ func TestRolloutPlanConvergesWithinBounds(t *testing.T) {
 			next := advance(apply(pods, d, &created))
 			if d.create+d.restore == 0 && len(d.remove) == 0 && count(next) == before && len(next.old) == len(pods.old) {
 				if before.active != w.replicas || len(pods.old) > 0 {
-					t.Fatalf("converged with %d of %d Pods, %d of them old", before.active, w.replicas, len(pods.old))
+					t.Fatalf("converged with %d of %d Pods, %d of them old; want all Pods and none old", before.active, w.replicas, len(pods.old))
 				}
 				return
 			}
@@ -321,7 +322,7 @@ func TestShapeOfPodSpec(t *testing.T) {
 	}
 	spec.HostNetwork = true
 	if got := cache.ShapeOf(spec).Ports; len(got) != 3 || got[1] != (scheduling.Port{Protocol: "TCP", Number: 80}) {
-		t.Errorf("unexpected ports with hostNetwork: %v", got)
+		t.Errorf("ports with hostNetwork = %v, want 3, including TCP port 80", got)
 	}
 }
 
@@ -367,7 +368,7 @@ func TestCanaryPlanConvergesWithinBounds(t *testing.T) {
 			next.current, next.old, next.base = advanced.current, advanced.old, advance(podSets{current: next.base}).current
 			if d.create+d.restore+len(d.remove) == 0 && all(next) == before && len(next.old) == len(pods.old) && len(next.current) == len(pods.current) {
 				if before.active != w.replicas || len(pods.old) > 0 || !w.paused && len(pods.current) != min(w.canary, w.replicas) {
-					t.Fatalf("converged with %d new, %d base and %d old Pods", len(pods.current), len(pods.base), len(pods.old))
+					t.Fatalf("converged with %d new, %d base and %d old Pods; want all replicas, the canary size and no old Pods", len(pods.current), len(pods.base), len(pods.old))
 				}
 				return
 			}
@@ -377,8 +378,9 @@ func TestCanaryPlanConvergesWithinBounds(t *testing.T) {
 	})
 }
 
-// Pods that write to a host path never exceed the replica count. With one host port per node, all
-// Pods are eventually replaced, with at most one unavailable at a time.
+// If Pods write to a host path, their number never exceeds the replica count. If every node runs
+// one Pod with a host port, all Pods are eventually replaced, and at most one is unavailable at a
+// time.
 func TestPlanWithHostPortsAndPaths(t *testing.T) {
 	shape := &scheduling.Shape{Ports: []scheduling.Port{{Protocol: "TCP", Number: 80}}}
 	testtier.Check(t, func(t *rapid.T) {

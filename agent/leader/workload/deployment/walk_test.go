@@ -17,7 +17,8 @@ import (
 )
 
 // After any interleaving of user actions and node failures, a Deployment must end up with all its
-// Pods, running the last requested version or else a healthy one, and must stop writing.
+// Pods, and the controller must stop writing. The Pods must run the last requested version or, if
+// that version is bad, a healthy version.
 func TestDeploymentConvergesAfterRandomActions(t *testing.T) {
 	t.Parallel()
 	strategies := map[string]func(*appsv1.Deployment){
@@ -171,7 +172,7 @@ func (w *walk) finish() {
 	}
 	for _, tag := range badTags {
 		if got := podsByImage(w.World); got["web:"+tag] > 0 || w.Deployment("web").Status.AvailableReplicas != w.n {
-			w.T.Errorf("final Pods = %v, %d available", got, w.Deployment("web").Status.AvailableReplicas)
+			w.T.Errorf("final Pods = %v, %d available; want all replicas available and no bad version", got, w.Deployment("web").Status.AvailableReplicas)
 		}
 	}
 	before := len(w.Transactions())

@@ -15,7 +15,7 @@ import (
 )
 
 // outcomeOf returns how a finished Pod ended. It returns nil if the cluster or a user terminated
-// the Pod, because its program is not responsible for that. finishedFirst is true if the Pod had
+// the Pod, because the Pod's program did not cause the exit. finishedFirst is true if the Pod had
 // finished before it was deleted.
 func outcomeOf(p *corev1.Pod, finishedFirst bool) *outcome { //nolint:revive // an input, not a mode switch
 	if p.DeletionTimestamp != nil && !finishedFirst {
@@ -47,7 +47,7 @@ func outcomeOf(p *corev1.Pod, finishedFirst bool) *outcome { //nolint:revive // 
 			}
 		}
 	}
-	if p.Status.Reason != "" { // it exceeded a resource limit or its own deadline
+	if p.Status.Reason != "" { // the Pod exceeded a resource limit or its activeDeadlineSeconds
 		return out
 	}
 	return nil
@@ -60,8 +60,8 @@ func (p *plan) count() {
 		case w.Preempted != "":
 			p.preempted(w)
 		case w.gone && !w.Finished():
-			const why = "its node was lost, removed or had no running agent"
-			if (w.stopped || !p.failsByRule(w, why)) && w.Evicted == "" { // otherwise it was counted when it was stopped
+			const why = "its node was lost, was removed or had no running agent"
+			if (w.stopped || !p.failsByRule(w, why)) && w.Evicted == "" { // an evicted Pod was already counted when it was stopped
 				p.moved(w, why)
 			}
 		case !w.Finished():
@@ -80,9 +80,9 @@ func (p *plan) count() {
 	}
 }
 
-// failsByRule counts a Pod that the cluster terminated as failed if a rule on the DisruptionTarget
-// condition requires it, and reports whether it did. Other rules do not apply, because the exit
-// code was not caused by the program.
+// failsByRule handles a Pod that the cluster terminated. It counts the Pod as failed if a
+// podFailurePolicy rule on the DisruptionTarget condition requires that, and reports whether it did
+// so. Other rules do not apply, because the program did not cause the exit code.
 func (p *plan) failsByRule(w *worker, why string) bool {
 	pod := &corev1.Pod{}
 	pod.Namespace, pod.Name = w.Key.Namespace, w.Key.Name
@@ -94,8 +94,8 @@ func (p *plan) failsByRule(w *worker, why string) bool {
 	return true
 }
 
-// evicted records a Pod that is being evicted. This is only known after the step has been planned,
-// so the next step handles the consequences.
+// evicted records a Pod that is being evicted. Whether the eviction proceeds is only known after
+// the step has been planned, so the next step handles the consequences.
 func (p *plan) evicted(w *worker, why string) {
 	if !p.failsByRule(w, why) {
 		p.moved(w, why)
@@ -118,10 +118,10 @@ func (p *plan) preempted(w *worker) {
 	p.counted = append(p.counted, w)
 }
 
-// moved records that the cluster terminated a Pod and that it will be replaced.
+// moved records that the cluster terminated a Pod and that the Pod will be replaced.
 func (p *plan) moved(w *worker, why string) {
 	p.record.Moved++
-	p.record.LastMoved = fmt.Sprintf("pod %s left %s because %s", w.Key.Name, cmp.Or(w.Node, "the queue"), why)
+	p.record.LastMoved = fmt.Sprintf("pod %s left %s because %s", w.Key.Name, cmp.Or(w.Node, "the scheduling queue"), why)
 }
 
 func (p *plan) countSuccess(w *worker) {
@@ -132,7 +132,7 @@ func (p *plan) countSuccess(w *worker) {
 		p.counted = append(p.counted, w)
 		return
 	}
-	if n := p.job.Spec.Completions; n != nil && w.index < int(*n) && !p.failed.Has(w.index) { // otherwise it was created before completions was lowered
+	if n := p.job.Spec.Completions; n != nil && w.index < int(*n) && !p.failed.Has(w.index) { // otherwise the Pod was created before completions was lowered
 		p.done = p.done.With(w.index)                // this marks the Pod as counted
 		p.job.Status.Succeeded = int32(p.done.Len()) //nolint:gosec // bounded by completions
 	}
@@ -145,7 +145,7 @@ func (p *plan) countFailure(w *worker, e *outcome) {
 	action, rule, matched := matchPolicy(p.job.Spec.PodFailurePolicy, e.pod)
 	w.ignored = action == batchv1.PodFailurePolicyActionIgnore
 	if w.ignored && core.PodCondition(e.pod, corev1.DisruptionTarget).Status == corev1.ConditionTrue {
-		return // it was being evicted anyway, so its replacement starts without backoff
+		return // the Pod was being evicted anyway, so its replacement needs no backoff
 	}
 	add := func(f batch.Failures) batch.Failures {
 		if f.Last = now; w.ignored {

@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// imagePullGracePeriod is how long a registry must reject an image before the Job fails. The image
-// may be pushed shortly after the manifest that uses it is applied.
+// imagePullGracePeriod is how long a registry must reject an image before the Job fails. The delay
+// allows for an image that is pushed shortly after the Job's manifest is applied.
 const imagePullGracePeriod = 10 * time.Minute
 
 // setResult records why the Job should finish. The first reason wins.
@@ -23,8 +23,8 @@ func (p *plan) setResult(condType batchv1.JobConditionType, reason, message stri
 	}
 }
 
-// evaluate decides whether the Job should finish, applying the Kubernetes rules in the same order
-// as Kubernetes.
+// evaluate decides whether the Job should finish. It applies the same rules as Kubernetes, in the
+// same order.
 func (p *plan) evaluate() {
 	for _, c := range p.job.Status.Conditions {
 		switch {
@@ -81,8 +81,9 @@ func (p *plan) checkDeadline() {
 	p.setResult(batchv1.JobFailed, batchv1.JobReasonDeadlineExceeded, "Job was active longer than specified deadline")
 }
 
-// checkStuck reports a Pod that cannot run. It fails the Job if retrying is pointless: the program
-// cannot be started, or the registry keeps reporting that the image does not exist.
+// checkStuck sets the Stuck condition if a Pod cannot run. It fails the Job if retrying is
+// pointless, because the program cannot be started or the registry keeps reporting that the image
+// does not exist.
 func (p *plan) checkStuck() {
 	var worst *worker
 	for _, w := range p.workers {
@@ -148,8 +149,8 @@ func meets(done batch.Indexes, r *batchv1.SuccessPolicyRule) bool {
 	return n >= want
 }
 
-// isComplete reports whether enough Pods have succeeded. If completions is not set, one success is
-// enough once no other Pod is running.
+// isComplete reports whether enough Pods have succeeded. If completions is not set, the Job is
+// complete once one Pod has succeeded and no other Pod is running.
 func (p *plan) isComplete() bool {
 	if n := p.job.Spec.Completions; n != nil {
 		return p.job.Status.Succeeded >= *n

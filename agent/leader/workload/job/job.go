@@ -1,6 +1,6 @@
 // Package job implements the Job controller. It creates a Job's Pods, counts their outcomes and
-// decides when the Job has completed or failed. Scheduling and disruption budgets are left to
-// packages scheduling and disruption.
+// decides when the Job has completed or failed. Package scheduling decides where Pods fit, and
+// package disruption enforces disruption budgets.
 package job
 
 import (
@@ -21,12 +21,12 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// labelCounted marks a Pod whose outcome has been counted. It is written in the same transaction as
-// the count.
+// labelCounted marks a Pod whose outcome has been counted. The label is written in the same
+// transaction as the count.
 const labelCounted = "skein.dev/job-counted"
 
-// labelPreempted replaces labelCounted on a Pod that was counted when it was preempted. Such a Pod
-// may still be running, and keeps its slot until it is deleted.
+// labelPreempted is set instead of labelCounted on a Pod that was counted when it was preempted.
+// Such a Pod may still be running, and keeps its slot until it is deleted.
 const labelPreempted = "skein.dev/job-preempted"
 
 // labelIgnored is set in addition to labelCounted on a Pod whose failure podFailurePolicy ignores.
@@ -47,7 +47,7 @@ type Controller struct {
 type jobInfo struct {
 	desired int // desired number of concurrent Pods
 	images  []string
-	stamps  map[string]stamp // start times of durations, by name
+	stamps  map[string]stamp // timestamps from which durations are measured, by name
 }
 
 // A stamp pairs a timestamp stored in a Job with the same instant on the local monotonic clock.
@@ -62,7 +62,7 @@ func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.
 	return c
 }
 
-// Controller returns the definition used to run c.
+// Controller returns the definition that the leader uses to run this controller.
 func (c *Controller) Controller() *controller.Controller {
 	out := c.Driver.Controller("jobs")
 	out.Reconcile, out.Watches.OnPod = c.reconcile, c.podChanged
@@ -230,8 +230,8 @@ func (c *Controller) next(ctx context.Context, keys []state.Key) (requeueAfter m
 	return requeueAfter, nil
 }
 
-// reserve adds a proposal's new Pods to the scheduling view, so that the next proposal accounts for
-// them.
+// reserve adds a proposal's new Pods to the scheduling view, so that the next proposal in the same
+// transaction accounts for them.
 func (c *Controller) reserve(out *workload.Proposal) {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()

@@ -85,13 +85,13 @@ func TestJobRunsToCompletion(t *testing.T) {
 			index := p.Labels[batchv1.JobCompletionIndexAnnotation]
 			env := p.Spec.Containers[0].Env
 			if p.Spec.Hostname != "resize-"+index || !strings.HasPrefix(p.Name, "resize-"+index+"-") || len(env) != 1 || env[0].Value != index || p.Annotations[batchv1.JobCompletionIndexAnnotation] != index {
-				t.Errorf("pod %s has index %q, hostname %s, env %v", p.Name, index, p.Spec.Hostname, env)
+				t.Errorf("pod %s has index %q, hostname %s, env %v; want the same index in all of them", p.Name, index, p.Spec.Hostname, env)
 			}
 		}
 		w.Advance(20 * time.Second)
 		wantEnd(w, "resize", batchv1.JobComplete, batchv1.JobReasonCompletionsReached, 5, 0)
 		if s := w.Job("resize").Status; s.CompletedIndexes != "0-4" || s.CompletionTime == nil || *s.Ready != 0 {
-			t.Errorf("unexpected status %+v", s)
+			t.Errorf("status = %+v, want completed indexes 0-4, a completion time and no ready Pods", s)
 		}
 		if n := len(w.Pods()); n != 5 {
 			t.Errorf("got %d Pods, want 5 kept for their logs", n)
@@ -162,7 +162,7 @@ func TestJobWithMissingImageFails(t *testing.T) {
 		w.PutJob("migrate", "app:missing")
 		w.Advance(3 * time.Second)
 		if c := batch.JobCondition(w.Job("migrate"), batch.JobStuck); c.Reason != "ImagePullBackOff" || !strings.Contains(c.Message, "image or tag not found") {
-			t.Errorf("unexpected Stuck condition: reason %q, message %q", c.Reason, c.Message)
+			t.Errorf("Stuck condition has reason %q and message %q, want ImagePullBackOff with the cause", c.Reason, c.Message)
 		}
 		w.Advance(11 * time.Minute)
 		wantEnd(w, "migrate", batchv1.JobFailed, "ImagePullBackOff", 0, 1)
@@ -229,7 +229,7 @@ func TestSuspendedJobHasNoPods(t *testing.T) {
 
 // awayFromLeader cordons the leader, so that Pods run on nodes that the test can power off.
 func awayFromLeader(w *leadertest.World) {
-	time.Sleep(lease.Wait) // the new leader's initial lease wait
+	time.Sleep(lease.Wait) // a new leader first waits for earlier leases to expire
 	w.EditNode(w.Self, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 }
 
@@ -331,7 +331,8 @@ func TestSuspendedJobIgnoresNodeLoss(t *testing.T) {
 	})
 }
 
-// A leader running an older build drops unknown fields when it writes the record.
+// A leader that runs an older build drops unknown fields when it writes the Job's record. A
+// preempted Pod must be counted only once even if the record is lost.
 func TestPreemptedPodIsCountedOnceWithoutRecord(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.PutPriorityClass("high", 1000)

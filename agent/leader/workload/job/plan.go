@@ -20,13 +20,14 @@ type worker struct {
 	*cache.Pod
 	index   int
 	gone    bool     // deleted in the transaction being planned
-	outcome *outcome // nil unless it exited on its own
+	outcome *outcome // nil unless the Pod exited on its own
 
-	stopped bool // it was told to stop before its node was lost
-	ignored bool // it failed on its own, and podFailurePolicy ignores the failure
+	stopped bool // the Pod's deletion was requested before its node was lost
+	ignored bool // the Pod failed on its own, and podFailurePolicy ignores the failure
 }
 
-// occupiesSlot reports whether the Pod may not be replaced yet.
+// occupiesSlot reports whether the Pod still counts against the Job's parallelism, so that it
+// cannot be replaced yet.
 func (w *worker) occupiesSlot() bool { return !w.Finished() && !w.gone }
 
 // An outcome describes how a Pod exited on its own.
@@ -60,8 +61,8 @@ type plan struct {
 type removal struct {
 	*worker
 	why   string
-	moves bool // it will be replaced
-	fails bool // it counts as failed because the Job is failing
+	moves bool // the Pod will be replaced
+	fails bool // the Pod counts as failed because the Job is failing
 }
 
 type event struct{ kind, reason, text string }
@@ -168,7 +169,8 @@ func (p *plan) stopAll(why string) {
 	}
 }
 
-// conclude sets the interim condition, and the final one once no Pod can still be running.
+// conclude sets the interim condition, FailureTarget or SuccessCriteriaMet. Once no Pod can still
+// be running, it also sets the final condition, Failed or Complete.
 func (p *plan) conclude() {
 	target, final := *p.result, *p.result
 	if p.result.Type == batchv1.JobFailed {

@@ -178,7 +178,7 @@ func TestBackoffDoublesUntilSuccess(t *testing.T) {
 			s.sync()
 		}
 		if text := fmt.Sprint(got); text != "[10s 20s 40s 1m20s 2m40s 5m20s 10m0s 10m0s 10m0s]" {
-			t.Errorf("unexpected delays %s", text)
+			t.Errorf("delays = %s, want them to double from 10s up to 10m", text)
 		}
 		s.exit(0, s.pods[0].Key.Name)
 		if s.exit(1, s.pods[0].Key.Name); s.last.requeueAfter != 10*time.Second {
@@ -249,7 +249,7 @@ func TestFailureAndSuccessPolicies(t *testing.T) {
 		s.sync()
 		s.want("", batchv1.JobFailed, batchv1.JobReasonPodFailurePolicy)
 		if c := batch.FinishedCondition(s.job); c.Message != "Container main for pod default/p3 failed with exit code 42 matching FailJob rule at index 1" {
-			t.Errorf("unexpected message %q", c.Message)
+			t.Errorf("message = %q, want it to name the exit code and the FailJob rule", c.Message)
 		}
 	})
 	inBubble(t, func(t *testing.T) {
@@ -266,7 +266,8 @@ func TestFailureAndSuccessPolicies(t *testing.T) {
 	})
 }
 
-// Records written by earlier releases have no count of ignored failures.
+// Records written by earlier releases have no count of ignored failures. Ignored failures must
+// still extend the backoff that such a record holds.
 func TestIgnoredFailuresExtendBackoffOfOldRecord(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		s := newFixture(t, indexed(1, 1), func(s *batchv1.JobSpec) {
@@ -324,8 +325,8 @@ func TestJobFailsAtDeadline(t *testing.T) {
 	})
 }
 
-// A Pod terminated by the cluster counts as neither a failure nor a success, because many programs
-// exit with 0 when signaled.
+// A Pod that the cluster terminated counts as neither a failure nor a success. Exit code 0 does not
+// prove success, because many programs exit with 0 when signaled.
 func TestOutcomeOf(t *testing.T) {
 	pod := func(phase corev1.PodPhase, exit int32, reason string, change ...func(*corev1.Pod)) *corev1.Pod {
 		p := &corev1.Pod{Status: corev1.PodStatus{Phase: phase, ContainerStatuses: []corev1.ContainerStatus{{

@@ -15,7 +15,7 @@ import (
 func (c *Controller) propose(obj object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*workload.Proposal, error) {
 	u := &update{Controller: c, row: row, gone: gone, info: c.jobs[row.UID]}
 	if u.info == nil {
-		return nil, nil // not cached yet; it will be enqueued when it is
+		return nil, nil // the Job is not cached yet; caching it will enqueue it
 	}
 	u.job, u.now = obj.(*batchv1.Job), now
 	u.out.About = controller.AboutObject(obj)
@@ -30,8 +30,8 @@ func (c *Controller) Replicas(key state.Key) int {
 	return 0
 }
 
-// Leaves returns false for a finished Pod, whose status and logs are still useful. A Pod that may
-// still be running on a lost node is only removed after its lease expires.
+// Leaves returns false for a finished Pod, because its status and logs are still useful. A Pod that
+// may still be running on a lost node is only removed after its lease expires.
 func (c *Controller) Leaves(p *cache.Pod, _ workload.Cause) bool { return !p.Finished() || p.Deleting }
 
 // Images lists the images of Jobs that still need Pods, including Jobs in backoff.

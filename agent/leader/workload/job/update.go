@@ -23,11 +23,11 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// capacityPollInterval is how often a Pod that fits on no other node is checked again.
+// capacityPollInterval is how often the controller checks again whether a Pod fits on another node.
 const capacityPollInterval = 2 * time.Second
 
-// keepIgnored is how many Pods with an ignored failure are kept for their logs. No backoff limit
-// bounds their number.
+// keepIgnored is how many Pods with an ignored failure are kept for their logs. The limit is needed
+// because backoffLimit does not bound the number of such Pods.
 const keepIgnored = 10
 
 // update holds the state for building one proposal. The cache is locked throughout.
@@ -74,7 +74,8 @@ func (u *update) write() error {
 }
 
 // elapsed returns the time since a timestamp stored in the Job. Wall clocks differ between nodes
-// and can jump, so after first seeing a timestamp the leader measures with its own monotonic clock.
+// and can jump, so the leader uses its wall clock only when it first sees a timestamp. From then
+// on, it measures with its monotonic clock.
 func (u *update) elapsed(name string, written time.Time) time.Duration {
 	s, seen := u.info.stamps[name]
 	if !seen || !s.written.Equal(written) {
@@ -138,8 +139,8 @@ func (u *update) remove() error {
 	return nil
 }
 
-// stopPods proposes stopping Pods. Evicted Pods are only stopped if budgets allow it and their
-// replacements fit elsewhere.
+// stopPods proposes stopping Pods. An evicted Pod is only stopped if the disruption budgets allow
+// it and its replacement fits on another node.
 func (u *update) stopPods() error {
 	allowance := u.budgets.DisruptionsAllowed(u.job.Namespace)
 	for _, r := range u.stop {
@@ -165,7 +166,7 @@ func (u *update) stopPods() error {
 		if stopped && r.moves {
 			u.evicted(r.worker, r.why)
 		}
-		if stopped && r.fails { // counted now, because its outcome is not counted after deletion
+		if stopped && r.fails { // count it now: the outcome of a deleted Pod is not counted
 			u.job.Status.Failed++
 		}
 	}
@@ -186,7 +187,7 @@ func (u *update) createPods() error {
 	}
 	u.UpdateLoads()
 	choices := make([]scheduling.Choice, len(pods))
-	if len(requests[0].Shape.Claims) == 0 { // otherwise the scheduler binds them together with their claims
+	if len(requests[0].Shape.Claims) == 0 { // otherwise the scheduler binds the Pods together with their claims
 		choices = scheduling.Choose(u.Cache.View, requests)
 	}
 	for i, c := range choices {
@@ -228,8 +229,9 @@ func (u *update) markCounted() error {
 	return nil
 }
 
-// pruneIgnored removes the oldest Pods with an ignored failure to make way for those that this step
-// counts, which all stay. Other steps do not pay for the walk over the Job's Pods.
+// pruneIgnored removes the oldest Pods with an ignored failure, so that about keepIgnored remain.
+// It never removes the Pods that this step counts. To avoid scanning the Job's Pods in every step,
+// it does nothing unless this step counts an ignored failure.
 func (u *update) pruneIgnored() error {
 	added := 0
 	for _, w := range u.counted {
@@ -249,7 +251,7 @@ func (u *update) pruneIgnored() error {
 	slices.SortFunc(kept, func(a, b *cache.Pod) int { return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), a.Key.Compare(b.Key)) })
 	surplus := max(0, len(kept)+added-keepIgnored)
 	for _, p := range kept[:min(surplus, len(kept), max(added, controller.MaxPods))] {
-		if _, err := u.out.Stop(u.Store, p, "its failure is ignored and newer Pods have failed", u.now); err != nil {
+		if _, err := u.out.Stop(u.Store, p, "podFailurePolicy ignores its failure, and only the newest such Pods are kept", u.now); err != nil {
 			return err
 		}
 	}

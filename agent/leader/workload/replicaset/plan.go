@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// maxEnded is the number of terminated Pods per replica that are kept for inspection.
-const maxEnded = 3
+// maxTerminated is the number of terminated Pods per replica that are kept for inspection.
+const maxTerminated = 3
 
 // A strategy holds the parameters from a ReplicaSet's spec.
 type strategy struct {
@@ -34,20 +34,21 @@ type removal struct {
 	why string
 }
 
-// fromTemplate reports whether p was created from its owner's template, as opposed to adopted.
+// fromTemplate reports whether p was created from its owner's template. It returns false for an
+// adopted Pod.
 func fromTemplate(p *cache.Pod) bool { return p.Labels[appsv1.ControllerRevisionHashLabelKey] != "" }
 
 // Plan returns the next step toward the desired number of Pods. unowned lists the Pods without an
 // owner that match the selector.
 func (w strategy) Plan(pods, unowned []*cache.Pod, now time.Time) step {
 	var d step
-	var active, evicted, ended []*cache.Pod
+	var active, evicted, terminated []*cache.Pod
 	available := 0
 	for _, p := range pods {
 		switch {
 		case p.Deleting:
 		case p.Finished():
-			ended = append(ended, p)
+			terminated = append(terminated, p)
 		case p.Evicted != "":
 			evicted = append(evicted, p)
 		default:
@@ -60,7 +61,7 @@ func (w strategy) Plan(pods, unowned []*cache.Pod, now time.Time) step {
 	if missing := w.replicas - len(active); missing > 0 {
 		unowned = slices.DeleteFunc(slices.Clone(unowned), func(p *cache.Pod) bool { return !p.Active() || p.Evicted != "" })
 		d.adopt = unowned[:min(len(unowned), missing)]
-		if left := w.backoff(ended) - now.Sub(newest(ended)); len(ended) > 0 && left > 0 {
+		if left := w.backoff(terminated) - now.Sub(newest(terminated)); len(terminated) > 0 && left > 0 {
 			d.requeueIn(left)
 		} else {
 			d.create = missing - len(d.adopt)
@@ -77,12 +78,12 @@ func (w strategy) Plan(pods, unowned []*cache.Pod, now time.Time) step {
 	for _, p := range workload.Surplus(evicted, len(evicted)+available-w.replicas) {
 		d.remove = append(d.remove, removal{p, p.Evicted})
 	}
-	w.pruneTerminated(&d, ended, available)
+	w.pruneTerminated(&d, terminated, available)
 	return d
 }
 
-// available reports whether p has been ready for long enough. If only time is missing, it schedules
-// a requeue.
+// available reports whether p has been ready for long enough. If p is ready but needs more time,
+// available schedules a requeue.
 func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	if !p.Active() || !p.Ready {
 		return false
@@ -98,10 +99,10 @@ func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	return true
 }
 
-// backoff returns the delay between the creation of the newest terminated Pod and the next
-// creation. It doubles each time all replicas have terminated.
-func (w strategy) backoff(ended []*cache.Pod) time.Duration {
-	return min(workload.MaxBackoff, workload.InitialBackoff<<min(10, max(0, len(ended)-1)/max(1, w.replicas)))
+// backoff returns the delay from the creation of the newest terminated Pod to the creation of the
+// next Pod. The delay doubles each time as many Pods have terminated as there are replicas.
+func (w strategy) backoff(terminated []*cache.Pod) time.Duration {
+	return min(workload.MaxBackoff, workload.InitialBackoff<<min(10, max(0, len(terminated)-1)/max(1, w.replicas)))
 }
 
 func newest(pods []*cache.Pod) time.Time {
@@ -114,14 +115,14 @@ func newest(pods []*cache.Pod) time.Time {
 	return out
 }
 
-// pruneTerminated removes terminated Pods: all of them once enough replicas are available, and
-// otherwise the oldest ones over the limit.
-func (w strategy) pruneTerminated(d *step, ended []*cache.Pod, available int) {
-	slices.SortFunc(ended, func(a, b *cache.Pod) int { return a.CreatedAt.Compare(b.CreatedAt) })
+// pruneTerminated removes terminated Pods. Once enough replicas are available, it removes all of
+// them. Until then, it removes only the oldest Pods in excess of maxTerminated per replica.
+func (w strategy) pruneTerminated(d *step, terminated []*cache.Pod, available int) {
+	slices.SortFunc(terminated, func(a, b *cache.Pod) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	if available < w.replicas {
-		ended = ended[:max(0, len(ended)-maxEnded*max(1, w.replicas))]
+		terminated = terminated[:max(0, len(terminated)-maxTerminated*max(1, w.replicas))]
 	}
-	for _, p := range ended {
+	for _, p := range terminated {
 		d.remove = append(d.remove, removal{p, "the Pod has terminated"})
 	}
 }

@@ -1,6 +1,7 @@
-// Package replicaset implements the ReplicaSet and ReplicationController controller. It maintains
-// the desired number of Pods and does not replace them when the template changes. Scheduling and
-// disruption budgets are left to packages scheduling and disruption.
+// Package replicaset implements the controller for ReplicaSets and ReplicationControllers. The
+// controller maintains the desired number of Pods and does not replace them when the template
+// changes. Package scheduling decides where Pods fit, and package disruption enforces disruption
+// budgets.
 package replicaset
 
 import (
@@ -16,13 +17,13 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Controller reconciles the Pods of both kinds.
+// Controller reconciles the Pods of ReplicaSets and ReplicationControllers.
 type Controller struct {
 	*workload.Driver
 	budgets *disruption.Controller
 
 	// Guarded by the cache lock.
-	clashes map[state.Key]map[string]bool // UIDs of owners or Pods already warned about clashing labels
+	clashes map[state.Key]map[string]bool // UIDs of the owners or Pods whose label clash was already reported
 }
 
 // New returns a Controller for the leader term t.
@@ -34,7 +35,7 @@ func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.
 	return c
 }
 
-// Controller returns the definition used to run c.
+// Controller returns the definition that the leader uses to run this controller.
 func (c *Controller) Controller() *controller.Controller {
 	out := c.Driver.Controller("replicasets")
 	out.Watches.OnPod = c.podChanged

@@ -32,7 +32,7 @@ func TestReplicaSetMaintainsReplicas(t *testing.T) {
 		w.PowerOff("n3")
 		w.Advance(5 * time.Second)
 		if byNode := w.PodsByNode(); byNode["n1"]+byNode["n2"] != 3 || byNode["n3"] != 0 {
-			t.Errorf("unexpected Pods by node after losing n3: %v", byNode)
+			t.Errorf("Pods by node after losing n3 = %v, want 3 on the other nodes", byNode)
 		}
 		w.PutReplicaSet("web", 1, "v2")
 		w.Settle()
@@ -61,7 +61,7 @@ func TestReplicationController(t *testing.T) {
 		w.Settle()
 		row := leadertest.MustGet(w, object.KeyOf(c))
 		if s := leadertest.Decode[corev1.ReplicationController](w, row).Status; s.Replicas != 2 || s.ReadyReplicas != 2 || s.AvailableReplicas != 2 {
-			t.Errorf("unexpected status %+v", s)
+			t.Errorf("status = %+v, want 2 ready and available replicas", s)
 		}
 		w.Delete(row.Key)
 		w.Settle()
@@ -88,8 +88,8 @@ func TestDrainReplacesReplicaSetPods(t *testing.T) {
 	})
 }
 
-// A Pod that a user created is never deleted as surplus, and both objects get a warning about the
-// label clash.
+// A Pod that a user created is never deleted as surplus. The Pod and the ReplicaSet each get a
+// warning about the label clash.
 func TestReplicaSetNeverDeletesUserPods(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutReplicaSet("web", 2, "v1")
@@ -98,7 +98,7 @@ func TestReplicaSetNeverDeletesUserPods(t *testing.T) {
 		w.Advance(time.Minute)
 		row := leadertest.MustGet(w, state.Key{Kind: object.KindPod, Namespace: "default", Name: "debug"})
 		if p := leadertest.Decode[corev1.Pod](w, row); p.DeletionTimestamp != nil || len(p.OwnerReferences) > 0 {
-			t.Errorf("unexpected Pod metadata %+v", p.ObjectMeta)
+			t.Errorf("metadata of the user's Pod = %+v, want no deletion and no owner", p.ObjectMeta)
 		}
 		if a, b := w.Events("web")["LabelsClash"], w.Events("debug")["LabelsClash"]; a != 1 || b != 1 {
 			t.Errorf("LabelsClash events: %d on the ReplicaSet, %d on the Pod; want 1 each", a, b)
@@ -106,7 +106,7 @@ func TestReplicaSetNeverDeletesUserPods(t *testing.T) {
 		w.PutReplicaSet("web", 4, "v1") // adopts the Pod, and releases it below
 		w.Settle()
 		if got := strings.Count(w.DaemonPods("web"), "ready"); got != 4 || w.Events("debug")["Adopted"] != 1 {
-			t.Errorf("unexpected Pods %s or Pod events %v", w.DaemonPods("web"), w.Events("debug"))
+			t.Errorf("Pods = %s, events of the user's Pod = %v; want 4 ready and one Adopted event", w.DaemonPods("web"), w.Events("debug"))
 		}
 		w.PutReplicaSet("web", 0, "v1")
 		w.Settle()
@@ -138,7 +138,7 @@ func TestReplicaSetHonorsAntiAffinityOfOtherPods(t *testing.T) {
 		w.Settle()
 		for node := range w.AppPodsByNode("orders") {
 			if stock := w.AppPodsByNode("stock"); node == "" || stock[node] > 0 || stock[""] > 0 {
-				t.Errorf("orders runs on %q, stock on %v", node, stock)
+				t.Errorf("orders runs on %q, stock on %v; want all scheduled and no shared node", node, stock)
 			}
 		}
 	})

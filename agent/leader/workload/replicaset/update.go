@@ -25,7 +25,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// capacityPollInterval is how often an evicted Pod that fits on no other node is checked again.
+// capacityPollInterval is how often the controller checks again whether an evicted Pod fits on
+// another node.
 const capacityPollInterval = 2 * time.Second
 
 // update holds the state for building one proposal. The cache is locked throughout.
@@ -74,8 +75,9 @@ func (u *update) write() error {
 	return u.writeStatus(clash)
 }
 
-// removeOverQuota removes Pods that were admitted over quota for a drain that has since been
-// canceled. They are removed in preference to surplus pending Pods.
+// removeOverQuota removes replacement Pods that were allowed to exceed the quota during a drain, if
+// the drain has since been canceled. If the step was going to remove a surplus pending Pod, the
+// replacement is removed instead.
 func (u *update) removeOverQuota() {
 	removing := make([]*cache.Pod, len(u.step.remove))
 	for i, r := range u.step.remove {
@@ -92,7 +94,7 @@ func (u *update) removeOverQuota() {
 }
 
 // foreignPods returns the Pods that match the selector but do not belong to the ReplicaSet. clash
-// has all of them, and unowned those without an owner.
+// lists all of those Pods, and unowned lists the ones that have no owner.
 func (u *update) foreignPods() (unowned, clash []*cache.Pod, err error) {
 	match, err := metav1.LabelSelectorAsSelector(u.set.Selector)
 	if err != nil {
@@ -115,7 +117,7 @@ func (u *update) foreignPods() (unowned, clash []*cache.Pod, err error) {
 func (u *update) adoptPods() error {
 	change := func(p *cache.Pod, refs []metav1.OwnerReference, reason, text string) error {
 		if controller.Bytes(u.out.Ops) >= controller.MaxPodBytes {
-			return nil // the other changes trigger another sync
+			return nil // the changes so far trigger another sync, which handles the rest
 		}
 		pod, err := controller.ReadPod(u.Store, p)
 		if err != nil {
@@ -189,7 +191,7 @@ func (u *update) createPods() error {
 	}
 	u.UpdateLoads()
 	choices := make([]scheduling.Choice, len(pods))
-	if len(shape.Claims) == 0 { // otherwise the scheduler binds them together with their claims
+	if len(shape.Claims) == 0 { // otherwise the scheduler binds the Pods together with their claims
 		choices = scheduling.Choose(u.Cache.View, requests)
 	}
 	for i, c := range choices {
@@ -269,8 +271,9 @@ func (u *update) writeStatus(clash []*cache.Pod) error {
 	return u.out.Finish(u.set.Object, u.row)
 }
 
-// reportClash returns a message that names the foreign Pods matching the selector, and emits one
-// warning event for each side.
+// reportClash returns a message that names the Pods that match the selector but do not belong to
+// the ReplicaSet. For each new clash, it emits one warning Event on the ReplicaSet and one on the
+// Pod.
 func (u *update) reportClash(clash []*cache.Pod) string {
 	const limit = 5
 	var names []string
@@ -295,7 +298,7 @@ func (u *update) reportClash(clash []*cache.Pod) string {
 			warned[uid] = true
 			u.out.AddEvent(u.out.About, corev1.EventTypeWarning, string(apps.ReplicasClash), "pod %s matches the selector but is not owned by this workload", p.Key.Name)
 			u.out.AddEvent(controller.AboutPod(p), corev1.EventTypeWarning, string(apps.ReplicasClash),
-				"matches the selector of %s/%s but is not owned by it; Services and budgets may treat it as one of its Pods", u.set.Kind, u.row.Key.Name)
+				"matches the selector of %s/%s but is not owned by it; Services and disruption budgets may treat this Pod as part of that workload", u.set.Kind, u.row.Key.Name)
 		}
 	}
 	return text

@@ -19,9 +19,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// syncClaims proposes creating the missing claims of an ordinal and expanding the existing ones. It
-// reports whether all claims will exist, which the namespace's limits may prevent. The claims have
-// no owner, so they outlive their Pod and the StatefulSet.
+// syncClaims proposes creating the missing claims of an ordinal and expanding the existing claims.
+// It reports whether all claims will exist after the step; a quota or LimitRange may reject some.
+// The claims have no owner, so they outlive their Pod and the StatefulSet.
 func (u *update) syncClaims(ordinal int) (allExist bool, err error) {
 	allExist = true
 	for i := range u.set.Spec.VolumeClaimTemplates {
@@ -76,7 +76,7 @@ func (u *update) syncClaims(ordinal int) (allExist bool, err error) {
 	return allExist, nil
 }
 
-// quotaRetryInterval is how often a claim that its namespace rejects is retried.
+// quotaRetryInterval is how often a claim is retried after a quota or LimitRange rejected it.
 const quotaRetryInterval = 5 * time.Second
 
 // putClaim proposes a claim unless a quota or LimitRange in its namespace rejects it.
@@ -108,7 +108,8 @@ func (u *update) putClaim(claim *corev1.PersistentVolumeClaim, expect uint64) (a
 	return false, nil
 }
 
-// staleDataAge is how long data must have been unused before reusing it emits an event.
+// staleDataAge is how long a volume's data must have been unused for its reuse to be reported in an
+// Event.
 const staleDataAge = 10 * time.Minute
 
 // reportStaleData emits an event if the new Pod of an ordinal reuses old data.

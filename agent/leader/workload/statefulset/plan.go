@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// trialSettleTime replaces the usual settle time while a revision is replacing a healthy one,
-	// so that a version that exits immediately stops at its first Pod.
+	// trialSettleTime replaces the default settle time while a new revision is replacing a healthy
+	// revision, so that a version that exits immediately does not get past the first Pod.
 	trialSettleTime = 3 * time.Second
 )
 
@@ -23,7 +23,7 @@ const (
 type strategy struct {
 	start     int // the first ordinal
 	replicas  int
-	partition int // number of leading Pods that keep their revision
+	partition int // number of lowest ordinals that keep their revision
 	minReady  time.Duration
 	parallel  bool // create and remove Pods without waiting for each other
 	onDelete  bool // Pods are updated only when the user deletes them
@@ -32,7 +32,7 @@ type strategy struct {
 	backoff     map[int]time.Duration // how long a terminated Pod is kept, by ordinal; default workload.InitialBackoff
 
 	update string          // the Revision that matches the template
-	stable string          // last healthy Revision, used as a fallback while update is on trial; "" if none
+	stable string          // last healthy Revision; the fallback while update is on trial; may be empty
 	proven map[string]bool // Revisions that have been healthy
 }
 
@@ -59,9 +59,9 @@ const outdated = "the template has changed"
 // revisionOf returns the name of p's Revision.
 func revisionOf(p *cache.Pod) string { return p.Labels[appsv1.ControllerRevisionHashLabelKey] }
 
-// Plan returns the next step from the existing Pods, keyed by ordinal, toward the desired state. It
-// is called again after every change. A Pod exists until its node confirms the deletion, and no Pod
-// is created for an ordinal that has one.
+// Plan returns the next step toward the desired state. pods holds the existing Pods by ordinal.
+// Plan is called again after every change. It never creates a Pod for an ordinal that has one, and
+// a Pod exists until its node confirms the deletion.
 func (w strategy) Plan(pods map[int]*cache.Pod, now time.Time) step {
 	var d step
 	w.removeTerminated(&d, pods, now)
@@ -81,8 +81,8 @@ func (w strategy) inRange(ordinal int) bool {
 	return ordinal >= w.start && ordinal < w.start+w.replicas
 }
 
-// available reports whether p has been ready for long enough. If only time is missing, it schedules
-// a requeue.
+// available reports whether p has been ready for long enough. If p is ready but needs more time,
+// available schedules a requeue.
 func (w strategy) available(d *step, p *cache.Pod, now time.Time) bool {
 	if p == nil || !p.Active() || !p.Ready {
 		return false
@@ -165,8 +165,8 @@ func (w strategy) isOutdated(ordinal int, p *cache.Pod) bool {
 	return !w.onDelete && ordinal >= w.start+w.partition && revisionOf(p) != w.update
 }
 
-// revisionFor returns the revision for a new Pod. It is the new revision if the Pod could be
-// updated now without exceeding the concurrency limit. A Pod that is lost while another one is down
+// revisionFor returns the revision for a new Pod. It returns the new revision if the Pod could be
+// updated now without exceeding the concurrency limit. A Pod that is lost while another Pod is down
 // is recreated with the stable revision.
 func (w strategy) revisionFor(d *step, ordinal int, pods map[int]*cache.Pod, now time.Time) string {
 	if w.stable == "" || w.onDelete {
@@ -202,8 +202,8 @@ func (w strategy) onlyUpdated(d *step, pods map[int]*cache.Pod, now time.Time) b
 	return only
 }
 
-// maxConcurrent returns how many Pods may be replaced at a time. It is 1 until a Pod of the new
-// revision is available, so that a bad version stops at its first Pod.
+// maxConcurrent returns how many Pods may be replaced at a time. It returns 1 until a Pod of the
+// new revision is available, so that a bad version does not get past the first Pod.
 func (w strategy) maxConcurrent(d *step, pods map[int]*cache.Pod, now time.Time) int {
 	for ordinal, p := range pods {
 		if w.inRange(ordinal) && revisionOf(p) == w.update && w.available(d, p, now) {
@@ -224,7 +224,7 @@ func (w strategy) allAvailable(d *step, pods map[int]*cache.Pod, now time.Time) 
 }
 
 // evict removes one evicted Pod, unless another Pod is terminating or still starting. A Pod that is
-// unready because of its own problem does not block a drain.
+// unready because it has a problem, such as a crash loop, does not block a drain.
 func (w strategy) evict(d *step, pods map[int]*cache.Pod, now time.Time) {
 	var victim *cache.Pod
 	for _, ordinal := range slices.Sorted(maps.Keys(pods)) {
@@ -244,9 +244,9 @@ func (w strategy) evict(d *step, pods map[int]*cache.Pod, now time.Time) {
 	}
 }
 
-// isDown reports whether an ordinal temporarily lacks an available Pod. It does not count a broken
-// old Pod, which is waiting for the new revision, or an ordinal above all existing Pods, which is
-// waiting for its turn.
+// isDown reports whether an ordinal temporarily lacks an available Pod. It returns false for an
+// ordinal whose old Pod is broken, because that Pod is waiting for the new revision. It also
+// returns false for an ordinal above all existing Pods, because that ordinal's Pod is not due yet.
 func (w strategy) isDown(d *step, ordinal int, pods map[int]*cache.Pod, now time.Time) bool {
 	p := pods[ordinal]
 	switch {
@@ -261,8 +261,8 @@ func (w strategy) isDown(d *step, ordinal int, pods map[int]*cache.Pod, now time
 	}
 }
 
-// replaceOutdated removes Pods that are not of the new revision: unready ones first, then from the
-// highest ordinal down.
+// replaceOutdated removes the Pods that do not belong to the new revision. It removes unready Pods
+// first, and then the others from the highest ordinal down.
 func (w strategy) replaceOutdated(d *step, pods map[int]*cache.Pod, now time.Time) {
 	var old []int
 	for ordinal, p := range pods {
@@ -275,7 +275,7 @@ func (w strategy) replaceOutdated(d *step, pods map[int]*cache.Pod, now time.Tim
 	}
 	slices.SortFunc(old, func(a, b int) int {
 		if !pods[a].Ready && !pods[b].Ready {
-			return cmp.Compare(a, b) // higher ordinals may be waiting for it
+			return cmp.Compare(a, b) // higher ordinals may be waiting for the lower one
 		}
 		return cmp.Or(compareBool(pods[a].Ready, pods[b].Ready), cmp.Compare(b, a))
 	})

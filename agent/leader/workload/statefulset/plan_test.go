@@ -186,7 +186,7 @@ func TestPlanConverges(t *testing.T) {
 			}
 			for ordinal := range 3 {
 				if p := pods[ordinal]; steps == 40 || p == nil || revisionOf(p) != "v2" {
-					t.Errorf("%q: after %d steps ordinal %d is %+v", text, steps, ordinal, p)
+					t.Errorf("%q: after %d steps ordinal %d is %+v, want a Pod of v2", text, steps, ordinal, p)
 					return
 				}
 			}

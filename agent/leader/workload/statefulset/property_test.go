@@ -14,8 +14,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Nodes fail and return while a StatefulSet is updated and scaled. No Pod may give up its ordinal
-// while its node might still be running it.
+// Nodes fail and return while a StatefulSet is updated and scaled. A Pod must not be deleted, which
+// would free its ordinal, while its node might still be running it.
 func TestOrdinalsStayUniqueDuringNodeFailures(t *testing.T) {
 	t.Parallel()
 	names := []string{"n1", "n2", "n3", "n4"}

@@ -14,9 +14,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// releaseClaims deletes the claims of Pods removed by a scale-down, if the retention policy says
-// so. As in Kubernetes, such a claim gets its Pod as owner, so claims retained by an earlier
-// scale-down are not affected.
+// releaseClaims deletes the claims of the Pods that a scale-down removes, if the retention policy
+// requires it. As in Kubernetes, the Pod first becomes the owner of its claims, and only owned
+// claims are deleted. Claims that an earlier scale-down retained are therefore not affected.
 func (u *update) releaseClaims() error {
 	policy := u.set.Spec.PersistentVolumeClaimRetentionPolicy
 	deleteOnScale := policy != nil && policy.WhenScaled == appsv1.DeletePersistentVolumeClaimRetentionPolicyType
@@ -59,7 +59,8 @@ func (u *update) discard(claim *state.Row) error {
 	return nil
 }
 
-// podOwner returns the UID of the Pod that a claim is deleted with, or "" if the claim is retained.
+// podOwner returns the UID of the Pod whose deletion also deletes the claim, or "" if the claim is
+// retained.
 func podOwner(claim *corev1.PersistentVolumeClaim) string {
 	for _, ref := range claim.OwnerReferences {
 		if ref.Kind == object.KindPod {
@@ -69,7 +70,7 @@ func podOwner(claim *corev1.PersistentVolumeClaim) string {
 	return ""
 }
 
-// setPodOwner marks a claim for deletion with pod. If pod is nil, the claim is retained.
+// setPodOwner marks a claim to be deleted together with pod. If pod is nil, the claim is retained.
 func setPodOwner(claim *corev1.PersistentVolumeClaim, pod *cache.Pod) {
 	claim.OwnerReferences = slices.DeleteFunc(claim.OwnerReferences, func(ref metav1.OwnerReference) bool { return ref.Kind == object.KindPod })
 	if pod != nil {

@@ -44,9 +44,9 @@ func (u *update) loadRevisions() error {
 	name := object.RevisionName(u.set.Name, hash)
 	if i := slices.IndexFunc(u.revisions, func(r *revision) bool { return r.obj.Name == name }); i >= 0 {
 		u.desired = u.revisions[i]
-		if u.desired.obj.Spec.Number < newest { // the user reverted to it
+		if u.desired.obj.Spec.Number < newest { // the user reverted to this revision
 			u.desired.obj.Spec.Number, u.desired.changed = newest+1, true
-			if u.desired.obj.Status.Failure != nil { // none of its containers ever ran, so retry it
+			if u.desired.obj.Status.Failure != nil { // none of its containers ever ran, so it is safe to retry
 				u.desired.obj.Status.Failure = nil
 				delete(u.desired.obj.Annotations, annotationFirstPod)
 			}

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// annotationFirstPod on a Revision holds the UID of the only Pod ever created from it, or
-	// severalPods.
+	// annotationFirstPod on a Revision holds the UID of the first Pod that was created from the
+	// Revision. Once a second Pod is created, it holds severalPods.
 	annotationFirstPod = "skein.dev/first-pod"
 	severalPods        = "several"
 	// startTimeout is how long the first Pod of a new revision may take to start a container. Fatal
@@ -27,9 +27,10 @@ const (
 	startTimeout = 10 * time.Minute
 )
 
-// rollBack runs the last healthy revision in place of the requested one if the only Pod ever
-// created from that revision cannot start any container. Once a container has run, it may have
-// written data that the older version cannot read, so the decision is left to the user.
+// rollBack runs the last healthy revision in place of the requested revision. It does so only if a
+// single Pod was ever created from the requested revision and that Pod cannot start any container.
+// Once a container has run, it may have written data that the older version cannot read, so the
+// decision is left to the user.
 func (u *update) rollBack() error {
 	desired, first := u.desired.obj, u.firstPod()
 	started := false
@@ -50,7 +51,7 @@ func (u *update) rollBack() error {
 	}
 	if target.Wanted != "" {
 		delete(u.set.Annotations, object.AnnotationRollbackTarget)
-		if target.Wanted == desired.Hash() { // it started after all, while it was being stopped
+		if target.Wanted == desired.Hash() { // a container started after all, while the Pod was being stopped
 			desired.Status.Failure, u.desired.changed = nil, true
 		}
 	}
@@ -92,7 +93,7 @@ func (u *update) firstPod() *cache.Pod {
 	return nil
 }
 
-// recordPod records on rev that a Pod was created from it.
+// recordPod updates annotationFirstPod on rev for a new Pod with the given UID.
 func (u *update) recordPod(rev *revision, uid string) {
 	existing := rev.obj.Annotations[annotationFirstPod]
 	if existing == severalPods || existing == "" && rev.version != 0 && rev.obj.Status.Healthy != nil {

@@ -23,7 +23,7 @@ func TestVersionThatNeverRanIsRolledBack(t *testing.T) {
 		w.WantStatefulPods("db", "db-0 db:v1 ready, db-1 db:v1 ready, db-2 db:v1 ready")
 		set := leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))
 		if why := apps.RolledBack(set); !strings.Contains(why, "revision 2 was rolled back to revision 1") || !strings.Contains(why, "image or tag not found") {
-			t.Errorf("unexpected message %q", why)
+			t.Errorf("message = %q, want it to report the rollback and the missing image", why)
 		}
 		if apps.StatefulSetComplete(set) {
 			t.Error("rolled back StatefulSet is reported as complete")

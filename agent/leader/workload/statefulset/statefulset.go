@@ -1,6 +1,6 @@
 // Package statefulset implements the StatefulSet controller. It maintains one Pod with a stable
-// name per ordinal, and creates, replaces and removes them in order. Scheduling and disruption
-// budgets are left to packages scheduling and disruption.
+// name per ordinal, and creates, replaces and removes the Pods in order. Package scheduling decides
+// where Pods fit, and package disruption enforces disruption budgets.
 package statefulset
 
 import (
@@ -36,7 +36,7 @@ func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.
 	return s
 }
 
-// Controller returns the definition used to run c.
+// Controller returns the definition that the leader uses to run this controller.
 func (s *Controller) Controller() *controller.Controller { return s.Driver.Controller("statefulsets") }
 
 func (s *Controller) clear() { s.backoffs = map[state.Key]workload.Backoff{} }
@@ -62,14 +62,15 @@ func (s *Controller) Replicas(key state.Key) int {
 	return 0
 }
 
-// Leaves returns false for a Pod on a lost node, because it may still be running and a replacement
-// would duplicate its ordinal. Exclusive Pods can move because their lease expires. Removing a node
-// from the cluster asserts that it is off, so its Pods can move too.
+// Leaves returns false for a Pod on a lost node, because the Pod may still be running and a
+// replacement would duplicate its ordinal. Exclusive Pods can move, because they are killed when
+// their lease expires. A user who removes a node from the cluster asserts that the node is off, so
+// the Pods of a removed node can move too.
 func (s *Controller) Leaves(p *cache.Pod, why workload.Cause) bool {
 	return why != workload.NodeLost || p.Exclusive
 }
 
-// Images reports nothing, because the images of Pods and Revisions are reported elsewhere.
+// Images lists no images, because the images of Pods and Revisions are reported elsewhere.
 func (s *Controller) Images(func(names []string)) {}
 
 // backoff returns how long each terminated Pod is kept, by ordinal.

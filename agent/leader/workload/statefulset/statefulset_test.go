@@ -39,7 +39,8 @@ func TestStatefulSetCreatesPodsInOrder(t *testing.T) {
 	})
 }
 
-// A misspelled image stops at the first Pod, and the corrected one continues from there.
+// An update to a misspelled image stops at the first Pod. An update to the correct image then
+// replaces all Pods.
 func TestBadUpdateStopsAtFirstPod(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "v1")
@@ -80,9 +81,9 @@ func TestPodStaysOnLostNode(t *testing.T) {
 		w.Advance(time.Minute)
 		cur := leadertest.Decode[corev1.Pod](w, leadertest.MustGet(w, object.KeyOf(lost)))
 		if cur.UID != lost.UID || cur.Spec.NodeName != "n3" || cur.Status.Reason != object.ReasonNodeLost || !strings.Contains(cur.Status.Message, hint) {
-			t.Errorf("unexpected pod %s: UID %s, node %s, reason %q, message %s", lost.Name, cur.UID, cur.Spec.NodeName, cur.Status.Reason, cur.Status.Message)
+			t.Errorf("pod %s has UID %s, node %s, reason %q, message %s; want the original Pod on n3, with NodeLost and a hint", lost.Name, cur.UID, cur.Spec.NodeName, cur.Status.Reason, cur.Status.Message)
 		}
-		w.Delete(state.Key{Kind: object.KindNode, Name: "n3"}) // the user asserts that it is off
+		w.Delete(state.Key{Kind: object.KindNode, Name: "n3"}) // the user asserts that the node is off
 		w.Advance(5 * time.Second)
 		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready, db-2 v1 ready")
 	})
@@ -103,7 +104,7 @@ func TestExclusivePodMovesAfterLeaseExpires(t *testing.T) {
 	})
 }
 
-// Each ordinal has its own claim, which its later Pods reuse.
+// Each ordinal has its own claim, and later Pods with that ordinal reuse the claim.
 func TestPodsKeepTheirClaims(t *testing.T) {
 	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 3, "v1", leadertest.ClaimTemplate("1Gi"))
@@ -133,7 +134,7 @@ func TestPodsKeepTheirClaims(t *testing.T) {
 	})
 }
 
-// A running Pod is better than a pending replacement.
+// A healthy Pod is not updated if its replacement would stay pending.
 func TestHealthyPodIsKeptIfReplacementDoesNotFit(t *testing.T) {
 	withCPU := func(cpu string) func(*appsv1.StatefulSet) {
 		return func(s *appsv1.StatefulSet) {
@@ -176,7 +177,8 @@ func TestHealthyPodIsKeptIfReplacementDoesNotFit(t *testing.T) {
 	})
 }
 
-// The name of a StatefulSet's Pod is taken until the released one is deleted.
+// A released Pod keeps its name, so the StatefulSet cannot create a replacement until the released
+// Pod is deleted.
 func TestStatefulSetWaitsForReleasedPodName(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.PutStatefulSet("db", 1, "v1")
@@ -197,7 +199,7 @@ func TestStatefulSetWaitsForReleasedPodName(t *testing.T) {
 		w.Delete(object.KeyOf(p))
 		w.Advance(20 * time.Second)
 		if next := w.Pods()[0]; next.UID == p.UID || next.Labels["app"] != "db" || !core.PodReady(next) {
-			t.Errorf("unexpected Pod metadata %+v", next.ObjectMeta)
+			t.Errorf("Pod metadata = %+v, want a new, ready Pod of the StatefulSet", next.ObjectMeta)
 		}
 	})
 }

@@ -21,7 +21,7 @@ func (u *update) holdUpdate(p *cache.Pod) bool {
 }
 
 // refuseSuccessor returns why the replacement of p would fit on no node even after p is gone. It
-// returns nil if it fits, possibly by preempting other Pods.
+// returns nil if the replacement fits, possibly by preempting other Pods.
 func (u *update) refuseSuccessor(p *cache.Pod) (why *scheduling.Refusal) {
 	rev := u.revisions[slices.IndexFunc(u.revisions, func(r *revision) bool { return r.obj.Name == u.strategy.update })]
 	next := newPod(u.set, rev.obj, ordinalIn(u.set, p), u.UID(), u.now)

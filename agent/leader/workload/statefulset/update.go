@@ -25,7 +25,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// capacityPollInterval is how often a Pod that fits on no other node is checked again.
+// capacityPollInterval is how often the controller checks again whether a Pod fits on another node.
 const capacityPollInterval = 2 * time.Second
 
 // update holds the state for building one proposal. The cache is locked throughout.
@@ -182,7 +182,7 @@ func ordinalIn(set *appsv1.StatefulSet, p *cache.Pod) int {
 
 // createPods proposes new Pods, scheduling those that fit.
 func (u *update) createPods() error {
-	var ready []creation // those whose claims exist
+	var ready []creation // creations whose claims exist
 	for _, c := range u.step.create {
 		if taken, err := u.nameTaken(c); err != nil {
 			return err
@@ -215,7 +215,7 @@ func (u *update) createPods() error {
 	}
 	u.UpdateLoads()
 	choices := make([]scheduling.Choice, len(pods))
-	if len(requests[0].Shape.Claims) == 0 { // otherwise the scheduler binds them together with their claims
+	if len(requests[0].Shape.Claims) == 0 { // otherwise the scheduler binds the Pods together with their claims
 		u.Cache.View.Without(workload.PlacedKeys(u.gone), func() { choices = scheduling.Choose(u.Cache.View, requests) })
 	}
 	for i, c := range choices {
@@ -228,8 +228,8 @@ func (u *update) createPods() error {
 }
 
 // nameTaken reports whether an ordinal's Pod name is in use, either by a Pod that the StatefulSet
-// does not own or by one whose deletion is not confirmed yet. A released Pod that matches the
-// selector again is adopted.
+// does not own or by a Pod whose deletion is not confirmed yet. If the name belongs to a released
+// Pod that matches the selector again, nameTaken adopts that Pod.
 func (u *update) nameTaken(c creation) (bool, error) {
 	key := state.Key{Kind: object.KindPod, Namespace: u.set.Namespace, Name: podName(u.set, c.ordinal)}
 	if u.gone[key] {
@@ -258,8 +258,8 @@ func (u *update) nameTaken(c creation) (bool, error) {
 	return true, u.out.Put(pod, other.Version)
 }
 
-// versionOf returns the expected version for a new Pod's key: that of a Pod deleted in the same
-// transaction, or 0.
+// versionOf returns the version on which the write of a new Pod is conditional. This is the version
+// of the Pod with the same key that the transaction deletes, or 0 if there is no such Pod.
 func (u *update) versionOf(key state.Key) uint64 {
 	if p := u.Cache.Pods[key]; p != nil && u.gone[key] {
 		return p.Version
