@@ -1,7 +1,6 @@
 package router
 
 import (
-	"crypto/tls"
 	"errors"
 	"reflect"
 	"regexp"
@@ -16,8 +15,6 @@ type host struct {
 	rules   []rule
 	// counters are passed on to the host's next version. The zero key counts unmatched requests.
 	counters map[routeKey]*counters
-	// previous is served while config.Certificate is missing or invalid. Server.mu guards it.
-	previous *tls.Certificate
 }
 
 type rule struct {
@@ -62,7 +59,6 @@ func (s *Server) Apply(u *Update) error {
 	if u.Settings != nil {
 		s.settings.Store(u.Settings)
 	}
-	s.keepCertificates(hosts, secrets)
 	store(s.hosts, hosts)
 	store(s.secrets, secrets)
 	store(s.challenges, challenges)

@@ -21,7 +21,9 @@ import (
 // A secret is a compiled Secret.
 type secret struct {
 	data map[string][]byte
-	cert *tls.Certificate // the last valid certificate under this key, or nil
+	// cert returns nil if data has no valid key pair. Parsing on first use keeps Apply fast, and skips
+	// the unchecked keys in a Secret that is only used for passwords.
+	cert func() *tls.Certificate
 	// The password hashes in both formats of route.BasicAuth, parsed on first use.
 	htpasswd, userMap func() *userSet
 }
@@ -36,62 +38,29 @@ func (s *Server) compileSecret(key string, config *Secret, old *secret) *secret 
 		htpasswd: sync.OnceValue(func() *userSet { return newUserSet(log, passwords.Split(config.Data["auth"])) }),
 		userMap:  sync.OnceValue(func() *userSet { return newUserSet(log, config.Data) }),
 	}
-	if old != nil {
-		sec.cert = old.cert
-	}
-	if crt, priv := config.Data["tls.crt"], config.Data["tls.key"]; crt != nil || priv != nil {
-		if cert, err := tls.X509KeyPair(crt, priv); err != nil {
+	sec.cert = sync.OnceValue(func() *tls.Certificate {
+		cert, err := tls.X509KeyPair(config.Data["tls.crt"], config.Data["tls.key"])
+		if err != nil {
 			log.Warn("ignoring invalid certificate", "err", err)
-		} else {
-			sec.cert = &cert
+			return nil
 		}
-	}
+		return &cert
+	})
 	return sec
 }
 
-// keepCertificates records the current certificate of each host that the changes may leave without
-// one. The caller holds s.mu.
-func (s *Server) keepCertificates(hosts map[string]*host, secrets map[string]*secret) {
-	for name, h := range hosts {
-		if old := s.hosts[name]; h != nil && old != nil && h.config.Certificate != "" {
-			h.previous = s.certificateOf(old)
-		}
-	}
-	for key, sec := range secrets {
-		if old := s.secrets[key]; sec == nil && old != nil && old.cert != nil {
-			// Certificates are rarely deleted, so one scan is cheaper than an index.
-			for _, h := range s.hosts {
-				h.previous = s.certificateOf(h)
-			}
-			return
-		}
-	}
-}
-
-// certificateOf returns the host's own certificate, or nil. The caller holds s.mu.
-func (s *Server) certificateOf(h *host) *tls.Certificate {
-	if sec := s.secrets[h.config.Certificate]; sec != nil && sec.cert != nil {
-		return sec.cert
-	}
-	return h.previous
-}
-
-func (s *Server) hasCertificate(h *host) bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.certificateOf(h) != nil
-}
-
 func (s *Server) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	var own *secret
 	s.mu.RLock()
-	defer s.mu.RUnlock()
 	if h, ok := route.Lookup(s.hosts, route.HostName(hello.ServerName)); ok {
-		if cert := s.certificateOf(h); cert != nil {
-			return cert, nil
-		}
+		own = s.secrets[h.config.Certificate]
 	}
-	if sec := s.secrets[s.settings.Load().DefaultCertificate]; sec != nil && sec.cert != nil {
-		return sec.cert, nil
+	fallback := s.secrets[s.settings.Load().DefaultCertificate]
+	s.mu.RUnlock()
+	for _, sec := range [...]*secret{own, fallback} {
+		if sec != nil && sec.cert() != nil {
+			return sec.cert(), nil
+		}
 	}
 	return nil, errors.New("no certificate for this name and no default certificate")
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
+	"log/slog"
 	"net/netip"
 	"testing"
 
@@ -41,23 +42,21 @@ func TestCertificates(t *testing.T) {
 		want(name, certificate)
 	}
 
-	mismatched, keyless := newCertificate("bad"), newCertificate("bad")
-	mismatched.Data["tls.key"] = keyless.Data["tls.key"]
-	delete(keyless.Data, "tls.key")
-	for _, u := range []Update{
-		{Secrets: map[string]*Secret{"a": mismatched}},
-		{Secrets: map[string]*Secret{"a": keyless}},
-		{Secrets: map[string]*Secret{"a": nil}},
-		{Hosts: map[string]*Host{site: {Certificate: "next"}}},
-	} {
-		f.apply(u)
-		want(site, "a1")
-		want("x.b.test", "b")
-	}
-	f.apply(Update{Secrets: map[string]*Secret{"next": newCertificate("a2")}})
+	f.apply(Update{Hosts: map[string]*Host{site: {Certificate: "next"}}, Secrets: map[string]*Secret{"a": nil, "next": newCertificate("a2")}})
+	want("x.b.test", "b")
 	want(site, "a2")
 	f.apply(Update{Hosts: map[string]*Host{site: {}}})
 	want(site, "default")
+}
+
+func TestUnusedKeyIsNotParsed(t *testing.T) {
+	t.Parallel()
+	var log bytes.Buffer
+	s := New(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	err := s.Apply(&Update{Secrets: map[string]*Secret{"ns/users": {Data: map[string][]byte{"tls.key": {1}}}}})
+	if err != nil || log.Len() > 0 {
+		t.Errorf("Apply = %v, and logged %q", err, &log)
+	}
 }
 
 func TestSiteIsChosenPerRequest(t *testing.T) {

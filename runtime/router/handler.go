@@ -134,7 +134,7 @@ func (x *exchange) admit() bool {
 		x.refuse(http.StatusForbidden)
 	case x.rule.Problem != "":
 		x.refuse(http.StatusServiceUnavailable)
-	case !x.secure && (o.ForceHTTPS || o.RedirectToHTTPS && x.server.hasCertificate(x.host)):
+	case !x.secure && (o.ForceHTTPS || o.RedirectToHTTPS && x.host.config.Certificate != ""):
 		x.redirectToHTTPS()
 	case o.Redirect != nil && o.Redirect.KeepURI:
 		x.redirect(o.Redirect.Code, strings.TrimSuffix(o.Redirect.URL, "/")+x.target.String())
