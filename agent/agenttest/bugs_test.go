@@ -104,7 +104,7 @@ var bugs = []bug{
 		"agent/cluster/leaderview.go", "		v.removed = !isVoter\n", "		v.removed = !BUG && !isVoter\n",
 	}}},
 	{name: "a lost node whose stream never closed stays lost", pkg: "agent/leader/verdict", test: "TestVerdicts", edits: []edit{{
-		"agent/leader/verdict/decide.go", "	if n.stream == streamOpen { // it may recover", "	if !BUG && n.stream == streamOpen { // it may recover",
+		"agent/leader/verdict/decide.go", "	if n.stream == streamOpen { // the node may recover", "	if !BUG && n.stream == streamOpen { // the node may recover",
 	}}},
 	{name: "a node without a stream to the leader is cleared if any peer reaches it", edits: []edit{{
 		"agent/leader/verdict/decide.go", "	case found[Alive] > 0 && n.stream != streamOpen && n.state != Lost:\n",

@@ -22,7 +22,7 @@ func padTemplate(bytes int) func(*appsv1.Deployment) {
 
 func TestControllerErrorsBecomeEvents(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
-		w.Deploy("web", 1, "web:v1", padTemplate(2100<<10)) // does not fit into a transaction twice
+		w.Deploy("web", 1, "web:v1", padTemplate(2100<<10)) // two copies of the template exceed the transaction size limit
 		w.Sleep(time.Second)
 		if got := w.Events("web"); got[core.ReasonReconcileFailed] == 0 || got[core.ReasonReconcileRecovered] != 0 {
 			t.Fatalf("got events %v, want a failure", got)

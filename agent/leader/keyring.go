@@ -61,8 +61,8 @@ func (k *keyring) rotateKey(ctx context.Context) (requeueAfter time.Duration, er
 		}
 		version = row.Version
 	} else if !k.hasNodes() {
-		// The cluster is still being bootstrapped. Its first key must be the one that the first
-		// node already uses.
+		// The cluster is still being bootstrapped. The Keyring must start with the key that the
+		// first node already uses.
 		return time.Second, nil
 	}
 	now := k.Now()
@@ -91,7 +91,7 @@ func (k *keyring) hasNodes() bool {
 
 // nextKeys plans the next rotation step: add a new key for decryption only, make it the primary
 // key, then remove the old key. It returns nil keys if no step is due, and always returns the time
-// until the next check. The first key encrypts and all keys decrypt, so their order and age
+// until the next check. The first key encrypts and all keys decrypt. The order and age of the keys
 // identify the current step.
 func nextKeys(current []object.SealKey, now time.Time, newKey func(time.Time) object.SealKey) (keys []object.SealKey, requeueAfter time.Duration) {
 	if len(current) == 0 {

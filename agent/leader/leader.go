@@ -87,13 +87,15 @@ type Config struct {
 	ClusterBackups backupschedule.Runner
 	// Certificates gives access to CAs, DNS and the routers. The zero value uses only the local CA.
 	Certificates certificate.Config
-	// Load returns a node's load, from 0 to 1, and whether it is known. If nil, it is never known.
+	// Load returns a node's load, from 0 to 1, and whether the load is known. If nil, no load is
+	// known.
 	Load func(node string) (float64, bool)
-	// DiskUsed returns the used fraction of a node's disk and whether it is known. If nil, it is
-	// never known.
+	// DiskUsed returns the used fraction of a node's disk and whether that is known. If nil, no
+	// disk usage is known.
 	DiskUsed func(node string) (float64, bool)
-	// Recovered reports whether the cluster has ever been recovered from an older Raft log, in
-	// which case disks may record volume owners that the log does not. If nil, it has not.
+	// Recovered reports whether the cluster has ever been recovered from an older Raft log. After a
+	// recovery, disks may record volume owners that the log does not. If nil, the cluster is
+	// assumed never to have been recovered.
 	Recovered func() bool
 	// AgentGrace is how long an agent may be down on a running host before its Pods are replaced.
 	// The default is 30s.
@@ -312,8 +314,8 @@ func (l *Leader) Lease(ctx context.Context, node string, pods []string) ([]strin
 	return r.health.Lease(ctx, node, pods)
 }
 
-// LeaseAddresses grants a node the pool addresses assigned to it and returns them. It reclaims
-// addresses that the node has released.
+// LeaseAddresses grants a node the leases on its assigned pool addresses and returns those
+// addresses. It reclaims addresses that the node has released.
 func (l *Leader) LeaseAddresses(ctx context.Context, node string, claims []*skeinv1.AddressClaim) ([]string, error) {
 	r := l.active()
 	if r == nil {
@@ -372,8 +374,8 @@ func (l *Leader) Controllers() map[string]reconcile.Stats {
 	return out
 }
 
-// Refusal explains why no node can currently run a Pod, or returns nil if one can. ok is false if
-// this node is not the leader or the Pod does not exist.
+// Refusal explains why no node can currently run a Pod, or returns nil if some node can. ok is
+// false if this node is not the leader or the Pod does not exist.
 func (l *Leader) Refusal(key state.Key) (refusal *scheduling.Refusal, ok bool) {
 	r := l.active()
 	if r == nil {
@@ -392,7 +394,7 @@ func (l *Leader) Refusal(key state.Key) (refusal *scheduling.Refusal, ok bool) {
 }
 
 // RecordEvent records an event that a node reported about itself or one of its Pods. The caller
-// must have authorized it.
+// must have checked that the node may report the event.
 func (l *Leader) RecordEvent(e *corev1.Event) {
 	r := l.active()
 	if r == nil {

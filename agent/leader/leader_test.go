@@ -32,12 +32,12 @@ func TestDeletedDeploymentReleasesBudgetHold(t *testing.T) {
 		w.Settle()
 		held := w.Leader().Disruptions().Held
 		if len(held) != 1 {
-			t.Fatalf("held: %v", held)
+			t.Fatalf("during the rollout: held = %v, want one entry", held)
 		}
 		w.Delete(leadertest.DeploymentKey("web"))
 		w.Settle()
 		if len(held) != 0 {
-			t.Errorf("held: %v", held)
+			t.Errorf("after deleting the Deployment: held = %v, want none", held)
 		}
 	})
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/skein-dev/skein/consensus"
 )
 
-// Simulate returns where the scheduler would place Pods that do not exist. The Pods of groups[i],
-// of which there must be at least one, share volumes[i] and therefore a node. Their own volumes,
-// priorities and quotas are ignored, because those may not exist yet either.
+// Simulate returns where the scheduler would place Pods that do not exist. No group may be empty.
+// The Pods of groups[i] share volumes[i] and therefore a node. The volumes, priorities and quotas
+// that the Pod specs refer to are ignored, because those may not exist yet either.
 func (l *Leader) Simulate(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([]scheduling.Choice, error) {
 	r := l.active()
 	if r == nil {

@@ -31,13 +31,13 @@ func TestSimulate(t *testing.T) {
 			t.Fatal(err)
 		}
 		if nodes := map[string]bool{got[0].Node: true, got[1].Node: true, got[2].Node: true}; len(nodes) != 3 || nodes[""] {
-			t.Errorf("replicas with anti-affinity are on %v", nodes)
+			t.Errorf("replicas with anti-affinity are on nodes %v, want three different nodes", nodes)
 		}
 		if got[3].Node != "n3" {
-			t.Errorf("a volume shared with a Pod that needs n3 is on %q", got[3].Node)
+			t.Errorf("a volume shared with a Pod that needs n3 is on %q, want n3", got[3].Node)
 		}
 		if got[4].Refused == nil {
-			t.Errorf("a Pod that needs a missing node is on %q", got[4].Node)
+			t.Errorf("a Pod that needs a missing node is on %q, want a refusal", got[4].Node)
 		}
 	})
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// subscribe registers the controllers' watches with the cache. If several controllers watch the
-// same kind, they are called in order, before the watchers of any later kind.
+// subscribe registers the controllers' watches with the cache. Controllers that watch the same kind
+// are called in the order given, before the watchers of any later kind.
 func subscribe(to *cache.Cache, controllers []*controller.Controller) {
 	var kinds []string
 	puts := map[string][]func(state.Key, *state.Row) error{}

@@ -18,7 +18,7 @@ func (l *Leader) MoveVolume(ctx context.Context, claim state.Key, to string) (st
 	return r.volumes.Move(ctx, claim, to)
 }
 
-// FailoverVolume fails a claim over to its replica, and returns a description of what is lost.
+// FailoverVolume fails a claim over to its replica, and returns a description of the data loss.
 func (l *Leader) FailoverVolume(ctx context.Context, claim state.Key, consent replica.Consent) (string, error) {
 	r := l.active()
 	if r == nil {
@@ -27,8 +27,8 @@ func (l *Leader) FailoverVolume(ctx context.Context, claim state.Key, consent re
 	return r.volumes.Failover(ctx, claim, consent)
 }
 
-// FailoverRemains fails a claim over to the data that an earlier owner has left on a node, and
-// returns a description of what is lost.
+// FailoverRemains fails a claim over to the data that was left on a node that previously owned the
+// volume. It returns a description of the data loss.
 func (l *Leader) FailoverRemains(ctx context.Context, claim state.Key, node string, consent replica.Consent) (string, error) {
 	r := l.active()
 	if r == nil {
@@ -37,8 +37,8 @@ func (l *Leader) FailoverRemains(ctx context.Context, claim state.Key, node stri
 	return r.volumes.FailoverRemains(ctx, claim, node, consent)
 }
 
-// PlaceVolumes records which volumes a node has on disk, and returns the generations of those that
-// other nodes own.
+// PlaceVolumes records which volumes a node has on disk. It returns the generation of each such
+// volume that another node owns.
 func (l *Leader) PlaceVolumes(node string, places replica.Places) (map[string]int64, error) {
 	r := l.active()
 	if r == nil {

@@ -27,7 +27,7 @@ func (t *voterPlan) stepDown() (memberChange, time.Duration) {
 	if len(t.spares) == 0 {
 		return memberChange{}, 0
 	}
-	switch s := t.spares[0]; { // no voter can take over yet
+	switch s := t.spares[0]; { // no current voter can take over yet
 	case !t.isMember(s.name):
 		return memberChange{addNonvoter, s.name, "it will take over as leader because " + t.self + " is not eligible to vote"}, 0
 	case !s.caughtUp:
@@ -50,8 +50,8 @@ func (t *voterPlan) shrink() (memberChange, time.Duration) {
 	return memberChange{demote, v.name, fmt.Sprintf("the cluster needs %d voters and has %d", t.desired, len(t.voters))}, 0
 }
 
-// pickDemotion picks the voter to demote. It never picks the leader, or a voter without which the
-// healthy voters would not be a majority of those remaining.
+// pickDemotion picks the voter to demote. It never picks the leader. It picks a healthy voter only
+// if a majority of the remaining voters would still be healthy.
 func (t *voterPlan) pickDemotion(among []candidate) (candidate, bool) {
 	inZone := map[string]int{}
 	healthy := 0
@@ -80,8 +80,8 @@ func (t *voterPlan) pickDemotion(among []candidate) (candidate, bool) {
 	return found, found.name != ""
 }
 
-// grow promotes members if there are too few voters. To avoid settling on an even number, it grows
-// from an odd number only when two members are ready.
+// grow promotes members if there are too few voters. If the number of voters is odd, it waits until
+// two members are ready, so that the cluster is not left with an even number.
 func (t *voterPlan) grow() (memberChange, time.Duration) {
 	missing := t.desired - len(t.voters)
 	if missing <= 0 {
@@ -166,7 +166,8 @@ func (t *voterPlan) swap(v candidate, why string) (memberChange, time.Duration) 
 	return memberChange{demote, v.name, why + ", and " + s.name + " is ready"}, 0
 }
 
-// spread moves a vote to a zone with fewer voters, provided that all voters are healthy.
+// spread replaces a voter with a spare from a zone with fewer voters, provided that all voters are
+// healthy.
 func (t *voterPlan) spread() (memberChange, time.Duration) {
 	inZone := map[string]int{}
 	for _, v := range t.voters {
@@ -191,8 +192,8 @@ func (t *voterPlan) spread() (memberChange, time.Duration) {
 	return t.swap(v, "its zone has more voters than the zone of "+t.spares[0].name)
 }
 
-// removeNonvoters removes nonvoting members. A member that comes back must learn of its demotion
-// before it is removed, or it would keep starting elections forever.
+// removeNonvoters removes nonvoting members. A demoted member that was down must learn of its
+// demotion before it is removed, or it would keep starting elections forever.
 func (t *voterPlan) removeNonvoters() (memberChange, time.Duration) {
 	for _, s := range t.nonvoters {
 		switch {

@@ -12,7 +12,7 @@ import (
 const (
 	deadVoterTimeout  = 3 * time.Second // tolerates a reboot while the other voters are healthy
 	spareMinUptime    = 5 * time.Second // how long a spare must be healthy before it replaces a voter
-	deadMemberTimeout = 24 * time.Hour  // before an unreachable nonvoter is removed
+	deadMemberTimeout = 24 * time.Hour  // how long a nonvoter may be unreachable before it is removed
 	maxPromotionLag   = 1000            // maximum lag, in log entries, for promotion
 	pollInterval      = 100 * time.Millisecond
 	contactTimeout    = time.Second // the leader contacts members several times a second
@@ -145,9 +145,9 @@ func (a membership) Plan() *voterPlan {
 	return t
 }
 
-// rankSpares orders the spares by how well they spread the voters across zones, counting each pick
-// towards the next. Ties go to members that have caught up, so that a change in load does not alter
-// the choice midway.
+// rankSpares orders the spares by how well they spread the voters across zones, as if each earlier
+// spare were already a voter. Ties go to members that have caught up, so that a change in load does
+// not alter the choice during a replacement.
 func (t *voterPlan) rankSpares(isMember map[string]bool) {
 	inZone := map[string]int{}
 	for _, v := range t.voters {

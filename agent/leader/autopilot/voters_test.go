@@ -53,7 +53,7 @@ func TestVoterPlan(t *testing.T) {
 	tests := map[string]struct {
 		members string
 		nodes   string
-		want    string // "change name", or "wait"
+		want    string // the kind of change and the node name, or "wait"
 	}{
 		"one node":                             {"a+", "a", "none"},
 		"two nodes have one voter":             {"a+", "a b", "none"},
@@ -115,7 +115,7 @@ func TestDesiredVoters(t *testing.T) {
 		for eligible := 0; eligible <= n; eligible++ {
 			got := desiredVoters(n, eligible)
 			if got%2 == 0 || got > max(1, eligible) || got > 5 {
-				t.Errorf("%d of %d nodes eligible: got %d voters", eligible, n, got)
+				t.Errorf("desiredVoters(%[2]d, %[1]d) = %[3]d, want an odd number, at most 5 and at most the eligible nodes", eligible, n, got)
 			}
 		}
 	}

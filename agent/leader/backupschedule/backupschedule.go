@@ -27,7 +27,7 @@ type Runner interface {
 const (
 	firstRetry = time.Minute
 	maxRetry   = time.Hour
-	// maxSleep bounds how long a step of the wall clock goes unnoticed.
+	// maxSleep limits how long a jump of the wall clock can go unnoticed.
 	maxSleep = time.Minute
 	// runTimeout bounds one backup. Transfers have their own, much shorter, progress deadlines.
 	runTimeout = 24 * time.Hour
@@ -85,7 +85,7 @@ func (s *Scheduler) sync(ctx context.Context, key state.Key) time.Duration {
 	if err == nil {
 		due, err = b.Due(s.Now())
 	}
-	if err != nil { // status reports it as overdue
+	if err != nil { // skein status reports the schedule as overdue
 		s.Log.Warn("invalid backup schedule", "schedule", key.Name, "err", err)
 		return maxSleep
 	}
@@ -98,7 +98,8 @@ func (s *Scheduler) sync(ctx context.Context, key state.Key) time.Duration {
 		failures := s.retries[b.UID].failures
 		s.retries[b.UID] = retry{failures: failures + 1, at: time.Now().Add(min(firstRetry<<min(failures, 10), maxRetry))}
 		s.Log.Warn("cluster backup failed", "schedule", b.Name, "err", err)
-		// Viewers can read Events, and the error may name the bucket.
+		// The event omits the error, because viewers can read Events and the error may name the
+		// bucket.
 		s.Events.Eventf(controller.AboutObject(b), corev1.EventTypeWarning, "BackupFailed", "the backup failed; \"skein backup schedules\" shows the error")
 		failure := err.Error()
 		if err := s.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) { status.Error = failure }); err != nil && ctx.Err() == nil {
@@ -129,7 +130,7 @@ func (s *Scheduler) whileScheduled(ctx context.Context, b *cluster.BackupSchedul
 	return ctx, cancel
 }
 
-// backUp creates a backup and records it. Only then does it remove expired ones.
+// backUp creates a backup and records it. It removes expired backups only after that has succeeded.
 func (s *Scheduler) backUp(ctx context.Context, b *cluster.BackupSchedule) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout, errTimeout)
 	defer cancel()

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 )
 
-// runner takes a minute for each backup, and logs its calls.
+// runner is a fake Runner that takes a minute for each backup and records its calls.
 type runner struct {
 	mu    sync.Mutex
 	err   error
@@ -48,7 +48,7 @@ func (r *runner) PruneBackups(context.Context, *cluster.BackupSchedule, string) 
 	return nil, r.log("prune")
 }
 
-// expect checks the calls since the last expect, and sets the error of further calls.
+// expect checks the calls since the last expect, and makes later calls return the error next.
 func (r *runner) expect(t *testing.T, want string, next error) {
 	t.Helper()
 	r.mu.Lock()
@@ -83,20 +83,20 @@ func TestSchedule(t *testing.T) {
 		until(24)
 		r.expect(t, "00:20 00:21 00:23", nil) // retries back off, and nothing is pruned
 		if s := current().Status; s.LastBackup != "00:10" || s.Error == "" {
-			t.Errorf("status after failures = %+v", s)
+			t.Errorf("status after failures = %+v, want the 00:10 backup and an error", s)
 		}
 		if got := current(); got.Overdue(time.Now()) || !got.Overdue(time.Now().Add(time.Hour)) {
 			t.Error("a backup must become overdue about an hour after it was due")
 		}
 		if events := w.Events("nightly"); events["BackedUp"] != 2 || events["BackupFailed"] != 3 {
-			t.Errorf("events = %v", events)
+			t.Errorf("events = %v, want 2 BackedUp and 3 BackupFailed", events)
 		}
 
 		until(30)
 		w.StopLeader()
 		r.expect(t, "00:27 prune 00:30 cancelled", nil)
 		if s := current().Status; s.LastBackup != "00:27" || s.Error != "" {
-			t.Errorf("status after a success = %+v", s)
+			t.Errorf("status after a success = %+v, want the 00:27 backup and no error", s)
 		}
 		w.StartLeader()
 		until(40)

@@ -27,8 +27,8 @@ var cachedKinds = []string{object.KindPriorityClass, object.KindNamespace, objec
 type Pods map[state.Key]*Pod
 
 // A Cache is the leader's compact view of the state that controllers act on. It follows the store,
-// and the cost of a change does not depend on the size of the cache. Its lock also guards the
-// subscribers' state.
+// and the cost of a change does not depend on the size of the cache. The cache's lock also guards
+// the subscribers' state.
 type Cache struct {
 	sync.Mutex
 	log    *slog.Logger
@@ -52,7 +52,7 @@ type Cache struct {
 	Volumes          map[string]*Volume
 	volumeStates     map[string]*storage.VolumeState // by name
 	VolumeGeneration uint64                          // incremented when Claims or Volumes change
-	stock            stock
+	inventory        inventory
 	limits           map[string][]*corev1.LimitRange // by namespace
 	LimitGeneration  uint64                          // incremented when limits changes
 	Terminating      map[string]bool                 // namespaces that are being deleted
@@ -111,7 +111,7 @@ func (c *Cache) clear() {
 	c.Pods, c.Nodes, c.Images = Pods{}, map[string]*Node{}, map[state.Key]string{}
 	c.Unowned = Pods{}
 	c.ByNode, c.ByOwner, c.ByNamespace, c.Exclusive = map[string]Pods{}, map[string]Pods{}, map[string]Pods{}, map[string]Pods{}
-	c.Claims, c.Volumes, c.stock = map[state.Key]*Claim{}, map[string]*Volume{}, newStock()
+	c.Claims, c.Volumes, c.inventory = map[state.Key]*Claim{}, map[string]*Volume{}, newInventory()
 	c.volumeStates = map[string]*storage.VolumeState{}
 	c.Terminating, c.View = map[string]bool{}, scheduling.NewView()
 	c.projects = map[string]bool{}

@@ -19,8 +19,8 @@ import (
 type Node struct {
 	uid        string
 	version    uint64
-	Place      scheduling.Node // Ready is the value in the store
-	Known      bool            // it has reported its resources
+	Place      scheduling.Node // Place.Ready is as stored, ignoring suspicions
+	Known      bool            // the node has reported its resources
 	Ready      corev1.ConditionStatus
 	Reason     string
 	Since      time.Time // last change of Ready, on this agent's clock

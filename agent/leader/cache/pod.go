@@ -31,7 +31,7 @@ type Pod struct {
 	Shape       *scheduling.Shape
 	Ephemeral   bool     // has ephemeral claims
 	Replica     int      // index of its per-replica claims
-	lasting     []string // non-ephemeral claims, if Ephemeral is set
+	lasting     []string // non-ephemeral claims; set only if Ephemeral is true
 	Created     time.Time
 	Phase       corev1.PodPhase
 	Ready       bool
@@ -41,26 +41,26 @@ type Pod struct {
 	Probed      bool      // every container has a readiness probe
 	Deleting    bool
 	Leased      bool             // may run only while it holds a lease
-	Exclusive   bool             // must never run twice at once
+	Exclusive   bool             // two instances must never run at the same time
 	ExclusiveIn string           // scope of exclusivity, if Exclusive
-	Nominated   string           // node being freed up for it; empty once scheduled
+	Nominated   string           // node on which Pods are preempted for this Pod; empty once scheduled
 	Refused     string           // why it is unschedulable, from its condition
 	RefusedAt   time.Time        // when Refused was written
 	Evicted     string           // why it is being evicted, or empty
 	Preempted   string           // why it is being preempted, or empty
 	Number      int64            // Revision number at creation
 	Restarts    int              // most exits of any one container, excluding external causes
-	InitRetries int              // the same for init containers, which may poll by failing
+	InitRetries int              // like Restarts, for init containers, which may exit repeatedly while waiting
 	Problem     *core.PodProblem // nil if there is no known problem
 	Eviction    eviction
-	Replaces    string // name of the Pod that it replaced, if known
+	Replaces    string // name of the Pod that this one replaced, if known
 	Cost        int32  // deletion cost; the owner removes the lowest first
 
-	// Connections is known only for a few seconds after an autoscaler scales the owner down.
+	// Connections is known only for a few seconds after an autoscaler scales down the Pod's owner.
 	Connections Connections
 
 	// Neighbor holds the labels that affect the scheduling of other Pods. Pods with equal labels
-	// share it.
+	// share one value.
 	Neighbor *scheduling.Labels
 
 	PodNetwork
@@ -81,8 +81,8 @@ func (p *Pod) Placed() scheduling.Pod {
 	return scheduling.Pod{Key: p.Key.Namespace + "/" + p.Key.Name, Owner: p.Owner, Shape: p.Shape, Labels: p.Neighbor, Node: p.Node, Terminating: p.Deleting}
 }
 
-// newPodInfo decodes a Pod. shape returns the shape of a sibling with the same resource usage, or
-// nil.
+// newPodInfo decodes a Pod. The shape function returns the shape of another Pod with the same owner
+// and resource usage, or nil.
 func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *scheduling.Shape) (*Pod, error) {
 	p, err := object.Decode[corev1.Pod](row)
 	if err != nil {
@@ -110,7 +110,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 	if owner := metav1.GetControllerOf(p); owner != nil {
 		out.Owner, out.OwnerKind = string(owner.UID), owner.Kind
 	}
-	if out.OwnerKind == object.KindRevision { // its template is immutable, but LimitRanges can change
+	if out.OwnerKind == object.KindRevision { // a Revision's template is immutable, but LimitRanges can change
 		out.Shape = shape(out.Owner, quota.PodUsage(&p.Spec))
 	}
 	if out.Shape == nil {
@@ -140,7 +140,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		s := &p.Status.ContainerStatuses[i]
 		out.runs += s.RestartCount
 		if s.State.Running != nil && s.State.Running.StartedAt.After(out.Since) {
-			out.Since = s.State.Running.StartedAt.Time // it restarted between two reports
+			out.Since = s.State.Running.StartedAt.Time // the container restarted between two status reports
 		}
 	}
 	if out.Owner != "" {
@@ -156,8 +156,8 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 }
 
 // restartCounts returns the highest exit count among a Pod's containers, and among its init
-// containers. Sidecars count as regular containers because they are meant to run as long. Exits
-// caused by a host going down or a lost lease do not count.
+// containers. Sidecars count as regular containers because they run for the Pod's whole lifetime.
+// Exits caused by a host going down or a lost lease do not count.
 func restartCounts(p *corev1.Pod) (restarts, initRetries int) {
 	for i := range p.Status.ContainerStatuses {
 		restarts = max(restarts, core.OwnExits(p, &p.Status.ContainerStatuses[i]))
@@ -173,7 +173,7 @@ func restartCounts(p *corev1.Pod) (restarts, initRetries int) {
 	return restarts, initRetries
 }
 
-// ShapeOf returns what a Pod spec requires of a node.
+// ShapeOf returns the node requirements of a Pod spec.
 func ShapeOf(spec *corev1.PodSpec) *scheduling.Shape {
 	s := &scheduling.Shape{Selector: selectorOf(spec), Users: podspec.UsesUserNamespace(spec), Rules: rulesOf(spec), Pin: PinnedTo(spec), Class: spec.PriorityClassName, Priority: spec.Priority}
 	if absent := podspec.Unavailable(spec); len(absent) > 0 {
@@ -223,9 +223,9 @@ func addPorts(s *scheduling.Shape, spec *corev1.PodSpec, c *corev1.Container) {
 	}
 }
 
-// exclusiveKey returns the scope in which only one exclusive Pod may run. For a Deployment this is
-// its name, so that it stays the same if the Deployment is deleted and recreated. Each Pod of a
-// StatefulSet has its own scope.
+// exclusiveKey returns the scope in which only one exclusive Pod may run. The scope of a
+// Deployment's Pods is the Deployment's name, which stays the same if the Deployment is deleted and
+// recreated. Each Pod of a StatefulSet has its own scope.
 func exclusiveKey(p *corev1.Pod) string {
 	if owner := metav1.GetControllerOf(p); owner != nil {
 		if kind := object.KindsByName[owner.Kind]; kind != nil && kind.Pods.NamedOnce == object.Yes {
@@ -242,7 +242,7 @@ func exclusiveKey(p *corev1.Pod) string {
 type eviction struct {
 	Held core.EvictionBlock // what blocks the eviction, as last written
 	At   time.Time          // when the Pod was marked, on this agent's clock
-	Ours bool               // the leader marked it because of its node, and may unmark it
+	Ours bool               // the leader marked the Pod because of its node, and may remove the mark
 }
 
 func evictionOf(p *corev1.Pod, c *corev1.PodCondition) (out eviction, why string) {

@@ -35,14 +35,14 @@ func TestUnhealthyNodeAvoided(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := node.Place.Unfit || node.Place.Slow; got != (want && status == corev1.ConditionTrue) {
-				t.Errorf("%s is %s: node avoided = %v", kind, status, got)
+				t.Errorf("condition %s is %s: node avoided = %v, want the opposite", kind, status, got)
 			}
 		}
 	}
 }
 
-// Node clocks differ and jump, so timeouts start when the leader sees a change, whatever its
-// timestamp.
+// Node clocks differ and jump, so timeouts start when the leader sees a change, regardless of the
+// change's timestamp.
 func TestRemoteTimestampsIgnored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, ahead := range []time.Duration{0, time.Hour, -time.Hour} {
@@ -74,7 +74,7 @@ func TestRemoteTimestampsIgnored(t *testing.T) {
 	})
 }
 
-// A new leader dates existing state by its timestamps. A future timestamp counts as now, node
+// A new leader dates existing state by its timestamps. A future timestamp is treated as now, node
 // downtime starts from zero, and truncation to seconds never makes anything appear older.
 func TestInitialSyncClampsTimestamps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -42,7 +42,7 @@ func priorityOf(class *schedulingv1.PriorityClass) scheduling.Priority {
 }
 
 // syncDefaultClass sets the view's priority for Pods without a class. If there are several default
-// classes, the lowest wins.
+// classes, the one with the lowest priority wins.
 func (c *Cache) syncDefaultClass() {
 	var lowest *schedulingv1.PriorityClass
 	for _, name := range slices.Sorted(maps.Keys(c.classes)) {

@@ -61,7 +61,7 @@ func (c *Cache) SetLimits(p *corev1.Pod) {
 	}
 }
 
-// ShapeNew returns what a new Pod from a template would require of a node, including LimitRange
+// ShapeNew returns the node requirements of a new Pod created from template, including LimitRange
 // defaults.
 func (c *Cache) ShapeNew(namespace string, template *corev1.PodSpec) *scheduling.Shape {
 	p := &corev1.Pod{Spec: *template.DeepCopy()}

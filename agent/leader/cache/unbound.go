@@ -12,14 +12,14 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A stock holds the unbound claims and the classes and volumes available to them.
-type stock struct {
+// An inventory holds the unbound claims, and the StorageClasses and volumes available to them.
+type inventory struct {
 	storage.Inventory
 	unbound map[state.Key]*corev1.PersistentVolumeClaim
 }
 
-func newStock() stock {
-	return stock{
+func newInventory() inventory {
+	return inventory{
 		Inventory: storage.Inventory{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}},
 		unbound:   map[state.Key]*corev1.PersistentVolumeClaim{},
 	}
@@ -30,13 +30,13 @@ func (c *Cache) putClass(row *state.Row) error {
 	if err != nil {
 		return err
 	}
-	c.stock.Classes[class.Name] = class
+	c.inventory.Classes[class.Name] = class
 	c.syncUnbound()
 	return nil
 }
 
 func (c *Cache) removeClass(name string) {
-	delete(c.stock.Classes, name)
+	delete(c.inventory.Classes, name)
 	c.syncUnbound()
 }
 
@@ -53,14 +53,14 @@ func (c *Cache) EndingClaims() bool {
 
 // syncUnbound updates the view for all unbound claims.
 func (c *Cache) syncUnbound() {
-	for key := range c.stock.unbound {
+	for key := range c.inventory.unbound {
 		c.syncClaim(key)
 	}
 }
 
-// offered returns the scheduler's view of an unbound claim.
-func (c *Cache) offered(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
-	offer := c.stock.Offer(claim)
+// unboundClaimView returns the scheduler's view of an unbound claim.
+func (c *Cache) unboundClaimView(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
+	offer := c.inventory.Offer(claim)
 	switch {
 	case offer.WaitReason != "":
 		return scheduling.Claim{Waits: offer.WaitReason}
@@ -74,7 +74,8 @@ func (c *Cache) offered(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
 	return scheduling.Claim{Reach: reachOf(offer.Volumes...)}
 }
 
-// reachOf returns which nodes can reach one of the volumes, or nil if all can.
+// reachOf returns the set of nodes that can access at least one of the volumes, or nil if every
+// node can.
 func reachOf(volumes ...*corev1.PersistentVolume) *scheduling.Reach {
 	var texts []string
 	for _, v := range volumes {

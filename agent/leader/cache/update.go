@@ -126,12 +126,12 @@ func (c *Cache) remove(key state.Key) {
 		}
 	case object.KindPersistentVolumeClaim:
 		delete(c.Claims, key)
-		delete(c.stock.unbound, key)
+		delete(c.inventory.unbound, key)
 		c.syncClaim(key)
 	case object.KindPersistentVolume:
 		c.removeVolume(key.Name)
 	case object.KindVolumeState:
-		delete(c.volumeStates, key.Name) // only removed after its volume is deleted
+		delete(c.volumeStates, key.Name) // a VolumeState is deleted only after its volume
 	case object.KindStorageClass:
 		c.removeClass(key.Name)
 	case object.KindPod:
@@ -169,10 +169,10 @@ func (c *Cache) podChanged(old, cur *Pod) {
 }
 
 // LocalTime converts a timestamp from another node to this agent's monotonic clock. Node clocks
-// differ and jump, so anything that arrives after the initial sync counts as happening now. Only
-// older state is dated by its timestamp, and a timestamp in the future also counts as now.
-// Timestamps are truncated to seconds, so LocalTime assumes the end of that second to avoid
-// trusting a Pod too early.
+// differ and jump, so a change that arrives after the initial sync is treated as happening now.
+// Only state from the initial sync is dated by its timestamp, and a timestamp in the future is
+// treated as now. Timestamps are truncated to seconds, so LocalTime assumes the end of that second.
+// Otherwise a Pod could appear to have been ready for longer than it has.
 func (c *Cache) LocalTime(stamp time.Time) time.Time {
 	select {
 	case <-c.Synced:
@@ -226,8 +226,8 @@ func (c *Cache) siblingShape(owner string, takes *usage.Pod) *scheduling.Shape {
 	return nil
 }
 
-// sharedLabels returns a Pod's labels for scheduling, reusing those of its previous version or of a
-// sibling if they are equal.
+// sharedLabels returns a Pod's labels for scheduling. If the Pod's previous version or a Pod with
+// the same owner has equal labels, that value is reused.
 func (c *Cache) sharedLabels(p *Pod) *scheduling.Labels {
 	same := func(o *Pod) bool {
 		return o != nil && o.Neighbor != nil && o.Neighbor.Namespace == p.Key.Namespace && maps.Equal(o.Neighbor.Set, p.Labels)

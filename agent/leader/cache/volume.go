@@ -24,7 +24,7 @@ type Claim struct {
 	Size   int64  // disk space reserved for it, in bytes
 	Own    bool   // created for one Pod and deleted with it
 
-	// Size is one of these, depending on whether the namespace is a Compose project.
+	// Size equals one of these two fields, depending on whether the namespace is a Compose project.
 	sizeInProject, sizeElsewhere int64
 }
 
@@ -35,12 +35,13 @@ type Volume struct {
 	Claim state.Key // bound claim
 	New   bool      // no container has been started with it
 	Gone  bool      // its data is deleted or about to be
-	// Removed is set if its node has confirmed, during this term, that the data is deleted.
+	// Removed is set if the volume's node has confirmed, during this term, that the data is
+	// deleted.
 	Removed bool
 	// Manual is set if a user created the volume and therefore owns its files.
 	Manual bool
-	// MovesTo is the node that the volume is about to switch to, if any. No Pod that uses it starts
-	// until the move is complete.
+	// MovesTo is the node that the volume is about to switch to, if any. Pods that use the volume
+	// do not start until the move is complete.
 	MovesTo   string
 	Missing   bool // its node is running but does not have the data
 	Discarded bool // binds only to a claim that names it
@@ -56,14 +57,14 @@ func ClaimsOf(namespace string, spec *corev1.PodSpec) []string {
 	return out
 }
 
-// ShapeIn returns what a Pod spec in a namespace requires of a node, including its claims.
+// ShapeIn returns the node requirements of a Pod spec in a namespace, including the Pod's claims.
 func ShapeIn(namespace string, spec *corev1.PodSpec) *scheduling.Shape {
 	s := ShapeOf(spec)
 	s.Claims = ClaimsOf(namespace, spec)
 	return s
 }
 
-// ShapeFor returns what a Pod requires of a node, including its ephemeral claims.
+// ShapeFor returns the node requirements of a Pod, including the Pod's ephemeral claims.
 func ShapeFor(p *corev1.Pod) *scheduling.Shape {
 	s := ShapeOf(&p.Spec)
 	s.Claims = ClaimsOf(p.Namespace, &p.Spec)
@@ -84,8 +85,8 @@ func (p *Pod) Lasting() []string {
 	return p.lasting
 }
 
-// addClaims adds the claims of full to p's shape. Siblings share a shape, which already has the
-// claims unless they are ephemeral or per replica.
+// addClaims adds the claims of the decoded Pod full to p's shape. Pods with the same owner share a
+// shape, so addClaims copies the shape if the claims are ephemeral or per replica.
 func (p *Pod) addClaims(full *corev1.Pod) {
 	p.Ephemeral = slices.ContainsFunc(full.Spec.Volumes, func(v corev1.Volume) bool { return v.Ephemeral != nil })
 	lasting := ClaimsOf(full.Namespace, &full.Spec)
@@ -103,8 +104,8 @@ func (c *Cache) putClaim(row *state.Row) error {
 	if err != nil {
 		return err
 	}
-	if delete(c.stock.unbound, row.Key); claim.DeletionTimestamp == nil && storage.Unbound(claim, c.stock.Volumes[claim.Spec.VolumeName]) {
-		c.stock.unbound[row.Key] = claim
+	if delete(c.inventory.unbound, row.Key); claim.DeletionTimestamp == nil && storage.Unbound(claim, c.inventory.Volumes[claim.Spec.VolumeName]) {
+		c.inventory.unbound[row.Key] = claim
 	}
 	out := &Claim{
 		Key: row.Key, Volume: claim.Spec.VolumeName, Ending: claim.DeletionTimestamp != nil, Own: core.IsEphemeralClaim(claim),
@@ -116,8 +117,8 @@ func (c *Cache) putClaim(row *state.Row) error {
 	return nil
 }
 
-// reservedBytes is storage.ReservedBytes, lowered by the claim's annotation while the claim has its
-// default size.
+// reservedBytes returns storage.ReservedBytes. While the claim has its default size, the claim's
+// reserve annotation can lower the result.
 func reservedBytes(claim *corev1.PersistentVolumeClaim, inProject bool) int64 {
 	size := storage.ReservedBytes(claim, inProject)
 	limit, err := resource.ParseQuantity(claim.Annotations[mountopts.AnnotationReserve])
@@ -127,7 +128,7 @@ func reservedBytes(claim *corev1.PersistentVolumeClaim, inProject bool) int64 {
 	return size
 }
 
-// reserve sets the size of a claim and updates the view.
+// reserve sets the disk space reserved for a claim and updates the view.
 func (c *Cache) reserve(claim *Claim) {
 	claim.Size = claim.sizeElsewhere
 	if c.projects[claim.Key.Namespace] {
@@ -167,7 +168,7 @@ func (c *Cache) putVolumeState(row *state.Row) error {
 		return err
 	}
 	c.volumeStates[s.Name] = s
-	if v := c.stock.Volumes[s.Name]; v != nil {
+	if v := c.inventory.Volumes[s.Name]; v != nil {
 		return c.setVolume(v)
 	}
 	return nil
@@ -189,7 +190,7 @@ func (c *Cache) setVolume(v *corev1.PersistentVolume) error {
 		out.Claim = state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: ref.Namespace, Name: ref.Name}
 	}
 	out.Manual = storage.IsManual(v)
-	c.Volumes[v.Name], c.stock.Volumes[v.Name] = out, v
+	c.Volumes[v.Name], c.inventory.Volumes[v.Name] = out, v
 	c.syncClaim(out.Claim)
 	c.syncUnbound()
 	return nil
@@ -215,7 +216,7 @@ func (c *Cache) IsRemoved(name string) bool {
 func (c *Cache) removeVolume(name string) {
 	if v := c.Volumes[name]; v != nil {
 		delete(c.Volumes, name)
-		delete(c.stock.Volumes, name)
+		delete(c.inventory.Volumes, name)
 		c.syncClaim(v.Claim)
 		c.syncUnbound()
 	}
@@ -249,13 +250,13 @@ func (c *Cache) syncClaim(key state.Key) {
 		name += scheduling.OwnClaim
 	}
 	entry := scheduling.Claim{Exclusive: claim.Alone}
-	if unbound := c.stock.unbound[key]; claim.Ending {
+	if unbound := c.inventory.unbound[key]; claim.Ending {
 		entry.Waits = "is being deleted"
 	} else if unbound != nil {
-		if v := c.retainedVolume(key); v != nil && claim.Volume == "" && !c.stock.SkipsRetained(unbound) {
+		if v := c.retainedVolume(key); v != nil && claim.Volume == "" && !c.inventory.SkipsRetained(unbound) {
 			entry.Waits = "is about to be rebound to retained volume " + v.Name
 		} else {
-			entry = c.offered(unbound)
+			entry = c.unboundClaimView(unbound)
 			entry.Exclusive = claim.Alone
 		}
 	} else {
@@ -266,14 +267,14 @@ func (c *Cache) syncClaim(key state.Key) {
 			entry.Waits = "refers to persistentvolume " + claim.Volume + ", which belongs to " + v.Claim.Namespace + "/" + v.Claim.Name
 		case v.Gone && !v.Manual:
 			entry.Waits = "refers to persistentvolume " + claim.Volume + ", whose data was deleted"
-		case storage.Remote(&c.stock.Volumes[v.Name].Spec) != "":
-			entry.Waits = "is on persistentvolume " + v.Name + ": no node has a driver for " + storage.Remote(&c.stock.Volumes[v.Name].Spec) + "; use a ReadWriteOnce claim without that volume to get a built-in volume"
+		case storage.Remote(&c.inventory.Volumes[v.Name].Spec) != "":
+			entry.Waits = "is on persistentvolume " + v.Name + ": no node has a driver for " + storage.Remote(&c.inventory.Volumes[v.Name].Spec) + "; to get a built-in volume, use a ReadWriteOnce claim that does not name that volume"
 		case v.Missing:
 			entry.Waits = "is missing its data on node " + v.Node
 		case v.MovesTo != "":
 			entry.Waits = "is being moved from " + v.Node + " to " + v.MovesTo
 		case v.Node == "":
-			entry.Reach = reachOf(c.stock.Volumes[v.Name])
+			entry.Reach = reachOf(c.inventory.Volumes[v.Name])
 		default:
 			entry.Node = v.Node
 			if !v.Manual {

@@ -40,7 +40,7 @@ func TestLegacyComposeClaimReservationFollowsNamespace(t *testing.T) {
 		if got := c.Claims[object.KeyOf(claim)].Size; got != step.want {
 			t.Errorf("%s: reserved %d bytes, want %d", step.name, got, step.want)
 		}
-		if got := c.offered(claim).Size; got != step.want {
+		if got := c.unboundClaimView(claim).Size; got != step.want {
 			t.Errorf("%s: a new volume needs %d bytes, want %d", step.name, got, step.want)
 		}
 	}

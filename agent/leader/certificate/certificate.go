@@ -1,9 +1,10 @@
-// Package certificate obtains and renews a certificate for each Site that requests one, and the
-// router's default certificate. They come from an ACME CA or from the cluster's own CA.
+// Package certificate obtains and renews the router's default certificate and a certificate for
+// each Site that requests one. Certificates come from an ACME CA or from the cluster's own CA.
 //
 // The Secrets in the system namespace are the source of truth for certificates, so a restored
-// cluster orders nothing. A TLSCertificate describes its Secret, carries the pending challenge to
-// the nodes, and records orders and failures, so that a new leader observes the same limits.
+// cluster does not order new ones. A TLSCertificate describes its Secret and carries the pending
+// challenge to the nodes. It also records orders and failures, so that a new leader observes the
+// same rate limits.
 package certificate
 
 import (
@@ -33,13 +34,14 @@ type ACME interface {
 	RenewalWindow(ctx context.Context, server acmeclient.Server, leaf *x509.Certificate) (start, end time.Time, err error)
 }
 
-// Config holds a Manager's access to the world outside the store.
+// Config holds a Manager's external dependencies.
 type Config struct {
 	// Public makes Let's Encrypt the default CA. Otherwise, as in labs and tests, the default is the
 	// local CA, and Let's Encrypt is never contacted even if the Router names it.
 	Public bool
 	ACME   ACME // defaults to acmeclient.Client
-	// Lookup returns a name's IPv4 and IPv6 addresses. If nil, there is no advice about DNS.
+	// Lookup returns a name's IPv4 and IPv6 addresses. If nil, statuses contain no advice about DNS
+	// records.
 	Lookup func(ctx context.Context, host string) ([]netip.Addr, error)
 	// AwaitRouter returns once a node's router has applied the log up to index. If nil, no node can
 	// answer challenges.
@@ -47,7 +49,8 @@ type Config struct {
 }
 
 const (
-	// maxOrders limits the concurrent orders. The limits for all names leave a margin for them.
+	// maxOrders limits the number of concurrent orders. The cluster-wide rate limits leave a margin
+	// for this many orders in progress.
 	maxOrders = 4
 	// scanInterval is the minimum time between two scans of all Sites.
 	scanInterval = 20 * time.Millisecond
@@ -58,12 +61,12 @@ const (
 type Manager struct {
 	*controller.Term
 	cfg     Config
-	slots   chan struct{} // held while talking to a CA
+	slots   chan struct{} // semaphore, held during requests to a CA
 	workers map[string]*worker
 	sites   map[state.Key]siteRequest
 
 	decodedMu sync.Mutex
-	decoded   map[*state.Row]*ingress.TLSCertificate // see certificates
+	decoded   map[*state.Row]*ingress.TLSCertificate // cache for the certificates method
 }
 
 // A siteRequest caches the fields of a Site that concern its certificate.
@@ -144,8 +147,8 @@ func (m *Manager) scan(ctx context.Context, wg *sync.WaitGroup) error {
 
 // targets returns the certificates that Sites request, by host.
 func (m *Manager) targets() (map[string]target, error) {
-	// Read the Router last. A restore writes it before the Ingresses, and a Site that was paired
-	// with earlier settings would get its certificate from the wrong CA.
+	// Read the Router last. A restore writes the Router before the Ingresses. If a new Site were
+	// combined with outdated Router settings, it would get its certificate from the wrong CA.
 	rows := m.Store.List(object.KindSite, "", "")
 	var settings ingress.RouterSpec
 	if row, ok := m.Store.Get(state.Key{Kind: object.KindRouter, Name: ingress.RouterName}); ok {
@@ -188,14 +191,15 @@ func targetFor(site siteRequest, settings *ingress.RouterSpec) target {
 	return target{ingress.IssuerACME, acmeclient.Server{Directory: ca.Directory, CABundle: ca.CABundle}, ca.Email, settings.Address}
 }
 
-// isPrivate reports whether no public CA can certify host, because it is not below a public
-// top-level domain.
+// isPrivate reports whether host is outside the public top-level domains. No public CA issues
+// certificates for such a host.
 func isPrivate(host string) bool {
 	suffix, icann := publicsuffix.PublicSuffix(host)
 	return !icann && !strings.Contains(suffix, ".") || !strings.Contains(host, ".") || strings.HasSuffix(host, ".arpa")
 }
 
-// addUnused adds an empty target for each other host that still has a TLSCertificate or a Secret.
+// addUnused adds an empty target for each host that has no target but still has a TLSCertificate or
+// a Secret.
 func (m *Manager) addUnused(targets map[string]target) {
 	for _, row := range m.Store.List(object.KindTLSCertificate, "", "") {
 		host := row.Key.Name

@@ -20,7 +20,7 @@ func TestNothingIsCreatedWithoutSites(t *testing.T) {
 	run(t, func(w *world) {
 		before := len(w.Transactions())
 		if w.Sleep(day); len(w.Transactions()) != before {
-			t.Errorf("got transactions %v", w.Transactions()[before:])
+			t.Errorf("got transactions %v, want none", w.Transactions()[before:])
 		}
 	})
 }
@@ -42,7 +42,7 @@ func TestLocalCA(t *testing.T) {
 			}
 		}
 		if names := w.served(route.AnyHost).DNSNames; len(names) != 1 || !strings.HasSuffix(names[0], ".invalid") {
-			t.Errorf("the default certificate is for %v", names)
+			t.Errorf("the default certificate is for %v, want one name under .invalid", names)
 		}
 		if n := len(w.Store.List(object.KindTLSCertificate, "", "")); n != len(hosts)+1 || w.calls > 0 {
 			t.Errorf("got %d certificates and %d orders, want %d and 0", n, w.calls, len(hosts)+1)
@@ -70,7 +70,7 @@ func TestLabNeverUsesLetsEncrypt(t *testing.T) {
 		w.putRouter(ingress.ACME{Directory: certificate.LetsEncrypt})
 		w.settle()
 		if w.wantState(shop, "RenewalFailed", "a lab never contacts"); w.calls > 0 {
-			t.Error("the CA was called")
+			t.Error("the CA was called, want no calls")
 		}
 	})
 }
@@ -81,7 +81,7 @@ func TestPublicWildcard(t *testing.T) {
 		w.settle()
 		w.renew("*.example.com")
 		if w.wantState("*.example.com", "Failed", "your own certificate", "skein.dev/tls: local"); w.calls > 0 {
-			t.Error("the CA was called")
+			t.Error("the CA was called, want no calls")
 		}
 		w.putSite("*.example.com", ingress.IssuerLocal)
 		w.settle()
@@ -159,13 +159,13 @@ func TestRestoreOrdersNothing(t *testing.T) {
 			obj, _ := object.DecodeAny(row)
 			w.Put(obj)
 		}
-		w.Sleep(day) // restoring volumes may take long
+		w.Sleep(day) // restoring volumes can take a long time
 		w.wantState(shop, "Unused")
 		for _, host := range hosts {
 			w.putSite(host, ingress.IssuerAuto)
 			w.settle()
 			if w.wantState(host, "Ready"); w.cert(host).Status.Serial != serials[host] {
-				t.Errorf("%s has a new certificate", host)
+				t.Errorf("%s has a new certificate, want the restored one", host)
 			}
 		}
 		w.wantIssued(1)
@@ -189,7 +189,7 @@ func TestRenewalTime(t *testing.T) {
 				if leaf.Equal(revoked) {
 					return leaf.NotBefore
 				}
-				return leaf.NotAfter // too late to retry a failure
+				return leaf.NotAfter // a renewal this late would leave no time for retries
 			}
 		})
 		w.Sleep(7 * time.Hour)
@@ -242,7 +242,8 @@ func TestTenYears(t *testing.T) {
 		pass := func(d time.Duration) {
 			w.Sleep(d)
 			for _, host := range hosts {
-				// A successor that starts after its predecessor's end means a gap between two checks.
+				// If the new certificate was issued after the old one expired, the host had no
+				// valid certificate at some point between two checks.
 				leaf := w.served(host)
 				if last, ok := expiry[host]; ok && leaf.NotBefore.Add(time.Hour).After(last) {
 					t.Fatalf("%s expired on %v and was replaced on %v", host, last, leaf.NotBefore)

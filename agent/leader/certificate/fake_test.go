@@ -34,7 +34,7 @@ const (
 	nodeAddr = "192.0.2.1"
 )
 
-// conditions describe the world outside the cluster.
+// conditions configure the behavior of the fake CA, DNS and routers.
 type conditions struct {
 	down       bool
 	refusal    *acmeclient.Error // returned for new orders
@@ -47,8 +47,8 @@ type conditions struct {
 	wrongName  bool
 }
 
-// A world runs a Manager against a fake CA, which fails the test if a limit of Let's Encrypt is
-// exceeded. Each step of an order takes a second.
+// A world runs a Manager against a fake CA. The CA fails the test if the Manager exceeds a rate
+// limit of Let's Encrypt. Each step of an order takes a second.
 type world struct {
 	*leadertest.World
 	public bool
@@ -58,7 +58,7 @@ type world struct {
 	conditions
 	calls          int
 	issued, failed map[string][]time.Time // by directory and host
-	applied        map[string]string      // the token that routers answer, by host
+	applied        map[string]string      // challenge token that the routers have loaded, by host
 	accounts       map[string]bool
 }
 
@@ -271,7 +271,7 @@ func (w *world) served(host string) *x509.Certificate {
 	}
 	leaf, problems := ingress.CheckTLSSecret(secret.Data, []string{host}, time.Now())
 	if len(problems) > 0 {
-		w.T.Fatalf("%s at %v: %+v", host, time.Now(), problems)
+		w.T.Fatalf("certificate for %s has problems at %v: %+v", host, time.Now(), problems)
 	}
 	return leaf
 }
@@ -286,8 +286,8 @@ func (w *world) renew(host string) {
 	}
 }
 
-// wantState checks the state, and that "status" reports a problem with all of the words, or none
-// if there are no words.
+// wantState checks the state of a host's certificate. It also checks that the reported problems
+// contain all of the words, or that there are no problems if words is empty.
 func (w *world) wantState(host, state string, words ...string) {
 	w.T.Helper()
 	c := w.cert(host)

@@ -18,14 +18,17 @@ import (
 )
 
 const (
-	// challengeTimeout bounds the wait for slow nodes. The CA may not use them at all.
+	// challengeTimeout limits the wait for slow nodes to load a challenge. The CA may never contact
+	// those nodes.
 	challengeTimeout = 10 * time.Second
 	lookupTimeout    = 5 * time.Second
-	// lookupHeadStart is how long an order waits for the lookup, whose result is only advice.
+	// lookupHeadStart is how long an order waits for the DNS lookup. The result is used only for
+	// advice.
 	lookupHeadStart = 250 * time.Millisecond
-	// maxDNSRetries limits the attempts between two scheduled ones, for names whose addresses rotate.
+	// maxDNSRetries limits the extra attempts that DNS changes trigger between two scheduled
+	// attempts, because the addresses of some names change constantly.
 	maxDNSRetries = 3
-	maxAddresses  = 16 // in a status
+	maxAddresses  = 16 // maximum number of addresses stored in a status
 )
 
 func (m *Manager) nodes() []*corev1.Node {
@@ -38,8 +41,8 @@ func (m *Manager) nodes() []*corev1.Node {
 	return nodes
 }
 
-// present publishes a challenge and waits until the ready nodes answer it. It fails only if none
-// does, which saves a validation that would fail.
+// present publishes a challenge and waits until the ready nodes can answer it. It returns an error
+// only if no node can, to avoid requesting a validation that is certain to fail.
 func (w *worker) present(ctx context.Context, challenge *ingress.Challenge) error {
 	if w.cfg.AwaitRouter == nil {
 		return errors.New("no node runs a router to answer the CA's challenge")
@@ -125,9 +128,9 @@ func (d *dnsCheck) record(s *ingress.TLSCertificateStatus) {
 	}
 }
 
-// checkDNS returns the host's addresses, or previous if the lookup fails, and advice about those
-// that lead elsewhere. It never prevents an order: behind NAT or with split DNS, the CA sees other
-// addresses than the cluster does.
+// checkDNS returns the host's addresses, or previous if the lookup fails. It also returns advice
+// for each address that does not belong to the cluster. The result never prevents an order, because
+// behind NAT or with split DNS, the CA sees different addresses than the cluster does.
 func (w *worker) checkDNS(ctx context.Context, t target, previous []netip.Addr) (addresses []netip.Addr, advice []string) {
 	if w.cfg.Lookup == nil {
 		return nil, nil
@@ -154,16 +157,16 @@ func (w *worker) checkDNS(ctx context.Context, t target, previous []netip.Addr) 
 			record = "AAAA"
 		}
 		if !own[addr.String()] {
-			advice = append(advice, fmt.Sprintf("%s resolves to %s, which is not %s; change or remove that %s record "+
-				"unless ports 80 and 443 of the address reach the cluster", w.host, addr, description, record))
+			advice = append(advice, fmt.Sprintf("%s resolves to %s, which is not %s; change or remove that %s record unless the address "+
+				"forwards ports 80 and 443 to the cluster", w.host, addr, description, record))
 		}
 	}
 	return addresses, advice
 }
 
-// awaitDNSChange returns true once the host has other addresses than at the last attempt. It returns
-// false if the next attempt is due or the worker's inputs change first. Lookups are frequent at
-// first, because users often create the record right after the Ingress.
+// awaitDNSChange returns true once the host's addresses differ from those at the last attempt. It
+// returns false if the next attempt is due or the worker's inputs change first. Lookups are
+// frequent at first, because users often create the DNS record right after the Ingress.
 func (w *worker) awaitDNSChange(ctx context.Context, c *ingress.TLSCertificate) bool {
 	for {
 		left := c.Status.NextAttempt.Sub(w.Now())

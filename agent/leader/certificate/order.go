@@ -22,10 +22,12 @@ import (
 
 const (
 	orderTimeout = 3 * time.Minute
-	// The CA is asked for a renewal window this often, so that a revoked certificate is replaced soon.
+	// windowInterval is how often the CA is asked for a renewal window. It is short so that a
+	// revoked certificate is replaced soon.
 	windowInterval = 6 * time.Hour
 	windowTimeout  = 10 * time.Second
-	// saveAttempts limits the attempts to store a certificate, which is lost if all of them fail.
+	// saveAttempts limits the attempts to store a certificate. If all of them fail, the certificate
+	// is lost.
 	saveAttempts = 60
 	maxErrorText = 600
 )
@@ -34,16 +36,16 @@ var errOrderTimeout = errors.New("the CA did not complete the order within 3 min
 
 // syncACME orders a certificate if one is due and the limits allow it.
 func (w *worker) syncACME(ctx context.Context, t target) (time.Duration, error) {
-	impossible := w.impossible(t)
+	unsupported := w.unsupportedReason(t)
 	c, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
 		w.observe(c, t)
-		if s := &c.Status; impossible != "" {
-			s.Error, s.Ordering = impossible, false
+		if s := &c.Status; unsupported != "" {
+			s.Error, s.Ordering = unsupported, false
 		} else if !due(c, w.Now()) {
 			clearFailure(s)
 		}
 	})
-	if err != nil || impossible != "" {
+	if err != nil || unsupported != "" {
 		return maxDelay, err
 	}
 	now := w.Now()
@@ -55,7 +57,7 @@ func (w *worker) syncACME(ctx context.Context, t target) (time.Duration, error) 
 	}
 	wait := c.Status.NextAttempt.Sub(now)
 	switch {
-	case wait <= 0 && c.Status.Postponed != "": // it may have been caused by a DNS change
+	case wait <= 0 && c.Status.Postponed != "": // keep dnsRetries: a DNS change may have triggered the postponed attempt
 	case wait <= 0:
 		w.dnsRetries = 0
 	case c.Status.Postponed != "" || w.cfg.Lookup == nil || w.dnsRetries >= maxDNSRetries:
@@ -68,8 +70,9 @@ func (w *worker) syncACME(ctx context.Context, t target) (time.Duration, error) 
 	return 0, w.attempt(ctx, t, c)
 }
 
-// impossible returns why no order can succeed, or "".
-func (w *worker) impossible(t target) string {
+// unsupportedReason returns the reason why no order for t can succeed, or "" if an order is
+// possible.
+func (w *worker) unsupportedReason(t target) string {
 	switch {
 	case strings.HasPrefix(w.host, "*"):
 		return "a wildcard certificate requires DNS validation, which is not supported; put your own certificate in a Secret " +
@@ -96,7 +99,7 @@ func (m *Manager) acquire(ctx context.Context) error {
 
 func (m *Manager) release() { <-m.slots }
 
-// refreshWindow moves the renewal to the time that the CA suggests, if it does.
+// refreshWindow reschedules the renewal if the CA suggests a renewal window.
 func (w *worker) refreshWindow(ctx context.Context, t target) error {
 	if err := w.acquire(ctx); err != nil {
 		return err
@@ -116,7 +119,7 @@ func (w *worker) refreshWindow(ctx context.Context, t target) error {
 	return err
 }
 
-// hold returns the limit that forbids an order now, if any.
+// hold returns the rate limit that currently forbids an order, if any.
 func (w *worker) hold(c *ingress.TLSCertificate) hold {
 	h := nameHold(c, w.Now())
 	if h.reason != "" || !isLetsEncrypt(c.Spec.Directory) {
@@ -137,7 +140,7 @@ func (m *Manager) certificates() []*ingress.TLSCertificate {
 		if c == nil {
 			var err error
 			if c, err = object.Decode[ingress.TLSCertificate](row); err != nil {
-				continue // its own worker reports the error
+				continue // the worker for that certificate reports the error
 			}
 		}
 		all, decoded[row] = append(all, c), c
@@ -208,7 +211,7 @@ func (e *attemptError) Error() string { return clip(e.first) + "; then " + clip(
 // Unwrap lists the later error first, because it may be a rate limit.
 func (e *attemptError) Unwrap() []error { return []error{e.second, e.first} }
 
-// clip makes an error, which may quote a remote server, fit for a status.
+// clip shortens an error to one line for use in a status. The error may quote a remote server.
 func clip(err error) string {
 	if _, both := err.(*attemptError); both { //nolint:errorlint // never wrapped
 		return err.Error()
@@ -244,7 +247,7 @@ func (w *worker) fail(ctx context.Context, cause error, dns *dnsCheck) error {
 	return nil
 }
 
-// setStage records how far the last order got, and sets or clears the challenge.
+// setStage records the stage that the last order has reached, and sets or clears the challenge.
 func (w *worker) setStage(ctx context.Context, stage ingress.OrderStage, challenge *ingress.Challenge) (version uint64, err error) {
 	_, version, err = w.update(ctx, nil, func(c *ingress.TLSCertificate) {
 		if n := len(c.Status.Orders); n > 0 {
@@ -255,7 +258,8 @@ func (w *worker) setStage(ctx context.Context, stage ingress.OrderStage, challen
 	return version, err
 }
 
-// orderTime is rounded up, so that an order counts for at least the whole period of a limit.
+// orderTime returns the current time rounded up, so that an order counts against a rate limit for
+// at least the limit's whole period.
 func (w *worker) orderTime() metav1.Time { return controller.Stamp(w.Now().Add(time.Second)) }
 
 // order places one order and stores the certificate.
@@ -295,8 +299,8 @@ func (w *worker) order(ctx context.Context, t target, challengeType string) erro
 	defer cancel()
 	chain, err := w.cfg.ACME.Order(orderCtx, req)
 	if err != nil {
-		if finalized && errors.As(err, new(*acmeclient.Error)) { // the CA has certainly issued nothing
-			_, _ = w.setStage(ctx, ingress.OrderCreated, nil) // on failure, one order too many is counted
+		if finalized && errors.As(err, new(*acmeclient.Error)) { // the CA refused, so no certificate was issued
+			_, _ = w.setStage(ctx, ingress.OrderCreated, nil) // if this fails, the order still counts as issued
 		}
 		return cmp.Or(context.Cause(orderCtx), err)
 	}

@@ -71,7 +71,7 @@ func TestWeeklyLimit(t *testing.T) {
 		w.wantIssued(4)
 		w.wantState(shop, "Postponed")
 		if notes := w.cert(shop).Health(time.Now()).Notes; len(notes) != 1 || !strings.Contains(notes[0], "0 of 4 orders") {
-			t.Errorf("notes = %q, want the orders that are left", notes)
+			t.Errorf("notes = %q, want one note with the number of remaining orders", notes)
 		}
 		w.Sleep(ingress.Week)
 		w.wantIssued(5)
@@ -257,7 +257,7 @@ func TestLeaderDiesWhileOrdering(t *testing.T) {
 				w.Sleep(5 * time.Second)
 				w.wantState(shop, "Ready")
 				if left, issued := w.cert(shop).OrdersLeft(time.Now()), w.count(w.issued); left != 4-issued {
-					t.Errorf("%d orders are left after the CA issued %d certificates", left, issued)
+					t.Errorf("%d orders are left after the CA issued %d certificates, want the two to add up to 4", left, issued)
 				}
 			})
 		})
@@ -268,7 +268,7 @@ func TestLeadersKeepDying(t *testing.T) {
 	run(t, func(w *world) {
 		w.putSite(shop, ingress.IssuerAuto)
 		for range 20 {
-			w.Sleep(2500 * time.Millisecond) // the CA has issued, but the leader has not stored it
+			w.Sleep(2500 * time.Millisecond) // the CA has issued a certificate, but the leader has not stored it
 			w.changeLeader()
 		}
 		w.wantIssued(4)

@@ -16,8 +16,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/ingress"
 )
 
-// Limits on orders, in addition to TLSCertificate.OrderLimit. Each is below that of Let's Encrypt,
-// which is given in the comment.
+// Rate limits on orders, in addition to TLSCertificate.OrderLimit. The numbers in parentheses are
+// the corresponding, higher limits of Let's Encrypt.
 const (
 	hourlyFailures = 4   // failed validations per name and hour (5)
 	hourlyOrders   = 12  // orders per name and hour, so that one name cannot use up accountOrders
@@ -26,7 +26,8 @@ const (
 	domainOrders   = 45 // certificates for new names per registered domain and week (50)
 )
 
-// A hold is a limit that has been reached. The zero value means none.
+// A hold describes a rate limit that has been reached. The zero value means that no limit has been
+// reached.
 type hold struct {
 	until  time.Time
 	reason string
@@ -60,7 +61,7 @@ func ordersAt(c *ingress.TLSCertificate, directory string) []ingress.Order {
 
 func anyOrder(ingress.Order) bool { return true }
 
-// nameHold applies the limits for a single name, which hold for every CA.
+// nameHold applies the per-name rate limits, which are enforced for every CA.
 func nameHold(c *ingress.TLSCertificate, now time.Time) hold {
 	orders := ordersAt(c, c.Spec.Directory)
 	h := limit(orders, now, c.OrderLimit(), ingress.Week, "%d certificates were issued for this name within a week",
@@ -75,7 +76,8 @@ func nameHold(c *ingress.TLSCertificate, now time.Time) hold {
 	return h
 }
 
-// accountHold applies the limits that Let's Encrypt sets across names. all includes c.
+// accountHold applies the rate limits that Let's Encrypt sets across names. The slice all must
+// include c.
 func accountHold(c *ingress.TLSCertificate, all []*ingress.TLSCertificate, now time.Time) hold {
 	domain := registeredDomain(c.Spec.Host)
 	var account, sameDomain []ingress.Order
@@ -115,8 +117,9 @@ func pruneOrders(orders []ingress.Order, now time.Time) []ingress.Order {
 	})
 }
 
-// backoff returns the delay after a failed attempt, which c already counts. Outages are retried
-// within an hour and refusals within a day, and both more often around the time of expiry.
+// backoff returns the delay after a failed attempt. c.Status.Failures must already include that
+// attempt. The delay is at most an hour after an outage and at most a day after a refusal. It is
+// shorter close to the certificate's expiry.
 func backoff(c *ingress.TLSCertificate, err error, now time.Time) time.Duration {
 	first, longest := 5*time.Second, time.Hour
 	if refusal := (*acmeclient.Error)(nil); errors.As(err, &refusal) && !refusal.Temporary() {

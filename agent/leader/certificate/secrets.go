@@ -27,20 +27,20 @@ const (
 	keyCA        = "ca.crt"    // only for the local CA
 )
 
-// A stored is a certificate as read from its Secret.
-type stored struct {
+// A storedCert is a certificate as read from its Secret.
+type storedCert struct {
 	leaf      *x509.Certificate
 	directory string
 	ca        string
 }
 
 // parseStored returns nil if data holds no usable certificate.
-func parseStored(data map[string][]byte, now time.Time) *stored {
+func parseStored(data map[string][]byte, now time.Time) *storedCert {
 	leaf, _ := ingress.CheckTLSSecret(data, nil, now)
 	if leaf == nil {
 		return nil
 	}
-	return &stored{leaf: leaf, directory: string(data[keyDirectory]), ca: string(data[keyCA])}
+	return &storedCert{leaf: leaf, directory: string(data[keyDirectory]), ca: string(data[keyCA])}
 }
 
 func secretKey(name string) state.Key {
@@ -103,8 +103,8 @@ func (m *Manager) putSecret(name string, data map[string][]byte, before *state.R
 	return []*logv1.Op{namespace, op}, err
 }
 
-// loadOrCreate returns the data of a Secret that workers share. If two create it at once, the first
-// commit wins.
+// loadOrCreate returns the data of a Secret that workers share, and creates the Secret if
+// necessary. If two workers create it at once, the first commit wins.
 func (m *Manager) loadOrCreate(ctx context.Context, name string, create func() (map[string][]byte, error)) (data map[string][]byte, err error) {
 	_, err = m.commit(ctx, func() ([]*logv1.Op, error) {
 		var err error
@@ -120,8 +120,8 @@ func (m *Manager) loadOrCreate(ctx context.Context, name string, create func() (
 	return data, err
 }
 
-// localCA returns the cluster's CA, and creates it on first use. It never replaces one, because
-// clients trust it.
+// localCA returns the cluster's CA, and creates it on first use. It never replaces an existing CA,
+// because clients are configured to trust that CA.
 func (m *Manager) localCA(ctx context.Context) (*localca.CA, error) {
 	data, err := m.loadOrCreate(ctx, ingress.CASecret, func() (map[string][]byte, error) {
 		cert, key, err := localca.Generate(m.Now())
@@ -160,8 +160,8 @@ func invalidSecret(name string, err error) error {
 	return fmt.Errorf("secret %s/%s is invalid (delete it to create a new one): %w", ingress.SystemNamespace, name, err)
 }
 
-// commit commits the operations that plan returns, and plans again after a conflict. It returns 0
-// if there are none.
+// commit commits the operations that plan returns, and plans again after a conflict. It returns the
+// log index, or 0 if there are no operations.
 func (m *Manager) commit(ctx context.Context, plan func() ([]*logv1.Op, error)) (uint64, error) {
 	for try := 0; ; try++ {
 		ops, err := plan()

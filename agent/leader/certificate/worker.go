@@ -23,13 +23,14 @@ import (
 )
 
 const (
-	// maxSleep bounds how long a step of the wall clock goes unnoticed.
+	// maxSleep limits how long a jump of the wall clock can go unnoticed.
 	maxSleep = time.Hour
 	// maxDelay is the longest time between two syncs of a host.
 	maxDelay = 24 * time.Hour
 	// storeRetry is the delay after a failure to read or write the store.
 	storeRetry = 5 * time.Second
-	// defaultName is the name in the default certificate, which must not reveal any site.
+	// defaultName is the name in the default certificate. That certificate must not reveal the name
+	// of any site.
 	defaultName = "default.invalid"
 )
 
@@ -51,8 +52,8 @@ type worker struct {
 	abort  context.CancelFunc // cancels the current sync; may be nil
 
 	// The remaining fields are used only by run.
-	current        *stored // nil if there is no usable certificate
-	currentVersion uint64  // of its Secret
+	current        *storedCert // nil if there is no usable certificate
+	currentVersion uint64      // version of the Secret that current was read from
 	nextWindow     time.Time
 	dnsRetries     int // attempts caused by DNS changes since the last scheduled one
 	lastAttempt    time.Time
@@ -62,8 +63,8 @@ func newWorker(m *Manager, host string, in inputs, stop context.CancelFunc) *wor
 	return &worker{Manager: m, host: host, stop: stop, wake: notify.New(), inputs: in, lastAttempt: time.Now()}
 }
 
-// setInputs wakes the worker if in is new. An order continues if its Site is deleted, because the
-// result is kept, but not if the settings change.
+// setInputs wakes the worker if its inputs have changed. A change of settings aborts an order in
+// progress. Deleting the Site does not, because the certificate is kept.
 func (w *worker) setInputs(in inputs) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -96,8 +97,9 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// wait returns true when delay has passed on either the wall clock or the monotonic clock, which is
-// paused while the host is suspended. It returns false if the inputs change or ctx ends first.
+// wait returns true when delay has passed on either the wall clock or the monotonic clock. Both are
+// checked because the monotonic clock stops while the host is suspended. It returns false if the
+// inputs change or ctx is canceled first.
 func (w *worker) wait(ctx context.Context, delay time.Duration) bool {
 	end := w.Now().Round(0).Add(delay)
 	for ; delay > 0 && w.Now().Before(end); delay -= maxSleep {
@@ -155,8 +157,8 @@ func (w *worker) read() (*ingress.TLSCertificate, uint64, error) {
 	return c, row.Version, err
 }
 
-// update changes the TLSCertificate and returns it with its version. If data is not nil, the same
-// transaction writes it to the Secret. change may be called more than once.
+// update applies change to the TLSCertificate and returns the result with its version. If data is
+// not nil, the same transaction writes data to the Secret. change may be called more than once.
 func (w *worker) update(
 	ctx context.Context, data map[string][]byte, change func(*ingress.TLSCertificate),
 ) (c *ingress.TLSCertificate, version uint64, err error) {
@@ -183,7 +185,7 @@ func (w *worker) update(
 }
 
 // observe brings c up to date with the target, the Secret and the user's request to renew. It only
-// runs between orders, so it also removes the traces of an order that was interrupted.
+// runs between orders, so it also clears any status left by an interrupted order.
 func (w *worker) observe(c *ingress.TLSCertificate, t target) {
 	s, now := &c.Status, w.Now()
 	s.Ordering, s.Challenge, s.Orders = false, nil, pruneOrders(s.Orders, now)
@@ -227,7 +229,7 @@ func (t target) hash() string {
 }
 
 // describe sets the fields of the status that describe the certificate. current may be nil.
-func describe(c *ingress.TLSCertificate, current *stored) {
+func describe(c *ingress.TLSCertificate, current *storedCert) {
 	s := &c.Status
 	if current == nil {
 		s.Secret, s.Serial, s.Directory, s.CA = "", "", "", ""
@@ -266,7 +268,8 @@ func (w *worker) save(ctx context.Context, data map[string][]byte, change func(*
 	return err
 }
 
-// syncUnused deletes the certificate once it has expired and its orders no longer count.
+// syncUnused deletes an unused certificate once it has expired and its orders no longer count
+// against any rate limit.
 func (w *worker) syncUnused(ctx context.Context) (time.Duration, error) {
 	c, version, err := w.read()
 	if err != nil || version == 0 && w.currentVersion == 0 {
@@ -286,7 +289,8 @@ func (w *worker) syncUnused(ctx context.Context) (time.Duration, error) {
 	return maxDelay, err
 }
 
-// syncLocal issues a certificate from the local CA if the current one is due or from another CA.
+// syncLocal issues a certificate from the local CA if the current one is due for renewal or is from
+// another CA.
 func (w *worker) syncLocal(ctx context.Context, t target) (time.Duration, error) {
 	observe := func(c *ingress.TLSCertificate) { w.observe(c, t) }
 	ca, err := w.localCA(ctx)

@@ -1,5 +1,5 @@
-// Package controller provides what the leader's controllers share: the run loop, the turn that
-// serializes planning and writing, transactions, Pod updates and Events.
+// Package controller provides what the leader's controllers share: the run loop, the lock that
+// serializes planning and writing (see Term.TakeTurn), transactions, Pod updates and Events.
 package controller
 
 import (

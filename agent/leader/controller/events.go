@@ -24,7 +24,7 @@ import (
 const (
 	eventDelay = 200 * time.Millisecond // events within this delay are written together
 	eventBatch = 128                    // events per transaction
-	eventQueue = 1024                   // pending events above which Normal ones are dropped
+	eventQueue = 1024                   // Normal events are dropped once this many are pending
 )
 
 // Subject is the object that an event is about.
@@ -61,7 +61,7 @@ func NewEvent(about Subject, kind, reason, text string) Event {
 	return Event{about, kind, reason, text}
 }
 
-// A recorder writes Events asynchronously, so that controllers never wait for it. Repeated events
+// A recorder writes Events asynchronously, so that controllers never block on them. Repeated events
 // are counted in a single Event.
 type recorder struct {
 	term  *Term
@@ -198,9 +198,9 @@ func (r *recorder) write(ctx context.Context, batch []Event, counts []occurrence
 	return err
 }
 
-// op increments the count of a matching Event, or creates one. The name depends only on the event,
-// so that a new leader finds its predecessor's Events. op returns nil if the namespace has been
-// deleted or is terminating.
+// op increments the count of a matching Event, or creates one. The Event's name depends only on its
+// content, so that a new leader finds the Events of earlier leaders. op returns nil if the
+// namespace has been deleted or is terminating.
 func (r *recorder) op(event Event, w occurrences) (*logv1.Op, error) {
 	namespace := cmp.Or(event.about.Namespace, object.DefaultNamespace)
 	if _, ok := r.term.Store.Get(state.Key{Kind: object.KindNamespace, Name: namespace}); namespace != object.DefaultNamespace &&

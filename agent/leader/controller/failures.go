@@ -22,17 +22,17 @@ const (
 )
 
 // ReportFailures makes c record a Warning Event whenever it fails repeatedly on a key, and a Normal
-// one when it recovers. The Event is about the key's object, or about the leader's Node if the key
-// names none. Call it before c runs.
+// Event when it recovers. The Event is about the object that the key identifies, or about the
+// leader's Node if there is no such object. ReportFailures must be called before c runs.
 func (t *Term) ReportFailures(c *Controller) {
 	if c.Queue == t.Events.queue {
-		return // an Event cannot report that Events are not written
+		return // a failure to write Events cannot be reported in an Event
 	}
 	type streak struct {
 		failures int
 		reported bool
 	}
-	streaks := map[state.Key]streak{} // only the queue's goroutine uses it
+	streaks := map[state.Key]streak{} // used only by the queue's goroutine
 	inner := c.Reconcile
 	c.Reconcile = func(ctx context.Context, key state.Key) error {
 		err := inner(ctx, key)
@@ -58,7 +58,8 @@ func (t *Term) ReportFailures(c *Controller) {
 	}
 }
 
-// subjectOf returns the object that a key names, or else the leader's Node.
+// subjectOf returns the object that key identifies, or the leader's Node if there is no such
+// object.
 func (t *Term) subjectOf(key state.Key) Subject {
 	row, exists := t.Store.Get(key)
 	if k, known := object.KindNamed(key.Kind); exists && known && !k.Internal {

@@ -63,7 +63,7 @@ func ReadPod(store *state.Store, p *cache.Pod) (*corev1.Pod, error) {
 func (t *Term) Replacement(p *cache.Pod) scheduling.Pod {
 	next := p.Placed()
 	next.Key, next.Node, next.Terminating, next.Replacement = next.Key+"/again", "", false, true
-	if p.Ephemeral { // it gets new ephemeral claims
+	if p.Ephemeral { // the replacement gets new ephemeral claims
 		shape := *next.Shape
 		shape.Claims, next.Shape = p.Lasting(), &shape
 	}
@@ -101,9 +101,9 @@ func StopPod(store *state.Store, p *cache.Pod, now time.Time) (*logv1.Op, error)
 	return stop(full, p.Version, now)
 }
 
-// PreemptPod returns the operation that stops an active, scheduled Pod in favor of one with a
-// higher priority. The DisruptionTarget condition gives the reason and lets the owner distinguish
-// this from a deletion.
+// PreemptPod returns the operation that stops an active, scheduled Pod in favor of a Pod with a
+// higher priority. The DisruptionTarget condition records the reason, and lets the owner
+// distinguish preemption from deletion.
 func PreemptPod(store *state.Store, p *cache.Pod, why string, now time.Time) (*logv1.Op, error) {
 	full, err := ReadPod(store, p)
 	if err != nil || full.DeletionTimestamp != nil {

@@ -26,7 +26,8 @@ type Consensus interface {
 type Config struct {
 	Name      string // this node's name
 	Consensus Consensus
-	// Load returns a node's load, from 0 to 1, and whether it is known. If nil, it is never known.
+	// Load returns a node's load, from 0 to 1, and whether the load is known. If nil, no load is
+	// known.
 	Load   func(node string) (float64, bool)
 	Now    func() time.Time // wall clock for reported times
 	UID    func() string
@@ -52,8 +53,9 @@ func NewTerm(cfg Config, log *slog.Logger) *Term {
 	return t
 }
 
-// Format returns the newest stored format that all nodes support. Writing a newer one is unsafe: an
-// older node may become the leader, and would reject user changes to objects with unknown fields.
+// Format returns the newest stored format that all nodes support. Writing a newer format is unsafe:
+// a node with an older build may become the leader, and would reject user changes to objects with
+// unknown fields.
 func (t *Term) Format() uint32 {
 	if t.Config.Format == nil {
 		return math.MaxUint32
@@ -61,10 +63,10 @@ func (t *Term) Format() uint32 {
 	return t.Config.Format()
 }
 
-// TakeTurn waits for the exclusive right to plan and write. The caller releases it once the cache
-// reflects its writes, so that no controller plans with capacity that another has just used, or
-// creates a Pod that another has just created. It does not lock any data, and readers do not wait
-// for it.
+// TakeTurn waits for the exclusive right to plan and write. The caller releases the turn once the
+// cache reflects the caller's writes. This way no controller plans with capacity that another has
+// just used, or creates a Pod that another has just created. The turn does not lock any data, and
+// readers do not wait for it.
 func (t *Term) TakeTurn(ctx context.Context) (release func(), err error) {
 	select {
 	case t.turn <- struct{}{}:

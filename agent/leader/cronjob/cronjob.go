@@ -41,7 +41,7 @@ type Controller struct {
 	owners map[state.Key]state.Key          // CronJob of each Job
 
 	start, startWall time.Time     // the same instant on the monotonic and the wall clock
-	ahead            time.Duration // largest lead of the wall clock since it last went back
+	ahead            time.Duration // how far the wall clock has gained on the monotonic clock, at most, since it last went back
 }
 
 func New(t *controller.Term) *Controller {
@@ -105,7 +105,8 @@ func (c *Controller) jobChanged(key state.Key, row *state.Row) error {
 	return nil
 }
 
-// cronJobName returns the name of the CronJob that owns a Job, or that a user created it from.
+// cronJobName returns the name of the CronJob that owns a Job. For a Job that a user created
+// manually from a CronJob, it returns that CronJob's name.
 func cronJobName(j *batchv1.Job) string {
 	if ref := metav1.GetControllerOfNoCopy(j); ref != nil {
 		if ref.Kind == object.KindCronJob {
@@ -147,7 +148,7 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 		return err
 	}
 	var first error
-	for i, k := range keys { // retry individually: one may be broken or have changed
+	for i, k := range keys { // retry individually: one CronJob may be invalid or may have changed
 		err := c.syncOne(ctx, k)
 		switch {
 		case i == 0:
@@ -176,7 +177,7 @@ func (c *Controller) enqueueDue() time.Duration {
 		switch left := at.Sub(now); {
 		case at.IsZero():
 		case left <= 0:
-			c.due[key] = time.Time{} // until it is planned again
+			c.due[key] = time.Time{} // until the CronJob is planned again
 			c.queue.Add(key)
 		default:
 			sleep = min(sleep, left)

@@ -75,13 +75,13 @@ func TestCronJobRunsOnTheMinute(t *testing.T) {
 		good, jobs := cronJob(w, "good"), w.Store.List(object.KindJob, "default", "")
 		r := batch.CronRecordOf(good)
 		if len(r.Runs) != 10 || r.Runs[0].State != "Complete" || good.Status.LastSuccessfulTime == nil || len(good.Status.Active) != 0 {
-			t.Errorf("runs %+v, status %+v", r.Runs, good.Status)
+			t.Errorf("got runs %+v and status %+v, want 10 runs, the last complete, and no active Job", r.Runs, good.Status)
 		}
 		if last := batch.CronRecordOf(cronJob(w, "bad")).Runs[0]; last.State == "Complete" || last.Missed > 0 {
-			t.Errorf("last run of the failing CronJob is %+v", last)
+			t.Errorf("last run of the failing CronJob is %+v, want it neither complete nor missed", last)
 		}
 		if len(jobs) > 3+1+2 {
-			t.Errorf("%d Jobs are kept", len(jobs))
+			t.Errorf("%d Jobs are kept, want at most 6", len(jobs))
 		}
 	})
 }
@@ -124,7 +124,7 @@ func TestNoDuplicateRunsAcrossLeaders(t *testing.T) {
 					}
 				}
 				if len(starts) < 9 {
-					t.Errorf("%d runs in more than ten minutes: %v", len(starts), starts)
+					t.Errorf("got %d runs in more than ten minutes, want at least 9: %v", len(starts), starts)
 				}
 			})
 		})
@@ -151,7 +151,7 @@ func TestCronJobsAreBatched(t *testing.T) {
 		time.Sleep(time.Until(time.Now().Truncate(time.Hour).Add(time.Hour + 2*time.Second)))
 		synctest.Wait()
 		if len(starts) != many || txns > many/8 {
-			t.Errorf("%d of %d were started, in %d transactions", len(starts), many, txns)
+			t.Errorf("started %d of %d Jobs in %d transactions, want all of them in at most 25", len(starts), many, txns)
 		}
 	})
 }

@@ -56,8 +56,9 @@ func (c *Controller) hasStarted(j *batchv1.Job) bool {
 	return false
 }
 
-// isStuck requires all of the Job's original Pods to exist, because a deleted Pod may have run. The
-// first Pods are created in the same step that sets startTime, which is reset when a Job resumes.
+// isStuck returns false unless all of the Job's original Pods still exist, because a deleted Pod
+// may have run. It recognizes the original Pods by their creation time: they are created in the
+// step that sets startTime. Resuming a Job resets startTime.
 func (c *Controller) isStuck(j *batchv1.Job) bool {
 	if c.hasStarted(j) || batch.RecordOf(j).Moved > 0 || j.Generation > 1 || batch.JobCondition(j, batchv1.JobSuspended).Type != "" {
 		return false

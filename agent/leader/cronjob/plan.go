@@ -18,20 +18,20 @@ import (
 )
 
 const (
-	// clockSkew is the tolerated difference between two leaders' clocks. Within it, a leader waits
-	// until it passes the times that its predecessor has run. A larger step back means that the
-	// clock was wrong before.
+	// clockSkew is the tolerated difference between two leaders' clocks. If the clock goes back by
+	// at most this much, the leader waits until its clock passes the scheduled times that have
+	// already been handled. A larger step back means that the clock was wrong before.
 	clockSkew = 10 * time.Minute
-	// minReportedSkew is the smallest step back that is reported.
+	// minReportedSkew is the smallest backward clock step that is reported.
 	minReportedSkew = 5 * time.Second
-	// The maximum number of consecutive scheduled times that are skipped when they repeat after the
-	// clock is set back, for schedules based on elapsed time and for those with a fixed hour and
-	// minute.
+	// When the clock is set back, some scheduled times occur again. These constants limit how many
+	// consecutive repeated times are skipped: maxSkippedElapsed for schedules based on elapsed
+	// time, and maxSkippedFixed for those with a fixed hour and minute.
 	maxSkippedElapsed, maxSkippedFixed = 3, 10
 )
 
-// A plan is the next step of one CronJob. It is a single transaction, which fails if the CronJob or
-// one of the Jobs that it writes has changed.
+// A plan is the next step of one CronJob. It is committed as a single transaction, which fails if
+// the CronJob or any Job that the plan writes has changed.
 type plan struct {
 	cron      *batchv1.CronJob
 	version   uint64
@@ -77,7 +77,7 @@ func (p *plan) decide() (err error) {
 	p.recordResults()
 	p.trim() // first, to free up quota
 	if p.schedule, err = batch.ScheduleOf(p.cron); err != nil {
-		p.eventf(corev1.EventTypeWarning, "UnparseableSchedule", "%v", err) // written by a newer build
+		p.eventf(corev1.EventTypeWarning, "UnparseableSchedule", "%v", err) // a newer build wrote the schedule
 	} else if err := p.start(); err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (p *plan) adopt() error {
 		}
 		r.job.OwnerReferences, r.adopted = append(r.job.OwnerReferences, object.ControllerRef(p.cron)), true
 		if r.finished && p.exceedsHistory(r) {
-			continue // it is deleted instead
+			continue // trim deletes the Job instead
 		}
 		op, err := object.Put(r.job, r.version)
 		if err != nil {

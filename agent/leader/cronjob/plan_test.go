@@ -377,7 +377,7 @@ func TestNoDuplicateRunsAfterClockSetBack(t *testing.T) {
 	}
 }
 
-// More runs happen under the wrong clock than the record can hold.
+// More runs start while the clock is wrong than the CronJob's record can hold.
 func TestSkippedTimesRunAfterClockCorrection(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", every("* * * * *"))
 	s.advance("2026-12-21 12:00:30")
@@ -455,8 +455,8 @@ func TestConcurrencyPolicies(t *testing.T) {
 	}
 }
 
-// Two leaders that plan the same time from the same state write the same Job. One transaction
-// fails, and the other records the time together with the Job.
+// Two leaders that plan the same scheduled time from the same state write the same Job. One
+// transaction fails, and the other records the time together with the Job.
 func TestConcurrentLeadersStartOneJob(t *testing.T) {
 	s := newFixture(t, "2026-12-21 11:59:30", func(c *batchv1.CronJob) {
 		c.Spec.Schedule, c.Spec.ConcurrencyPolicy = "* * * * *", batchv1.ReplaceConcurrent
@@ -473,7 +473,7 @@ func TestConcurrentLeadersStartOneJob(t *testing.T) {
 	s.want("21 12:00")
 	c, _ := s.cron()
 	if jobs := s.jobs(); len(jobs) != 1 || jobs[0].job.Name != "b-29964240" || c.Status.LastScheduleTime == nil || !c.Status.LastScheduleTime.Time.Equal(at(t, "2026-12-21 12:00:00")) {
-		t.Errorf("%d Jobs, last scheduled %v", len(jobs), c.Status.LastScheduleTime)
+		t.Errorf("got %d Jobs and lastScheduleTime %v, want one Job, scheduled for 12:00", len(jobs), c.Status.LastScheduleTime)
 	}
 }
 
@@ -493,7 +493,7 @@ func TestHistoryLimitsApplyToManualJobs(t *testing.T) {
 	for _, r := range s.jobs() {
 		left = append(left, r.job.Name)
 		if ref := metav1.GetControllerOf(r.job); ref == nil || ref.Name != "b" {
-			t.Errorf("job %s is owned by %v", r.job.Name, ref)
+			t.Errorf("job %s is owned by %v, want CronJob b", r.job.Name, ref)
 		}
 	}
 	if !slices.Equal(left, []string{"hand-2", "hand-3", "hand-4"}) {
@@ -502,7 +502,7 @@ func TestHistoryLimitsApplyToManualJobs(t *testing.T) {
 	s.want("21 12:00")
 	c, _ := s.cron()
 	if got := c.Status.LastScheduleTime.Time; !got.Equal(at(t, "2026-12-21 12:00:00")) {
-		t.Errorf("last scheduled for %v", got)
+		t.Errorf("lastScheduleTime = %v, want 12:00", got)
 	}
 	s.advance("2026-12-22 12:01:00")
 	s.want("21 12:00, 22 12:00")

@@ -58,10 +58,10 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// checkClock handles a clock that has gone back. After a small step, as on a leader change, the
-// CronJob waits until the clock passes the times already handled. After a large step, the clock is
-// assumed to have been wrong and the schedule continues from the new time, because pausing that
-// long would miss runs that users expect.
+// checkClock handles a clock that has gone back. After a small step, such as on a leader change,
+// the CronJob waits until the clock passes the times already handled. After a large step, the clock
+// is assumed to have been wrong, and the schedule continues from the new time. Waiting for the
+// clock to catch up would miss runs that users expect.
 func (p *plan) checkClock() {
 	r := &p.record
 	back := r.Done.Sub(p.now)
@@ -127,9 +127,9 @@ func (p *plan) takeDue() time.Time {
 }
 
 // handleRepeat handles a scheduled time in a span that was already handled before the clock was set
-// back. Such a time never gets a second Job. A few of them are simply skipped. If there are more,
-// the CronJob would be idle until the clock catches up, so it gets an extra run that is not tied to
-// a scheduled time.
+// back. Such a time never gets a second Job. If the span has only a few scheduled times, they are
+// skipped. Skipping more would leave the CronJob idle until the clock catches up, so the CronJob
+// instead gets an extra run that is not tied to a scheduled time.
 func (p *plan) handleRepeat(span batch.Span) (extra bool) {
 	limit := maxSkippedFixed
 	if p.schedule.FollowsElapsedTime() {
@@ -154,7 +154,8 @@ func formatTimes(n int) string {
 	return kind.Count(n, "time")
 }
 
-// takePostponed returns the time that was postponed by another run, once that run has finished.
+// takePostponed returns the scheduled time that was postponed by a running Job, once that Job has
+// finished.
 func (p *plan) takePostponed() time.Time {
 	at := p.record.Waits
 	if at.IsZero() {
@@ -209,7 +210,7 @@ func (p *plan) run(at time.Time) error {
 		for _, r := range active {
 			if !p.env.hasStarted(r.job) {
 				p.record.Miss(at, at, 1, r.job.Name+" had not started")
-				p.eventf(corev1.EventTypeWarning, "RunSkipped", `skipping runs until job %s starts; run "skein explain job/%s" to see why it has not`, r.job.Name, r.job.Name)
+				p.eventf(corev1.EventTypeWarning, "RunSkipped", `skipping runs until job %s starts; run "skein explain job/%s" to see why it has not started`, r.job.Name, r.job.Name)
 				return nil
 			}
 		}
@@ -218,7 +219,7 @@ func (p *plan) run(at time.Time) error {
 }
 
 // replaceStuck deletes Jobs that cannot start and were created from an older template. A Job cannot
-// be fixed in place, so it would block the runs of the corrected template.
+// be fixed in place, so a stuck Job would block all runs of the corrected template.
 func (p *plan) replaceStuck() {
 	for _, r := range p.running() {
 		i := slices.IndexFunc(p.record.Runs, func(entry batch.CronRun) bool { return entry.Matches(r.job) })
@@ -237,7 +238,7 @@ func (p *plan) specHash() string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// replace deletes an unfinished Job to make way for the one that is due.
+// replace deletes an unfinished Job so that the next run can start.
 func (p *plan) replace(r *run, why string) {
 	r.deleted = true
 	p.ops = append(p.ops, object.Delete(object.KeyOf(r.job), r.version))
@@ -277,9 +278,9 @@ func (p *plan) create(at time.Time) error {
 	return nil
 }
 
-// makeRoom describes the quota that a new Job would exceed, or returns "" if it fits. It deletes
-// the oldest finished Job if that frees enough quota, since the history could otherwise keep the
-// quota full forever.
+// makeRoom describes the quota that a new Job would exceed, or returns "" if the Job fits. It
+// deletes the oldest finished Job if that frees enough quota, since finished Jobs could otherwise
+// use up the quota forever.
 func (p *plan) makeRoom(create *logv1.Op) (why string, err error) {
 	ops := append(slices.Concat(p.others, p.ops), create)
 	if why, err = p.env.overQuota(ops); why == "" || err != nil {
@@ -315,7 +316,7 @@ func (p *plan) newJob(at time.Time) *batchv1.Job {
 	if p.extra {
 		name, annotation, value = fmt.Sprintf("%s-x%d", p.cron.Name, at.Unix()/60), batch.AnnotationExtraRun, "true"
 	}
-	for n, first := 2, name; p.env.isTaken(p.cron.Namespace, name); n++ { // by an unrelated Job, or one from before the clock was set back
+	for n, first := 2, name; p.env.isTaken(p.cron.Namespace, name); n++ { // an unrelated Job, or one from before the clock was set back, has the name
 		name = fmt.Sprintf("%s-%d", first, n)
 	}
 	mark := func(annotations map[string]string) map[string]string {

@@ -62,7 +62,7 @@ func (d *Controller) nodeChanged(before, n *cache.Node) {
 // An evictionReason explains why a Pod is evicted.
 type evictionReason struct{ reason, message string }
 
-// reconcileEvictions marks Pods for eviction, and unmarks those that may stay after all.
+// reconcileEvictions marks Pods for eviction, and unmarks those that no longer need to be evicted.
 func (d *Controller) reconcileEvictions(ctx context.Context, _ state.Key) error {
 	for {
 		requeueAfter, more, err := d.markEvictions(ctx)
@@ -138,8 +138,9 @@ func (d *Controller) markEvictions(ctx context.Context) (requeueAfter time.Durat
 }
 
 // drainedNodes returns the nodes whose Pods must be evicted now, and the time until the result next
-// changes. Failing nodes are drained one at a time. None is drained while failing nodes outnumber
-// healthy ones, because the cause is then probably elsewhere, and slow nodes still accept Pods.
+// changes. Failing nodes are drained one at a time. No failing node is drained while failing nodes
+// outnumber healthy ones, because the cause is then probably not in those nodes, and slow nodes
+// still accept Pods.
 func (d *Controller) drainedNodes() (out map[string]evictionReason, requeueAfter time.Duration) {
 	out = map[string]evictionReason{}
 	requeueIn := func(in time.Duration) {
@@ -272,8 +273,8 @@ func markPod(store *state.Store, p *cache.Pod, cause evictionReason, wall time.T
 	return object.Put(pod, p.Version)
 }
 
-// evictUnowned stops marked Pods that have no owner, as far as budgets allow. The caller must hold
-// the cache's lock.
+// evictUnowned stops marked Pods that have no owner, to the extent that budgets allow. The caller
+// must hold the cache's lock.
 func (d *Controller) evictUnowned(unowned []*cache.Pod) (ops []*logv1.Op, events []controller.Event, err error) {
 	allowances := map[string]*Allowance{}
 	for _, p := range unowned {

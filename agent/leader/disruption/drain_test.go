@@ -45,7 +45,7 @@ func TestDrainKeepsAllReplicasReady(t *testing.T) {
 					w.Settle()
 				}
 				if byNode := w.PodsByNode(); byNode["n2"] != 0 {
-					t.Errorf("Pods by node: %v", byNode)
+					t.Errorf("Pods by node: %v, want none on the drained nodes", byNode)
 				}
 				w.WantComplete("web", 12)
 				if minReady() < 12 {
@@ -101,7 +101,7 @@ func TestUncordonCancelsDrain(t *testing.T) {
 		w.Settle()
 		w.Settle()
 		if got := w.Evictions(); len(got) != 0 {
-			t.Errorf("Pods are marked: %v", got)
+			t.Errorf("Pods are still marked for eviction after the uncordon: %v", got)
 		}
 		w.WantComplete("web", 1)
 		w.EditNode("n2", func(n *corev1.Node) { n.Spec.Unschedulable = true })
@@ -145,7 +145,7 @@ func TestBudgetBlocksDrainWithoutSurge(t *testing.T) {
 				}
 				for _, block := range w.Evictions() {
 					if block.Reason != core.BlockedPermanently {
-						t.Errorf("unexpected eviction block %+v", block)
+						t.Errorf("got eviction block %+v, want a permanent block", block)
 					}
 				}
 			})
@@ -159,7 +159,7 @@ func TestBudgetLimitsRolloutButNotScaleDown(t *testing.T) {
 		w.Deploy("web", 4, "web:v1", leadertest.Rolling(1, 4))
 		w.Settle()
 		if s := budgetStatus(w, "web"); s.ExpectedPods != 4 || s.CurrentHealthy != 4 || s.DesiredHealthy != 4 || s.DisruptionsAllowed != 0 {
-			t.Errorf("unexpected budget status %+v", s)
+			t.Errorf("got budget status %+v, want 4 expected, healthy and desired Pods and no disruptions allowed", s)
 		}
 		minReady := w.TrackMinReady("web")
 		w.Deploy("web", 4, "web:v2", leadertest.Rolling(1, 4))
@@ -201,7 +201,7 @@ func TestDrainKeepsUnschedulablePods(t *testing.T) {
 		w.Settle()
 		w.WantComplete("db", 1)
 		if byNode := w.PodsByNode(); byNode["n3"] != 1 {
-			t.Errorf("Pods by node: %v", byNode)
+			t.Errorf("Pods by node: %v, want 1 on n3", byNode)
 		}
 	})
 }
@@ -218,7 +218,7 @@ func TestConcurrentDrainsShareBudget(t *testing.T) {
 			w.Settle()
 		}
 		if byNode := w.PodsByNode(); byNode["n2"]+byNode["n3"] != 0 {
-			t.Errorf("Pods by node: %v", byNode)
+			t.Errorf("Pods by node: %v, want none on the drained nodes", byNode)
 		}
 		w.WantComplete("web", 4)
 		if minReady() < 3 {
@@ -274,7 +274,7 @@ func TestDrainSurvivesLeaderChange(t *testing.T) {
 					w.Settle()
 				}
 				if byNode := w.PodsByNode(); byNode["n2"] != 0 {
-					t.Errorf("Pods by node: %v", byNode)
+					t.Errorf("Pods by node: %v, want none on the drained nodes", byNode)
 				}
 				w.WantComplete("web", 6)
 				w.WantComplete("db", 1)
@@ -299,7 +299,7 @@ func TestDrainEvictsPausedDeployment(t *testing.T) {
 		}
 		w.WantComplete("web", 6)
 		if byNode := w.PodsByNode(); byNode["n2"] != 0 || minReady() < 6 {
-			t.Errorf("Pods by node: %v; minimum ready Pods: %d", byNode, minReady())
+			t.Errorf("Pods by node: %v; minimum ready Pods: %d; want none on n2 and all replicas ready throughout", byNode, minReady())
 		}
 	})
 }

@@ -26,7 +26,7 @@ func TestRebootDrainsNodeUntilItReturns(t *testing.T) {
 		w.Settle()
 		w.Settle()
 		if byNode := w.PodsByNode(); byNode["n2"] != 0 || minReady() < 6 {
-			t.Fatalf("Pods by node: %v; minimum ready Pods: %d", byNode, minReady())
+			t.Fatalf("Pods by node: %v; minimum ready Pods: %d; want none on n2 and all replicas ready throughout", byNode, minReady())
 		}
 		w.PowerOff("n2")
 		time.Sleep(20 * time.Second)
@@ -41,7 +41,7 @@ func TestRebootDrainsNodeUntilItReturns(t *testing.T) {
 		w.Deploy("web", 9, "web:v1", leadertest.Rolling(2, 0))
 		w.Settle()
 		if byNode := w.PodsByNode(); byNode["n2"] == 0 {
-			t.Errorf("Pods by node: %v", byNode)
+			t.Errorf("Pods by node: %v, want some on n2 after its reboot", byNode)
 		}
 	})
 }
@@ -68,7 +68,7 @@ func TestFailingNodesDrainOneAtATime(t *testing.T) {
 		setDiskSlow("n4", corev1.ConditionFalse) // the fault was transient
 		time.Sleep(20 * time.Second)
 		if byNode := w.PodsByNode(); byNode["n4"] != 2 || len(w.Evictions()) != 0 {
-			t.Fatalf("Pods by node: %v, marked: %v", byNode, w.Evictions())
+			t.Fatalf("Pods by node: %v, marked: %v; want no Pod moved or marked", byNode, w.Evictions())
 		}
 		setDiskSlow("n4", corev1.ConditionTrue)
 		time.Sleep(100 * time.Millisecond)
@@ -85,7 +85,7 @@ func TestFailingNodesDrainOneAtATime(t *testing.T) {
 		}
 		time.Sleep(30 * time.Second)
 		if byNode := w.PodsByNode(); byNode["n4"] != 0 || byNode["n5"] != 0 || minReady() < 10 {
-			t.Errorf("final Pods by node: %v; minimum ready Pods: %d", byNode, minReady())
+			t.Errorf("final Pods by node: %v; minimum ready Pods: %d; want none on n4 or n5 and 10 ready throughout", byNode, minReady())
 		}
 		w.WantComplete("web", 10)
 	})
@@ -102,7 +102,7 @@ func TestNoEvictionsWhileMostNodesFail(t *testing.T) {
 		}
 		time.Sleep(5 * time.Minute)
 		if byNode := w.PodsByNode(); byNode["n1"] != 2 || byNode["n2"] != 2 || len(w.Evictions()) != 0 {
-			t.Errorf("Pods by node: %v, marked: %v", byNode, w.Evictions())
+			t.Errorf("Pods by node: %v, marked: %v; want no Pod moved or marked", byNode, w.Evictions())
 		}
 		w.Deploy("api", 3, "api:v1", leadertest.Rolling(1, 0))
 		w.Settle()

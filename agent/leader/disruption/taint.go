@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// taintChanged records when each NoExecute taint of a node was first seen. It uses this leader's
-// clock, so a new leader restarts every Pod's toleration period.
+// taintChanged records when each NoExecute taint of a node was first seen. The times are on this
+// leader's clock, so every Pod's toleration period restarts when the leader changes.
 func (d *Controller) taintChanged(before, n *cache.Node) {
 	if n == nil {
 		delete(d.tainted, before.Place.Name)

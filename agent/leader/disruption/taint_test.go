@@ -28,7 +28,7 @@ func TestNoExecuteTaintEvictsPods(t *testing.T) {
 			w.Settle()
 		}
 		if byNode := w.AppPodsByNode("web"); byNode["n2"] != 0 || minReady() < 3 {
-			t.Errorf("Pods by node: %v; minimum ready Pods: %d", byNode, minReady())
+			t.Errorf("Pods by node: %v; minimum ready Pods: %d; want none on n2 and all replicas ready throughout", byNode, minReady())
 		}
 		if byNode := w.AppPodsByNode("data"); byNode["n2"] != 1 {
 			t.Errorf("tolerating Pods by node: %v, want 1 on n2", byNode)

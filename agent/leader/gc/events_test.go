@@ -52,7 +52,7 @@ func TestRepeatedEventsAreCounted(t *testing.T) {
 }
 
 // Timestamps have one-second resolution and Events that are written together share a version, so
-// neither gives the order.
+// neither can be used to order the Events.
 func TestEventOrderWithinOneSecond(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		want := []string{"Scheduled", "Pulled", "Created", "Started", "Unhealthy", "Killing", "Pulling"}
@@ -75,7 +75,7 @@ func TestEventOrderWithinOneSecond(t *testing.T) {
 			got = append(got, e.Reason)
 		}
 		if !slices.Equal(got, want) || seen[len(seen)-1].Count != 2 {
-			t.Errorf("got %s, the last %d times; want %s, the last twice", got, seen[len(seen)-1].Count, want)
+			t.Errorf("got reasons %s with a count of %d for the last, want %s with a count of 2", got, seen[len(seen)-1].Count, want)
 		}
 	})
 }

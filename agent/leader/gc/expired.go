@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// expiredTokenTTL is how long an expired token stays listed, so that a user can find out why it
-	// is rejected.
+	// expiredTokenTTL is how long an expired token stays listed, so that a user can find out why
+	// the token is rejected.
 	expiredTokenTTL = 24 * time.Hour
 	// unusedImageTTL is how long an Image object is kept when no node has the image and nothing
 	// references it.
@@ -68,7 +68,7 @@ func (g *Collector) unusedImages() (ops []*logv1.Op, err error) {
 			return nil, err
 		}
 		if used[img.Spec.Digest] {
-			continue // a node has it under another name
+			continue // a node has the image under another name
 		}
 		old := g.unused[key]
 		if old.version != row.Version {
@@ -83,8 +83,9 @@ func (g *Collector) unusedImages() (ops []*logv1.Op, err error) {
 	return ops, nil
 }
 
-// usedImages returns the set of images in use: the names and digests that nodes have, and the names
-// that Pods and Revisions reference. It also returns the Images whose name is not in that set.
+// usedImages returns the set of images in use: the names and digests of the images on nodes, and
+// the names that Pods and Revisions reference. It also returns the Image objects whose names are
+// not in that set.
 func (g *Collector) usedImages() (used map[string]bool, candidates []state.Key) {
 	g.Cache.Lock()
 	defer g.Cache.Unlock()

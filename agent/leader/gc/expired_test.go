@@ -31,11 +31,11 @@ func TestExpiredTokensAreDeleted(t *testing.T) {
 		w.Put(&object.Token{ObjectMeta: metav1.ObjectMeta{Name: "ever", UID: "ever"}})
 		w.Sleep(3 * time.Minute)
 		if got := listNames(w, object.KindToken); !slices.Equal(got, []string{"ever", "just", "valid"}) {
-			t.Errorf("unexpected tokens after 3 minutes: %v", got)
+			t.Errorf("tokens after 3 minutes = %v, want [ever just valid]", got)
 		}
 		w.Sleep(24 * time.Hour)
 		if got := listNames(w, object.KindToken); !slices.Equal(got, []string{"ever", "valid"}) {
-			t.Errorf("unexpected tokens after a day: %v", got)
+			t.Errorf("tokens after a day = %v, want [ever valid]", got)
 		}
 	})
 }

@@ -199,7 +199,7 @@ func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
 	for _, item := range g.Store.List(state.AllKinds, name, "") {
 		switch {
 		case item.Key.Kind == object.KindPod:
-		case item.Key.Kind == object.KindEndpointSlice && remainingPods > 0: // the endpoints controller deletes these and records when
+		case item.Key.Kind == object.KindEndpointSlice && remainingPods > 0: // the endpoints controller deletes these and records the time
 		case len(ops) < 2*controller.MaxPods:
 			ops = append(ops, object.Delete(item.Key, item.Version))
 		}

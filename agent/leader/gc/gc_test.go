@@ -60,7 +60,7 @@ func TestNamespaceDeletionCascades(t *testing.T) {
 		w.Put(ns)
 		w.Settle()
 		if left := w.Store.List(state.AllKinds, "shop", ""); len(left) > 0 {
-			t.Errorf("left in the namespace: %v", left[0].Key)
+			t.Errorf("%v is still in the deleted namespace", left[0].Key)
 		}
 		if _, ok := w.Store.Get(state.Key{Kind: object.KindNamespace, Name: "shop"}); ok {
 			t.Error("namespace still exists")

@@ -1,5 +1,5 @@
-// Package ingress is the controller that maintains the Sites, and the status and Events of
-// Ingresses. Package sites makes the decisions. A change only causes work for the hosts that it
+// Package ingress is the controller that maintains Sites, and the status and Events of Ingresses.
+// The routing decisions are made by package sites. A change only causes work for the hosts that it
 // affects.
 package ingress
 
@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Pseudo-keys of changes that are not about one object.
+// Pseudo-keys for changes that do not concern a single object.
 var (
 	resync = state.Key{Kind: object.KindIngress}
 	nodes  = state.Key{Kind: object.KindNode}
@@ -29,12 +29,12 @@ type Controller struct {
 	queue *reconcile.Queue[state.Key]
 
 	// The cache's lock guards these fields.
-	changed   map[state.Key]bool // since the last sync
-	ingresses map[state.Key]bool // all that exist
+	changed   map[state.Key]bool // keys that changed since the last sync
+	ingresses map[state.Key]bool // all existing Ingresses
 
 	// Only the queue's goroutine uses these fields.
 	resolver  *sites.Resolver
-	hosts     map[state.Key]map[string]bool // the hosts whose Sites may reflect an Ingress
+	hosts     map[state.Key]map[string]bool // by Ingress: hosts whose Sites may depend on it
 	reported  map[state.Key]reported
 	addresses sites.Addresses // as last written to the status of Ingresses
 }
@@ -77,7 +77,7 @@ func (c *Controller) enqueue(key state.Key) {
 }
 
 func (c *Controller) ingressChanged(key state.Key, row *state.Row) error {
-	if len(c.ingresses) == 0 { // changes to Nodes were not tracked
+	if len(c.ingresses) == 0 { // Node changes are not tracked while there are no Ingresses
 		c.changed[nodes] = true
 	}
 	if c.ingresses[key] = true; row == nil {
@@ -132,7 +132,7 @@ func (c *Controller) sync(ctx context.Context, changed map[state.Key]bool) error
 	if err := out.flush(ctx); err != nil {
 		return err
 	}
-	for key := range direct { // all of its earlier hosts are now up to date
+	for key := range direct { // the Sites of all of this Ingress's earlier hosts are now up to date
 		if c.hosts[key] = current[key]; current[key] == nil {
 			delete(c.hosts, key)
 		}
@@ -175,8 +175,8 @@ func (s *hostSet) add(hosts ...string) {
 	}
 }
 
-// affected returns the Ingresses that changes affect directly, and their current and earlier hosts.
-// It adds the pseudo-keys that the changes imply.
+// affected returns the Ingresses that the changes affect directly, and the current and earlier
+// hosts of those Ingresses. It adds any implied pseudo-keys to changed.
 func (c *Controller) affected(changed map[state.Key]bool) (map[state.Key]bool, *hostSet, error) {
 	keys, hosts := map[state.Key]bool{}, &hostSet{seen: map[string]bool{}}
 	addIndexed := func(index string) {
@@ -218,8 +218,8 @@ func (c *Controller) affected(changed map[state.Key]bool) (map[state.Key]bool, *
 			hosts.add(h.Name)
 		}
 	}
-	// Exact names come first, so that a wildcard written in an earlier transaction does not receive
-	// their requests in the meantime.
+	// Exact hosts come first. If a wildcard's Site were written in an earlier transaction, it would
+	// briefly receive the requests for those hosts.
 	slices.Sort(hosts.list)
 	slices.Reverse(hosts.list)
 	return keys, hosts, nil

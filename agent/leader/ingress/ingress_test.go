@@ -40,7 +40,7 @@ func newService(ns string) *corev1.Service {
 	return &corev1.Service{ObjectMeta: meta(ns, "web"), Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}
 }
 
-// put writes an Ingress with its claims, as admission does.
+// put writes an Ingress with its host claims, as admission does.
 func put(w *leadertest.World, ing *networkingv1.Ingress) {
 	sites.New(w.Store, nil, time.Now()).RecordClaims(ing, time.Now())
 	w.Put(ing)
@@ -115,7 +115,7 @@ func TestClassChangeDoesNotTakeHost(t *testing.T) {
 		w.Advance(time.Second)
 		stored := leadertest.Decode[networkingv1.Ingress](w, leadertest.MustGet(w, object.KeyOf(older)))
 		if owner := storedSites(w)["x.test"].Owner; owner != "b" || ingress.ClaimsOf(stored) == nil {
-			w.T.Errorf("owner %q, annotations %v", owner, stored.Annotations)
+			w.T.Errorf("got owner %q and annotations %v on the older Ingress, want owner b and recorded host claims", owner, stored.Annotations)
 		}
 	})
 }
@@ -176,7 +176,7 @@ func TestSitesConverge(t *testing.T) {
 func TestChangeWritesOneSite(t *testing.T) {
 	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 		w.Put(newService("default"))
-		for i := range 300 { // more than one transaction holds
+		for i := range 300 { // too many for one transaction
 			put(w, newIngress("default", fmt.Sprint("i", i), fmt.Sprint(i, ".test")))
 		}
 		w.Advance(time.Second)
@@ -221,7 +221,7 @@ func BenchmarkChange(b *testing.B) {
 				}
 			}
 			change(-1)
-			change(-2) // the first sync has ended
+			change(-2) // ensures that the first sync has ended
 			for i := 0; b.Loop(); i++ {
 				change(i)
 			}

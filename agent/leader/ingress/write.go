@@ -21,7 +21,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Reasons of the Normal Events. Package sites defines those of the warnings.
+// Reasons for Normal Events. Package sites defines the reasons for Warning Events.
 const (
 	reasonServing  = "Serving"
 	reasonResolved = "ProblemsResolved"
@@ -46,7 +46,8 @@ func (b *batch) flush(ctx context.Context) error {
 	return err
 }
 
-// writeSite creates, updates or deletes the Site of a host. spec is nil if it should not exist.
+// writeSite creates, updates or deletes the Site of a host. spec is nil if the Site should not
+// exist.
 func (c *Controller) writeSite(ctx context.Context, out *batch, host string, spec *ingress.SiteSpec) error {
 	key := state.Key{Kind: object.KindSite, Name: ingress.SiteName(host)}
 	row, exists := c.Store.Get(key)
@@ -74,8 +75,8 @@ func (c *Controller) writeSite(ctx context.Context, out *batch, host string, spe
 	return out.add(ctx, op)
 }
 
-// updateIngresses writes the status of Ingresses and records their Events. It also updates the
-// claims of those whose class the router has started or stopped serving.
+// updateIngresses writes the status of Ingresses and records their Events. If the router has
+// started or stopped serving an Ingress's class, it also updates that Ingress's host claims.
 func (c *Controller) updateIngresses(ctx context.Context, keys []state.Key, addresses *sites.Addresses) error {
 	var all []*networkingv1.Ingress
 	for _, key := range keys {
@@ -85,7 +86,7 @@ func (c *Controller) updateIngresses(ctx context.Context, keys []state.Key, addr
 			delete(c.reported, key)
 		}
 	}
-	slices.SortFunc(all, func(a, b *networkingv1.Ingress) int { // the order of claims that are not recorded
+	slices.SortFunc(all, func(a, b *networkingv1.Ingress) int { // this order decides between host claims that are not recorded yet
 		if order := a.CreationTimestamp.Compare(b.CreationTimestamp.Time); order != 0 {
 			return order
 		}
@@ -118,7 +119,7 @@ func (c *Controller) updateIngresses(ctx context.Context, keys []state.Key, addr
 		}
 		if len(have) == 0 && len(want) > 0 {
 			c.Events.Eventf(controller.AboutObject(ing), corev1.EventTypeNormal, reasonServing,
-				"the router serves it at %s", kind.ClipTo(strings.Join(want, ", "), 200))
+				"the router serves this Ingress at %s", kind.ClipTo(strings.Join(want, ", "), 200))
 		}
 	}
 	return out.flush(ctx)
@@ -143,7 +144,7 @@ func (c *Controller) recordIssues(ing *networkingv1.Ingress, report *sites.Repor
 	}
 	serious := func(i sites.Issue) bool { return i.Level > sites.Info }
 	if slices.ContainsFunc(before, serious) && !slices.ContainsFunc(report.Issues, serious) {
-		c.Events.Eventf(about, corev1.EventTypeNormal, reasonResolved, "all of its rules are in effect")
+		c.Events.Eventf(about, corev1.EventTypeNormal, reasonResolved, "all rules of this Ingress are in effect")
 	}
 	c.reported[key] = reported{ing.UID, report.Issues}
 }

@@ -18,8 +18,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// addressesPerPod is the number of addresses that a node gets per Pod of capacity. The surplus
-// covers the addresses of deleted Pods, which are not reused immediately.
+// addressesPerPod is the number of addresses that a node gets per Pod of capacity. The surplus is
+// needed because the addresses of deleted Pods are not reused immediately.
 const addressesPerPod = 5.0 / 4
 
 var errNoPodCIDR = errors.New("no free Pod CIDR left in the cluster")

@@ -226,7 +226,7 @@ func (w *World) runPods(ctx context.Context, name string) {
 				continue
 			}
 			wrote = true
-			_, _ = w.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op}}) // the next pass retries a conflict
+			_, _ = w.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op}}) // after a conflict, the next pass retries
 		}
 		if wrote && ctx.Err() == nil {
 			continue

@@ -53,7 +53,7 @@ func (w *World) TrackMinReady(app string) func() int {
 	}
 }
 
-// Evictions returns, for each Pod with a pending eviction, the reason that blocks it.
+// Evictions returns what blocks the eviction of each Pod that is marked for eviction.
 func (w *World) Evictions() (out []core.EvictionBlock) {
 	w.T.Helper()
 	for _, p := range w.Pods() {

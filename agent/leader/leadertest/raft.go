@@ -124,7 +124,7 @@ func startVoter(b *testing.B, name string, l net.Listener, dial func(context.Con
 	return n
 }
 
-// healthyNodes answers every probe and prepares every node at once.
+// healthyNodes is a fake that reports every node as alive and prepares every node immediately.
 type healthyNodes struct{}
 
 func (healthyNodes) Prepare(context.Context, string) error { return nil }

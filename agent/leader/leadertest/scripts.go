@@ -87,7 +87,7 @@ var scripts = map[string]func() []step{
 	"crash": func() []step { return crashLoop(200*time.Millisecond, false, 12) },
 	// Crashes after a minute of being ready.
 	"minute": func() []step { return crashLoop(time.Minute, true, 12) },
-	// Exits at once, and is ready until then.
+	// Is ready, but exits almost immediately.
 	"exits": func() []step { return crashLoop(50*time.Millisecond, true, 12) },
 	// Exits every two seconds and restarts before the exit is reported.
 	"blinks": func() []step {
@@ -97,7 +97,8 @@ var scripts = map[string]func() []step{
 		}
 		return out
 	},
-	// "spoils" crashes if started after the first hour, "mends" if started in the first minute.
+	// "spoils" crashes if started after the first hour of the test. "mends" crashes if started in
+	// the first minute.
 	"spoils": func() []step { return crashIf(time.Now().UTC().Hour() > 0) },
 	"mends":  func() []step { return crashIf(time.Now().UTC().Minute() == 0) },
 	// Crashes three times and then runs.
@@ -156,7 +157,7 @@ func scriptOf(p *corev1.Pod) func() []step {
 
 func hasScript(p *corev1.Pod) bool { return scriptOf(p) != nil && p.DeletionTimestamp == nil }
 
-// runScript reports the steps of a Pod's script until the Pod is terminating.
+// runScript writes the status for each step of a Pod's script, until the Pod is terminating.
 func (w *World) runScript(ctx context.Context, key state.Key, first *corev1.Pod) {
 	wait(ctx, 100*time.Millisecond)
 	for _, current := range scriptOf(first)() {

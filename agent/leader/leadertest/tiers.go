@@ -23,8 +23,8 @@ func Seeds(n uint64) uint64 {
 	}
 }
 
-// Stride returns the step of a test that injects a fault at every step of an operation. With
-// -short it is five times as large.
+// Stride returns the interval between injection points for a test that injects a fault throughout
+// an operation. It returns step, or five times step with -short.
 func Stride[T int | time.Duration](step T) T {
 	if testing.Short() {
 		return 5 * step

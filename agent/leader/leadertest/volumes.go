@@ -65,7 +65,7 @@ func (w *World) VolumeNode(claim string) string {
 	c := Decode[corev1.PersistentVolumeClaim](w, row)
 	row, ok = w.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: c.Spec.VolumeName})
 	if !ok || c.Status.Phase != corev1.ClaimBound {
-		w.T.Fatalf("claim %s is %s, volume %q exists: %v", claim, c.Status.Phase, c.Spec.VolumeName, ok)
+		w.T.Fatalf("claim %s is %s, volume %q exists: %v; want the claim bound to an existing volume", claim, c.Status.Phase, c.Spec.VolumeName, ok)
 	}
 	return storage.VolumeNode(Decode[corev1.PersistentVolume](w, row))
 }

@@ -150,7 +150,7 @@ func (w *World) WantOnlyImage(image string) {
 		}
 		pods := w.Store.List(object.KindPod, "", object.OwnerIndex(row.UID))
 		if int(rev.Status.Replicas) != len(pods) || rev.Status.AvailableReplicas != rev.Status.Replicas {
-			w.T.Errorf("revision %s has status %+v and %d Pods", rev.Name, rev.Status, len(pods))
+			w.T.Errorf("revision %s has status %+v, want %d replicas, all available", rev.Name, rev.Status, len(pods))
 		}
 	}
 }

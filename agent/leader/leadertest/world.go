@@ -32,8 +32,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// World is a cluster without raft, network or kernel: a store that applies transactions at once,
-// simulated nodes, and a real leader.
+// World is a cluster without Raft, a network or a kernel. It consists of a store that applies
+// transactions immediately, simulated nodes, and a real leader.
 type World struct {
 	T     testing.TB
 	Ctx   context.Context // the test's context
@@ -51,12 +51,12 @@ type World struct {
 	txns      []*logv1.Txn
 	observers []func(*logv1.Txn)
 	stop      context.CancelFunc // ends the current term
-	stopAfter int                // transactions until stop is called; 0 means never
+	stopAfter int                // number of transactions until stop is called; 0 means never
 
 	mu       sync.Mutex
 	nodes    map[string]*fakeNode
 	members  []consensus.Member
-	version  uint64 // of members
+	version  uint64 // version of members
 	prepared []string
 	noQuorum bool
 	uids     int
@@ -115,8 +115,8 @@ func New(t testing.TB, self string) *World {
 // Leader returns the leader, whether or not a term is running.
 func (w *World) Leader() *leader.Leader { return w.leader.Load() }
 
-// Configure replaces the leader by one with a changed configuration. The nodes' streams move to
-// the new leader. No term may be running.
+// Configure replaces the leader with one that has a changed configuration. The nodes' streams move
+// to the new leader. It must not be called while a term is running.
 func (w *World) Configure(change func(*leader.Config)) {
 	change(&w.cfg)
 	w.Self = w.cfg.Name
@@ -190,7 +190,7 @@ func (w *World) Settle() {
 	synctest.Wait()
 }
 
-// Commit applies a transaction as the log would.
+// Commit applies a transaction as the Raft log would.
 func (w *World) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
@@ -306,7 +306,7 @@ func MustGet(w *World, key state.Key) *state.Row {
 	return row
 }
 
-// Found returns the row of a Store.Get, and panics if there is none.
+// Found takes the results of Store.Get and returns the row. It panics if the row was not found.
 func Found(row *state.Row, ok bool) *state.Row {
 	if !ok {
 		panic("object does not exist")

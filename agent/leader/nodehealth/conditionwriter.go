@@ -70,8 +70,8 @@ func (c *conditionWriter) flush(ctx context.Context) error {
 	}
 }
 
-// writeAll commits a batch of conditions. Losses go first, because Pods are not replaced until they
-// are committed.
+// writeAll commits a batch of conditions. Node losses go first, because a node's Pods are not
+// replaced until its loss is committed.
 func (c *conditionWriter) writeAll(ctx context.Context, batch map[string]readyCondition) error {
 	evidence := map[string]string{}
 	for name, w := range batch {

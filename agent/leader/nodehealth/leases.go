@@ -18,16 +18,16 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// leases holds the Pod leases of one term. A grant reads the store and updates the table under mu,
-// so that no lease is granted for a Pod that has been replaced.
+// leases holds the Pod leases of one term. Granting a lease reads the store and updates the table
+// while holding mu, so that no lease is granted for a Pod that has been replaced.
 type leases struct {
 	mu    sync.Mutex
 	table *lease.Table
 	due   time.Time // earliest expiry that a replacement is waiting for, or zero
 }
 
-// Lease grants a node leases for the Pods that are bound to it, and returns the UIDs of those
-// granted. It first confirms this leader's leadership with a quorum.
+// Lease grants a node leases for the Pods that are bound to it, and returns the UIDs of those Pods.
+// It first confirms with a quorum that this node is still the leader.
 func (c *Monitor) Lease(ctx context.Context, node string, pods []string) ([]string, error) {
 	if err := c.Consensus.Confirm(ctx); err != nil {
 		return nil, err
@@ -82,8 +82,8 @@ func (c *Monitor) pruneLeases() {
 }
 
 // gatherExpired collects the exclusive Pods whose leases have expired on nodes that are not lost.
-// Such a node either does not report the expiry or cannot obtain leases. The caller must hold the
-// cache's lock.
+// This happens if a node does not report the expiry or cannot obtain leases. The caller must hold
+// the cache's lock.
 func (l *nodeLoss) gatherExpired(evidence map[string]string) (more bool) {
 	for _, slot := range slices.Sorted(maps.Keys(l.Cache.Exclusive)) {
 		for _, p := range l.Cache.Exclusive[slot].Sorted() {
@@ -94,7 +94,7 @@ func (l *nodeLoss) gatherExpired(evidence map[string]string) (more bool) {
 			if len(l.pods)+len(l.exclusive) == maxLost {
 				return true
 			}
-			if !l.leaseExpired(p, n) || !n.Away() && !p.Deleting && !p.Ready && !l.endedWithLease(p) || !l.takeLease(p) {
+			if !l.leaseExpired(p, n) || !n.Away() && !p.Deleting && !p.Ready && !l.stoppedByLeaseLoss(p) || !l.takeLease(p) {
 				continue
 			}
 			l.reasons[p] = "lease expired on node " + p.Node
@@ -104,10 +104,10 @@ func (l *nodeLoss) gatherExpired(evidence map[string]string) (more bool) {
 	return false
 }
 
-// endedWithLease reports whether, according to its node, a Pod was stopped by the loss of its lease
-// and has no running container. A Pod that exited for another reason needs no lease until its node
+// stoppedByLeaseLoss reports whether a Pod's node has stopped the Pod because its lease was lost,
+// and no container is running. A Pod that exited for another reason needs no lease until its node
 // restarts it.
-func (l *nodeLoss) endedWithLease(p *cache.Pod) bool {
+func (l *nodeLoss) stoppedByLeaseLoss(p *cache.Pod) bool {
 	pod, err := controller.ReadPod(l.Store, p)
 	if err != nil {
 		return false
@@ -124,8 +124,9 @@ func (l *nodeLoss) endedWithLease(p *cache.Pod) bool {
 	return lost
 }
 
-// leaseExpired reports whether a Pod's lease has expired. If it has not and the agent is away, it
-// schedules a sync for the expiry. A Pod without a lease may still get one while its agent
+// leaseExpired reports whether a Pod's lease has expired. If the lease is still valid and the
+// node's agent is unavailable, it schedules a sync for the time of expiry. An unavailable agent is
+// given lease.Wait to return, because a Pod without a lease may still get one after the agent
 // restarts.
 func (l *nodeLoss) leaseExpired(p *cache.Pod, n *cache.Node) bool {
 	l.leases.mu.Lock()
@@ -144,8 +145,8 @@ func (l *nodeLoss) leaseExpired(p *cache.Pod, n *cache.Node) bool {
 }
 
 // holdForLease returns an operation that marks an exclusive Pod on a lost node as terminating. The
-// Pod stays in the store, which blocks its replacement, until its lease expires or its node
-// confirms that it has stopped.
+// Pod stays in the store until its lease expires or its node confirms that the Pod has stopped. No
+// replacement starts until then.
 func (l *nodeLoss) holdForLease(p *cache.Pod) (*logv1.Op, error) {
 	pod, err := controller.ReadPod(l.Store, p)
 	if err != nil {
@@ -157,7 +158,7 @@ func (l *nodeLoss) holdForLease(p *cache.Pod) (*logv1.Op, error) {
 	now, noGrace := controller.Stamp(l.wall), int64(0)
 	pod.DeletionTimestamp, pod.DeletionGracePeriodSeconds = &now, &noGrace
 	pod.Status.Reason = object.ReasonLeaseHeld
-	pod.Status.Message = fmt.Sprintf("%s; its replacement waits until %s for the lease of node %s",
+	pod.Status.Message = fmt.Sprintf("%s; the replacement Pod waits until %s, when the lease of node %s expires",
 		l.reasons[p], until.UTC().Format("15:04:05.0"), p.Node)
 	for i := range pod.Status.Conditions {
 		if c := &pod.Status.Conditions[i]; c.Type == corev1.PodReady || c.Type == corev1.ContainersReady {

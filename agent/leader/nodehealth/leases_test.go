@@ -32,7 +32,7 @@ func grant(w *leadertest.World, p *corev1.Pod) {
 	w.T.Helper()
 	got, err := w.Leader().Lease(w.Ctx, p.Spec.NodeName, []string{string(p.UID), "unknown"})
 	if err != nil || len(got) != 1 || got[0] != string(p.UID) {
-		w.T.Fatalf("granted %v, %v; want only %s", got, err, p.UID)
+		w.T.Fatalf("Lease() = %v, %v; want only %s", got, err, p.UID)
 	}
 }
 
@@ -42,7 +42,7 @@ func awaitReplacement(w *leadertest.World, old *corev1.Pod, timeout time.Duratio
 	for start := time.Now(); time.Since(start) < timeout; time.Sleep(10 * time.Millisecond) {
 		synctest.Wait()
 		if p := w.Pods(); len(p) > 1 {
-			w.T.Fatalf("%d Pods after %v", len(p), time.Since(start))
+			w.T.Fatalf("got %d Pods after %v, want at most 1", len(p), time.Since(start))
 		} else if len(p) == 1 && p[0].UID != old.UID {
 			return time.Since(start)
 		}
@@ -54,16 +54,17 @@ func awaitReplacement(w *leadertest.World, old *corev1.Pod, timeout time.Duratio
 func TestExclusivePodReplacedAfterLeaseExpiry(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		p := deployOffLeader(w)
-		time.Sleep(lease.Wait) // a new leader first waits out earlier leases
+		time.Sleep(lease.Wait) // a new leader first waits for the leases of earlier terms to expire
 		grant(w, p)
 		w.PowerOff(p.Spec.NodeName)
 		time.Sleep(5 * time.Second)
 		held := w.OnlyPod()
 		if held.UID != p.UID || held.DeletionTimestamp == nil || held.Status.Reason != object.ReasonLeaseHeld {
-			t.Errorf("after 5 s: %s, deleted %v, %q: want it held for its lease", held.UID, held.DeletionTimestamp, held.Status.Reason)
+			t.Errorf("after 5 s: got Pod %s with deletion time %v and reason %q, want the old Pod terminating "+
+				"and waiting for its lease to expire", held.UID, held.DeletionTimestamp, held.Status.Reason)
 		}
 		if took := awaitReplacement(w, p, time.Minute) + 5*time.Second; took < lease.Wait || took > lease.Wait+time.Second {
-			t.Errorf("replaced %v after its last lease, want %v", took, lease.Wait)
+			t.Errorf("the Pod was replaced %v after its last lease, want %v", took, lease.Wait)
 		}
 		if got, err := w.Leader().Lease(w.Ctx, p.Spec.NodeName, []string{string(p.UID)}); len(got) > 0 {
 			t.Errorf("lease granted after the Pod was replaced: %v, %v", got, err)
@@ -81,7 +82,7 @@ func TestNewLeaderWaitsForEarlierLeases(t *testing.T) {
 		w.StopLeader()
 		w.StartLeader()
 		if took := awaitReplacement(w, p, time.Minute); took < lease.Wait || took > lease.Wait+3*time.Second {
-			t.Errorf("a new leader replaced it after %v, want %v", took, lease.Wait)
+			t.Errorf("the new leader replaced the Pod after %v, want %v", took, lease.Wait)
 		}
 	})
 }
@@ -91,11 +92,11 @@ func TestLeaseRequiresQuorum(t *testing.T) {
 		p := deployOffLeader(w)
 		w.SetQuorum(false)
 		if got, err := w.Leader().Lease(w.Ctx, p.Spec.NodeName, []string{string(p.UID)}); err == nil {
-			t.Errorf("granted %v without a quorum", got)
+			t.Errorf("Lease() granted %v without a quorum, want an error", got)
 		}
 		w.SetQuorum(true)
 		if got, err := w.Leader().Lease(w.Ctx, w.Self, []string{string(p.UID)}); err != nil || len(got) > 0 {
-			t.Errorf("another node was granted %v, %v", got, err)
+			t.Errorf("Lease() for another node's Pod = %v, %v; want no leases and no error", got, err)
 		}
 	})
 }
@@ -105,9 +106,9 @@ func TestExclusiveRolloutWaitsForOldPod(t *testing.T) {
 		p := deployOffLeader(w)
 		w.Deploy("writer", 1, "writer:new", leadertest.Exclusive)
 		if took := awaitReplacement(w, p, 10*time.Second); took < 200*time.Millisecond {
-			t.Errorf("replaced after %v, before its node could confirm that it had stopped", took)
+			t.Errorf("the Pod was replaced after %v, before its node could confirm that the Pod had stopped", took)
 		}
-		// A Deployment that is recreated under the same name uses the same slot.
+		// A Deployment that is recreated under the same name must also wait for the old Pod.
 		p = w.OnlyPod()
 		w.Delete(leadertest.DeploymentKey("writer"))
 		d := "writer"
@@ -125,7 +126,7 @@ func TestExclusivePodReplacedAfterAgentCrash(t *testing.T) {
 		grant(w, p)
 		w.CrashAgent(p.Spec.NodeName)
 		if took := awaitReplacement(w, p, time.Minute); took < lease.Wait || took > lease.Wait+2*time.Second {
-			t.Errorf("replaced %v after its last lease, want %v", took, lease.Wait)
+			t.Errorf("the Pod was replaced %v after its last lease, want %v", took, lease.Wait)
 		}
 	})
 }
@@ -145,21 +146,22 @@ func TestExclusivePodSurvivesAgentRestart(t *testing.T) {
 	})
 }
 
-// A node that cannot enforce a lease requests none, and its Pod is killed.
-func TestUnrenewedPodOnHealthyNodeIsReplaced(t *testing.T) {
+// A node that is unable to stop a Pod when its lease expires does not request the lease. The Pod
+// must be replaced although the node is healthy.
+func TestPodWithExpiredLeaseOnHealthyNodeIsReplaced(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		p := deployOffLeader(w)
 		time.Sleep(lease.Wait)
 		w.StopRenewingLeases(p.Spec.NodeName)
 		grant(w, p)
 		if took := awaitReplacement(w, p, time.Minute); took < lease.Wait || took > lease.Wait+11*time.Second {
-			t.Errorf("replaced %v after its last lease, want %v", took, lease.Wait)
+			t.Errorf("the Pod was replaced %v after its last lease, want %v", took, lease.Wait)
 		}
 	})
 }
 
-// The node reports the lost lease but cannot restart the Pod, for example because its disk rejects
-// writes.
+// The node reports the lost lease but cannot restart the Pod, for example because the node's disk
+// rejects writes.
 func TestPodKilledByLeaseLossIsReplaced(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		p := deployOffLeader(w)
@@ -172,7 +174,7 @@ func TestPodKilledByLeaseLossIsReplaced(t *testing.T) {
 		}}}
 		w.Put(p)
 		if took := awaitReplacement(w, p, time.Minute); took < lease.Wait || took > lease.Wait+11*time.Second {
-			t.Errorf("replaced %v after its last lease, want %v", took, lease.Wait)
+			t.Errorf("the Pod was replaced %v after its last lease, want %v", took, lease.Wait)
 		}
 	})
 }

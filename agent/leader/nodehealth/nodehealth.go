@@ -30,8 +30,8 @@ import (
 const (
 	// verifyTimeout bounds a verification. It is reached only if a helper does not answer.
 	verifyTimeout = 500 * time.Millisecond
-	// maxQueuedEvents bounds the event queue. Further reports are dropped, which is safe because
-	// they are repeated.
+	// maxQueuedEvents bounds the event queue. Reports beyond the limit are dropped. This is safe
+	// because nodes repeat their reports.
 	maxQueuedEvents = 10_000
 	// maxViewAge is how stale the view of the ring may be when a report is processed.
 	maxViewAge = 200 * time.Millisecond
@@ -40,14 +40,14 @@ const (
 // reasonReady is the Ready reason of a Node whose agent is running.
 const reasonReady = "AgentReady"
 
-// A Monitor drives the verdict state machine. It feeds it events about nodes, runs the probes that
-// it requests, and passes its verdicts to the conditionWriter.
+// A Monitor drives the verdict state machine. The Monitor sends it events about nodes, runs the
+// probes that it requests, and passes its verdicts to the conditionWriter.
 type Monitor struct {
 	*controller.Term
 	Config
 	owners    workload.Planners
 	machine   *verdict.Machine
-	signal    notify.Signal // an event is queued or a node was heard
+	signal    notify.Signal // an event is queued or a report arrived from a node
 	changed   notify.Signal // Nodes changed in the store
 	writer    *conditionWriter
 	wg        sync.WaitGroup
@@ -73,7 +73,8 @@ type Config struct {
 	// Observers returns a snapshot of each node's observers in this agent's view of the ring. Only
 	// their reports count. If nil, every node observes every other.
 	Observers func() func(node string) []string
-	// AgentGrace is how long an agent may be down on a running host before its Pods are replaced.
+	// AgentGrace is how long an agent may be down on a running host before the node's Pods are
+	// replaced.
 	AgentGrace time.Duration
 }
 
@@ -123,7 +124,7 @@ func (c *Monitor) podChanged(old, cur *cache.Pod) {
 		c.deletedLeases = append(c.deletedLeases, old.Uid)
 	}
 	if cur != nil && cur.Node != "" && c.Cache.Nodes[cur.Node] == nil {
-		c.lost.Add(controller.Everything) // bound to a node that does not exist
+		c.lost.Add(controller.Everything) // the Pod is bound to a node that does not exist
 	}
 }
 
@@ -286,7 +287,7 @@ func (c *Monitor) act(ctx context.Context, a verdict.Action) {
 	case verdict.Unheard:
 		c.Log.Warn("node is reachable over TCP but not UDP", "node", a.Node)
 		c.Events.Eventf(controller.AboutNode(a.Node, c.Cache.NodeUID(a.Node)), corev1.EventTypeWarning, "DatagramsLost",
-			"The agent responds over TCP, but no node receives its UDP packets. Check whether a "+
+			"the agent responds over TCP, but no node receives its UDP packets; check whether a "+
 				"firewall drops UDP between the nodes")
 	case verdict.Yield:
 		c.wg.Go(func() { c.transferLeadership(ctx, a.To) })
@@ -304,13 +305,13 @@ func (c *Monitor) markAgentGone(a verdict.GoneUntil) {
 	c.Log.Warn("node not ready", "node", a.Node, "why", why, "until", a.Until)
 	c.writer.write(a.Node, readyCondition{
 		status: corev1.ConditionUnknown, reason: reason,
-		message: why + "; its Pods keep running and will be replaced unless it is back by " + a.Until.UTC().Format(time.RFC3339),
+		message: why + "; the node's Pods keep running and will be replaced unless the agent is back by " + a.Until.UTC().Format(time.RFC3339),
 	})
-	c.Cache.MarkSuspect(a.Node, false) // being not ready already keeps new Pods away
+	c.Cache.MarkSuspect(a.Node, false) // a node that is not ready gets no new Pods anyway
 }
 
-// transferLeadership hands leadership to one of the given nodes, which reach nodes that this one
-// cannot.
+// transferLeadership transfers leadership to one of the given nodes. Those nodes can reach nodes
+// that this leader cannot.
 func (c *Monitor) transferLeadership(ctx context.Context, to []string) {
 	members, _, err := c.Leaders.Members()
 	if err != nil {
@@ -328,7 +329,8 @@ func (c *Monitor) transferLeadership(ctx context.Context, to []string) {
 	}
 }
 
-// actOnFlapping handles the end of a slowdown, and keeps new Pods off flapping nodes.
+// actOnFlapping keeps new Pods off flapping nodes. It also handles the return of failure detection
+// to normal speed.
 func (c *Monitor) actOnFlapping(a verdict.Action) {
 	switch a := a.(type) {
 	case verdict.SlowOver:
@@ -369,8 +371,8 @@ func describeEvidence(e verdict.Evidence) string {
 	return strings.Join(parts, "; ")
 }
 
-// markReady marks as ready the nodes that were heard from but that the state machine does not
-// report on: new nodes and this node itself.
+// markReady marks new nodes and this node itself as ready once they have been heard from. The state
+// machine issues no verdicts for those cases.
 func (c *Monitor) markReady() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

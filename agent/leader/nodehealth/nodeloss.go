@@ -22,9 +22,9 @@ import (
 // maxLost is the maximum number of Pods from lost nodes in one transaction.
 const maxLost = 256
 
-// declareLost marks nodes as lost, deletes their Pods and creates already scheduled replacements.
-// It uses a single transaction if the size allows, because each additional commit would lengthen
-// the outage.
+// declareLost marks nodes as lost, deletes their Pods, and creates replacements that are already
+// bound to other nodes. It uses a single transaction if the size allows, because each additional
+// commit would lengthen the outage.
 func (c *Monitor) declareLost(ctx context.Context, evidence map[string]string) error {
 	for attempt := 0; ; attempt++ {
 		// Repeated conflicts must not delay the verdict. After three attempts, leave the
@@ -40,7 +40,7 @@ func (c *Monitor) declareLost(ctx context.Context, evidence map[string]string) e
 		if !more {
 			return nil
 		}
-		evidence = nil // committed; replaceLost does the rest
+		evidence = nil // the losses are committed; replaceLost handles the remaining Pods
 		if err := c.replaceLost(ctx, controller.Everything); err != nil {
 			return err
 		}
@@ -183,10 +183,10 @@ func (l *nodeLoss) gather(evidence map[string]string) (more bool) {
 					l.reasons[p], l.bytes = why, l.bytes+p.Size
 					l.retained = append(l.retained, p)
 				}
-				continue // it may still run there, even if terminating
+				continue // the Pod may still run on the node, even if terminating
 			}
 			if !l.owners.Owns(p) && p.Finished() && !p.Deleting {
-				continue // keep its result for the user to read
+				continue // keep the Pod's result for the user to read
 			}
 			move := l.owners.Owns(p) && !p.Deleting && m.Nodes[name] != nil // removing a node bypasses the budget
 			if move && l.moves == left {
@@ -230,7 +230,7 @@ func (l *nodeLoss) endPods() error {
 		if err != nil {
 			return err
 		}
-		text := l.reasons[p] + " and may still be running this Pod, so it will not be replaced until the node is back; " + core.HowToReplace(pod)
+		text := l.reasons[p] + " and may still be running this Pod, so the Pod will not be replaced until the node is back; " + core.HowToReplace(pod)
 		op, err := controller.UnreadyPod(l.Store, p, object.ReasonNodeLost, text, l.wall)
 		if err != nil {
 			return err
@@ -283,7 +283,7 @@ func (l *nodeLoss) planOwners() error {
 			return err
 		}
 		if next == nil || controller.Bytes(l.ops)+controller.Bytes(next.Ops) > 3*controller.MaxPodBytes {
-			continue // too large; left to the workload's own controller
+			continue // too large for this transaction; left to the workload's own controller
 		}
 		l.ops = append(l.ops, next.Ops...)
 		l.events = append(l.events, controller.NewEvent(next.About, corev1.EventTypeWarning, "Replaced", fmt.Sprintf("Replaced %s because %s", controller.PodsText(lostCount[key]), reason[key])))

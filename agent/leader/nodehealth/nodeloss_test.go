@@ -46,7 +46,7 @@ func TestLostNodePodsAreReplacedQuickly(t *testing.T) {
 		for w.PodsByNode()["n3"] > 1 { // the bare Pod stays, as Failed
 			time.Sleep(10 * time.Millisecond)
 			if time.Since(start) > 1200*time.Millisecond {
-				t.Fatalf("after 1.2 s Pods are on %v", w.PodsByNode())
+				t.Fatalf("after 1.2 s Pods are on %v, want only the bare Pod on n3", w.PodsByNode())
 			}
 		}
 		t.Logf("replaced %s after power-off", time.Since(start))
@@ -77,7 +77,7 @@ func TestLostNodePodsAreReplacedQuickly(t *testing.T) {
 			}
 		}
 		if placed != 3 {
-			t.Errorf("the verdict's transaction places %d Pods, want the 3 that ran there", placed)
+			t.Errorf("the transaction that marks n3 as lost places %d Pods, want 3 replacements", placed)
 		}
 		if got := w.Events("web"); got["Replaced"] != 1 {
 			t.Errorf("events about web: %v, want one Replaced", got)
@@ -85,7 +85,8 @@ func TestLostNodePodsAreReplacedQuickly(t *testing.T) {
 	})
 }
 
-// normalize swaps the counts so that n1 has at least as many Pods as n2. Which gets more is random.
+// normalize swaps the counts so that n1 has at least as many Pods as n2, because the node that gets
+// more is chosen at random.
 func normalize(byNode map[string]int) map[string]int {
 	if byNode["n1"] < byNode["n2"] {
 		byNode["n1"], byNode["n2"] = byNode["n2"], byNode["n1"]
@@ -102,7 +103,7 @@ func TestRecoveredNodeGetsNewPods(t *testing.T) {
 		w.Restore("n3")
 		w.Settle()
 		if c := w.ReadyCondition("n3"); c.Status != corev1.ConditionTrue {
-			t.Errorf("n3 is ready: %s (%s), want True", c.Status, c.Reason)
+			t.Errorf("Ready condition of n3 = %s (%s), want True", c.Status, c.Reason)
 		}
 		w.Deploy("web", 6, "web:v1")
 		w.Settle()
@@ -122,7 +123,7 @@ func TestPodsSurviveShortAgentOutage(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		synctest.Wait()
 		if c := w.ReadyCondition("n3"); c.Status != corev1.ConditionUnknown || c.Reason != object.ReasonAgentGone {
-			t.Errorf("n3 is ready: %s (%s), want Unknown (%s)", c.Status, c.Reason, object.ReasonAgentGone)
+			t.Errorf("Ready condition of n3 = %s (%s), want Unknown (%s)", c.Status, c.Reason, object.ReasonAgentGone)
 		}
 		w.Deploy("api", 4, "api:v1") // no new Pods go to n3
 		w.Settle()
@@ -134,7 +135,7 @@ func TestPodsSurviveShortAgentOutage(t *testing.T) {
 		w.Settle()
 		time.Sleep(time.Minute)
 		if c := w.ReadyCondition("n3"); c.Status != corev1.ConditionTrue {
-			t.Errorf("n3 is ready: %s (%s), want True", c.Status, c.Reason)
+			t.Errorf("Ready condition of n3 = %s (%s), want True", c.Status, c.Reason)
 		}
 		if diff := cmp.Diff(before, podNames(w)); diff != "" {
 			t.Errorf("Pods moved (-before +after):\n%s", diff)
@@ -210,7 +211,7 @@ func TestRemovedNodePodsAreReplaced(t *testing.T) {
 	})
 }
 
-// A new leader must resume correctly whenever its predecessor stops.
+// A new leader must resume correctly, no matter when its predecessor stops.
 func TestNodeLossSurvivesLeaderChange(t *testing.T) {
 	t.Parallel()
 	for after := time.Duration(0); after < 900*time.Millisecond; after += leadertest.Stride(45 * time.Millisecond) {
@@ -237,7 +238,7 @@ func TestNodeLossSurvivesLeaderChange(t *testing.T) {
 	}
 }
 
-// When the leader's own node dies, the next leader declares it lost and replaces its Pods.
+// When the leader's node dies, the next leader declares that node lost and replaces its Pods.
 func TestNewLeaderDeclaresOldLeaderLost(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 6, "web:v1")
@@ -252,7 +253,7 @@ func TestNewLeaderDeclaresOldLeaderLost(t *testing.T) {
 		for w.PodsByNode()["n1"] > 0 {
 			time.Sleep(10 * time.Millisecond)
 			if time.Since(start) > 2300*time.Millisecond {
-				t.Fatalf("2.3 s after the election Pods are on %v", w.PodsByNode())
+				t.Fatalf("2.3 s after the election Pods are on %v, want none on n1", w.PodsByNode())
 			}
 		}
 		w.Settle()
@@ -293,7 +294,7 @@ func TestLeaderClearsOwnLostCondition(t *testing.T) {
 		w.StartLeader()
 		w.Settle()
 		if c := w.ReadyCondition("n1"); c.Status != corev1.ConditionTrue {
-			t.Errorf("leader n1 is ready: %s (%s), want True", c.Status, c.Reason)
+			t.Errorf("Ready condition of leader n1 = %s (%s), want True", c.Status, c.Reason)
 		}
 	})
 }
@@ -302,7 +303,7 @@ func TestNewNodesBecomeReady(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		for _, name := range leadertest.ThreeNodes {
 			if c := w.ReadyCondition(name); c.Status != corev1.ConditionTrue {
-				t.Errorf("node %s is ready: %q (%s), want True", name, c.Status, c.Reason)
+				t.Errorf("Ready condition of %s = %q (%s), want True", name, c.Status, c.Reason)
 			}
 		}
 	})

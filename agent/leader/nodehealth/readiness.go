@@ -45,7 +45,8 @@ func setReadyCondition(row *state.Row, status corev1.ConditionStatus, reason, me
 	return op, err == nil, err
 }
 
-// wasAway reports whether reason means that the node was not running its Pods as specified.
+// wasAway reports whether a Ready condition's reason indicates an outage, that is, a lost node or a
+// stopped agent.
 func wasAway(reason string) bool {
 	return reason == object.ReasonNodeLost || reason == object.ReasonAgentGone
 }

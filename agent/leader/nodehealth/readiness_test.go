@@ -26,7 +26,7 @@ func TestOutageIsRecordedOnRecovery(t *testing.T) {
 			}
 			op, changed, err := setReadyCondition(row, status, reason, "because of "+reason, lost.Add(time.Duration(i)*time.Minute))
 			if err != nil || !changed {
-				t.Fatalf("%s: %v, changed: %t", name, err, changed)
+				t.Fatalf("%s: setReadyCondition: err = %v, changed = %t; want a change", name, err, changed)
 			}
 			row = &state.Row{Key: state.Key{Kind: object.KindNode, Name: "n1"}, Body: op.GetPut().GetBody(), Version: row.Version + 1}
 		}

@@ -21,7 +21,7 @@ const (
 	ThrottleNode      = "node"
 )
 
-// movesPause is how long the move budget refills before more Pods are moved.
+// movesPause is how long to let the move budget refill before moving more Pods.
 const movesPause = time.Second
 
 // A Throttle describes work that the leader is delaying to prevent a cascading failure.
@@ -42,8 +42,8 @@ type throttles struct {
 
 func throttleKey(name, node string) Throttle { return Throttle{Name: name, Node: node} }
 
-// hold activates a throttle and reports whether it is new. An already active throttle keeps its
-// start time.
+// hold activates a throttle and reports whether it was inactive before. An active throttle keeps
+// its start time.
 func (b *throttles) hold(throttle Throttle) (isNew bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -105,7 +105,7 @@ func (l *nodeLoss) throttleMoves(more bool) {
 		}
 		return
 	}
-	// Estimate when the budget will have refilled enough to move them all.
+	// Estimate when the budget will have refilled enough to move all waiting Pods.
 	until := l.now.Add(time.Duration(float64(l.waiting) / float64(l.budget.Allowance()) * float64(time.Minute)))
 	verb := "are"
 	if l.waiting == 1 {

@@ -7,8 +7,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// verify probes a node from this node and from its helpers in parallel, while confirming leadership
-// with a quorum. It stops at the first sign of life.
+// verify probes a node from this node and from the helper nodes in parallel, while confirming
+// leadership with a quorum. It stops as soon as a probe finds the node alive.
 func (c *Monitor) verify(ctx context.Context, v verdict.Verify) verdict.Probed {
 	confirmCtx, cancelConfirm := context.WithTimeout(ctx, 2*verifyTimeout)
 	defer cancelConfirm()

@@ -7,8 +7,9 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// Outlook returns what preemption can do for an unschedulable Pod, or nil if the scheduler has not
-// tried the Pod yet. The caller must hold the cache's lock.
+// Outlook predicts whether preemption would make room for an unschedulable Pod, on which node, and
+// with which victims. It returns nil if the scheduler has not tried the Pod yet. The caller must
+// hold the cache's lock.
 func (p *Controller) Outlook(pod *cache.Pod) (out *scheduling.Outlook) {
 	view := p.Cache.View
 	priority, ok := view.Priority(pod.Shape)

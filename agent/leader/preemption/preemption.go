@@ -22,8 +22,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Budgets returns what PodDisruptionBudgets allow in a namespace, or nil if it has none. The caller
-// must hold the cache's lock.
+// Budgets reports how many disruptions the PodDisruptionBudgets of a namespace allow. The result is
+// nil if the namespace has no budgets. The caller must hold the cache's lock.
 type Budgets interface {
 	DisruptionsAllowed(namespace string) *disruption.Allowance
 }
@@ -120,7 +120,7 @@ func (p *Controller) preemptNext(ctx context.Context) (more bool, err error) {
 	ops := []*logv1.Op{op}
 	var events []controller.Event
 	names := make([]string, 0, len(victims))
-	reason := fmt.Sprintf("higher-priority Pod %s/%s needs its resources", pod.Key.Namespace, pod.Key.Name)
+	reason := fmt.Sprintf("higher-priority Pod %s/%s needs this Pod's resources", pod.Key.Namespace, pod.Key.Name)
 	for _, candidate := range victims {
 		op, err := controller.PreemptPod(p.Store, candidate, reason, p.Now())
 		if err != nil {
@@ -151,10 +151,10 @@ func (p *Controller) podByKey(key string) *cache.Pod {
 	return p.Cache.Pods[state.Key{Kind: object.KindPod, Namespace: namespace, Name: name}]
 }
 
-// plan returns the highest-priority Pod for which terminating Pods will not free enough room, and
-// the victims to stop for it. A plan without victims corrects an outdated nomination: it names
-// another node that will have room, or no node if there is none. The caller must hold the cache's
-// lock.
+// plan returns the highest-priority Pod that will not fit even after all terminating Pods have
+// exited, and the victims to stop for that Pod. A plan without victims corrects an outdated
+// nomination: it names another node that will have enough capacity, or no node if there is none.
+// The caller must hold the cache's lock.
 func (p *Controller) plan() (pod *cache.Pod, plan *scheduling.Preemption) {
 	if !p.hasWork() {
 		return nil, nil
@@ -178,9 +178,10 @@ func (p *Controller) plan() (pod *cache.Pod, plan *scheduling.Preemption) {
 	return pod, plan
 }
 
-// forEachWaiting calls fn for each waiting Pod, highest priority first, with the node that it would
-// get once all terminating Pods are gone. During each call the view reflects that future state,
-// with the earlier Pods placed. The caller must hold the cache's lock.
+// forEachWaiting calls fn for each waiting Pod, highest priority first. It passes the node that the
+// Pod would get once all terminating Pods have exited. During each call the view reflects that
+// future state, and includes the waiting Pods that were visited earlier. The caller must hold the
+// cache's lock.
 func (p *Controller) forEachWaiting(fn func(candidate *cache.Pod, request scheduling.Pod, c scheduling.Choice) (done bool)) {
 	var terminating []string
 	for _, candidate := range p.Cache.Pods {
@@ -221,8 +222,8 @@ func preemptible(candidate *cache.Pod) bool {
 	return candidate != nil && candidate.Active() && candidate.Node != ""
 }
 
-// guard returns a predicate that reports whether a Pod may be preempted within all budgets. Each
-// positive answer is charged to the budgets.
+// guard returns a predicate that reports whether a Pod may be preempted without violating a budget.
+// Each Pod that the predicate accepts is counted against its budgets.
 func (p *Controller) guard() func(key string) bool {
 	allowed := p.allowances()
 	return func(key string) bool {
@@ -242,8 +243,8 @@ func (p *Controller) guard() func(key string) bool {
 	}
 }
 
-// allowances returns a function that looks up a namespace's allowance, and returns the same one on
-// every call.
+// allowances returns a function that looks up a namespace's allowance. Repeated calls for a
+// namespace return the same Allowance.
 func (p *Controller) allowances() func(namespace string) *disruption.Allowance {
 	byNamespace := map[string]*disruption.Allowance{}
 	return func(namespace string) *disruption.Allowance {

@@ -36,8 +36,8 @@ func nominated(w *leadertest.World) (n int) {
 	return n
 }
 
-// The explanation of an unschedulable Pod includes what preemption can do for it.
-func TestRefusalIncludesOutlook(t *testing.T) {
+// The explanation of an unschedulable Pod says whether preempting other Pods would let it run.
+func TestRefusalPredictsPreemption(t *testing.T) {
 	t.Parallel()
 	tests := map[string]struct {
 		budget int // minAvailable of the Pods that fill the nodes
@@ -77,23 +77,23 @@ func TestRefusalIncludesOutlook(t *testing.T) {
 }
 
 func outlookText(o *scheduling.Outlook) string {
-	futile := fmt.Sprintf(", %d nodes, %d without victims", o.Nodes, o.Victimless)
+	counts := fmt.Sprintf(", %d nodes, %d without victims", o.Nodes, o.Victimless)
 	switch {
 	case o.Kept && len(o.Victims) == 1:
 		owner, _, _ := strings.Cut(strings.TrimPrefix(o.Victims[0].Pod, "default/"), "-")
 		return "nominated " + o.Node + ", stopping " + owner
 	case o.Never:
-		return "never preempts" + futile
+		return "never preempts" + counts
 	case o.Node != "":
 		return fmt.Sprintf("would preempt on %s, budgets %v", o.Node, o.Budgets)
 	case o.Without != nil:
-		return o.Without.String() + futile
+		return o.Without.String() + counts
 	}
-	return "no lower-priority Pods" + futile
+	return "no lower-priority Pods" + counts
 }
 
-// Two Pods are preempted. The one that exits first is recreated immediately, and must not take the
-// freed room.
+// Two Pods are preempted. The one that exits first is recreated immediately, and must not use the
+// freed capacity.
 func TestNominationLastsUntilVictimsExit(t *testing.T) {
 	t.Parallel()
 	for name, interrupt := range map[string]func(*leadertest.World){
@@ -219,13 +219,13 @@ func TestPreemptionRespectsBudgets(t *testing.T) {
 		}
 		for _, p := range w.Pods() {
 			if p.Labels["app"] == "shop" && p.Spec.NodeName != "" && (p.Spec.Priority == nil || *p.Spec.Priority != 1000) {
-				t.Errorf("got priority %v, want 1000", p.Spec.Priority)
+				t.Errorf("the priority of bound pod %s is unset or not 1000", p.Name)
 			}
 		}
 		before := len(w.Transactions())
 		time.Sleep(10 * time.Minute)
 		if n := len(w.Transactions()) - before; n > 10 {
-			t.Errorf("%d transactions in ten idle minutes", n)
+			t.Errorf("got %d transactions in ten idle minutes, want at most 10", n)
 		}
 		w.Delete(state.Key{Kind: object.KindPriorityClass, Name: "high"})
 		w.Settle()

@@ -22,7 +22,7 @@ import (
 type checker struct {
 	w            *leadertest.World
 	minAvailable map[string]int        // minAvailable of each app's budget
-	served       map[string]bool       // by UID: the Pod was bound, or a higher-priority Pod took its room
+	served       map[string]bool       // by UID: the Pod was bound, or a higher-priority Pod took its capacity
 	nominations  map[string]nomination // by UID
 	violations   []string
 }
@@ -79,8 +79,8 @@ func (c *checker) observe(txn *logv1.Txn) {
 	c.nominations[string(nominee.UID)] = nom
 }
 
-// recordBinding handles a Pod that got a node, where it may have taken the room that was freed for
-// a lower-priority Pod.
+// recordBinding handles a Pod that was bound to a node. The Pod may have taken capacity that was
+// freed for a lower-priority Pod.
 func (c *checker) recordBinding(p *corev1.Pod) {
 	for uid, nom := range c.nominations {
 		if nom.node == p.Spec.NodeName && nom.priority < priorityOf(c.w, p) {

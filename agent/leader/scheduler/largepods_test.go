@@ -38,7 +38,7 @@ func TestLargePodsAreBatched(t *testing.T) {
 		w.Deploy("web", 0, "web:v1", enlargeDeployment)
 		w.Advance(10 * time.Second)
 		if n := len(w.Pods()); n != 0 {
-			t.Errorf("%d Pods are left", n)
+			t.Errorf("%d Pods are left, want 0", n)
 		}
 	})
 }

@@ -11,8 +11,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// renewLimits applies the current LimitRanges to pending Pods, which may have been created before
-// them.
+// renewLimits applies the current LimitRanges to pending Pods, which may be older than those
+// LimitRanges.
 func (p *Scheduler) renewLimits(ctx context.Context) error {
 	for {
 		ops, err := p.outdatedLimits()
@@ -29,7 +29,8 @@ func (p *Scheduler) renewLimits(ctx context.Context) error {
 	}
 }
 
-// outdatedLimits returns updates for the pending Pods that the current LimitRanges change.
+// outdatedLimits returns updates for the pending Pods whose resources differ under the current
+// LimitRanges.
 func (p *Scheduler) outdatedLimits() (ops []*logv1.Op, err error) {
 	p.Cache.Lock()
 	defer p.Cache.Unlock()

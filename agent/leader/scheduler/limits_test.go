@@ -54,7 +54,7 @@ func TestLimitRangeAppliesToAllWorkloads(t *testing.T) {
 			owners[p.OwnerReferences[0].Kind] = true
 			r := p.Spec.Containers[0].Resources
 			if r.Limits.Memory().String() != "256Mi" || r.Requests.Memory().String() != "64Mi" || quota.LimitedBy(p, "main", "limits.memory") != "team" {
-				t.Errorf("%s has request %s and limit %s, set by %q", p.Name, r.Requests.Memory(), r.Limits.Memory(), p.Annotations[quota.AnnotationLimits])
+				t.Errorf("%s has request %s and limit %s, set by %q; want 64Mi and 256Mi, set by team", p.Name, r.Requests.Memory(), r.Limits.Memory(), p.Annotations[quota.AnnotationLimits])
 			}
 		}
 		if len(owners) != 5 {
@@ -176,7 +176,7 @@ func TestStatefulSetWaitsForRejectedClaims(t *testing.T) {
 			w.PutStatefulSet("db", 1, "v1", leadertest.ClaimTemplate("2Gi"))
 			w.Advance(time.Minute)
 			if got := apps.StatefulSetText(leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))); !strings.Contains(got, "allows claims of at most 1Gi, but this one requests 2Gi") {
-				t.Errorf("unexpected message %q", got)
+				t.Errorf("message %q does not state the expected cause", got)
 			}
 		})
 	})

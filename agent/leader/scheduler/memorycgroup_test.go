@@ -29,7 +29,7 @@ func TestMemoryLimitRequiresMemoryCgroup(t *testing.T) {
 		})
 		w.Sleep(time.Second)
 		if got := w.UnschedulableMessage(); !strings.Contains(got, "cgroup_enable=memory") {
-			t.Errorf("got %q, want the fix", got)
+			t.Errorf("got message %q, want it to suggest cgroup_enable=memory", got)
 		}
 		w.Put(fixed)
 		w.Sleep(time.Second)

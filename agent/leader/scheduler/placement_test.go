@@ -65,7 +65,7 @@ func TestMissingPriorityClass(t *testing.T) {
 		w.Deploy("web", 1, "web:v1", leadertest.MemoryAndPriority("1Gi", "high"))
 		w.Settle()
 		if got := w.Pods()[0].Status.Conditions[0].Message; !strings.Contains(got, "priorityclass high not found") {
-			t.Errorf("unexpected message %q", got)
+			t.Errorf("message %q does not state the expected cause", got)
 		}
 		w.PutPriorityClass("high", 1)
 		w.Settle()
@@ -98,7 +98,7 @@ func TestUnschedulablePodIsBoundLater(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if n := len(w.Transactions()) - before; n > 2 {
-			t.Errorf("%d transactions in an idle minute", n)
+			t.Errorf("got %d transactions in an idle minute, want at most 2", n)
 		}
 		if got := w.Events(refused.Name)["FailedScheduling"]; got != 1 {
 			t.Errorf("got %d FailedScheduling events, want 1", got)

@@ -30,7 +30,7 @@ const (
 type Scheduler struct {
 	*controller.Term
 	queue   *reconcile.Queue[state.Key]
-	tried   map[*cache.Pod]bool // Pods that did not fit when View.Gained returned gained
+	tried   map[*cache.Pod]bool // Pods that did not fit while View.Generation was equal to gained
 	gained  uint64
 	retryAt time.Time // when to retry a postponed message update; zero if there is none
 
@@ -41,7 +41,7 @@ type Scheduler struct {
 
 	// These fields are guarded by the cache's lock.
 	waiting              cache.Pods
-	lastGained           uint64 // View.Gained at the last cache update
+	lastGained           uint64 // View.Generation at the last cache update
 	lastVolumeGeneration uint64 // Cache.VolumeGeneration at the last cache update
 }
 
@@ -73,7 +73,8 @@ func (p *Scheduler) Controller() *controller.Controller {
 }
 
 // reconcile runs until it has tried every pending Pod. It syncs claims first, because a Pod waits
-// for claims that are about to be bound. An unreadable claim blocks no Pod.
+// for claims that are about to be bound. A failure to sync claims does not stop the scheduling of
+// Pods.
 func (p *Scheduler) reconcile(ctx context.Context, _ state.Key) error {
 	for {
 		volumeErr := p.volumes.Sync(ctx)

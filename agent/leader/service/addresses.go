@@ -47,14 +47,16 @@ type assignment struct {
 	current  []object.AddressUse
 	excluded map[netip.Addr]string // addresses that must not be used, each with the reason
 	failed   map[netip.Addr]bool   // addresses whose node has not renewed its lease in time
-	// index is the current log index. A new use starts at the next generation above it, which
-	// exceeds every earlier generation of the address because each of those took a log entry.
+	// index is the current log index. The generation of a newly allocated address starts just above
+	// index. That is higher than all earlier generations of the address, because each of them
+	// required a log entry.
 	index uint64
 }
 
 // assign allocates addresses to Services and picks the node that announces each address. It is a
-// pure function. A Service keeps its address as long as it requests it, and a free address goes to
-// the Service that has waited longest. A node keeps an address as long as it is eligible.
+// pure function. A Service keeps its address for as long as the Service requests one, and a free
+// address goes to the Service that has waited longest. A node keeps an address for as long as the
+// node is eligible.
 func assign(in assignment) ([]object.AddressUse, map[string]reply) {
 	pools, demands := in.pools, slices.Clone(in.demands)
 	slices.SortStableFunc(demands, func(a, b demand) int { return cmp.Or(a.since.Compare(b.since), strings.Compare(a.service, b.service)) })

@@ -93,13 +93,13 @@ func TestAssignIsStable(t *testing.T) {
 				}
 				now[u.Address] = u
 				if u.Node != "" && u.Node != before[u.Address].Node && u.Generation <= highest[u.Address] {
-					t.Fatalf("%s goes to %s with generation %d, after %d", u.Address, u.Node, u.Generation, highest[u.Address])
+					t.Fatalf("%s was assigned to %s with generation %d, want more than %d", u.Address, u.Node, u.Generation, highest[u.Address])
 				}
 				highest[u.Address] = max(highest[u.Address], u.Generation)
 			}
 			for a, u := range before {
 				if _, requested := h.demands[u.Service]; requested && now[a].Service != u.Service {
-					t.Fatalf("%s had %s, and %q has it now", u.Service, a, now[a].Service)
+					t.Fatalf("%s lost the address %s to %q while still requesting it", u.Service, a, now[a].Service)
 				}
 				if moved := now[a].Node != u.Node; moved && now[a].Service == u.Service && now[a].Generation <= u.Generation {
 					t.Fatalf("%s moved from %s to %s without advancing generation %d", a, u.Node, now[a].Node, now[a].Generation)
@@ -116,13 +116,13 @@ func TestAssignIsStable(t *testing.T) {
 					t.Fatalf("%s has no address although %d are free", name, free)
 				}
 				if (len(r.addrs) == 0) != (r.reason != "") {
-					t.Fatalf("%s has addresses %v and reason %q", name, r.addrs, r.reason)
+					t.Fatalf("%s has addresses %v and reason %q, want exactly one of the two", name, r.addrs, r.reason)
 				}
 			}
 			for _, u := range h.uses {
 				fits := slices.ContainsFunc(h.nodes, func(n holder) bool { return n.eligible })
 				if fits != (u.Node != "") {
-					t.Fatalf("%s is on %q with nodes %v", u.Address, u.Node, h.nodes)
+					t.Fatalf("%s is on %q with nodes %v, want it assigned if and only if a node is eligible", u.Address, u.Node, h.nodes)
 				}
 			}
 		}
@@ -147,7 +147,7 @@ func TestAssignPrefersOldestRequest(t *testing.T) {
 	}
 	delete(h.demands, "z")
 	if replies := h.step(); owners() != "x y" || !strings.Contains(replies["a"].reason, "AddressPool public is exhausted (size 2)") {
-		t.Errorf("after deleting z: got owners %s and reason %q for a", owners(), replies["a"].reason)
+		t.Errorf("after deleting z: got owners %s and reason %q for a, want x y and an exhausted pool", owners(), replies["a"].reason)
 	}
 }
 
@@ -156,7 +156,7 @@ func TestAddressFollowsLocalPods(t *testing.T) {
 	for _, at := range []string{"n2", "n1", ""} {
 		h.demands = map[string]demand{"web": {service: "web", any: true, localNodes: map[string]bool{at: true}}}
 		if h.step(); h.uses[0].Node != at {
-			t.Errorf("the Pods are on %q, the address on %q", at, h.uses[0].Node)
+			t.Errorf("the Pods are on %q and the address is on %q, want the same node", at, h.uses[0].Node)
 		}
 	}
 }

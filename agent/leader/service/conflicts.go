@@ -11,21 +11,22 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// An address that another host has answered for is not allocated again for as long as the conflict
-// has lasted, within these bounds. Each attempt writes to the log twice.
+// When another host on the network is found to use an address, the address is not allocated again
+// for a backoff period. The period equals the age of the conflict, within these bounds. Each new
+// attempt writes to the Raft log twice.
 const (
 	conflictRetry    = 30 * time.Second
 	maxConflictRetry = 10 * time.Minute
 )
 
-// conflicts are the pool addresses that other hosts answer for.
+// conflicts are the pool addresses that other hosts on the network use.
 type conflicts map[netip.Addr]networking.AddressConflict
 
 // update applies the probe results that nodes have sent with their lease requests. It returns the
 // uses that remain, and those that have a new conflict.
 //
-// An unverified address with a conflict is released, so that its Service can get another one. An
-// address that is in service stays, because clients depend on it.
+// An unverified address with a conflict is released, so that its Service can get another address.
+// An address that is already in service stays allocated, because clients depend on it.
 func (c conflicts) update(uses []object.AddressUse, reports map[netip.Addr]leaseRequest, now time.Time) (kept, found []object.AddressUse) {
 	for _, u := range uses {
 		switch report := reports[u.Address]; {
@@ -54,8 +55,8 @@ func (c conflicts) update(uses []object.AddressUse, reports map[netip.Addr]lease
 	return kept, found
 }
 
-// exclude adds the unused addresses with a recent conflict to in.excluded. Those with an older one
-// move to the end of their pool, so that they are probed again only when they are needed.
+// exclude adds the unused addresses with a recent conflict to in.excluded. Addresses with an older
+// conflict move to the end of their pool, so that they are probed again only when they are needed.
 func (c conflicts) exclude(in *assignment, now time.Time) {
 	for addr, conflict := range c {
 		inUse := slices.ContainsFunc(in.current, func(u object.AddressUse) bool { return u.Address == addr })

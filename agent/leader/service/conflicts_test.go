@@ -40,7 +40,8 @@ func putPoolAndService(w *leadertest.World, addresses ...string) {
 	w.Put(s)
 }
 
-// renewFor acts as the node of the pool's address, on a link where another host has the address inUse.
+// renewFor renews the lease on the pool's address for d, as the address's node would. It reports a
+// conflict with another host if the address equals inUse.
 func renewFor(w *leadertest.World, d time.Duration, inUse string) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(lease.AddressRenew) {
 		u := poolUse(w)
@@ -93,14 +94,14 @@ func TestAddressConflictIsReportedUntilResolved(t *testing.T) {
 		renewFor(w, 40*time.Second, "")
 		wantIngress(w, "[192.0.2.50]", "")
 
-		renewFor(w, 2*time.Second, "192.0.2.50") // the Service was first this time
+		renewFor(w, 2*time.Second, "192.0.2.50") // this time the Service had the address before the other host
 		wantIngress(w, "[192.0.2.50]", "")
 		if got := poolProblems(w); len(got) != 1 || !strings.Contains(got[0], otherHost) {
 			t.Errorf("problems = %q, want the conflict", got)
 		}
 		renewFor(w, 2*time.Second, "")
 		if got := poolProblems(w); len(got) != 0 {
-			t.Errorf("problems after the conflict = %q", got)
+			t.Errorf("problems after the conflict = %q, want none", got)
 		}
 	})
 }

@@ -77,7 +77,8 @@ func (w *Controller) DrainEndpoint(ctx context.Context, key state.Key, uid strin
 	}
 }
 
-// drainPoll is how often DrainEndpoint checks for lost nodes, which no channel signals.
+// drainPoll is how often DrainEndpoint checks for lost nodes. No channel signals the loss of a
+// node.
 const drainPoll = 50 * time.Millisecond
 
 func sleep(ctx context.Context, d time.Duration) error {
@@ -92,8 +93,9 @@ func sleep(ctx context.Context, d time.Duration) error {
 }
 
 // endpointsWritten reports whether the stored EndpointSlices are up to date for a terminating Pod.
-// index is the version of the newest slice that lists the Pod, or the index at which it was removed
-// from one, or 0 if it was never listed. changed is closed when the result may have changed.
+// index is the version of the newest slice that lists the Pod, or the log index at which the Pod
+// was removed from a slice, or 0 if the Pod was never listed. changed is closed when the result may
+// have changed.
 func (w *Controller) endpointsWritten(key state.Key, uid string) (index uint64, upToDate bool, changed <-chan struct{}) {
 	w.Cache.Lock()
 	p, written, removed := w.Cache.Pods[key], w.writtenTo, w.removed[uid]

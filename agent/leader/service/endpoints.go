@@ -77,8 +77,8 @@ func (w *Controller) enqueueLeftovers() {
 	}
 }
 
-// takeStale dequeues up to limit Services. upTo is the index up to which all endpoints are current
-// once these are written, or 0 if more Services remain.
+// takeStale dequeues up to limit Services. Once their slices are written, all endpoints are current
+// up to the log index upTo. upTo is 0 if more Services remain in the queue.
 func (w *Controller) takeStale(limit int) (keys []state.Key, upTo uint64) {
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
@@ -127,7 +127,7 @@ func (w *Controller) writeEndpoints(ctx context.Context, keys []state.Key) error
 				}
 				removal := removedEndpoint{ref: e.TargetRef}
 				if c := e.Conditions.Terminating; c != nil && *c {
-					removal.since = row.Version // it has received no new connections since this version
+					removal.since = row.Version // the Pod has received no new connections since this version
 				}
 				removed = append(removed, removal)
 			}
@@ -167,7 +167,7 @@ func (w *Controller) writeEndpoints(ctx context.Context, keys []state.Key) error
 // A removedEndpoint is a Pod that was removed from a Service's slices.
 type removedEndpoint struct {
 	ref   *corev1.ObjectReference
-	since uint64 // index by which it was terminating; 0 means the index of the removal
+	since uint64 // log index by which the Pod was terminating; 0 means the index of the removal
 }
 
 // recordRemoved records the index from which each removed Pod receives no new connections. Nodes
@@ -219,7 +219,7 @@ func (w *Controller) slices(key state.Key) map[string]*discoveryv1.EndpointSlice
 	for ports, list := range groups {
 		n := 1
 		for n*maxEndpoints < len(list) {
-			n *= 2 // doubling keeps reshuffles rare
+			n *= 2 // with doubling, Pods rarely move between slices
 		}
 		for _, p := range list {
 			name := sliceName(s.Name, ports, n, int(hashString(p.Key.Name))%n)

@@ -120,7 +120,7 @@ func TestEndpointSlicesAreStable(t *testing.T) {
 	m.putService(key, s)
 	before := m.slices(key)
 	if len(before) != 4 || len(formatEndpoints(before)) != 350 {
-		t.Fatalf("%d endpoints in %d slices", len(formatEndpoints(before)), len(before))
+		t.Fatalf("got %d endpoints in %d slices, want 350 in 4", len(formatEndpoints(before)), len(before))
 	}
 	m.Cache.RemovePod(list[7].Key)
 	changed := 0
@@ -214,7 +214,7 @@ func TestDrainEndpointWaitsForAcks(t *testing.T) {
 			time.Sleep(300 * time.Millisecond)
 			select {
 			case err := <-done:
-				t.Fatalf("Pod was released before %s: %v", desc, err)
+				t.Fatalf("DrainEndpoint returned before %s, with error %v", desc, err)
 			default:
 			}
 			do()
@@ -233,7 +233,7 @@ func TestDrainEndpointWaitsForAcks(t *testing.T) {
 		})
 		start := time.Now()
 		if err := <-done; err != nil || time.Since(start) != drainDelay {
-			t.Errorf("released %v after the last acknowledgement: %v", time.Since(start), err)
+			t.Errorf("DrainEndpoint returned %v after the last acknowledgement with error %v, want drainDelay and nil", time.Since(start), err)
 		}
 	})
 }
@@ -254,7 +254,7 @@ func TestDrainEndpointEndsOnForcedDelete(t *testing.T) {
 		m.Unlock()
 		start := time.Now()
 		if err := <-done; err != nil || time.Since(start) > drainPoll {
-			t.Errorf("released %v after the deletion: %v", time.Since(start), err)
+			t.Errorf("DrainEndpoint returned %v after the deletion with error %v, want at most drainPoll and nil", time.Since(start), err)
 		}
 	})
 }
@@ -284,7 +284,8 @@ func (l localLog) Commit(_ context.Context, txn *logv1.Txn) (uint64, error) {
 	return index, l.store.Apply(index, txn)
 }
 
-// When the Service is deleted too, no slice lists the Pod, but nodes may still route to it.
+// When the Service is deleted along with the Pod, no slice lists the Pod, but nodes may still route
+// to the Pod.
 func TestDrainEndpointAfterServiceDeletion(t *testing.T) {
 	for _, terminating := range []bool{false, true} { // whether the Pod was terminating before the Service was deleted
 		synctest.Test(t, func(t *testing.T) {
@@ -320,7 +321,7 @@ func TestDrainEndpointAfterServiceDeletion(t *testing.T) {
 func TestDrainEndpointSkipsUnselectedPod(t *testing.T) {
 	m := withPods(webPod("10.64.0.1", func(p *cache.Pod) { p.Deleting = true }))
 	if late, err := m.DrainEndpoint(t.Context(), state.Key{Kind: object.KindPod, Namespace: "default", Name: "p-10-64-0-1"}, "uid-10.64.0.1"); err != nil || late != nil {
-		t.Errorf("got %v, %v; want nil, nil", late, err)
+		t.Errorf("DrainEndpoint() = %v, %v; want nil, nil", late, err)
 	}
 }
 
@@ -371,7 +372,7 @@ func TestResolvePolicy(t *testing.T) {
 		},
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("resolvePolicy() (-want +got):\n%s", diff)
 	}
 }
 

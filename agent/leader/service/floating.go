@@ -19,12 +19,12 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// failedAfter is how long a seemingly healthy node may go without requesting its address before the
-// address moves. The node's agent may still be starting.
+// failedAfter is how long a seemingly healthy node may go without requesting the lease on its
+// address before the address moves to another node. The node's agent may still be starting.
 const failedAfter = time.Second
 
-// formatShortAddressWait is the first stored format whose builds never announce an address for
-// longer than its lease.
+// formatShortAddressWait is the first stored format in which a node never announces an address
+// after its lease has expired.
 const formatShortAddressWait = 10
 
 func (w *Controller) poolChanged(key state.Key, row *state.Row) error {
@@ -58,9 +58,10 @@ func (w *Controller) reconcileAddresses(ctx context.Context, _ state.Key) error 
 	return err
 }
 
-// writeUses assigns the addresses once. It returns true if it must run again soon.
+// writeUses runs the address assignment once and stores the result. requeue is true if it must run
+// again soon.
 func (w *Controller) writeUses(ctx context.Context) (requeue bool, err error) {
-	// The pools come from the store and not from the cache, which may lack the last assignment.
+	// Read the pools from the store, because the cache may not have the last assignment yet.
 	in := assignment{index: w.Store.Index()}
 	var objects []*object.AddressPool
 	known := conflicts{}
@@ -127,7 +128,8 @@ func (w *Controller) demands() []demand {
 	return out
 }
 
-// holders returns the nodes, and the addresses that their networks reserve, each with the reason.
+// holders returns the nodes that might announce addresses. It also returns the addresses that are
+// reserved on the nodes' networks, each with the reason.
 func (w *Controller) holders() ([]holder, map[netip.Addr]string, error) {
 	nodes, err := w.nodesFor(&corev1.Service{})
 	if err != nil {
@@ -146,7 +148,8 @@ func (w *Controller) holders() ([]holder, map[netip.Addr]string, error) {
 	return holders, reserved, nil
 }
 
-// withholdUnverified removes the addresses that have not passed their probe from the replies.
+// withholdUnverified removes addresses from the replies until they have passed the probe for
+// conflicts.
 func withholdUnverified(replies map[string]reply, uses []object.AddressUse, known conflicts) {
 	for _, u := range uses {
 		if !u.Unverified {
@@ -161,7 +164,7 @@ func withholdUnverified(replies map[string]reply, uses []object.AddressUse, know
 	}
 }
 
-// setReplies stores the replies, and queues the Services if any has changed.
+// setReplies stores the replies. If any reply has changed, it queues all Services that have one.
 func (w *Controller) setReplies(replies map[string]reply) {
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
@@ -213,7 +216,7 @@ func sameReplies(a, b map[string]reply) bool {
 	return true
 }
 
-// putUses writes the uses and conflicts to the pools that have the addresses, in one transaction.
+// putUses writes each use and conflict to the pool that contains its address, in one transaction.
 func (w *Controller) putUses(ctx context.Context, objects []*object.AddressPool, pools []pool, uses []object.AddressUse, known conflicts) error {
 	var ops []*logv1.Op
 	written := map[netip.Addr]bool{}
@@ -265,7 +268,7 @@ func (w *Controller) failed(uses []object.AddressUse) map[netip.Addr]bool {
 }
 
 // LeaseAddresses grants a node leases for the addresses that are assigned to it, and returns those
-// addresses. It first confirms this leader's leadership with a quorum.
+// addresses. It first confirms with a quorum that this node is still the leader.
 func (w *Controller) LeaseAddresses(ctx context.Context, node string, claims []lease.Claim, released []lease.Claim) ([]netip.Addr, error) {
 	if err := w.Consensus.Confirm(ctx); err != nil {
 		return nil, err

@@ -30,7 +30,8 @@ func poolUse(w *leadertest.World) object.AddressUse {
 	return p.Status.Uses[0]
 }
 
-// leaseAddress requests the address on behalf of its node, and reports whether it was granted.
+// leaseAddress requests the lease on an address on behalf of its node, and reports whether the
+// lease was granted.
 func leaseAddress(w *leadertest.World, u object.AddressUse, held uint64) bool {
 	got, _ := w.Leader().LeaseAddresses(w.Ctx, u.Node, []*skeinv1.AddressClaim{{Address: u.Address.String(), Generation: u.Generation, Held: held}})
 	return len(got) == 1
@@ -51,17 +52,17 @@ func TestAddressLeaseAndFailover(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		first := poolUse(w)
 		if first.Node == "" || first.Service != "default/web" || first.Address != netip.MustParseAddr("192.0.2.50") {
-			t.Errorf("unexpected address use %+v", first)
+			t.Errorf("got address use %+v, want 192.0.2.50 for default/web on some node", first)
 			return
 		}
 		for start := time.Now(); !leaseAddress(w, first, 0); time.Sleep(50 * time.Millisecond) {
-			if time.Since(start) > lease.AddressWait { // a previous leader may have leased it to another node
+			if time.Since(start) > lease.AddressWait { // a previous leader may have leased the address to another node
 				t.Errorf("lease was not granted in time")
 				return
 			}
 		}
 		held := first.Generation
-		first.Unverified = false // the first renewal verifies it
+		first.Unverified = false // the first renewal verifies the address
 		for range 40 {
 			if !leaseAddress(w, first, held) {
 				t.Error("lease was not renewed")
@@ -89,7 +90,7 @@ func TestAddressLeaseAndFailover(t *testing.T) {
 			t.Error("the previous node was granted the lease too")
 		}
 		if got := ingressStatus(w); got != "[192.0.2.50] " {
-			t.Errorf("unexpected Service status %s", got)
+			t.Errorf("got Service status %s, want [192.0.2.50]", got)
 		}
 	})
 }

@@ -37,8 +37,8 @@ func (w *Controller) loadBalancerKeysLocked() []state.Key {
 	return out
 }
 
-// nodeChanged requeues the load balancers, because a node may be lost or a process on it may have
-// taken a port.
+// nodeChanged requeues the LoadBalancer Services, because the node may be lost, or a process on the
+// node may have taken a port.
 func (w *Controller) nodeChanged(_, _ *cache.Node) {
 	for _, key := range w.loadBalancerKeysLocked() {
 		w.ingressQueue.Add(key)
@@ -84,7 +84,7 @@ func (w *Controller) writeIngress(ctx context.Context, key state.Key) (uint64, e
 			condition.Status, condition.Reason, condition.Message = metav1.ConditionFalse, networking.ReasonPortTaken, held
 		} else if held := w.portHeld(s); held != "" {
 			ingress = nil
-			condition.Status, condition.Reason, condition.Message = metav1.ConditionFalse, networking.ReasonPortTaken, held+"; this Service gets its address once the other is deleted"
+			condition.Status, condition.Reason, condition.Message = metav1.ConditionFalse, networking.ReasonPortTaken, held+"; this Service gets its address once the other Service is deleted"
 		} else {
 			meta.RemoveStatusCondition(&status.Conditions, networking.ServiceAwaitsPorts) // the ports are free now
 		}
@@ -178,7 +178,7 @@ func poolIngress(s *corev1.Service, alloc poolAllocation) ([]corev1.LoadBalancer
 	switch {
 	case len(alloc.unannounced) > 0:
 		c.Status, c.Reason = metav1.ConditionFalse, networking.ReasonNoNode
-		c.Message = fmt.Sprintf("no node can announce %s: it needs a node that is ready, is not drained and does not have the label %s", alloc.unannounced[0], corev1.LabelNodeExcludeBalancers)
+		c.Message = fmt.Sprintf("no node can announce %s: the announcing node must be ready, must not be drained and must not have the label %s", alloc.unannounced[0], corev1.LabelNodeExcludeBalancers)
 		if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 			c.Message += "; the node must also run a Pod of the Service"
 		}
@@ -255,7 +255,7 @@ func nodeIngress(s *corev1.Service, nodes []ingressNode) ([]corev1.LoadBalancerI
 		c.Status = metav1.ConditionFalse
 	}
 	switch {
-	case len(taken) > 0: // the other nodes still serve it
+	case len(taken) > 0: // the other nodes still serve the Service
 		c.Reason, c.Message = networking.ReasonPortTaken, strings.Join(taken, ", ")
 		if len(out) > 0 {
 			c.Message += ", so the Service is not reachable there"

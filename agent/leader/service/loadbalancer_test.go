@@ -88,12 +88,12 @@ func TestServiceGetsReleasedPort(t *testing.T) {
 		networking.AwaitPorts(second, networking.ReasonPortTaken, "service default/first is using port 80/TCP on every node", metav1.Now())
 		w.Put(second)
 		if w.Settle(); ingressStatus(w) != "[] service default/first is using port 80/TCP on every node; this Service gets its "+
-			"address once the other is deleted" {
-			t.Errorf("while the other Service exists: got %s", ingressStatus(w))
+			"address once the other Service is deleted" {
+			t.Errorf("while the other Service exists: got %s, want no address and the port conflict", ingressStatus(w))
 		}
 		w.Delete(state.Key{Kind: object.KindService, Namespace: "default", Name: "first"})
 		if w.Settle(); ingressStatus(w) != "[192.0.2.1] " {
-			t.Errorf("after deleting the other Service: got %s", ingressStatus(w))
+			t.Errorf("after deleting the other Service: got %s, want [192.0.2.1]", ingressStatus(w))
 		}
 	})
 }

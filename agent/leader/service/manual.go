@@ -48,9 +48,9 @@ func (w *Controller) mirrored(s *corev1.Service) map[string]*discoveryv1.Endpoin
 	return out
 }
 
-// User-managed endpoints may point to a Pod in their own namespace. When that Pod is deleted, its
-// address can be reused by a Pod in any namespace after a minute. Before then, the address is
-// removed from the list of Pod addresses that the endpoints may route to.
+// User-managed endpoints may point to a Pod in their own namespace. A minute after that Pod is
+// deleted, a Pod in any namespace can reuse its address. Before that can happen, the controller
+// removes the address from the Pod addresses that the endpoints may route to.
 
 // manualPodAddresses returns all Pod addresses that user-managed endpoints may route to.
 func (w *Controller) manualPodAddresses() []state.Key {

@@ -20,7 +20,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// routerState holds what addresses, ports and policies depend on about the router. It is guarded by
+// routerState holds the router state that affects addresses, ports and policies. It is guarded by
 // the cache's lock.
 type routerState struct {
 	address netip.Addr          // the requested pool address, if any
@@ -103,7 +103,8 @@ func (w *Controller) routerRequestsPorts() bool {
 	return !addr.IsValid() && len(sites.New(w.Store, nil, w.Now()).Accepted()) > 0
 }
 
-// heldByRouter describes the router's port that a Service is waiting for, or returns "".
+// heldByRouter explains that a Service is waiting for a port that the router uses. It returns "" if
+// that is not the case.
 func (w *Controller) heldByRouter(s *corev1.Service) string {
 	if !networking.AwaitsRouter(s) || !w.routerRequestsPorts() {
 		return ""
@@ -138,7 +139,8 @@ func (w *Controller) routerDemand() ([]demand, error) {
 }
 
 // admitsRouter reports whether the peers of an ingress rule include the router. An ipBlock must
-// contain the whole Pod range, because it could otherwise admit the routers of only some nodes.
+// contain the whole Pod range, because a smaller block could admit the routers of some nodes but
+// not others.
 func (w *Controller) admitsRouter(p *policy, r rule) bool {
 	nsLabels := labels.Set{corev1.LabelMetadataName: ingress.SystemNamespace} // the Namespace need not exist
 	maps.Copy(nsLabels, w.namespaces[ingress.SystemNamespace])
@@ -161,7 +163,8 @@ func (w *Controller) isolatesFromRouter(p *policy, pod *cache.Pod) bool {
 	return pod.Key.Namespace == p.object.Namespace && w.router.routed[pod.Key.Namespace] > 0 && p.isolates.Matches(labels.Set(pod.Labels))
 }
 
-// resolveForRouter adds what nodes need in order to evaluate a policy for Pods on other nodes.
+// resolveForRouter adds the data that a node's router needs to evaluate a policy for Pods on other
+// nodes.
 func (w *Controller) resolveForRouter(p *policy, spec *networking.ResolvedNetworkPolicySpec) {
 	if spec.Ingress == nil || w.router.routed[p.object.Namespace] == 0 {
 		return

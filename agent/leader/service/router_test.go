@@ -36,7 +36,8 @@ func putManifest(w *leadertest.World, text string) state.Key {
 	return object.KeyOf(obj)
 }
 
-// putSite starts the router for the Service "web", and returns a function that stops it.
+// putSite creates an Ingress for the Service "web", which starts the router. It returns a function
+// that deletes the Ingress.
 func putSite(w *leadertest.World) (remove func()) {
 	key := putManifest(w, "{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: web}, "+
 		"spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}}")
@@ -134,11 +135,11 @@ func TestServiceWaitsForRouter(t *testing.T) {
 		networking.AwaitPorts(s, networking.ReasonRouterHasPort, "", metav1.Now())
 		w.Put(s)
 		if w.Settle(); !strings.HasPrefix(ingressStatus(w), "[] the router is using port 80/TCP") {
-			t.Errorf("while the router runs: got %s", ingressStatus(w))
+			t.Errorf("while the router runs: got %s, want no address and the port conflict", ingressStatus(w))
 		}
 		remove()
 		if w.Settle(); ingressStatus(w) != "[192.0.2.1] " {
-			t.Errorf("after the last Ingress was deleted: got %s", ingressStatus(w))
+			t.Errorf("after the last Ingress was deleted: got %s, want [192.0.2.1]", ingressStatus(w))
 		}
 	})
 }
@@ -166,12 +167,12 @@ func TestRouterAddressFollowsReadyRouter(t *testing.T) {
 				t.Errorf("got %+v, want the router's address on node %q", u, node)
 			}
 			if got := routernet.AddressProblem(w.Store); strings.Contains(got, "needs a node whose router is ready") != (node == "") {
-				t.Errorf("on node %q: got the problem %q", node, got)
+				t.Errorf("router ready on %q: got the problem %q, want a problem only if no router is ready", node, got)
 			}
 		}
 		w.Delete(state.Key{Kind: object.KindAddressPool, Name: "public"})
 		if got := routernet.AddressProblem(w.Store); !strings.Contains(got, "it is not in any AddressPool") {
-			t.Errorf("without a pool: got the problem %q", got)
+			t.Errorf("without a pool: got the problem %q, want it to mention AddressPool", got)
 		}
 	})
 }

@@ -42,7 +42,7 @@ type Controller struct {
 	awaiting map[state.Key]bool              // Services waiting for a port that another Service holds
 	manual   map[state.Key]*object.Endpoints // user-managed Endpoints, by Service
 	// bySelector indexes Services by the first label pair of their selector, so that a lookup by a
-	// Pod's labels finds each candidate once.
+	// Pod's labels finds each candidate Service exactly once.
 	bySelector map[string]map[state.Key]*corev1.Service
 	policies   map[state.Key]*policy
 	router     routerState
@@ -52,21 +52,21 @@ type Controller struct {
 	written    chan struct{}                // closed when writtenTo advances
 }
 
-// addressLeases holds the address leases of one term. A grant checks the stored assignment and
-// updates the table as one step.
+// addressLeases holds the address leases of one term. Granting a lease checks the stored assignment
+// and updates the table atomically.
 type addressLeases struct {
 	sync.Mutex
 	table    *lease.AddressTable
 	requests map[netip.Addr]leaseRequest
 }
 
-// A leaseRequest records when the node that has an address in a given generation last requested it,
-// or was first seen to have it.
+// A leaseRequest records when an address's node last requested the lease for a given generation.
+// Before the first request, it records when the leader first saw the assignment.
 type leaseRequest struct {
 	generation uint64
 	at         time.Time
 	held       bool   // the node has configured the address
-	conflict   string // the MAC address of another host that answers for it, or empty
+	conflict   string // MAC address of another host that uses the address, or empty
 }
 
 func New(t *controller.Term, acks *Acks) *Controller {
@@ -189,7 +189,7 @@ func (w *Controller) dropService(key state.Key) {
 	}
 	delete(w.services, key)
 	delete(w.awaiting, key)
-	w.requeueAwaiting() // the Service may have held their port
+	w.requeueAwaiting() // the removed Service may have held a port that others wait for
 	pair := firstPair(old)
 	if delete(w.bySelector[pair], key); len(w.bySelector[pair]) == 0 {
 		delete(w.bySelector, pair)
@@ -211,7 +211,7 @@ func (w *Controller) forEachService(p *cache.Pod, fn func(state.Key)) {
 // nil.
 func (w *Controller) podChanged(old, cur *cache.Pod) {
 	if cur != nil && cur.Deleting {
-		w.queue.Add(controller.Everything) // its node waits in DrainEndpoint, even if no Service selects it
+		w.queue.Add(controller.Everything) // the Pod's node waits in DrainEndpoint, even if no Service selects the Pod
 	}
 	if old != nil && old.Addr.IsValid() && (cur == nil || cur.Finished() || cur.Addr != old.Addr) {
 		w.lostAddresses.Add(state.Key{Namespace: old.Key.Namespace, Name: old.Addr.String()})

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A breaker delays verdicts when many nodes become suspect at once, which more often means that the
-// leader's link has failed than that the nodes have.
+// A breaker delays verdicts when many nodes become suspect at once. In that situation, a failure of
+// the leader's network link is more likely than a failure of all those nodes.
 type breaker struct {
 	suspicions []suspicion // the latest suspicion of each node within the window
 	tripped    bool

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// A Budget limits how many Pods the leader moves, that is, replaces because it has declared their
-// nodes lost. It is a token bucket that holds one allowance and refills in a minute. The zero
-// Budget is full.
+// A Budget limits how many Pods the leader moves. A move is the replacement of a Pod whose node was
+// declared lost. The Budget is a token bucket whose capacity is the allowance (see Allowance), and
+// which refills in a minute. The zero Budget is full.
 type Budget struct {
 	allowance int       // capacity, as of when the bucket was last full
 	spent     float64   // tokens used; never negative
@@ -19,8 +19,8 @@ type Budget struct {
 const minMoves = 64
 
 // Allowance returns how many Pods may be moved per minute, given the Pod count of each node,
-// including lost ones. It covers the two fullest nodes, so that the loss of any two nodes is never
-// throttled.
+// including lost nodes. The allowance covers the two fullest nodes, so that the loss of any two
+// nodes is never throttled.
 func Allowance(perNode []int) int {
 	sorted := slices.Clone(perNode)
 	slices.SortFunc(sorted, func(a, b int) int { return cmp.Compare(b, a) })
@@ -32,8 +32,8 @@ func Allowance(perNode []int) int {
 }
 
 // Left returns how many Pods may be moved now, given the current allowance per minute. A new
-// allowance takes effect only when the bucket is full: moving Pods fills up other nodes, which must
-// not raise the limit.
+// allowance takes effect only when the bucket is full. Otherwise moved Pods would raise the limit
+// by filling up other nodes.
 func (b *Budget) Left(now time.Time, allowance int) int {
 	if elapsed := now.Sub(b.at); elapsed > 0 {
 		b.spent = max(b.spent-elapsed.Minutes()*float64(b.allowance), 0)
@@ -48,5 +48,5 @@ func (b *Budget) Left(now time.Time, allowance int) int {
 // Allowance returns the allowance per minute in effect at the last call to Left.
 func (b *Budget) Allowance() int { return b.allowance }
 
-// Spend records moves, which must not exceed the result of Left.
+// Spend records the given number of moves. The number must not exceed the result of Left.
 func (b *Budget) Spend(moves int) { b.spent += float64(moves) }

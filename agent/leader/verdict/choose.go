@@ -26,9 +26,9 @@ func (m *Machine) healthy(n *node) bool {
 	return n.state == OK && n.since.IsZero() && n.stream != streamClosed && !n.udpBlocked
 }
 
-// reporters returns the sorted names of the observers whose reports currently count. An observer
-// that is itself suspect may be the one that is cut off, so its report counts only if the node has
-// no healthy observer.
+// reporters returns the sorted names of the observers whose reports about n currently count. An
+// observer that is itself suspect may be the node that is cut off, so its report counts only if n
+// has no healthy observer.
 func (m *Machine) reporters(now time.Time, n *node) []string {
 	var names, unhealthy []string
 	for by, until := range n.reports {

@@ -57,7 +57,7 @@ func (m *Machine) checkConnected(now time.Time) {
 // event.
 func (m *Machine) evaluate(now time.Time, n *node) time.Time {
 	next := m.updateTrust(now, n)
-	if n.name == m.self || m.size() < 2 && n.state != Lost { // a lone node declares no losses, but accepts returning nodes
+	if n.name == m.self || m.size() < 2 && n.state != Lost { // a lone node declares no other node lost, but accepts returning nodes
 		return next
 	}
 	retryBy := func(t time.Time) {
@@ -74,7 +74,8 @@ func (m *Machine) evaluate(now time.Time, n *node) time.Time {
 			retryBy(now.Add(repeatAfter))
 		}
 	}
-	// A verification may start early enough to finish just as verdicts become allowed.
+	// A verification may start before verdicts are allowed, timed to finish just as they become
+	// allowed.
 	early := m.judgeAt.Add(-time.Duration(m.rules.Rounds) * m.rules.Verify)
 	if now.Before(early) {
 		retryBy(early)
@@ -115,7 +116,7 @@ func (m *Machine) repeatVerdict(n *node) {
 // begins or ends.
 func (m *Machine) needsVerification(now time.Time, n *node) bool {
 	if n.state == Lost {
-		return !n.since.IsZero() // set once its stream is open again
+		return !n.since.IsZero() // set once the node's stream is open again
 	}
 	by := m.reporters(now, n)
 	n.udpBlocked = n.udpBlocked && len(n.reports) > 0
@@ -189,8 +190,8 @@ func (m *Machine) probed(now time.Time, ev Probed) {
 	}
 }
 
-// refute ends a suspicion, and backs off the verifications of a node that is reported repeatedly
-// but keeps answering.
+// refute ends a suspicion. If a node is reported repeatedly but keeps answering, refute increases
+// the delay between its verifications.
 func (m *Machine) refute(now time.Time, n *node) {
 	m.backOff(now, n)
 	m.answered(now, n)
@@ -233,8 +234,8 @@ func (m *Machine) handleSilence(now time.Time, n *node, ev Probed, silent []stri
 		m.handleTwoNodes(now, n, ev)
 		return
 	}
-	// If no helper answered, this leader is the isolated one. If its own probe could not be sent, a
-	// single helper's result is not enough.
+	// If no helper answered, this leader is probably the isolated node. If the leader could not
+	// send its own probe, a single helper's result is not enough.
 	if len(silent) == 0 || ev.Self != Silent && len(silent) < 2 {
 		n.silentSince, n.rounds = time.Time{}, 0
 		return
@@ -249,9 +250,9 @@ func (m *Machine) handleSilence(now time.Time, n *node, ev Probed, silent []stri
 	m.declare(now, n, "the host did not answer probes from "+strings.Join(append(slices.Clone(silent), m.self), ", "), silent)
 }
 
-// requiredRounds returns how many consecutive verifications must get no answer. Unanswered probes
-// by enough observers count as one round if they ended within one verification's duration before
-// this one started.
+// requiredRounds returns how many consecutive verifications must get no answer before n is declared
+// lost. One round fewer is required if enough observers probed n's host without an answer less than
+// Rules.Verify before the current verification started.
 func (m *Machine) requiredRounds(n *node) int {
 	unanswered := 0
 	for _, by := range m.reporters(n.probeStart, n) {
@@ -298,7 +299,7 @@ func (m *Machine) declare(now time.Time, n *node, why string, silent []string) {
 	}
 	n.state, n.suspected, m.live = Lost, false, -1
 	n.since, n.silentSince, n.until, n.reports, n.rounds = time.Time{}, time.Time{}, time.Time{}, nil, 0
-	if n.stream == streamOpen { // it may recover without ever closing the stream
+	if n.stream == streamOpen { // the node may recover without ever closing the stream
 		n.since, n.next = now, now.Add(maxBackoff)
 	}
 	m.breaker.lost++

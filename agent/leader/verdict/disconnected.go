@@ -7,19 +7,19 @@ import (
 	"time"
 )
 
-// yieldAfter is how long a leader waits before it offers leadership to another node because most
-// nodes are not connected to it. It is also the interval between offers.
+// yieldAfter is how long a leader that most nodes are not connected to waits before it offers
+// leadership to another node. It is also the interval between offers.
 const yieldAfter = 10 * time.Second
 
-// handleDisconnected handles a verification that reached the agent of a node that has no stream to
-// this leader, because a link is down or the agent is stopping. The helpers that reach it cannot
-// assign it work, so it gets the same grace period as an agent that has exited.
+// handleDisconnected handles a node whose agent answers probes but has no stream to this leader.
+// This happens when a link is down or the agent is stopping. Only the leader can assign work, even
+// if helpers reach the node, so the node gets the same grace period as one whose agent has exited.
 func (m *Machine) handleDisconnected(now time.Time, n *node, ev Probed) {
 	m.clear(now, n)
 	m.backOff(now, n)
 	n.reports, n.silentSince, n.rounds = nil, time.Time{}, 0
 	if n.disconnectedAt.IsZero() || now.Before(n.disconnectedAt.Add(m.rules.Apart)) {
-		return // it may be about to connect
+		return // the node may be about to connect
 	}
 	if m.isolated() {
 		m.yield(now, ev)
@@ -39,8 +39,9 @@ func (m *Machine) handleDisconnected(now time.Time, n *node, ev Probed) {
 	}
 }
 
-// isolated reports whether fewer than half of the nodes that are not lost, counting this one, are
-// connected to this leader. The leader is then the more likely cause.
+// isolated reports whether fewer than half of the nodes are connected to this leader. The count
+// includes the leader and excludes lost nodes. If so, the fault more likely lies with the leader
+// than with the other nodes.
 func (m *Machine) isolated() bool {
 	connected := 0
 	for _, n := range m.nodes {
@@ -68,8 +69,8 @@ func (m *Machine) yield(now time.Time, ev Probed) {
 	}
 }
 
-// handleUDPBlocked records that a node's agent answers RPCs but not datagrams. Its observers keep
-// reporting it, and their reports are ignored while its stream is open.
+// handleUDPBlocked records that a node's agent answers RPCs but not UDP datagrams. The node's
+// observers will keep reporting it, so their reports are ignored while the node's stream is open.
 func (m *Machine) handleUDPBlocked(now time.Time, n *node) {
 	reports, wasBlocked := n.reports, n.udpBlocked
 	m.refute(now, n)

@@ -5,8 +5,8 @@ import "time"
 // Flapping is scored with a leaky bucket. A withdrawn suspicion adds one point, a return from being
 // lost adds two, and one point leaks per minute. Each point above flapThreshold doubles two delays:
 // the time until the node gets new Pods again, and the extra time before its next loss is declared.
-// The first two consecutive returns are free. maxFlapPoints bounds both delays and how long the
-// history is kept.
+// The first two consecutive returns therefore cause no delay. maxFlapPoints bounds both delays and
+// how long the history is kept.
 const (
 	flapThreshold    = 4
 	maxFlapPoints    = 10
@@ -60,8 +60,8 @@ func backoff(base time.Duration, n int, limit time.Duration) time.Duration {
 	return min(base<<min(n-1, 20), limit)
 }
 
-// flapped records that a node has returned, and keeps new Pods off it if it has flapped too often.
-// At most half of the nodes are distrusted, because the Pods must run somewhere.
+// flapped records that a node has returned, and keeps new Pods off the node if it has flapped too
+// often. At most half of the nodes are distrusted in this way, because the Pods must run somewhere.
 func (m *Machine) flapped(now time.Time, n *node, points int) {
 	excess := n.flaps.add(now, points)
 	if excess == 0 || m.countDistrusted(n)*2 > m.size() {
@@ -72,7 +72,7 @@ func (m *Machine) flapped(now time.Time, n *node, points int) {
 	m.emit(Distrust{Node: n.name, Points: n.flaps.points, Until: n.flaps.until})
 }
 
-// countDistrusted returns the number of distrusted nodes, counting n as one.
+// countDistrusted returns the number of nodes that would be distrusted if n were.
 func (m *Machine) countDistrusted(n *node) int {
 	count := 1
 	for _, o := range m.active {

@@ -106,7 +106,7 @@ func (l *invariants) step(now time.Time, ev Event) {
 			l.last = a.ID
 			l.requests[a.ID] = a
 			if a.Node == "n1" || slices.Contains(a.Helpers, "n1") || slices.Contains(a.Helpers, a.Node) {
-				t.Fatalf("%+v: the leader is verified, or it or the node itself is a helper", a)
+				t.Fatalf("%+v: the leader must not be verified, and neither the leader nor the verified node may be a helper", a)
 			}
 			slices.Sort(a.Helpers)
 			if len(slices.Compact(a.Helpers)) != len(a.Helpers) || len(a.Helpers) > 3 {

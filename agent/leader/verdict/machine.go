@@ -39,8 +39,8 @@ type node struct {
 	epoch uint64
 
 	stream         stream
-	disconnectedAt time.Time            // since when an expected stream is missing; zero if connected
-	udpBlocked     bool                 // answers RPCs, but its observers get no datagrams from it
+	disconnectedAt time.Time            // when the node's stream was found missing; zero if connected
+	udpBlocked     bool                 // the node answers RPCs, but its observers get no datagrams from it
 	reports        map[string]time.Time // expiry of each observer's report
 	hostSilentAt   map[string]time.Time // when each observer reported that the host does not answer
 	since          time.Time            // when the need for verification arose; zero if there is none
@@ -54,7 +54,7 @@ type node struct {
 	next       time.Time // earliest start of the next verification
 	backoff    time.Duration
 	refuted    time.Time
-	failed     time.Time // when it last failed to answer as a helper
+	failed     time.Time // when the node last failed to answer as a helper
 	attempt    int
 	flaps      flaps
 
@@ -104,7 +104,8 @@ func (m *Machine) emit(a Action) { m.out = append(m.out, a) }
 func (m *Machine) activate(n *node) { m.active[n.name] = n }
 
 // compensateStall postpones all deadlines by the time that this process was stalled. No node could
-// reach the leader in that time, and its own probes prove nothing.
+// reach the leader during the stall, and the results of the leader's probes from that time are
+// unreliable.
 func (m *Machine) compensateStall(now time.Time) {
 	if m.wake.IsZero() || now.Sub(m.wake) <= m.rules.Late {
 		return
@@ -162,7 +163,7 @@ func (m *Machine) members(now time.Time, ev Members) {
 				n.until = now.Add(m.rules.Grace)
 			}
 			if now.After(m.judgeAt) {
-				n.stream = streamOpen // a new node has not had time to connect
+				n.stream = streamOpen // assume that a new node connects; it has not had time yet
 			}
 			m.nodes[member.Name] = n
 			if n.state == Gone {
@@ -180,7 +181,7 @@ func (m *Machine) members(now time.Time, ev Members) {
 	}
 }
 
-// adopt takes over a node's committed state, unless a verdict of this leader is still uncommitted.
+// adopt updates n to its committed state, unless a verdict of this leader is still uncommitted.
 func (m *Machine) adopt(n *node, member Node) {
 	if member.State != n.logged && n.uncommittedSince.IsZero() && member.State != n.state {
 		fresh := node{name: n.name, state: member.State, until: member.Until, stream: n.stream, disconnectedAt: n.disconnectedAt, udpBlocked: n.udpBlocked, epoch: n.epoch, attempt: n.attempt, flaps: n.flaps}
@@ -244,7 +245,7 @@ func (m *Machine) opened(now time.Time, ev StreamOpen) {
 	n.stream, n.disconnectedAt = streamOpen, time.Time{}
 	n.epoch = max(n.epoch, ev.Epoch)
 	m.activate(n)
-	if n.state == Lost { // verify its datagrams too before it gets work again
+	if n.state == Lost { // also verify UDP connectivity before the node gets Pods again
 		n.since, n.next = now, time.Time{}
 		return
 	}

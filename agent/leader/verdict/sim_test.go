@@ -10,8 +10,8 @@ import (
 )
 
 // A world is a discrete-event simulation of nodes that send heartbeats, their observers, a leader
-// with a Machine, and helpers that probe. It is coarse, and models accurately only which nodes can
-// reach each other at what time.
+// with a Machine, and helpers that probe. The simulation is coarse. The only thing it models
+// accurately is which nodes can reach each other at what time.
 type world struct {
 	rng       *rand.Rand
 	loss      float64
@@ -319,8 +319,9 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// probe simulates five pings in a quarter of a second, along with datagrams and connections to a
-// closed port, which the kernel refuses. A stalled agent answers when it resumes.
+// probe simulates five pings within a quarter of a second. It also simulates datagrams and
+// connections to a closed port; a running kernel refuses those. A stalled agent answers when it
+// resumes.
 func (w *world) probe(to *simNode, start time.Time) (Outcome, time.Time) {
 	const every = 50 * time.Millisecond
 	end := start.Add(5 * every)
@@ -426,7 +427,7 @@ func TestLeaderAndPeerFailTogether(t *testing.T) {
 				t.Errorf("seed %d: %s lost %v into the term, want within 4 s", seed, dead, at.Sub(started))
 			}
 			if ok && at.Sub(started) < time.Second {
-				t.Errorf("seed %d: %s judged %v into the term, want no verdict before 1 s", seed, dead, at.Sub(started))
+				t.Errorf("seed %d: %s lost %v into the term, want no verdict before 1 s", seed, dead, at.Sub(started))
 			}
 		}
 		if len(w.lost) != 2 {
@@ -452,7 +453,7 @@ func TestAgentCrashGetsGracePeriod(t *testing.T) {
 		w.send(StreamOpen{Node: victim, Epoch: 2})
 		w.run(60 * time.Second)
 		if len(w.gone) > 0 || len(w.lost) > 0 {
-			t.Errorf("seed %d: gone %v, lost %v, want it back", seed, w.gone, w.lost)
+			t.Errorf("seed %d: after the agent restarted: gone %v, lost %v, want none", seed, w.gone, w.lost)
 		}
 
 		n.agentUp = false

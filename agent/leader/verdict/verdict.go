@@ -1,24 +1,27 @@
-// Package verdict implements the leader's failure detector: it decides which nodes to verify, which
-// are suspect, which have lost only their agent, and which are lost. It is a pure state machine
-// that depends only on the times and events passed to it, so it can be simulated cheaply. The
-// caller runs the probes, confirms the quorum and commits the verdicts.
+// Package verdict implements the leader's failure detector. It decides which nodes to verify, which
+// are suspect, which have a running host but no agent, and which are lost. To verify a node, the
+// leader and a few other nodes, called helpers, probe it.
+//
+// The detector is a pure state machine that depends only on the times and events passed to it, so
+// it can be simulated cheaply. The caller runs the probes, confirms the quorum and commits the
+// verdicts.
 package verdict
 
 import "time"
 
 // Rules holds the state machine's timeouts and limits.
 type Rules struct {
-	Settle  time.Duration // time after the barrier in which a new leader declares no losses
-	Connect time.Duration // further time until a node without a stream is verified
+	Settle  time.Duration // time after the Raft barrier in which a new leader declares no node lost
+	Connect time.Duration // time after Settle until a node without a stream is verified
 	Verify  time.Duration // maximum duration of a verification
-	Rounds  int           // consecutive unanswered verifications required; two tolerate a 500 ms stall
+	Rounds  int           // consecutive unanswered verifications required; 2 tolerates a 500 ms stall
 	Forget  time.Duration // lifetime of a report that is not repeated
 	Grace   time.Duration // time for an agent to restart or reconnect
 	Apart   time.Duration // time without a stream until a node is not ready, even if others reach it
 	Alone   time.Duration // silence required for a verdict in a two-node cluster
 	Burst   time.Duration // the circuit breaker's window, and the delay that it adds
 	Batch   time.Duration // interval between batches while the breaker is tripped
-	Late    time.Duration // a Step later than this past the deadline means that the process stalled
+	Late    time.Duration // if Step is called more than this after the deadline, the process has stalled
 }
 
 // Defaults returns the rules that were validated by measurement and simulation.
@@ -33,14 +36,15 @@ func Defaults() Rules {
 const (
 	maxHelpers    = 3
 	minReports    = 2
-	resultTimeout = 2 * time.Second // restart a verification that has no result by then
+	resultTimeout = 2 * time.Second // a verification without a result is restarted after this time
 	goneInterval  = 2 * time.Second // between verifications of a host whose agent is down
 	slowInterval  = time.Second     // between verifications of a suspect while the breaker is tripped
 	retryInterval = 500 * time.Millisecond
 	maxBackoff    = 2 * time.Second // between verifications of a node that keeps answering
 	helperBackoff = 5 * time.Second // how long to avoid a helper that did not answer
-	repeatAfter   = 2 * time.Second // repeat a verdict that is not committed by then
-	// The breaker trips when the suspects exceed both this count and this percentage of the nodes.
+	repeatAfter   = 2 * time.Second // a verdict that is not committed is repeated after this time
+	// The breaker trips when the number of suspects exceeds both minBurst and burstPercent percent
+	// of the nodes.
 	minBurst     = 3
 	burstPercent = 15
 )
@@ -76,7 +80,7 @@ type Node struct {
 // An Event is an input to the Machine.
 type Event interface{ event() }
 
-// Term signals that this node is the leader and has passed its barrier. It resets all earlier
+// Term signals that this node is the leader and has applied the Raft barrier. It resets all earlier
 // state.
 type Term struct{}
 
@@ -112,7 +116,7 @@ type Probed struct {
 	// Helpers holds each helper's Outcome. The entry is Unknown or absent if the helper did not
 	// answer in time.
 	Helpers map[string]Outcome
-	Epoch   uint64 // of the agent that answered, 0 if none did
+	Epoch   uint64 // boot epoch of the agent that answered, 0 if none did
 	// Called is true if no datagram was answered but an RPC over TCP was.
 	Called bool
 	// Confirmed is true if a quorum confirmed this leader after the probes started.
@@ -141,14 +145,15 @@ type Verify struct {
 	Helpers []string
 }
 
-// Suspect reports that a node is being verified because its observers miss its heartbeats.
+// Suspect reports that a node is being verified because its observers have stopped receiving its
+// heartbeats.
 type Suspect struct{ Node string }
 
 // Clear withdraws a Suspect.
 type Clear struct{ Node string }
 
-// GoneUntil reports that a node's agent is down but its host is up. Its Pods keep running, and the
-// agent must return by Until. It withdraws a Suspect.
+// GoneUntil reports that a node's agent is down but its host is up. The node's Pods keep running,
+// and the agent must return by Until. This action withdraws an earlier Suspect.
 type GoneUntil struct {
 	Node  string
 	Until time.Time
@@ -156,15 +161,16 @@ type GoneUntil struct {
 	Apart bool
 }
 
-// Unheard reports that a node's agent answers RPCs but its observers receive no datagrams from it.
-// It withdraws a Suspect.
+// Unheard reports that a node's agent answers RPCs but the node's observers receive no datagrams
+// from it. This action withdraws an earlier Suspect.
 type Unheard struct{ Node string }
 
-// Yield reports that most nodes have no stream to this leader although other nodes reach their
-// agents. One of the nodes in To should take over leadership.
+// Yield reports that most nodes have no stream to this leader, although their agents answer probes
+// from other nodes. One of the nodes in To should take over leadership.
 type Yield struct{ To []string }
 
-// Declare reports that a node is lost. The caller must commit that and replace the node's Pods.
+// Declare reports that a node is lost. The caller must commit the verdict and replace the node's
+// Pods.
 type Declare struct {
 	Node     string
 	Evidence Evidence
@@ -180,7 +186,7 @@ type Slow struct {
 	Until           time.Time
 }
 
-// SlowOver ends a Slow when nothing is left to decide.
+// SlowOver reports that the delay announced by Slow has ended, because no verdicts are pending.
 type SlowOver struct{}
 
 // Distrust reports that a node is flapping and must get no new Pods until Until.
@@ -210,7 +216,7 @@ func (Trust) action()     {}
 type Evidence struct {
 	Why          string    // one-line explanation for the user
 	Since        time.Time // when the suspicion began
-	Reporters    []string  // observers that missed its heartbeats
+	Reporters    []string  // observers that stopped receiving the node's heartbeats
 	StreamClosed bool
 	Silent       []string // helpers that got no answer in the last verification
 	Rounds       int      // consecutive unanswered verifications

@@ -128,8 +128,8 @@ func (s *script) wait(d time.Duration) *script {
 	return s
 }
 
-// answer delivers the result of a node's last verification: the leader's outcome, and one outcome
-// for the given number of helpers. The other helpers do not answer.
+// answer delivers the result of a node's last verification. self is the leader's outcome. The given
+// number of helpers report helperOutcome, and the other helpers do not answer.
 func (s *script) answer(node string, self Outcome, helpers int, helperOutcome Outcome) *script {
 	return s.answerAs(node, self, helpers, helperOutcome, true)
 }
@@ -375,7 +375,7 @@ func TestVerdicts(t *testing.T) {
 			func(t *testing.T) *script {
 				s := newScript(t, five()...).report("n2", "n3", "n4").wait(450 * time.Millisecond)
 				if len(s.log) > 0 {
-					t.Errorf("after 450 ms: %v", s.log)
+					t.Errorf("got actions %v after 450 ms, want none", s.log)
 				}
 				s.wait(50*time.Millisecond).dead("n2", 3)
 				if took := s.now.Sub(s.start); took != second {

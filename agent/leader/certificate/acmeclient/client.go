@@ -25,7 +25,7 @@ const (
 // A Server identifies a CA.
 type Server struct {
 	Directory string
-	CABundle  string // PEM certificates to trust in addition to the system's
+	CABundle  string // PEM certificates to trust in addition to the system roots
 }
 
 // A Request describes one order.
@@ -39,7 +39,7 @@ type Request struct {
 	// ChallengeType is used if the CA offers it. Otherwise the other supported type is used.
 	ChallengeType string
 
-	// The callbacks run before the step that they name. An error aborts the order.
+	// Each callback runs before the step in its name. An error aborts the order.
 	BeforeOrder    func(ctx context.Context) error
 	BeforeValidate func(ctx context.Context, token, keyAuthorization string) error
 	BeforeFinalize func(ctx context.Context) error
@@ -136,14 +136,14 @@ func (s *session) order(ctx context.Context, req *Request) ([]byte, error) {
 	}
 	chains, err := s.client.GetCertificateChain(ctx, account, order.Certificate)
 	if err != nil {
-		// Not an *Error, which would mean that no certificate was issued.
+		// Do not return an *Error: the caller would conclude that no certificate was issued.
 		return nil, errors.New("download the certificate: " + s.explain(err).Error())
 	}
 	return chains[0].ChainPEM, nil
 }
 
-// account finds or creates the account. Looking it up by key for each order also works after the CA
-// has lost its accounts, as test servers do.
+// account finds or creates the ACME account. The account is looked up by key for each order, so
+// that ordering still works after the CA has lost its accounts, as test servers do.
 func (s *session) account(ctx context.Context, req *Request) (acme.Account, error) {
 	var contact []string
 	if req.Email != "" {
@@ -151,7 +151,7 @@ func (s *session) account(ctx context.Context, req *Request) (acme.Account, erro
 	}
 	account, err := s.client.NewAccount(ctx, acme.Account{PrivateKey: req.AccountKey, Contact: slices.Clone(contact), TermsOfServiceAgreed: true})
 	if err == nil && contact != nil && !slices.Equal(account.Contact, contact) {
-		// An outdated contact is no reason to let a certificate expire. The next order tries again.
+		// Failing to update the contact must not block the order. The next order tries again.
 		_, _ = s.client.UpdateAccount(ctx, acme.Account{PrivateKey: req.AccountKey, Location: account.Location, Contact: contact})
 	}
 	return account, err
@@ -168,7 +168,8 @@ func (s *session) newOrder(ctx context.Context, account acme.Account, req *Reque
 		if renewal.Replaces, err = acme.ARIUniqueIdentifier(req.Replaces); err != nil {
 			return order, err
 		}
-		// The CA refuses if the certificate is already replaced or belongs to another account.
+		// The CA rejects a renewal order if the certificate is already replaced or belongs to
+		// another account. Fall back to a plain order in that case.
 		renewal, err = s.client.NewOrder(ctx, account, renewal)
 		if problem := (acme.Problem{}); !errors.As(err, &problem) || problem.Type == acme.ProblemTypeRateLimited {
 			return renewal, err
@@ -193,12 +194,12 @@ func (s *session) authorize(ctx context.Context, account acme.Account, url strin
 	if err := req.BeforeValidate(ctx, challenge.Token, challenge.KeyAuthorization); err != nil {
 		return err
 	}
-	if challenge.Status == acme.StatusPending { // otherwise an earlier leader has started it
+	if challenge.Status == acme.StatusPending { // otherwise an earlier leader has already started the validation
 		if _, err := s.client.InitiateChallenge(ctx, account, challenge); err != nil {
 			return err
 		}
 	}
-	authz.Challenges = nil // or the responses would be decoded on top of these
+	authz.Challenges = nil // otherwise the responses would be decoded into these stale values
 	if authz, err = s.client.PollAuthorization(ctx, account, authz); authz.Status == acme.StatusInvalid {
 		s.failedChallenge = challenge.Type
 	}

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// order orders from a CA that answers the given paths, in addition to those for creating an order.
-// BASE in a response stands for the CA's URL.
+// order places an order with a fake CA. The CA serves the given paths, and has default handlers for
+// creating an order. BASE in a response stands for the CA's URL.
 func order(t *testing.T, paths map[string]http.HandlerFunc) error {
 	t.Helper()
 	defaults := map[string]http.HandlerFunc{
@@ -65,7 +65,7 @@ func TestRateLimited(t *testing.T) {
 	err := order(t, map[string]http.HandlerFunc{"/order": reply(429, `{"type":"urn:ietf:params:acme:error:rateLimited","detail":"slow down"}`)})
 	var got *Error
 	if !errors.As(err, &got) || got.Type != TypeRateLimited || got.Detail != "slow down" || got.RetryAfter.Before(start.Add(2*time.Hour)) {
-		t.Errorf("error = %#v", err)
+		t.Errorf("Order() error = %#v, want a rate limit error with the CA's detail and Retry-After", err)
 	}
 }
 
@@ -96,7 +96,7 @@ func TestUntrustworthyResponses(t *testing.T) {
 		t.Run(want, func(t *testing.T) {
 			t.Parallel()
 			if err := order(t, map[string]http.HandlerFunc{"/dir": directory}); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("error = %v", err)
+				t.Errorf("Order() error = %v, want it to contain %q", err, want)
 			}
 		})
 	}

@@ -31,15 +31,16 @@ type session struct {
 
 	status          int       // of the last response
 	retryAfter      time.Time // of the last response
-	addressUsed     string    // by the CA for the last validation
+	addressUsed     string    // address that the CA connected to in the last validation
 	failedChallenge string
-	// pollEarly makes the client ignore Retry-After in the next successful response. CAs suggest
-	// several seconds after finalization, but usually issue within a fraction of one.
+	// pollEarly makes the client ignore Retry-After in the next successful response. After
+	// finalization, CAs suggest waiting several seconds, but usually issue the certificate in less
+	// than a second.
 	pollEarly bool
 }
 
 func newSession(server Server) *session {
-	var roots *x509.CertPool // nil selects the system's
+	var roots *x509.CertPool // nil selects the system roots
 	if server.CABundle != "" {
 		var err error
 		if roots, err = x509.SystemCertPool(); err != nil {
@@ -104,8 +105,8 @@ func parseRetryAfter(value string) time.Time {
 	return t
 }
 
-// addressUsed returns the last address in an authorization's validation records, which are an
-// extension of Let's Encrypt. It returns "" for any other body.
+// addressUsed returns the last address in the validation records of an authorization. Those records
+// are a Let's Encrypt extension to ACME. It returns "" for any other response body.
 func addressUsed(body []byte) (address string) {
 	var authz struct {
 		Challenges []struct {
@@ -123,8 +124,8 @@ func addressUsed(body []byte) (address string) {
 	return address
 }
 
-// explain converts the CA's refusals to an *Error, and removes the client's internal steps from
-// other errors.
+// explain converts a problem reported by the CA to an *Error. For connection errors, it strips the
+// context that acmez has added.
 func (s *session) explain(err error) error {
 	var problem acme.Problem
 	var urlErr *url.Error

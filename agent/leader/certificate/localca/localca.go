@@ -1,5 +1,5 @@
-// Package localca implements the cluster's own certificate authority for private names. It is
-// unrelated to the CA that identifies nodes: users add this one to their browsers.
+// Package localca implements the cluster's own certificate authority for private names. Users add
+// this CA to their browsers. It is unrelated to the CA that identifies nodes.
 package localca
 
 import (

@@ -1,5 +1,5 @@
 // Package backup schedules the backups of volumes and their verification, and records the results.
-// Nodes do the work; agent/object/storage/backup parses the settings.
+// The nodes create and verify the backups, and agent/object/storage/backup parses the settings.
 package backup
 
 import (
@@ -28,9 +28,9 @@ const (
 	syncInterval = 20 * time.Second
 	firstRetry   = time.Minute
 	maxRetry     = time.Hour
-	// A node runs one job at a time, because each needs disk space and CPU. Once all its jobs have
-	// run for slowAfter it starts another, so that a slow backup target does not block other
-	// volumes.
+	// A node normally runs one job at a time, because each job needs disk space and CPU. Once all
+	// of a node's jobs have run for slowAfter, the node gets another, so that a slow backup target
+	// does not block other volumes.
 	slowAfter      = time.Minute
 	maxJobsPerNode = 3
 )
@@ -44,8 +44,8 @@ type Scheduler struct {
 	running  []*job
 	waiting  []*job // due, but their nodes are busy
 	attempts map[task]attempt
-	// finished holds the tasks that finished since the last sync. They wait for the next one, so
-	// that a result that cannot be recorded does not cause a busy loop.
+	// finished holds the tasks that finished since the last sync. They do not run again before the
+	// next sync, so that a result that cannot be recorded does not cause a busy loop.
 	finished map[task]bool
 	// firstDue records when this leader first saw that a volume needs its first backup.
 	firstDue map[string]time.Time
@@ -61,7 +61,7 @@ type task struct {
 type attempt struct {
 	started  time.Time
 	due      time.Time
-	failures int // consecutive
+	failures int // consecutive failures
 	retryAt  time.Time
 }
 
@@ -70,8 +70,8 @@ func New(t *controller.Term, runner Runner) *Scheduler {
 	return &Scheduler{Term: t, runner: runner, attempts: map[task]attempt{}, finished: map[task]bool{}, firstDue: map[string]time.Time{}}
 }
 
-// Run schedules jobs until ctx is canceled. That also cancels running jobs, which the next leader
-// repeats.
+// Run schedules jobs until ctx is canceled. Canceling ctx also cancels running jobs, and the next
+// leader repeats them.
 func (s *Scheduler) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -143,7 +143,7 @@ func (s *Scheduler) dispatch() (started []*job) {
 			left = append(left, j)
 			continue
 		}
-		// The claim may have changed while it waited, or have been backed up with its group.
+		// While the job waited, the claim may have changed or been backed up with its group.
 		c, _ := s.read(object.KeyOf(j.group.Members[0].Claim)) // the next sync logs an error
 		if c == nil {
 			continue
@@ -182,7 +182,7 @@ func (s *Scheduler) finish(j *job) {
 		if j.err != nil {
 			a.failures = s.attempts[t].failures + 1
 			a.retryAt = time.Now().Add(min(firstRetry<<min(a.failures-1, 10), maxRetry))
-		} else if !t.verify { // the target works, so retry a failed verification now
+		} else if !t.verify { // the backup target works, so retry a failed verification now
 			delete(s.attempts, task{volume: t.volume, verify: true})
 		}
 		s.attempts[t], s.finished[t] = a, true

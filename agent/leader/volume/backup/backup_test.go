@@ -129,31 +129,32 @@ func TestScheduledBackups(t *testing.T) {
 		until(3, 4)
 		failed := w.Events("data")["BackupFailed"]
 		if c := condition(); c.Status != corev1.ConditionFalse || !strings.Contains(c.Message, "access denied") || !strings.Contains(c.Message, "2000-01-02T0300") || failed < 2 {
-			t.Errorf("with a failing bucket: got condition %+v and %d events", c, failed)
+			t.Errorf("with a failing bucket: got condition %+v and %d events, want False with the error and the "+
+				"last backup, and at least 2 events", c, failed)
 		}
 		b.set(func() { b.fail = nil })
 		until(3, 6)
 		if c := condition(); c.Status != corev1.ConditionTrue || !strings.HasSuffix(b.created(), "01-02T0300 01-03T0300") {
-			t.Errorf("after the bucket recovered: got condition %+v and backups %s", c, b.created())
+			t.Errorf("after the bucket recovered: got condition %+v and backups %s, want True and a backup for day 3", c, b.created())
 		}
 
 		b.set(func() { b.clockOffset = 5 * 24 * time.Hour })
 		time.Sleep(30 * time.Minute)
 		synctest.Wait()
 		if !strings.HasSuffix(b.created(), "01-03T0300 01-08T0300") || w.Events("data")["BackupMissed"] != 1 {
-			t.Errorf("after the clock jumped ahead: got backups %s and events %v", b.created(), w.Events("data"))
+			t.Errorf("after the clock jumped ahead: got backups %s and events %v, want a backup for day 8 and one BackupMissed", b.created(), w.Events("data"))
 		}
 		b.set(func() { b.clockOffset = 0 })
 		until(5, 8)
 		// The bucket already has the third day's backup, so a real node would not create it again.
 		if !strings.HasSuffix(b.created(), "01-08T0300 01-03T0300 01-04T0300 01-05T0300") {
-			t.Errorf("after the clock went back: got backups %s", b.created())
+			t.Errorf("after the clock went back: got backups %s, want backups for days 3 to 5", b.created())
 		}
 		if len(b.badRequests) > 0 {
 			t.Errorf("unexpected requests: %q", b.badRequests)
 		}
 		if s := w.VolumeStateOf("data").Backup; strings.Contains(fmt.Sprint(s), "hidden") || s.ID == "" {
-			t.Errorf("unexpected backup status %+v", s)
+			t.Errorf("got backup status %+v, want a backup ID and no secret key", s)
 		}
 	})
 }

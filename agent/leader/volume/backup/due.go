@@ -14,8 +14,8 @@ import (
 )
 
 // replaceAfter is the delay between a failed verification and the full backup that replaces the
-// chain. It lets Prometheus scrape the failure, and limits the rate of full backups to a store that
-// keeps damaging them.
+// damaged chain. The delay lets Prometheus scrape the failure, and limits the rate of full backups
+// to a target that keeps damaging them.
 const replaceAfter = time.Minute
 
 // A claim holds a claim's backup state and settings.
@@ -51,7 +51,8 @@ func (s *Scheduler) dueJob(c *claim) *job {
 			j.due, _, j.missed = c.plan.Due(c.Status.Due, now)
 		}
 		if c.invalid != nil || replace || !j.due.IsZero() {
-			// A later scheduled time ends the backoff. The first backup is due at any time.
+			// The backoff ends early when the next scheduled time arrives. That does not apply to
+			// the first backup, which is always due.
 			last := s.attempts[backupTask]
 			if time.Now().Before(last.retryAt) && (!j.due.After(last.due) || c.Status.Due.IsZero()) {
 				return nil
@@ -94,7 +95,7 @@ func (s *Scheduler) addGroup(j *job, c *claim, now time.Time) *job {
 // updateStatus reports an overdue backup, and drops problems that no longer apply.
 func (s *Scheduler) updateStatus(ctx context.Context, c *claim) error {
 	if c.invalid != nil {
-		return nil //nolint:nilerr // the attempt to back up reports invalid settings
+		return nil //nolint:nilerr // the backup attempt reports invalid settings
 	}
 	if !c.scheduled() {
 		delete(s.attempts, task{volume: c.Volume.Name})
@@ -108,7 +109,8 @@ func (s *Scheduler) updateStatus(ctx context.Context, c *claim) error {
 		}
 		return []backup.Event{backup.Warning("BackupOverdue", "the backup that was due at "+status.Overdue.Format(time.RFC3339)+" has not finished")}
 	}
-	// A restore gives the claim a volume with an empty status, so the condition can be stale too.
+	// Compare the claim's condition too. A restore gives the claim a volume with an empty status,
+	// which leaves the condition stale.
 	status, updated := c.Status, c.Claim.DeepCopy()
 	change(0, &status)
 	status.SetCondition(updated, now)

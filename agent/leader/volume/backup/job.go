@@ -17,7 +17,7 @@ type job struct {
 	node    string
 	verify  bool
 	due     time.Time // zero for a backup that only replaces a damaged chain
-	missed  int       // scheduled times before due that had no backup
+	missed  int       // number of scheduled times before due that had no backup
 	started time.Time
 	err     error // may be set before the job starts
 }

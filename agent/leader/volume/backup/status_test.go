@@ -100,7 +100,7 @@ func (f *fixture) member(claim string) *object.BackupMember {
 	f.t.Helper()
 	m, err := object.BackupMemberOf(f.Store, "default", claim)
 	if err != nil || m == nil {
-		f.t.Fatalf("claim %s: %v, %v", claim, m, err)
+		f.t.Fatalf("BackupMemberOf(%s) = %v, %v; want a member", claim, m, err)
 	}
 	return m
 }
@@ -115,7 +115,8 @@ func schedule(backups, verify string) map[string]string {
 	return map[string]string{backup.AnnotationTo: "s3://bucket", backup.AnnotationSchedule: backups, backup.AnnotationVerify: verify}
 }
 
-// want waits, and then compares the reason of a claim's condition and the backups since the last call.
+// want waits for the given time. It then checks the reason of the claim's BackedUp condition, and
+// the backups requested since the last call.
 func (f *fixture) want(after time.Duration, claim, reason string, requests ...string) {
 	f.t.Helper()
 	f.Sleep(after)
@@ -140,7 +141,7 @@ func TestGroupIsBackedUpTogether(t *testing.T) {
 		f.want(time.Minute, "wal", "Stored", "data+wal")
 		f.want(10*time.Minute, "cache", "", "data+wal")
 		if data, wal := f.member("data"), f.member("wal"); data.Status.ID != wal.Status.ID || wal.Volume.Annotations[backup.AnnotationLast] != data.Status.ID {
-			t.Errorf("data has %+v, and wal has %+v", data.Status, wal.Status)
+			t.Errorf("data has status %+v and wal has %+v, want the same backup ID", data.Status, wal.Status)
 		}
 		if n := f.Events("data")["BackupWarning"] + f.Events("wal")["BackupWarning"]; n != 2 {
 			t.Errorf("%d warnings about the excluded claim, want 2", n)
@@ -156,7 +157,7 @@ func TestHangingBackupIsOverdueAndDoesNotBlock(t *testing.T) {
 		f.want(100*time.Second, "second", "Stored", "second")
 		f.want(2*time.Minute, "first", "BackupOverdue")
 		if n := f.Events("first")["BackupOverdue"]; n != 1 {
-			t.Errorf("%d events, want 1", n)
+			t.Errorf("got %d BackupOverdue events, want 1", n)
 		}
 		f.annotate("first", nil)
 		f.want(time.Minute, "first", "")
@@ -185,7 +186,7 @@ func TestScheduledVerification(t *testing.T) {
 		f.want(time.Until(time.Now().Truncate(time.Hour).Add(10*time.Minute+30*time.Second)), "data", "VerificationFailed")
 		f.want(5*time.Minute, "data", "Stored", "data+full")
 		if status := f.member("data").Status; f.verified != 2 || !status.RestoreTested || f.Events("data")["BackupVerificationFailed"] != 1 {
-			t.Errorf("%d verifications left %+v and the events %v", f.verified, status, f.Events("data"))
+			t.Errorf("got %d verifications, status %+v and events %v; want 2, RestoreTested and one BackupVerificationFailed", f.verified, status, f.Events("data"))
 		}
 	})
 }

@@ -20,10 +20,10 @@ import (
 // A Transaction binds the claims of Pods to volumes, as part of the transaction that places the Pods.
 type Transaction struct {
 	*controller.Term
-	now       time.Time
-	volumes   map[state.Key]*corev1.PersistentVolume // by claim, including this transaction's changes
-	stock     *storage.Inventory                     // likewise; loaded on first use
-	stockUsed bool                                   // a volume from stock was bound
+	now           time.Time
+	volumes       map[state.Key]*corev1.PersistentVolume // by claim, including this transaction's changes
+	inventory     *storage.Inventory                     // includes this transaction's changes; loaded on first use
+	inventoryUsed bool                                   // a volume from inventory was bound
 
 	Ops       []*logv1.Op        // to commit with the Pods
 	NewEvents []controller.Event // to record after the commit
@@ -35,8 +35,8 @@ func NewTransaction(t *controller.Term, now time.Time) *Transaction {
 }
 
 // Bind binds the claims of a Pod that is being placed on node, and records the volumes in the Pod.
-// It returns false if the Pod must be placed again, for example because another Pod in this
-// transaction has just bound one of its claims elsewhere.
+// It returns false if the Pod must be scheduled again, for example because another Pod in this
+// transaction has just bound one of the claims on a different node.
 func (b *Transaction) Bind(pod *corev1.Pod, node string) (ready bool, err error) {
 	names := core.Claims(pod)
 	if len(names) == 0 {
@@ -140,7 +140,7 @@ func (b *Transaction) provision(key state.Key, node string) (*corev1.PersistentV
 	if err != nil {
 		return nil, err
 	}
-	v, event := newVolume(b.Term, b.stock, claim, node, b.now)
+	v, event := newVolume(b.Term, b.inventory, claim, node, b.now)
 	b.volumes[key], b.NewEvents = v, append(b.NewEvents, event)
 	return v, errors.Join(b.put(v, 0), b.put(claim, version))
 }
@@ -151,8 +151,8 @@ func (b *Transaction) put(obj object.Object, version uint64) error {
 	return err
 }
 
-// retainedVolume returns the volume of the most recent claim with this name, or nil if there was
-// none or its data is deleted.
+// retainedVolume returns the volume of the most recent claim with this name. It returns nil if
+// there was no such claim or the volume's data is deleted.
 func retainedVolume(t *controller.Term, claim state.Key) (last *corev1.PersistentVolume, err error) {
 	if row, ok := t.Store.Get(claim); ok {
 		c, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -160,7 +160,7 @@ func retainedVolume(t *controller.Term, claim state.Key) (last *corev1.Persisten
 			return nil, err
 		}
 		if storage.Shared(c) {
-			if stock, err := loadStock(t.Store); err != nil || stock.SkipsRetained(c) {
+			if inventory, err := loadInventory(t.Store); err != nil || inventory.SkipsRetained(c) {
 				return nil, err
 			}
 		}

@@ -70,11 +70,11 @@ func TestVolumeKeptUntilNodeConfirmsDeletion(t *testing.T) {
 		w.Settle()
 		w.Delete(leadertest.ClaimKey("data"))
 		time.Sleep(5 * time.Minute)
-		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key))) // still exists although unreported: the disk may be offline
+		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(key))) // the volume remains although the node does not report it: the disk may be offline
 		disk.volumeID.Store(&id)
 		storage.ExpireVolume(v, time.Now())
 		w.Put(v)
-		time.Sleep(2 * time.Hour) // it may still be mounted, or the disk may be slow
+		time.Sleep(2 * time.Hour) // the volume may still be mounted, or the disk may be slow
 		if _, ok := w.Store.Get(key); !ok {
 			t.Error("volume was removed while its node still has the data")
 		}

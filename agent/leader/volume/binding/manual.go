@@ -19,8 +19,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// loadStock reads the StorageClasses and volumes available to claims.
-func loadStock(store *state.Store) (*storage.Inventory, error) {
+// loadInventory reads the StorageClasses and volumes available to claims.
+func loadInventory(store *state.Store) (*storage.Inventory, error) {
 	s := &storage.Inventory{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
 	for _, row := range store.List(object.KindStorageClass, "", "") {
 		c, err := object.Decode[storagev1.StorageClass](row)
@@ -48,9 +48,9 @@ func podVolume(v *corev1.PersistentVolume) core.PodVolume {
 }
 
 // newVolume returns a new volume for a claim and binds the claim to it.
-func newVolume(t *controller.Term, stock *storage.Inventory, c *corev1.PersistentVolumeClaim, node string, now time.Time) (*corev1.PersistentVolume, controller.Event) {
+func newVolume(t *controller.Term, inventory *storage.Inventory, c *corev1.PersistentVolumeClaim, node string, now time.Time) (*corev1.PersistentVolume, controller.Event) {
 	v := storage.ProvisionedVolume{Claim: c, Node: node, UID: t.UID(), Now: controller.Stamp(now)}.Object()
-	if class := stock.Classes[stock.ClassOf(c)]; class != nil {
+	if class := inventory.Classes[inventory.ClassOf(c)]; class != nil {
 		v.Spec.StorageClassName, v.Spec.PersistentVolumeReclaimPolicy = class.Name, *class.ReclaimPolicy
 		c.Spec.StorageClassName = &class.Name
 	}
@@ -62,28 +62,28 @@ func newVolume(t *controller.Term, stock *storage.Inventory, c *corev1.Persisten
 	return v, controller.NewEvent(controller.AboutObject(c), corev1.EventTypeNormal, "ProvisioningSucceeded", "created volume "+v.Name+" on "+node)
 }
 
-// pick chooses a user-created volume that node can reach for an unbound claim. If the claim matches
-// none, pick chooses nothing and a new volume is provisioned. It returns false if all matching
-// volumes have just been bound to other claims.
+// pick chooses a user-created volume for an unbound claim, among the volumes that node can reach.
+// If no volume matches the claim, pick chooses nothing and a new volume is provisioned. It returns
+// false if all matching volumes have just been bound to other claims.
 func (b *Transaction) pick(key state.Key, node string, picked map[state.Key]*corev1.PersistentVolume) (ready bool, err error) {
 	claim, _, err := b.claim(key)
 	if err != nil {
 		return false, err
 	}
 	if retained, err := retainedVolume(b.Term, key); err != nil || retained != nil {
-		return false, cmp.Or(err, error(&state.ConflictError{Key: key})) // about to be rebound to it
+		return false, cmp.Or(err, error(&state.ConflictError{Key: key})) // the claim is about to be rebound to the retained volume
 	}
-	if b.stock == nil {
-		if b.stock, err = loadStock(b.Store); err != nil {
+	if b.inventory == nil {
+		if b.inventory, err = loadInventory(b.Store); err != nil {
 			return false, err
 		}
 	}
-	offer := b.stock.Offer(claim)
-	if offer.WaitReason != "" && b.stockUsed {
+	offer := b.inventory.Offer(claim)
+	if offer.WaitReason != "" && b.inventoryUsed {
 		return false, nil // another Pod in this transaction took the volume
 	}
 	if offer.WaitReason != "" || offer.Immediate && (offer.Found != nil || len(offer.Volumes) > 0) {
-		return false, &state.ConflictError{Key: key} // it does not wait for a Pod; the view is stale
+		return false, &state.ConflictError{Key: key} // the claim's binding does not depend on a Pod; the view is stale
 	}
 	for _, v := range offer.Volumes {
 		if b.reaches(node, v) && !slices.Contains(slices.Collect(maps.Values(picked)), v) {
@@ -104,7 +104,7 @@ func (b *Transaction) bindPicked(key state.Key, v *corev1.PersistentVolume, node
 	b.NewEvents = append(b.NewEvents, boundEvent(m))
 	m.Bind()
 	storage.Pin(v, node)
-	b.volumes[key], b.stockUsed = v, true
+	b.volumes[key], b.inventoryUsed = v, true
 	return v, errors.Join(b.put(v, object.Version(v)), b.put(claim, version))
 }
 
@@ -126,12 +126,12 @@ func (b *Transaction) reaches(node string, v *corev1.PersistentVolume) bool {
 // syncManual reconciles user-created volumes with their claims, binds claims that do not wait for a
 // Pod, and removes deleted claims that no Pod uses any more.
 func (s *syncPass) syncManual(p *Lifecycle) error {
-	stock, err := loadStock(s.Store)
+	inventory, err := loadInventory(s.Store)
 	if err != nil {
 		return err
 	}
 	retained := map[state.Key]bool{} // claims that get a retained volume; see claimOf
-	for _, v := range stock.Volumes {
+	for _, v := range inventory.Volumes {
 		switch {
 		case storage.IsManual(v):
 			if err := s.manualVolume(v); err != nil {
@@ -155,7 +155,7 @@ func (s *syncPass) syncManual(p *Lifecycle) error {
 			if !s.inUse[c.Namespace+"/"+c.Name] {
 				s.ops = append(s.ops, object.Delete(row.Key, row.Version))
 			}
-		case (!retained[row.Key] || stock.SkipsRetained(c)) && storage.Unbound(c, stock.Volumes[c.Spec.VolumeName]):
+		case (!retained[row.Key] || inventory.SkipsRetained(c)) && storage.Unbound(c, inventory.Volumes[c.Spec.VolumeName]):
 			unbound = append(unbound, c)
 		}
 	}
@@ -163,7 +163,7 @@ func (s *syncPass) syncManual(p *Lifecycle) error {
 		return !slices.ContainsFunc(unbound, func(c *corev1.PersistentVolumeClaim) bool { return c.UID == uid })
 	})
 	bound := map[*corev1.PersistentVolumeClaim]bool{}
-	for _, m := range stock.Match(unbound) {
+	for _, m := range inventory.Match(unbound) {
 		if err := s.bind(m); err != nil {
 			return err
 		}
@@ -173,9 +173,9 @@ func (s *syncPass) syncManual(p *Lifecycle) error {
 		if bound[c] {
 			continue
 		}
-		offer := stock.Offer(c)
+		offer := inventory.Offer(c)
 		if offer.Immediate && offer.Found != nil && offer.WaitReason == "" {
-			if offer.WaitReason, offer.Remedy, err = s.provision(c, stock); err != nil {
+			if offer.WaitReason, offer.Remedy, err = s.provision(c, inventory); err != nil {
 				return err
 			}
 			if offer.WaitReason == "" {
@@ -195,9 +195,9 @@ func (s *syncPass) bind(m storage.Match) error {
 	return errors.Join(s.put(m.Volume, volumeVersion), s.put(m.Claim, claimVersion))
 }
 
-// provision creates a volume, on the node with the most room, for a claim whose class binds
-// immediately. If it cannot, it returns the reason.
-func (s *syncPass) provision(c *corev1.PersistentVolumeClaim, stock *storage.Inventory) (waits, remedy string, err error) {
+// provision creates a volume for a claim whose class binds immediately, on the node with the most
+// free capacity. If no volume can be created, it returns the reason.
+func (s *syncPass) provision(c *corev1.PersistentVolumeClaim, inventory *storage.Inventory) (waits, remedy string, err error) {
 	s.Cache.Lock()
 	choice := scheduling.Choose(s.Cache.View, []scheduling.Pod{{Key: "volume of " + c.Namespace + "/" + c.Name, Shape: &scheduling.Shape{}}})[0]
 	s.Cache.Unlock()
@@ -205,7 +205,7 @@ func (s *syncPass) provision(c *corev1.PersistentVolumeClaim, stock *storage.Inv
 		return "cannot provision a volume", "no node is suitable: " + choice.Refused.String(), nil
 	}
 	claimVersion := object.Version(c)
-	v, event := newVolume(s.Term, stock, c, choice.Node, s.now)
+	v, event := newVolume(s.Term, inventory, c, choice.Node, s.now)
 	s.events = append(s.events, event)
 	return "", "", errors.Join(s.put(v, 0), s.put(c, claimVersion))
 }
@@ -245,7 +245,7 @@ func (s *syncPass) manualVolume(v *corev1.PersistentVolume) error {
 	until, expires := storage.KeptUntil(v)
 	switch {
 	case v.DeletionTimestamp != nil, expires && s.now.After(until):
-		s.ops = append(s.ops, object.Delete(object.KeyOf(v), version)) // its files are kept
+		s.ops = append(s.ops, object.Delete(object.KeyOf(v), version)) // the volume's files are kept
 		return nil
 	case v.Spec.ClaimRef.UID == "" || v.Status.Phase == corev1.VolumeReleased:
 		return nil // reserved, or already released

@@ -62,7 +62,7 @@ func TestClaimBindsUserCreatedVolume(t *testing.T) {
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Settle()
 		if c := claimNamed(w, "data"); c.Spec.VolumeName != "small" || c.Status.Phase != corev1.ClaimBound || getVolume(w, "small").Status.Phase != corev1.VolumeBound {
-			t.Fatalf("before any Pod: claim has volume %q and phase %s", c.Spec.VolumeName, c.Status.Phase)
+			t.Fatalf("before any Pod: claim has volume %q and phase %s, want small and Bound", c.Spec.VolumeName, c.Status.Phase)
 		}
 		w.Deploy("db", 2, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
@@ -71,7 +71,7 @@ func TestClaimBindsUserCreatedVolume(t *testing.T) {
 		}
 		for _, p := range w.Pods() {
 			if v, err := core.PodVolumeOf(p, "data"); err != nil || v.Manual == nil || v.Manual.Path != "/mnt/small" {
-				t.Errorf("got Pod volume %+v, %v", v, err)
+				t.Errorf("PodVolumeOf(data) = %+v, %v; want the path /mnt/small", v, err)
 			}
 		}
 		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
@@ -80,7 +80,7 @@ func TestClaimBindsUserCreatedVolume(t *testing.T) {
 		putClassClaim(w, "other", "")
 		w.Settle()
 		if v := getVolume(w, "small"); v.Status.Phase != corev1.VolumeReleased || claimNamed(w, "other").Spec.VolumeName != "large" {
-			t.Errorf("after claim deletion: volume is %s, other claim has %q", v.Status.Phase, claimNamed(w, "other").Spec.VolumeName)
+			t.Errorf("after claim deletion: volume is %s and the other claim has %q, want Released and large", v.Status.Phase, claimNamed(w, "other").Spec.VolumeName)
 		}
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Settle()
@@ -90,7 +90,8 @@ func TestClaimBindsUserCreatedVolume(t *testing.T) {
 	})
 }
 
-// The data is elsewhere, and an empty directory would look like data loss.
+// Pods must wait for a volume that no node can mount. Its data exists elsewhere, so mounting an
+// empty directory would look like data loss.
 func TestPodsWaitForUnmountableVolume(t *testing.T) {
 	t.Parallel()
 	for class, storageClass := range map[string]*storagev1.StorageClass{
@@ -116,7 +117,7 @@ func TestPodsWaitForUnmountableVolume(t *testing.T) {
 				const want = "is on persistentvolume ebs: no node has a driver for awsElasticBlockStore"
 				for _, p := range w.Pods() {
 					if c := core.PodCondition(p, corev1.PodScheduled); p.Spec.NodeName != "" || !strings.Contains(c.Message, want) {
-						t.Errorf("Pod is on %q with message %q", p.Spec.NodeName, c.Message)
+						t.Errorf("Pod is on %q with message %q, want it pending because of the missing driver", p.Spec.NodeName, c.Message)
 					}
 				}
 			})
@@ -132,12 +133,12 @@ func TestHostPathPinnedToFirstNode(t *testing.T) {
 		w.Settle()
 		owner := storage.VolumeNode(getVolume(w, "any"))
 		if owner == "" || w.PodsByNode()[owner] != 1 {
-			t.Fatalf("volume is on %q, Pods are on %v", owner, w.PodsByNode())
+			t.Fatalf("volume is on %q, Pods are on %v, want the same node", owner, w.PodsByNode())
 		}
 		w.Deploy("db", 3, "db:v2", leadertest.MountClaims("data"))
 		w.Settle()
 		if got := w.PodsByNode(); got[owner] != 3 {
-			t.Errorf("volume is on %s, Pods are on %v", owner, got)
+			t.Errorf("volume is on %s, Pods are on %v, want the same node", owner, got)
 		}
 	})
 }
@@ -154,7 +155,7 @@ func TestClaimWaitsForVolumeOfClass(t *testing.T) {
 		}
 		w.Settle()
 		if why := w.UnschedulableMessage(); w.PodsByNode()[""] != 3 || !strings.Contains(why, "needs a persistentvolume with storageClassName local") {
-			t.Errorf("Pods are on %v with message %q", w.PodsByNode(), why)
+			t.Errorf("Pods are on %v with message %q, want them pending with the cause in the message", w.PodsByNode(), why)
 		}
 		if w.Events("data-0")["FailedBinding"] != 1 {
 			t.Errorf("got events %v, want one FailedBinding", w.Events("data-0"))
@@ -163,7 +164,7 @@ func TestClaimWaitsForVolumeOfClass(t *testing.T) {
 		putDisk(w, "d2", "1Gi", "local", "n2")
 		w.Settle()
 		if got := w.PodsByNode(); got["n1"] != 1 || got["n2"] != 1 || got[""] != 1 {
-			t.Errorf("with volumes on n1 and n2, Pods are on %v: %s", got, w.UnschedulableMessage())
+			t.Errorf("with volumes on n1 and n2, Pods are on %v (%s), want one on each and one pending", got, w.UnschedulableMessage())
 		}
 	})
 }
@@ -179,7 +180,7 @@ func TestImmediateBindingProvisionsVolume(t *testing.T) {
 		owner := w.VolumeNode("data")
 		v := getVolume(w, claimNamed(w, "data").Spec.VolumeName)
 		if owner == "" || v.Spec.StorageClassName != "now" || v.Spec.PersistentVolumeReclaimPolicy != retain {
-			t.Errorf("got volume on %q with class %q and policy %s", owner, v.Spec.StorageClassName, v.Spec.PersistentVolumeReclaimPolicy)
+			t.Errorf("got volume on %q with class %q and policy %s, want some node, now and Retain", owner, v.Spec.StorageClassName, v.Spec.PersistentVolumeReclaimPolicy)
 		}
 		if class := claimNamed(w, "data").Spec.StorageClassName; class == nil || *class != "now" {
 			t.Errorf("claim has class %v, want now", class)
@@ -187,7 +188,7 @@ func TestImmediateBindingProvisionsVolume(t *testing.T) {
 		w.Delete(leadertest.ClaimKey("data"))
 		w.Settle()
 		if until, _ := storage.KeptUntil(getVolume(w, v.Name)); until.Year() != 9999 {
-			t.Errorf("retained volume expires at %s", until)
+			t.Errorf("retained volume expires at %s, want never", until)
 		}
 	})
 }
@@ -244,7 +245,7 @@ func TestSharedClaimGetsLocalVolume(t *testing.T) {
 			t.Errorf("Pods by node: %v, want all on %s", got, w.VolumeNode("data"))
 		}
 		if got := w.Events("data"); got["ProvisionedLocally"] != 1 {
-			t.Errorf("events %v, want a warning", got)
+			t.Errorf("got events %v, want one ProvisionedLocally", got)
 		}
 		volume := claimNamed(w, "data").Spec.VolumeName
 		w.Deploy("web", 0, "web:v1", leadertest.MountClaims("data"))

@@ -38,7 +38,8 @@ func NewLifecycle(t *controller.Term) *Lifecycle {
 }
 
 // Sync reconciles PersistentVolumes with their claims. It releases volumes whose claim is deleted,
-// retaining their data for a while, and binds volumes that a claim refers to again.
+// and retains their data for a limited time. It rebinds a retained volume when a claim with the
+// same name is created.
 func (p *Lifecycle) Sync(ctx context.Context) error {
 	p.Cache.Lock()
 	generation, nonEmpty, ending := p.Cache.VolumeGeneration, len(p.Cache.Volumes)+len(p.Cache.Claims) > 0, p.Cache.EndingClaims()
@@ -103,7 +104,7 @@ func (s *syncPass) volume(row *state.Row) error {
 	until, released := storage.KeptUntil(v)
 	switch later := storage.KeepUntil(v, s.now); {
 	case v.DeletionTimestamp != nil:
-	case !released, mounted && later.Sub(until) > time.Hour: // retention starts when its last Pod stops
+	case !released, mounted && later.Sub(until) > time.Hour: // retention starts when the volume's last Pod stops
 		until = later
 		storage.ReleaseVolume(v, until)
 		s.retention.restart(v)
@@ -130,8 +131,9 @@ func (s *syncPass) volume(row *state.Row) error {
 	return nil
 }
 
-// cannotConfirm reports whether a node is unable to confirm a deletion, because it has left the
-// cluster or runs an older build. Other nodes keep receiving the request until they confirm it.
+// cannotConfirm reports whether a node is unable to confirm the deletion of a volume, because the
+// node has left the cluster or runs an older build. Any other node keeps receiving the deletion
+// request until it confirms.
 func (s *syncPass) cannotConfirm(node string) bool {
 	return s.Cache.NodeUID(node) == "" || s.Format() < storage.FormatVolumeCopies && s.Cache.IsReady(node)
 }
@@ -205,7 +207,7 @@ func (s *syncPass) bound(v *corev1.PersistentVolume, version uint64, claim *core
 	return s.put(claim, claimVersion)
 }
 
-// mounted reports whether an unfinished Pod on the volume's node uses it.
+// mounted reports whether an unfinished Pod on the volume's node uses the volume.
 func (s *syncPass) mounted(v *corev1.PersistentVolume) (bool, error) {
 	for _, row := range s.Store.List(object.KindPod, v.Spec.ClaimRef.Namespace, object.NodeIndex(storage.VolumeNode(v))) {
 		pod, err := object.Decode[corev1.Pod](row)
@@ -233,8 +235,8 @@ func (s *syncPass) used(v *corev1.PersistentVolume) (bool, error) {
 	return false, nil
 }
 
-// updateAssignments records for each node which of its volumes are deleted, and how long to keep
-// them.
+// updateAssignments records in each node's VolumeAssignment which of the node's volumes are
+// deleted, and how long to keep their data.
 func (s *syncPass) updateAssignments() error {
 	for name, volumes := range s.deleted {
 		ops, err := object.UpdateVolumeAssignment(s.Store, s.Format(), name, func(a *storage.VolumeAssignment) { a.Deleted = volumes })

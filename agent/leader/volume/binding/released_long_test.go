@@ -29,7 +29,7 @@ func TestDeletedClaimRetention(t *testing.T) {
 		w.Settle()
 		v := leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(volume)))
 		if _, kept := storage.KeptUntil(v); !kept || v.Status.Phase != corev1.VolumeReleased {
-			t.Errorf("without its claim the volume is %s, with %v", v.Status.Phase, v.Annotations)
+			t.Errorf("without its claim the volume is %s with annotations %v, want it released and kept", v.Status.Phase, v.Annotations)
 		}
 		node := func() string {
 			return fmt.Sprint(w.AssignmentOf(owner).Deleted)
@@ -53,7 +53,7 @@ func TestDeletedClaimRetention(t *testing.T) {
 		w.Deploy("db", 1, "db:v2", leadertest.MountClaims("data"))
 		w.Settle()
 		if got := w.PodsByNode(); got[owner] != 1 {
-			t.Errorf("data is on %s, Pods are on %v", owner, got)
+			t.Errorf("data is on %s, Pods are on %v, want the same node", owner, got)
 		}
 		w.Deploy("db", 0, "db:v2", leadertest.MountClaims("data"))
 		w.Settle()
@@ -67,7 +67,7 @@ func TestDeletedClaimRetention(t *testing.T) {
 		w.Deploy("db", 1, "db:v3", leadertest.MountClaims("data"))
 		w.Settle()
 		if now := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey("data")))); now.Spec.VolumeName == "" || now.Spec.VolumeName == v.Name {
-			t.Errorf("after the data was removed a claim has volume %q", now.Spec.VolumeName)
+			t.Errorf("after the data was removed the claim has volume %q, want a new volume", now.Spec.VolumeName)
 		}
 		w.StopLeader()
 		w.Configure(func(cfg *leader.Config) {

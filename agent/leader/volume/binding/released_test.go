@@ -13,7 +13,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// Versions of these tests that simulate weeks have the build tag "long".
+// A recreated claim gets its retained volume back. The variants of this file's tests that simulate
+// weeks have the build tag "long".
 
 func TestRecreatedClaimGetsRetainedVolume(t *testing.T) {
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {

@@ -9,7 +9,7 @@ import (
 )
 
 // persistInterval is how often the elapsed retention time is written to the volume. A new leader
-// continues counting from there.
+// continues counting from the last written value.
 const persistInterval = time.Hour
 
 // A retentionClock measures how long the data of deleted claims has been retained. It uses the
@@ -56,8 +56,8 @@ func (b *retentionClock) advance(v *corev1.PersistentVolume, elapsed time.Durati
 // restart discards the unsaved time, for a volume that was just released or is still mounted.
 func (b *retentionClock) restart(v *corev1.PersistentVolume) { delete(b.unsaved, v.Name) }
 
-// The retention deadlines sent to nodes for released volumes. They are extreme values because nodes
-// compare them with their own clocks, which may also be wrong.
+// The retention deadlines sent to nodes for released volumes. They are far in the future or the
+// past, because nodes compare them with their own clocks, and those clocks may be wrong.
 var (
 	keepForever = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 	deleteNow   = time.Unix(0, 0).UTC()

@@ -31,12 +31,12 @@ func TestRetentionSurvivesClockAndLeaderChanges(t *testing.T) {
 				break
 			}
 			if until, _ := storage.KeptUntil(v); changed && until.Sub(wall) > storage.KeepDeleted {
-				t.Fatalf("at %s: retention deadline %s is too late", wall, until)
+				t.Fatalf("at %s: retention deadline %s is more than KeepDeleted away", wall, until)
 			}
 			time.Sleep(10 * time.Minute)
 		}
 		if kept := time.Since(released); kept < storage.KeepDeleted || kept > storage.KeepDeleted+6*time.Hour || written > 7*24 {
-			t.Errorf("retained for %s with %d writes", kept, written)
+			t.Errorf("retained for %s with %d writes, want about KeepDeleted and at most one write an hour", kept, written)
 		}
 	})
 }

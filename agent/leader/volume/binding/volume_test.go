@@ -18,19 +18,19 @@ func TestPodsRunOnVolumeNode(t *testing.T) {
 		w.Deploy("db", 3, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
 		if why := w.UnschedulableMessage(); !strings.Contains(why, "persistentvolumeclaim default/data not found") {
-			t.Errorf("without a claim: got message %q", why)
+			t.Errorf("without a claim: got message %q, want it to report the missing claim", why)
 		}
 		w.PutClaim("data", corev1.ReadWriteOnce)
 		w.Settle()
 		owner := w.VolumeNode("data")
 		if got := w.PodsByNode(); got[owner] != 3 {
-			t.Fatalf("data is on %s, Pods are on %v", owner, got)
+			t.Fatalf("data is on %s, Pods are on %v, want the same node", owner, got)
 		}
 		w.Deploy("db", 3, "db:v2", leadertest.MountClaims("data"))
 		w.Settle()
 		w.WantComplete("db", 3)
 		if got := w.PodsByNode(); got[owner] != 3 {
-			t.Errorf("after a rollout the Pods are on %v, the data on %s", got, owner)
+			t.Errorf("after a rollout the Pods are on %v, want all on %s with the data", got, owner)
 		}
 	})
 }
@@ -47,7 +47,7 @@ func TestPodWaitsForVolumeNode(t *testing.T) {
 		w.PowerOff(owner)
 		time.Sleep(time.Minute)
 		if got := w.PodsByNode(); got[""] != 1 || !strings.Contains(w.UnschedulableMessage(), "default/data is on "+owner) {
-			t.Errorf("with the node down: Pods are on %v with message %q", got, w.UnschedulableMessage())
+			t.Errorf("with the node down: Pods are on %v with message %q, want one pending for the data's node", got, w.UnschedulableMessage())
 		}
 		if current := w.VolumeNode("data"); current != owner {
 			t.Errorf("the claim got another volume, on %s", current)
@@ -68,7 +68,7 @@ func TestPodReportsMissingVolume(t *testing.T) {
 		w.Delete(state.Key{Kind: object.KindPersistentVolume, Name: volume}) // as when its node is removed
 		time.Sleep(time.Minute)
 		if why := w.UnschedulableMessage(); !strings.Contains(why, volume+", which does not exist") {
-			t.Errorf("Pods are on %v with message %q", w.PodsByNode(), why)
+			t.Errorf("Pods are on %v with message %q, want them pending with the cause in the message", w.PodsByNode(), why)
 		}
 	})
 }
@@ -112,7 +112,7 @@ func TestClaimCannotTakeBoundVolume(t *testing.T) {
 		w.Deploy("spy", 1, "spy:v1", leadertest.MountClaims("thief"))
 		w.Settle()
 		if why := w.UnschedulableMessage(); !strings.Contains(why, "which belongs to default/data") {
-			t.Errorf("Pods are on %v with message %q", w.PodsByNode(), why)
+			t.Errorf("Pods are on %v with message %q, want them pending with the cause in the message", w.PodsByNode(), why)
 		}
 	})
 }

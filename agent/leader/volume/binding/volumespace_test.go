@@ -37,7 +37,7 @@ func TestOversizedClaimMessage(t *testing.T) {
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
 		if why := w.UnschedulableMessage(); !strings.Contains(why, "default/data requests 1000Ti, most free 5Gi on n1") {
-			t.Errorf("got message %q", why)
+			t.Errorf("got message %q, want the claim's size and the most free space", why)
 		}
 	})
 }

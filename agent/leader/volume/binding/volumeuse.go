@@ -25,7 +25,7 @@ func (s *syncPass) claimsInUse() map[string]bool {
 }
 
 // recordUse records when a volume was last used, so that the data's age can be reported when a Pod
-// uses it again. It reports whether v changed.
+// uses the volume again. It reports whether v changed.
 func (s *syncPass) recordUse(v *corev1.PersistentVolume) bool {
 	if s.inUse == nil {
 		s.inUse = s.claimsInUse()

@@ -23,7 +23,7 @@ func TestVolumeLastUsed(t *testing.T) {
 		w.Advance(time.Hour)
 		at, unused := storage.VolumeLastUsed(w.VolumeOf("data"))
 		if late := at.Sub(stopped); !unused || late < -time.Second || late > time.Minute {
-			t.Errorf("Pod stopped at %s; got last-used time %s, %v", stopped, at, unused)
+			t.Errorf("Pod stopped at %s; got last-used time %s and unused = %v, want about that time and true", stopped, at, unused)
 		}
 		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		w.Advance(20 * time.Second)

@@ -1,6 +1,6 @@
-// Package ephemeral creates the claims that a Pod needs for itself: those of its ephemeral volumes,
-// which it also deletes with the Pod, and those of per-replica volumes, which outlive the Pod.
-// Other packages bind the claims and delete the data.
+// Package ephemeral creates the claims that belong to individual Pods. The claim of an ephemeral
+// volume is deleted with its Pod. The claim of a per-replica volume outlives its Pod. Other
+// packages bind the claims and delete the data.
 package ephemeral
 
 import (
@@ -28,8 +28,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// retryInterval is how often to retry a claim that its namespace's limits forbid or whose name is
-// taken.
+// retryInterval is how often to retry creating a claim that a quota or LimitRange forbids, or whose
+// name is taken.
 const retryInterval = 5 * time.Second
 
 // A Controller creates the claims of Pods and deletes ephemeral ones with their Pods.
@@ -52,7 +52,8 @@ func (c *Controller) Controller() *controller.Controller {
 	}
 }
 
-// keys returns the Pods that need such claims, and the owners of existing ephemeral claims.
+// keys returns the Pods that need ephemeral or per-replica claims, and the owners of existing
+// ephemeral claims.
 func (c *Controller) keys() []state.Key {
 	var out []state.Key
 	c.Cache.Lock()
@@ -154,8 +155,8 @@ func (c *Controller) deleteOrphans(key state.Key, uid types.UID) (ops []*logv1.O
 	return ops, nil
 }
 
-// createEphemeralClaim creates the claim of an ephemeral volume unless it exists. If it cannot yet,
-// it returns false and records an event on the Pod.
+// createEphemeralClaim creates the claim of an ephemeral volume unless the claim exists. If the
+// claim cannot be created yet, it returns false and records an event on the Pod.
 func (c *Controller) createEphemeralClaim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) (created bool, err error) {
 	template := v.Ephemeral.VolumeClaimTemplate
 	name := core.ClaimOf(pod, v)

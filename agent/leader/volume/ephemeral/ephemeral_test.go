@@ -52,7 +52,7 @@ func TestEphemeralClaimLifecycle(t *testing.T) {
 			for _, p := range w.Pods() {
 				want = append(want, p.Name+"-scratch")
 				if v, err := core.PodVolumeOf(p, p.Name+"-scratch"); err != nil || v.ID == "" {
-					t.Errorf("%s: pod %s has volume %+v, %v", when, p.Name, v, err)
+					t.Errorf("%s: pod %s has volume %+v and error %v, want a volume ID", when, p.Name, v, err)
 				}
 			}
 			slices.Sort(want)
@@ -97,7 +97,7 @@ func TestPodWaitsOnClaimNameConflict(t *testing.T) {
 			t.Errorf("got events %v, want FailedCreate", w.Events("job"))
 		}
 		if why, _ := w.Leader().Refusal(object.KeyOf(pod)); why == nil || !strings.Contains(why.String(), "default/job-scratch exists but is not owned by the Pod") {
-			t.Errorf("unexpected refusal: %v", why)
+			t.Errorf("got refusal %v, want it to say that the Pod does not own the claim", why)
 		}
 		w.Delete(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "job-scratch"})
 		time.Sleep(time.Minute)

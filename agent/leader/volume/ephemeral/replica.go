@@ -13,8 +13,8 @@ import (
 )
 
 // createReplicaClaim creates the claim of a per-replica volume as a copy of the claim of replica 0.
-// The claim has no owner: the next Pod with the same index uses it. It returns false if the caller
-// should retry.
+// The claim has no owner, so that the next Pod with the same index can use it. createReplicaClaim
+// returns false if the caller should retry.
 func (c *Controller) createReplicaClaim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) (done bool, err error) {
 	index := mountopts.Replica(pod.Annotations)
 	if index == 0 || v.PersistentVolumeClaim == nil {

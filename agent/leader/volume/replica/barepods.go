@@ -16,10 +16,10 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// No controller recreates a bare Pod. If one is stopped so that its volume can move, it is saved in
-// the volume's state and recreated once the data has moved.
+// No controller recreates a bare Pod. If a bare Pod is stopped so that its volume can move, the Pod
+// is saved in the volume's state and recreated once the data has moved.
 
-// savePods saves the bare Pods among stopping in the state of the group's first volume.
+// savePods saves the bare Pods in stopping to the state of the group's first volume.
 func (p *pass) savePods(g *group, stopping []*cache.Pod) {
 	v := g.volumes[0]
 	var saved []*corev1.Pod
@@ -40,8 +40,8 @@ func (p *pass) savePods(g *group, stopping []*cache.Pod) {
 	}
 }
 
-// recreatePods recreates the Pods saved with a volume, once its move is over and their names are
-// free.
+// recreatePods recreates the Pods saved with a volume, once the volume's move is over and the Pods'
+// names are free.
 func (p *pass) recreatePods(v *volume) error {
 	if v.Move != nil && v.Move.Stopping {
 		return nil
@@ -59,7 +59,7 @@ func (p *pass) recreatePods(v *volume) error {
 			return err
 		}
 		p.ops = append(p.ops, op)
-		p.events = append(p.events, controller.NewEvent(controller.AboutObject(pod), corev1.EventTypeNormal, "MadeAgain", "recreated after being stopped to relocate its data, which is now on "+v.owner()))
+		p.events = append(p.events, controller.NewEvent(controller.AboutObject(pod), corev1.EventTypeNormal, "MadeAgain", "recreated the Pod after stopping it to move its data; the data is now on "+v.owner()))
 	}
 	if len(waiting) > 0 {
 		p.after(time.Second)

@@ -1,5 +1,6 @@
-// Package replica decides where the data of volumes is: which volumes form consistency groups,
-// which nodes keep replicas, and when volumes move or fail over. The nodes transfer the data.
+// Package replica decides where volume data is stored: which volumes form consistency groups, which
+// nodes keep replicas, and when volumes move or fail over. The nodes transfer the data. The owner
+// of a volume is the node that has the data that Pods use.
 package replica
 
 import (
@@ -23,23 +24,23 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// resyncInterval is how often all volumes are reconciled without a change, because a node may have
-// been lost for too long in the meantime.
+// resyncInterval is how often all volumes are reconciled even if nothing has changed, because a
+// timeout for a lost node may have expired.
 const resyncInterval = time.Minute
 
 // A Config holds the dependencies of a Controller.
 type Config struct {
-	// DiskUsed returns the used fraction of a node's disk and whether it is known. If nil, it is
-	// never known.
+	// DiskUsed returns the used fraction of a node's disk and whether that is known. If nil, no
+	// disk usage is known.
 	DiskUsed func(node string) (float64, bool)
 	// Budgets decides which Pods may be stopped for a move.
 	Budgets *disruption.Controller
 	// Recovered reports whether the cluster has ever been recovered from an older Raft log. If nil,
-	// it has not.
+	// the cluster is assumed never to have been recovered.
 	Recovered func() bool
 }
 
-// A Controller decides where the data of volumes is.
+// A Controller decides where volume data is stored.
 type Controller struct {
 	*controller.Term
 	cfg            Config
@@ -50,11 +51,11 @@ type Controller struct {
 	mu      sync.Mutex            // guards reports, places and absent
 	reports map[replicaKey]Report // latest report on each replica in this term
 	places  map[string]Places     // by node
-	// absent holds what was missing from each node's last report. The value is true if it was also
-	// missing from the report before.
+	// absent holds the data that was missing from each node's last report. The value is true if the
+	// data was also missing from the report before.
 	absent map[string]map[absence]bool
 
-	nodesChanged atomic.Bool // since the suitabilities were computed
+	nodesChanged atomic.Bool // a node changed since the suitabilities were computed
 }
 
 // New returns a controller for one term.
@@ -75,7 +76,7 @@ func (c *Controller) Controller() *controller.Controller {
 				}
 			},
 			OnPod: func(old, now *cache.Pod) {
-				if now == nil && old != nil && len(old.Lasting()) > 0 { // a move may be waiting for it to stop
+				if now == nil && old != nil && len(old.Lasting()) > 0 { // a move may be waiting for this Pod to stop
 					c.queue.Add(controller.Everything)
 				}
 			},
@@ -138,8 +139,8 @@ var steps = []func(*pass, *volume) error{
 type volume struct {
 	*corev1.PersistentVolume
 	Claim  *corev1.PersistentVolumeClaim // nil if deleted
-	Copies []storage.VolumeReplica       // replaces state.Copies
-	Move   *storage.VolumeMove           // replaces state.Move
+	Copies []storage.VolumeReplica       // working copy of state.Replicas
+	Move   *storage.VolumeMove           // working copy of state.Move
 	state  *storage.VolumeState
 
 	group  *group // its consistency group
@@ -153,8 +154,8 @@ func (v *volume) id() string { return v.Spec.CSI.VolumeHandle }
 // owner returns the node whose directory the Pods use.
 func (v *volume) owner() string { return storage.VolumeNode(v.PersistentVolume) }
 
-// about returns the subject for a volume's events: its claim if it has one, since users know that
-// name.
+// about returns the subject for a volume's events. This is the volume's claim if there is one,
+// since users know the claim's name.
 func (v *volume) about() controller.Subject {
 	if v.Claim != nil {
 		return controller.AboutObject(v.Claim)

@@ -5,8 +5,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// The data of a deleted claim no longer changes and is retained for a while. A pending first
-// replica is still completed, and the data still moves off a node that is drained with its volumes.
+// The data of a deleted claim no longer changes and is retained for a limited time. If the first
+// replica was still pending, it is completed. The data also still moves when its node is drained
+// together with its volumes.
 
 // moveAny advances the move of a volume, whether or not its claim still exists.
 func (p *pass) moveAny(v *volume) error {
@@ -16,7 +17,7 @@ func (p *pass) moveAny(v *volume) error {
 	return p.moveDeleted(v)
 }
 
-// moveDeleted moves a deleted claim's data on its own, since no Pod uses it with other volumes.
+// moveDeleted moves a deleted claim's data separately from other volumes, since no Pod uses it.
 func (p *pass) moveDeleted(v *volume) error {
 	g, draining := &group{volumes: []*volume{v}}, p.drainedByUser(v.owner())
 	if v.Annotations[storage.AnnotationVolumeNew] != "" || v.Move == nil && !draining {
@@ -41,7 +42,7 @@ func (p *pass) moveDeleted(v *volume) error {
 	switch action, why := p.moveState(g, draining).next(p.now); action {
 	case wait:
 		p.after(transferFailureTimeout)
-	case stop: // no Pod uses it, so the next transfer is the last
+	case stop: // no Pod uses the volume, so the next transfer is the last
 		v.Move = &storage.VolumeMove{To: v.Move.To, Since: v.Move.Since, Drain: v.Move.Drain, Stopping: true}
 	case finish:
 		p.finish(g)
@@ -51,8 +52,8 @@ func (p *pass) moveDeleted(v *volume) error {
 	return nil
 }
 
-// drainedByUser reports whether a user is draining a node with its volumes. A node that is only
-// shutting down will return, so deleted data can stay on it.
+// drainedByUser reports whether a user is draining a node together with its volumes. A node that is
+// only shutting down will return, so the data of deleted claims can stay on it.
 func (p *pass) drainedByUser(node string) bool {
 	p.Cache.Lock()
 	defer p.Cache.Unlock()

@@ -61,10 +61,10 @@ func TestDrainMovesDeletedData(t *testing.T) {
 				time.Sleep(time.Minute)
 				v := d.volumeNamed(id)
 				if current := storage.VolumeNode(v); (current != owner) != tt.moves {
-					t.Fatalf("the data was on %s and is on %s: %v", owner, current, v.Annotations)
+					t.Fatalf("the data was on %s and is on %s, want it moved only for a user's drain; annotations: %v", owner, current, v.Annotations)
 				}
 				if _, released := storage.KeptUntil(v); !released || v.Annotations[storage.AnnotationVolumeMove] != "" {
-					t.Errorf("unexpected annotations %v", v.Annotations)
+					t.Errorf("got annotations %v, want a released volume without a move", v.Annotations)
 				}
 				if !tt.moves {
 					return
@@ -91,7 +91,7 @@ func TestDeletedDataStaysReplicated(t *testing.T) {
 		v := d.volumeNamed(id)
 		planned, err := d.copiesOfVolume(v)
 		if err != nil || len(planned) != 1 {
-			t.Fatalf("got replicas %+v, %v", planned, err)
+			t.Fatalf("got replicas %+v and error %v, want exactly one replica", planned, err)
 		}
 		if err := objecttest.SetVolumeCopies(v, []storage.VolumeReplica{{Node: planned[0].Node}}); err != nil { // as if the first transfer were pending
 			t.Fatal(err)
@@ -100,7 +100,7 @@ func TestDeletedDataStaysReplicated(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		copies, err := d.copiesOfVolume(d.volumeNamed(id))
 		if err != nil || len(copies) != 1 || copies[0].At.IsZero() {
-			t.Fatalf("got replicas %+v, %v", copies, err)
+			t.Fatalf("got replicas %+v and error %v, want exactly one replica", copies, err)
 		}
 		row, _ := d.Store.Get(state.Key{Kind: object.KindNode, Name: owner})
 		assigned := d.AssignmentOf(row.Key.Name).Volumes
@@ -114,7 +114,7 @@ func TestDeletedDataStaysReplicated(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		copies, err = d.copiesOfVolume(d.volumeNamed(id))
 		if err != nil || len(copies) != 1 || copies[0].At.IsZero() || copies[0].Node == removed {
-			t.Errorf("after removing node %s: got replicas %+v, %v", removed, copies, err)
+			t.Errorf("after removing node %s: got replicas %+v and error %v, want one complete replica on another node", removed, copies, err)
 		}
 	})
 }

@@ -38,7 +38,7 @@ type disk struct {
 	quarantined     []storage.QuarantinedData
 	quarantinedDirs map[string]*volumeDir // quarantined data, by ID
 
-	refusesToStart bool // a Pod without data fails to start, which is not a leader bug
+	refusesToStart bool // a Pod without its data fails to start instead of being a violation
 
 	pods           []*corev1.Pod // as last seen by its agent
 	lastContact    time.Time
@@ -47,8 +47,8 @@ type disk struct {
 	lastInventory  time.Time // time of the last inventory report
 
 	// Rows are decoded only when they change, not on every tick.
-	podRows []*state.Row // the source of pods
-	nodeRow *state.Row   // the source of volumes
+	podRows []*state.Row // rows that pods was decoded from
+	nodeRow *state.Row   // row that volumes was decoded from
 	volumes map[string]storage.NodeVolume
 }
 
@@ -183,7 +183,7 @@ func (d *disks) mount(name string, disk *disk, bound core.PodVolume) *volumeDir 
 	return disk.own[bound.ID]
 }
 
-// yield gives up a volume that has a later owner.
+// yield releases a volume that now has a later owner. The data becomes a replica or is quarantined.
 func (disk *disk) yield(name, id string, generation int64) {
 	f := disk.own[id]
 	if f == nil || f.generation >= generation {

@@ -17,8 +17,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A failover makes the replicas of a group its volumes, after their node was lost. That node may
-// still run the Pods, so either the user confirms that it is off, or the Pods' leases must expire.
+// A failover promotes the replicas of a group after the group's owner was lost. The old owner may
+// still be running the Pods, so either the user must confirm that the node is off, or the Pods'
+// leases must expire.
 
 // Consent is what the user has confirmed for a failover.
 type Consent int
@@ -47,8 +48,8 @@ func (p *pass) failover(v *volume) error {
 		return nil
 	}
 	if !storage.VolumeLeased(v.PersistentVolume) {
-		p.warnOnce(v, "FailoverImpossible", "cannot fail over automatically: its Pods were started before automatic failover was "+
-			"enabled and may still be running on "+v.owner())
+		p.warnOnce(v, "FailoverImpossible", "cannot fail over automatically: the Pods that use this claim were started before "+
+			"automatic failover was enabled and may still be running on "+v.owner())
 		return nil
 	}
 	g := p.failingOver(p.moveGroup(v), v, func(other *volume) bool {
@@ -68,7 +69,7 @@ func (p *pass) failover(v *volume) error {
 	}
 	localPods, free := g.localPods(), time.Duration(0)
 	if len(localPods) == 0 {
-		free = p.freeFor(v) // count from the loss, so that leases expire in parallel
+		free = p.podsGoneFor(v) // start counting at the node's loss, so that the lease wait overlaps the failover delay
 	}
 	lostFor := time.Since(owner.Since)
 	if missing != nil {
@@ -105,8 +106,9 @@ func (p *pass) failover(v *volume) error {
 	return nil
 }
 
-// needsForce reports whether a plan would combine data from different times. While a node runs a
-// build that replicates each volume separately, that is the normal case and only gets a warning.
+// needsForce reports whether a plan would combine data from different times and therefore requires
+// Force. As long as any node runs a build that replicates each volume separately, different times
+// are normal and only cause a warning.
 func (p *pass) needsForce(plan plan) bool {
 	return plan.mixed && p.Format() >= storage.FormatVolumeState
 }
@@ -117,8 +119,8 @@ func (p *pass) cached(node string) *cache.Node {
 	return p.Cache.Nodes[node]
 }
 
-// recordLeased records whether all Pods that may write to a volume run under leases. This cannot be
-// determined while the node is down.
+// recordLeased records whether all Pods that may write to a volume run under leases. The answer is
+// recorded in advance because it cannot be determined while the node is down.
 func (p *pass) recordLeased(v *volume, automatic bool) error { //nolint:revive // automatic is data, not a mode
 	leased := automatic
 	if automatic && !storage.VolumeLeased(v.PersistentVolume) && p.lacks(v) {
@@ -177,7 +179,7 @@ func (p *pass) dropPods(g *group, localPods []*cache.Pod) {
 	}
 }
 
-// promote makes the replicas of a group its volumes.
+// promote makes the node plan.to the owner of a group's volumes, using its replicas.
 func (p *pass) promote(g *group, plan plan) {
 	to := plan.to
 	for _, v := range g.volumes {
@@ -191,7 +193,7 @@ func (p *pass) promote(g *group, plan plan) {
 	}
 }
 
-// describeLoss describes the time of a replica and what failing over to it loses.
+// describeLoss describes when a replica was taken and which writes a failover to it loses.
 func (p *pass) describeLoss(v *volume, c *storage.VolumeReplica) string {
 	at := c.At
 	text := at.UTC().Format("2006-01-02 15:04:05") + " UTC"
@@ -213,7 +215,7 @@ func (p *pass) nodeObject(name string) *corev1.Node {
 	}
 	n, err := object.Decode[corev1.Node](row)
 	if err != nil {
-		return nil // reported by the code that writes it
+		return nil // the code that writes the Node reports the error
 	}
 	return n
 }
@@ -222,8 +224,8 @@ func failoverCommand(v *volume) string {
 	return fmt.Sprintf(`if the node is permanently down, fail over to the replica with "skein volume failover %s -n %s --node-is-off"`, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 }
 
-// Failover fails the volume of a claim over to its replica, together with its group. It returns a
-// description of what was lost.
+// Failover fails the volume of a claim over to its replica, together with the other volumes in its
+// group. It returns a description of the data loss.
 func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Consent) (summary string, err error) {
 	err = c.change(ctx, claim, func(p *pass, v *volume, all *group) error {
 		alternative := fmt.Sprintf(`use "skein volume move %s -n %s" to move it without losing data`, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
@@ -246,7 +248,7 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 			return refuse(fmt.Sprintf("restore a backup, or accept that the claims may not match each other: \"skein volume failover %s -n %s --node-is-off --force\"", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace),
 				"%s cannot fail over: %s (%s)", v.claimName(), mixedProblem, g.times(plan.to))
 		}
-		replica := g.describedBy(v, plan.to)
+		replica := g.representativeReplica(v, plan.to)
 		if consent == Preview {
 			hint, newer := failoverCommand(v), ""
 			if left, alternative := p.remains(g, replica.At); left != "" {
@@ -254,7 +256,7 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 			}
 			return refuse(hint, "the replica of %s on node %s is from %s%s%s; if %s is only disconnected, its Pods are still writing there", v.claimName(), plan.to, p.describeLoss(v, replica), plan.remarks(g), newer, v.owner())
 		}
-		summary = fmt.Sprintf("%s failed over to the replica on node %s, which is from %s%s", g.names(), plan.to, p.describeLoss(v, replica), plan.remarks(g))
+		summary = fmt.Sprintf("%s failed over to the replica on node %s; the replica is from %s%s", g.names(), plan.to, p.describeLoss(v, replica), plan.remarks(g))
 		if left := all.filter(func(other *volume) bool { return !slices.Contains(g.volumes, other) }); len(left.volumes) > 0 {
 			summary += fmt.Sprintf("; %s stays on %s because node %s has no complete replica of it", left.names(), v.owner(), plan.to)
 		}
@@ -266,9 +268,10 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 	return summary, err
 }
 
-// describedBy returns v's replica on a node for a message about the whole group. If that replica is
-// empty it prefers another member's, so that the group is not reported as empty.
-func (g *group) describedBy(v *volume, node string) *storage.VolumeReplica {
+// representativeReplica returns the replica on node that a message about the whole group should
+// describe. This is v's replica, unless that is empty and another member's is not. Otherwise the
+// whole group would be reported as empty.
+func (g *group) representativeReplica(v *volume, node string) *storage.VolumeReplica {
 	c := storage.ReplicaOn(v.Copies, node)
 	for _, other := range v.group.volumes {
 		if replica := storage.ReplicaOn(other.Copies, node); c.Empty() && slices.Contains(g.volumes, other) && !replica.Empty() {
@@ -278,13 +281,14 @@ func (g *group) describedBy(v *volume, node string) *storage.VolumeReplica {
 	return c
 }
 
-// remarks describes what is unusual about a plan, as a continuation of a message.
+// remarks returns text to append to a message if the plan mixes replicas from different times or
+// needs a further move.
 func (plan plan) remarks(g *group) (text string) {
 	if plan.mixed {
 		text += "; warning: " + mixedProblem + " (" + g.times(plan.to) + ")"
 	}
 	if plan.onward != "" {
-		text += "; its Pods cannot run on " + plan.to + ", so the data will then move to " + plan.onward
+		text += "; the Pods cannot run on " + plan.to + ", so the data will then move to " + plan.onward
 	}
 	return text
 }

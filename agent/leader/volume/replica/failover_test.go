@@ -36,14 +36,14 @@ func (d *disks) deployDatabase(onNodeLoss string) (primary string) {
 	return d.VolumeNode("data")
 }
 
-// lostLines counts the lines of before that are gone. It fails the test unless they are the latest
-// ones and span at most maxAge.
+// lostLines counts the lines of before that are missing from the volume. It fails the test unless
+// the missing lines are the latest ones and span at most maxAge.
 func (d *disks) lostLines(before []int, maxAge time.Duration) int {
 	d.T.Helper()
 	current := d.lines("data")
 	lost := slices.DeleteFunc(slices.Clone(before), func(n int) bool { return slices.Contains(current, n) })
 	if len(lost) > 0 && (lost[0] <= before[len(before)-1]-len(lost) || len(lost) > int(maxAge/(100*time.Millisecond))+10) {
-		d.T.Errorf("lost %d lines starting at %d; the last line was %d", len(lost), lost[0], before[len(before)-1])
+		d.T.Errorf("lost %d lines starting at %d, and the last line written was %d; want only the most recent lines lost", len(lost), lost[0], before[len(before)-1])
 	}
 	return len(lost)
 }
@@ -53,7 +53,7 @@ func TestManualFailover(t *testing.T) {
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
 		primary := d.deployDatabase("")
 		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is still running") {
-			t.Errorf("with the node up: got %v", err)
+			t.Errorf("FailoverVolume with the node up: got %v, want a refusal", err)
 		}
 		before := d.lines("data")
 		d.PowerOff(primary)
@@ -62,11 +62,11 @@ func TestManualFailover(t *testing.T) {
 			t.Fatalf("without confirmation, the data moved from %s to %s; Pods are on %v", primary, current, d.PodsByNode())
 		}
 		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.Preview); err == nil || !strings.Contains(err.Error(), "before the node was lost") {
-			t.Errorf("preview: got %v", err)
+			t.Errorf("preview: got %v, want an error that describes the data loss", err)
 		}
 		summary, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
 		if err != nil || !strings.Contains(summary, "before the node was lost") {
-			t.Fatalf("got %q, %v", summary, err)
+			t.Fatalf("FailoverVolume() = %q, %v; want a summary that describes the replica correctly", summary, err)
 		}
 		time.Sleep(15 * time.Second)
 		if d.lostLines(before, 5*time.Minute) == 0 {
@@ -98,7 +98,7 @@ func TestAutomaticFailover(t *testing.T) {
 				if current := d.VolumeNode("data"); current != primary {
 					t.Errorf("failed over too early")
 				}
-				time.Sleep(15 * time.Second) // its leases have expired by now
+				time.Sleep(15 * time.Second) // the Pod's lease has expired by now
 				if current := d.VolumeNode("data"); current == primary {
 					t.Fatalf("did not fail over: events %v, annotations %v", d.Events("data"), d.VolumeOf("data").Annotations)
 				}
@@ -125,7 +125,7 @@ func TestAutomaticFailoverNeedsLeasedPods(t *testing.T) {
 		d.isolate(primary) // its Pod has no lease and keeps writing
 		time.Sleep(10 * time.Minute)
 		if d.VolumeNode("data") != primary || d.Events("data")["FailoverImpossible"] == 0 {
-			t.Errorf("the data is on %s, was on %s, events %v", d.VolumeNode("data"), primary, d.Events("data"))
+			t.Errorf("the data is on %s with events %[3]v, want it still on %[2]s and a FailoverImpossible event", d.VolumeNode("data"), primary, d.Events("data"))
 		}
 	})
 }
@@ -140,12 +140,12 @@ func TestFailoverWhenReplicaReturns(t *testing.T) {
 		d.PowerOff(replicaNode)
 		time.Sleep(10 * time.Minute)
 		if d.VolumeNode("data") != primary || d.Events("data")["FailoverImpossible"] == 0 {
-			t.Errorf("without a replica: data is on %s, events %v", d.VolumeNode("data"), d.Events("data"))
+			t.Errorf("without a replica: data is on %s with events %v, want no failover and a FailoverImpossible event", d.VolumeNode("data"), d.Events("data"))
 		}
 		if _, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is also down") {
-			t.Errorf("unexpected error: %v", err)
+			t.Errorf("got error %v, want it to say that the replica's node is also down", err)
 		} else if refused := (*store.Error)(nil); !errors.As(err, &refused) || !strings.Contains(refused.Hint, "bring back node "+primary+" or "+replicaNode) || strings.Contains(refused.Hint, "together") {
-			t.Errorf("unexpected hint: %+v", err)
+			t.Errorf("got %+v, want a hint to bring back either node", err)
 		}
 		d.reconnect(replicaNode)
 		time.Sleep(time.Minute)
@@ -179,7 +179,7 @@ func TestStuckDiskHint(t *testing.T) {
 		for command, err := range map[string]error{"move": moveErr, "failover": failoverErr} {
 			var refused *store.Error
 			if !errors.As(err, &refused) || !strings.Contains(refused.Message+refused.Hint, "the disk of node "+primary+" is hung") || !strings.Contains(refused.Hint, "power off node "+primary) {
-				t.Errorf("%s: got %+v", command, err)
+				t.Errorf("%s: got %+v, want a refusal that mentions the hung disk and suggests powering off the node", command, err)
 			}
 		}
 	})
@@ -201,18 +201,18 @@ func TestUnreplicatedClaimBlocksFailoverWhileUsed(t *testing.T) {
 		time.Sleep(time.Minute)
 		_, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
 		var refused *store.Error
-		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "there is no complete replica of default/added, which its Pods also use") ||
+		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "there is no complete replica of default/added, a claim that the same Pods also use") ||
 			!strings.Contains(refused.Hint, "start node "+primary+" again") || !strings.Contains(refused.Hint, "stop the Pods that use these claims together") {
-			t.Fatalf("unexpected error: %+v", err)
+			t.Fatalf("FailoverVolume: got %+v, want a refusal with the cause and the alternatives", err)
 		}
 		d.Deploy("db", 0, "db:v2", leadertest.MountClaims("data", "added"))
 		time.Sleep(time.Minute)
 		summary, err := d.Leader().FailoverVolume(d.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff)
 		if err != nil || !strings.Contains(summary, "default/added stays on "+primary) {
-			t.Fatalf("without Pods: got %q, %v", summary, err)
+			t.Fatalf("without Pods: FailoverVolume() = %q, %v; want the unreplicated claim to stay", summary, err)
 		}
 		if data, added := d.VolumeNode("data"), d.VolumeNode("added"); data == primary || added != primary {
-			t.Errorf("data is on %s and the unreplicated claim on %s", data, added)
+			t.Errorf("data is on %s and the unreplicated claim is on %s, want only data to fail over", data, added)
 		}
 		d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 		time.Sleep(time.Minute)
@@ -233,7 +233,7 @@ func TestUnusedManualClaimDoesNotBlockFailover(t *testing.T) {
 		d.PowerOff(primary)
 		time.Sleep(5 * time.Minute)
 		if data, waits := d.VolumeNode("data"), d.VolumeNode("waits"); data == primary || waits != primary {
-			t.Errorf("data is on %s and the manual-failover claim on %s; events %v", data, waits, d.Events("data"))
+			t.Errorf("data is on %s and the manual-failover claim is on %s, want only data to fail over; events: %v", data, waits, d.Events("data"))
 		}
 	})
 }
@@ -258,7 +258,7 @@ func TestFailoverToRemains(t *testing.T) {
 		d.reconnect(first)
 		time.Sleep(20 * time.Second)
 		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "is still running") {
-			t.Errorf("with the second owner up: got %v", err)
+			t.Errorf("FailoverRemains with the second owner up: got %v, want a refusal", err)
 		}
 		d.PowerOff(second)
 		time.Sleep(time.Minute)
@@ -266,15 +266,15 @@ func TestFailoverToRemains(t *testing.T) {
 		var refused *store.Error
 		if !errors.As(err, &refused) || !strings.Contains(refused.Message, "node "+first+" still has the data that it held when it was lost") ||
 			!strings.Contains(refused.Hint, "--remains "+first+" --node-is-off") || !strings.Contains(refused.Hint, "volume backup data FILE") {
-			t.Fatalf("unexpected error: %+v", err)
+			t.Fatalf("FailoverVolume: got %+v, want a refusal with the cause and the alternatives", err)
 		}
 		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.Preview); err == nil || !strings.Contains(err.Error(), "later writes on "+second+" will be lost") {
-			t.Errorf("preview: got %v", err)
+			t.Errorf("preview: got %v, want an error that describes the data loss", err)
 		}
 		time.Sleep(longLostNode)
 		assigned := d.AssignmentOf(first).Volumes
 		if !assigned[d.VolumeOf("data").Name].KeepQuarantined {
-			t.Errorf("node %s has assignment %+v, want KeepAside", first, assigned)
+			t.Errorf("node %s has assignment %+v, want KeepQuarantined", first, assigned)
 		}
 		if _, err := d.Leader().FailoverRemains(d.Ctx, leadertest.ClaimKey("data"), first, replica.NodeIsOff); err != nil {
 			t.Fatal(err)
@@ -293,7 +293,8 @@ func TestFailoverToRemains(t *testing.T) {
 	})
 }
 
-// After a failover, the log is restored from an earlier snapshot or has lost the volume.
+// After a failover, the Raft log is restored from an earlier snapshot, or no longer contains the
+// volume.
 func TestNewestDataWinsOverRestoredLog(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
@@ -327,7 +328,7 @@ func TestNewestDataWinsOverRestoredLog(t *testing.T) {
 				d.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
 				time.Sleep(time.Minute)
 				if current := d.VolumeNode("data"); current != owner {
-					t.Fatalf("the data is on %s, the last owner was %s", current, owner)
+					t.Fatalf("the data is on %s, want it on the last owner, %s", current, owner)
 				}
 				d.wantIntact("data", before)
 			})
@@ -335,7 +336,7 @@ func TestNewestDataWinsOverRestoredLog(t *testing.T) {
 	}
 }
 
-// A nonvoting node is not trusted.
+// The leader must not believe a node that reports a generation that was never issued.
 func TestNodeCannotClaimUnassignedVolume(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
@@ -347,7 +348,7 @@ func TestNodeCannotClaimUnassignedVolume(t *testing.T) {
 		d.mu.Unlock()
 		time.Sleep(time.Minute)
 		if current := d.VolumeNode("data"); current != primary {
-			t.Errorf("data moved from %s to %s on that node's claim alone", primary, current)
+			t.Errorf("data moved from %s to %s although only that node's report said so", primary, current)
 		}
 		if _, ok := nodeVolume(d.World, thief, "data"); ok {
 			t.Error("the volume was assigned to the lying node")

@@ -12,14 +12,16 @@ import (
 // A plan describes where a group fails over to.
 type plan struct {
 	to string // the node whose replicas become the volumes; empty if there is none
-	// onward is set if the Pods cannot run on that node. The volumes then move on to this one.
+	// onward is set if the Pods cannot run on the node to. It is the node that the volumes move to
+	// after the failover.
 	onward  string
 	mixed   bool   // the replicas are from different times
-	problem string // why to is empty
+	problem string // why no node was found, if to is empty
 }
 
-// failingOver returns the part of g that fails over with v. Volumes in use fail over together or
-// not at all. Unused ones are included if eligible allows it and the same node has their replicas.
+// failingOver returns the volumes of g that fail over with v. Volumes in use fail over together or
+// not at all. An unused volume is included if eligible returns true for it and its replica is on
+// the same node as the others.
 func (p *pass) failingOver(g *group, v *volume, eligible func(*volume) bool) *group {
 	all := g.filter(func(other *volume) bool { return other == v || other.used || eligible(other) })
 	if p.plan(all).to != "" {
@@ -69,7 +71,7 @@ func (p *pass) plan(g *group) plan {
 		next := plan{to: name, mixed: g.mixed(name)}
 		if why := p.fits(g, name); why != "" {
 			if next.onward = p.onward(g); next.onward == "" {
-				problem = "node " + name + " has the replica but cannot run its Pods: " + why
+				problem = "node " + name + " has the replica but cannot run the Pods that use the volume: " + why
 				continue
 			}
 		}
@@ -89,7 +91,7 @@ func (p *pass) onward(g *group) string {
 		return to
 	}
 	if owner := p.nodes[g.volumes[0].owner()]; owner != nil && owner.ready && p.fits(g, owner.name) == "" {
-		return owner.name // it was reinstalled
+		return owner.name // the owner was reinstalled
 	}
 	return ""
 }
@@ -101,13 +103,13 @@ func (g *group) incomplete() string {
 	}
 	for _, v := range slices.Backward(g.volumes) {
 		if !v.replicated() {
-			return "there is no complete replica of " + v.claimName() + ", which its Pods also use"
+			return "there is no complete replica of " + v.claimName() + ", a claim that the same Pods also use"
 		}
 	}
-	return "no node has complete replicas of " + g.names() + ", which its Pods use together"
+	return "no node has complete replicas of " + g.names() + "; Pods use these claims together"
 }
 
-const mixedProblem = "the replicas of its Pods' claims are from different times"
+const mixedProblem = "the replicas of claims that are used together are from different times"
 
 // recordFailoverProblem records why a volume that has a replica could not fail over. The messages
 // contain no numbers, so that the record changes only when the cause does.
@@ -148,7 +150,7 @@ func (p *pass) placementProblem(v *volume) string {
 	case !rated:
 		return "all other nodes are down or do not accept new Pods"
 	case best == crowded:
-		return "no other node has room for its Pods"
+		return "no other node has room for the Pods that use the volume"
 	}
-	return "no other node matches the node selector, affinity and tolerations of its Pods"
+	return "no other node matches the node selector, affinity and tolerations of the Pods that use the volume"
 }

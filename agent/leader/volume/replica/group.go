@@ -9,11 +9,13 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// A group is a set of volumes with one owner, and the Pods that use them, wherever those are.
+// A group is a set of volumes with the same owner, and the Pods that use those volumes, on any
+// node.
 //
-// A consistency group has the volumes that Pods use together, directly or through other Pods. Its
-// members are replicated from one freeze to the same nodes. A volume that no Pod uses stays in its
-// group, so that scaling to zero or the end of a Job does not dissolve the group.
+// A consistency group contains the volumes that Pods use together, directly or through other Pods.
+// Its members are replicated to the same nodes, from a single freeze of the Pods. A volume that no
+// Pod uses stays in its group, so that scaling to zero or the end of a Job does not dissolve the
+// group.
 type group struct {
 	volumes []*volume // sorted by name
 	pods    []*cache.Pod
@@ -51,7 +53,7 @@ func (p *pass) formGroups() {
 		if v.Claim == nil || v.used {
 			continue
 		}
-		// An unused volume whose data is gone must not hold back volumes that still have theirs.
+		// An unused volume whose data is missing must not block volumes that still have their data.
 		if peer := v.formerPeer(byName); !v.state.Missing() || peer.state.Missing() {
 			merge(peer.group, v.group)
 		}
@@ -83,10 +85,10 @@ func (p *pass) podsWithClaims() (pods []*cache.Pod) {
 	return pods
 }
 
-// formerPeer returns the member of an unused volume's recorded group that it stays with: the first
-// that is in use, or else the first that is not missing, or else the first.
-// Joining only one member keeps the volume from tying together
-// groups that have separated.
+// formerPeer returns the volume whose group the unused volume v joins. Among the members of v's
+// recorded group, it picks the first that is in use, or else the first whose data is not missing,
+// or else the first. Joining only one member keeps v from tying together groups that have
+// separated.
 func (v *volume) formerPeer(byName map[string]*volume) *volume {
 	var first *volume
 	for _, name := range v.state.Group {
@@ -117,8 +119,8 @@ func merge(g, from *group) {
 }
 
 // moveGroup returns the volumes that change their owner together with v. If Pods use v's
-// consistency group, that is the group. Otherwise it is all unused volumes of the namespace and
-// node, because a Pod may use them together again.
+// consistency group, the result is that group. Otherwise the result is all unused volumes with v's
+// namespace and owner, because a Pod may use them together again.
 func (p *pass) moveGroup(v *volume) *group {
 	candidates := v.group.volumes
 	if len(v.group.pods) == 0 {
@@ -169,8 +171,8 @@ func (g *group) mixed(node string) bool {
 	return false
 }
 
-// missing returns a volume of the group whose owner has lost its data, or nil. If the group has
-// Pods, only their volumes count.
+// missing returns a volume of the group whose data is missing on its owner, or nil. If the group
+// has Pods, only the volumes that those Pods use are considered.
 func (g *group) missing() *volume {
 	for _, v := range g.volumes {
 		if v.state.Missing() && (v.used || len(g.pods) == 0) {

@@ -40,7 +40,7 @@ func TestGroupOutlivesPod(t *testing.T) {
 			t.Helper()
 			data, wal := w.VolumeStateOf("data"), w.VolumeStateOf("wal")
 			if !slices.Equal(data.Group, want) || !slices.Equal(wal.Group, want) || len(data.Replicas) != 1 || !slices.Equal(data.Replicas, wal.Replicas) {
-				t.Errorf("%s: data has group %v and replicas %v, wal %v and %v", when, data.Group, data.Replicas, wal.Group, wal.Replicas)
+				t.Errorf("%s: data has group %v and replicas %v, wal has %v and %v; want the same group and one shared replica node", when, data.Group, data.Replicas, wal.Group, wal.Replicas)
 			}
 			if v, _ := nodeVolume(w, w.VolumeNode("data"), "wal"); v.Group != want[0] {
 				t.Errorf("%s: the owner's assignment has group %q, want %q", when, v.Group, want[0])
@@ -69,16 +69,16 @@ func TestFailoverFromDifferentTimesNeedsForce(t *testing.T) {
 		reportReplica(w, "wal", replica.Report{Node: to, At: time.Now().Add(-time.Second)})
 		w.Settle()
 		if got := w.VolumeStateOf("wal").FailoverProblem; !strings.Contains(got, "different times") {
-			t.Errorf("FailoverProblem is %q", got)
+			t.Errorf("FailoverProblem is %q, want it to mention different times", got)
 		}
 		w.PowerOff(w.VolumeNode("data"))
 		time.Sleep(time.Minute)
 		if _, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.NodeIsOff); err == nil || !strings.Contains(err.Error(), "different times") {
-			t.Fatalf("without force: got %v", err)
+			t.Fatalf("without force: got %v, want a refusal that mentions different times", err)
 		}
 		summary, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("data"), replica.Force)
 		if err != nil || !strings.Contains(summary, "warning") || w.VolumeNode("data") != to || w.VolumeNode("wal") != to {
-			t.Errorf("with force: got %q, %v", summary, err)
+			t.Errorf("with force: got %q, %v; want both volumes failed over, with a warning", summary, err)
 		}
 	})
 }
@@ -98,7 +98,7 @@ func TestUpgradeMigratesAnnotationsAndAlignsReplicas(t *testing.T) {
 		reportReplica(w, "data", replica.Report{Node: first, At: time.Now(), Bytes: 1000})
 		typed := len(w.Store.List(object.KindVolumeState, "", "")) + len(w.Store.List(object.KindVolumeAssignment, "", ""))
 		if typed > 0 || w.VolumeOf("data").Annotations[storage.AnnotationVolumeCopies] == "" {
-			t.Fatalf("format 11 has %d typed objects and annotations %v", typed, w.VolumeOf("data").Annotations)
+			t.Fatalf("format 11 has %d typed objects and annotations %v, want only annotations", typed, w.VolumeOf("data").Annotations)
 		}
 		w.StopLeader()
 		second := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(n string) bool { return n == owner || n == first })[0]
@@ -110,7 +110,7 @@ func TestUpgradeMigratesAnnotationsAndAlignsReplicas(t *testing.T) {
 
 		setFormat(storage.FormatVolumeState)
 		if text := w.VolumeOf("data").Annotations[storage.AnnotationVolumeCopies]; text != "" || replicasOf(w, "data")[0].Bytes != 1000 {
-			t.Errorf("after the upgrade: annotation %q, replicas %v", text, replicasOf(w, "data"))
+			t.Errorf("after the upgrade: got annotation %q and replicas %v, want the replicas migrated and no annotation", text, replicasOf(w, "data"))
 		}
 		for _, row := range w.Store.List(object.KindNode, "", "") {
 			if text := leadertest.Decode[corev1.Node](w, row).Annotations[storage.AnnotationNodeVolumes]; text != "" {
@@ -118,12 +118,13 @@ func TestUpgradeMigratesAnnotationsAndAlignsReplicas(t *testing.T) {
 			}
 		}
 		if got := replicasOf(w, "wal"); len(got) != 2 || w.VolumeStateOf("wal").FailoverProblem == "" {
-			t.Errorf("before the new replica is complete: wal has %v and no problem", got)
+			t.Errorf("before the new replica is complete: wal has replicas %v, want two and a FailoverProblem", got)
 		}
 		reportReplica(w, "wal", replica.Report{Node: first, At: replicasOf(w, "data")[0].At})
 		w.Settle()
 		if s := w.VolumeStateOf("wal"); len(s.Replicas) != 1 || s.Replicas[0].Node != first || s.FailoverProblem != "" {
-			t.Errorf("afterwards: wal has %v and problem %q", s.Replicas, s.FailoverProblem)
+			t.Errorf("after the new replica is complete: wal has replicas %v and problem %q, want one next to "+
+				"that of data and no problem", s.Replicas, s.FailoverProblem)
 		}
 	})
 }
@@ -155,7 +156,7 @@ func TestReplicaFollowsNodeSelector(t *testing.T) {
 		reportReplica(w, "data", replica.Report{Node: first, At: time.Now()})
 		w.Settle()
 		if got := w.VolumeStateOf("data").FailoverProblem; !strings.Contains(got, "node selector") {
-			t.Errorf("with no other matching node: FailoverProblem is %q", got)
+			t.Errorf("with no other matching node: FailoverProblem is %q, want it to mention the node selector", got)
 		}
 		second := others(w, nodes, owner, first)[0]
 		label(w, second)
@@ -163,7 +164,7 @@ func TestReplicaFollowsNodeSelector(t *testing.T) {
 		reportReplica(w, "data", replica.Report{Node: second, At: time.Now()})
 		w.Settle()
 		if s := w.VolumeStateOf("data"); len(s.Replicas) != 1 || s.Replicas[0].Node != second || s.FailoverProblem != "" {
-			t.Errorf("with a matching node %s: replicas %v, problem %q", second, s.Replicas, s.FailoverProblem)
+			t.Errorf("with a matching node %s: got replicas %v and problem %q, want one replica there and no problem", second, s.Replicas, s.FailoverProblem)
 		}
 	})
 }
@@ -215,11 +216,11 @@ func TestReplicaOnReinstalledNodeNotCounted(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		v, _ := nodeVolume(d.World, owner, "data")
 		if c := replicasOf(d.World, "data")[0]; !c.At.IsZero() || c.Problem == "" || !slices.Equal(v.Lost, []string{to}) {
-			t.Errorf("the replica is %+v, and the owner's assignment %+v", c, v)
+			t.Errorf("got replica %+v and owner assignment %+v, want the replica marked as lost in both", c, v)
 		}
 		time.Sleep(5 * time.Minute)
 		if c := replicasOf(d.World, "data")[0]; c.At.IsZero() || c.Lost || c.Problem != "" {
-			t.Errorf("after the next transfer the replica is %+v", c)
+			t.Errorf("after the next transfer the replica is %+v, want it complete", c)
 		}
 	})
 }
@@ -242,7 +243,7 @@ func TestLostUnusedMemberDoesNotAffectPod(t *testing.T) {
 			t.Errorf("the Pod was replaced, or its data moved off %s", owner)
 		}
 		if wal, data := d.VolumeStateOf("wal"), d.VolumeStateOf("data"); !wal.Missing() || data.Group != nil {
-			t.Errorf("wal is missing: %t; data has the group %v", wal.Missing(), data.Group)
+			t.Errorf("wal is missing: %t, data has the group %v; want true and no group", wal.Missing(), data.Group)
 		}
 	})
 }
@@ -309,7 +310,7 @@ func TestGroupWithOneEmptyMemberIsNotReportedAsEmpty(t *testing.T) {
 		time.Sleep(time.Minute)
 		summary, err := w.Leader().FailoverVolume(w.Ctx, leadertest.ClaimKey("wal"), replica.NodeIsOff)
 		if err != nil || strings.Contains(summary, "empty") {
-			t.Errorf("got %q, %v", summary, err)
+			t.Errorf("FailoverVolume() = %q, %v; want a summary that describes the replica correctly", summary, err)
 		}
 	})
 }

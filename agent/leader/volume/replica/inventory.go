@@ -11,21 +11,24 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A node's name does not prove that it has data: the node may have been reinstalled, or its disk
-// replaced. So the leader compares the log with what each node reports.
+// A node's name does not prove that the node has a volume's data: the node may have been
+// reinstalled, or its disk replaced. The leader therefore compares the store with what each node
+// reports.
 
-// An Inventory lists the data on a node's disk that Places does not, by volume ID.
+// An Inventory lists, by volume ID, the data on a node's disk that the other fields of Places do
+// not cover.
 type Inventory struct {
-	Replicas []string // complete ones only
+	Replicas []string // complete replicas only
 	Deleted  []string // volumes of deleted claims
 }
 
-// holds reports whether a node has a volume as its own, as a replica, or as deleted data.
+// holds reports whether a node has a volume's data, as the owner, as a replica, or as the retained
+// data of a deleted claim.
 func (p Places) holds(id string) bool {
 	return p.Own[id] > 0 || p.Inventory != nil && (slices.Contains(p.Inventory.Replicas, id) || slices.Contains(p.Inventory.Deleted, id))
 }
 
-// An absence is data that a node should have according to the log, and has not reported.
+// An absence is data that a node should have according to the store, but has not reported.
 type absence struct {
 	volume     string
 	generation int64
@@ -58,7 +61,7 @@ func (c *Controller) absences(node string, places Places) map[absence]bool {
 	return out
 }
 
-// expectedOn returns the data of v that the log says a node has.
+// expectedOn returns the data of v that a node should have according to the store.
 func (v *volume) expectedOn(node string) (key absence, expected bool) {
 	key = absence{volume: v.id(), generation: storage.VolumeGeneration(v.PersistentVolume)}
 	if node == v.owner() {
@@ -93,14 +96,14 @@ func (p *pass) checkInventory(v *volume) error {
 	switch {
 	case expected && confirmed && !v.state.Missing():
 		v.state.MissingSince = p.now.UTC().Truncate(time.Second)
-		p.event(v, corev1.EventTypeWarning, "DataMissing", "node "+v.owner()+" no longer has the data: it was reinstalled, or its disk was replaced")
+		p.event(v, corev1.EventTypeWarning, "DataMissing", "node "+v.owner()+" no longer has the data: the node was reinstalled, or its disk was replaced")
 	case !lacks && p.places[v.owner()].holds(v.id()):
 		v.state.MissingSince = time.Time{}
 	}
 	return nil
 }
 
-// lacks reports whether the last report of a volume's owner did not list its data.
+// lacks reports whether a volume was missing from its owner's last report.
 func (p *pass) lacks(v *volume) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -18,11 +18,11 @@ import (
 )
 
 const (
-	// finalSyncBytes is the largest last transfer after which the Pods can stop for the final one.
-	// It takes about a second at 1 Gbit/s.
+	// finalSyncBytes decides when a move stops the Pods for the final transfer: the previous
+	// transfer must have been no larger than this. This amount takes about a second at 1 Gbit/s.
 	finalSyncBytes = 64 << 20
-	// convergeTimeout is when a move proceeds even though every transfer exceeds finalSyncBytes,
-	// because the Pods write too fast for the backlog to shrink.
+	// convergeTimeout is the time after which a move proceeds even though every transfer exceeds
+	// finalSyncBytes. This happens if the Pods write too fast for the backlog to shrink.
 	convergeTimeout = 10 * time.Minute
 	// transferFailureTimeout is how long transfers may keep failing before a move is aborted.
 	transferFailureTimeout = 30 * time.Second
@@ -36,7 +36,7 @@ type moveState struct {
 	requested bool // the move is still requested
 	stopping  bool
 	stuck     string // disk problem that blocks transfers from the source; see core.StuckDisk
-	pods      int    // Pods in the store that are bound to the owner
+	pods      int    // number of Pods in the store that are bound to the owner
 	volumes   []moveVolume
 }
 
@@ -83,7 +83,7 @@ func (s *moveState) next(now time.Time) (action step, why string) {
 		}
 	}
 	if action == stop && s.stuck != "" {
-		action = wait // their last writes could not be sent
+		action = wait // keep the Pods running: their last writes could not be sent
 	}
 	return action, ""
 }
@@ -101,8 +101,8 @@ func (t *moveVolume) nearlyComplete(now time.Time) bool {
 	return !t.report.At.IsZero() && t.report.Problem == "" && t.report.Move.Equal(t.since) && (t.report.Sent <= finalSyncBytes || now.Sub(t.since) > convergeTimeout)
 }
 
-// move advances the move of a volume and its group. It starts a move if the node is being drained
-// with its volumes.
+// move advances the move of a volume and its group. It starts a move if the owner is being drained
+// together with its volumes.
 func (p *pass) move(v *volume) error {
 	if v.Claim == nil || core.IsEphemeralClaim(v.Claim) {
 		v.Move = nil // deleted and ephemeral data stays where it is
@@ -133,7 +133,7 @@ func (p *pass) move(v *volume) error {
 		return nil
 	}
 	for _, other := range g.volumes {
-		if other.Move == nil { // a Pod has started using it with the others
+		if other.Move == nil { // a Pod has started using this volume together with the others
 			other.Move = &storage.VolumeMove{To: v.Move.To, Since: v.Move.Since, Drain: v.Move.Drain, Stopping: v.Move.Stopping}
 		}
 	}
@@ -163,7 +163,7 @@ func (p *pass) move(v *volume) error {
 // placementRetryInterval is how often to look for a node that can take a volume.
 const placementRetryInterval = 5 * time.Second
 
-// drained reports whether a node is being drained with its volumes.
+// drained reports whether a node is being drained together with its volumes.
 func (p *pass) drained(node string) bool {
 	p.Cache.Lock()
 	defer p.Cache.Unlock()
@@ -209,7 +209,7 @@ func (p *pass) startMove(g *group, to storage.VolumeMove) {
 		move := to
 		v.Move = &move
 		if to.To != "" {
-			p.event(v, corev1.EventTypeNormal, "VolumeMoves", "moving the data from "+v.owner()+" to "+to.To+"; its Pods keep running until the final transfer")
+			p.event(v, corev1.EventTypeNormal, "VolumeMoves", "moving the data from "+v.owner()+" to "+to.To+"; the Pods keep running until the final transfer")
 		} else {
 			p.event(v, corev1.EventTypeWarning, "VolumeStays", "no other node can take the data and its Pods: "+to.Problem)
 		}
@@ -226,8 +226,8 @@ func (p *pass) cancelMove(g *group, why string) {
 	}
 }
 
-// stopPods stops the Pods of a group, unless a disruption budget forbids it. No replacement starts
-// until the data has moved; see cache.Volume.MovesTo.
+// stopPods stops the Pods of a group, unless a disruption budget forbids that. No replacement
+// starts until the data has moved; see cache.Volume.MovesTo.
 func (p *pass) stopPods(g *group) error {
 	localPods := g.localPods()
 	p.Cache.Lock()
@@ -268,7 +268,7 @@ func (p *pass) stopPods(g *group) error {
 	return nil
 }
 
-// finish makes the target node, which has all data, the owner of a group.
+// finish makes the target node the owner of a group. The target must already have all data.
 func (p *pass) finish(g *group) {
 	for _, v := range g.volumes {
 		from, to := v.owner(), v.Move.To

@@ -194,12 +194,12 @@ func TestDrainOfLostNodeStartsNoMove(t *testing.T) {
 		})
 		time.Sleep(time.Minute)
 		if n := d.Events("data")["VolumeStays"]; n > 0 || d.VolumeNode("data") != owner {
-			t.Errorf("%d moves were canceled, and the data is on %s", n, d.VolumeNode("data"))
+			t.Errorf("%d moves were canceled and the data is on %s, want no move", n, d.VolumeNode("data"))
 		}
 	})
 }
 
-// A move finishes without data loss, whichever component fails at whichever step.
+// A move finishes without data loss, no matter which component fails at which step.
 func TestMoveSurvivesFailures(t *testing.T) {
 	leadertest.SkipIfShort(t)
 	t.Parallel()
@@ -272,11 +272,11 @@ func TestMoveRefusals(t *testing.T) {
 		owner := d.VolumeNode("data")
 		for to, want := range map[string]string{owner: "is already on " + owner, "n7": "node n7 not found"} {
 			if _, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), to); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("to %s: %v, want %q", to, err, want)
+				t.Errorf("MoveVolume to %s: got %v, want %q", to, err, want)
 			}
 		}
 		if _, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("nothing"), ""); err == nil || !strings.Contains(err.Error(), "not found") {
-			t.Errorf("missing claim: got %v", err)
+			t.Errorf("missing claim: got %v, want not found", err)
 		}
 		other := "n1"
 		if owner == other {
@@ -285,7 +285,7 @@ func TestMoveRefusals(t *testing.T) {
 		d.EditNode(other, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 		d.Settle()
 		if _, err := d.Leader().MoveVolume(d.Ctx, leadertest.ClaimKey("data"), ""); err == nil || !strings.Contains(err.Error(), "no other node") {
-			t.Errorf("no schedulable node: got %v", err)
+			t.Errorf("no schedulable node: got %v, want a refusal", err)
 		}
 	})
 }
@@ -318,7 +318,7 @@ func TestDrainKeepsStatefulSetPodsApart(t *testing.T) {
 			})
 			time.Sleep(30 * time.Second)
 			if first, second := d.VolumeNode("data-db-0"), d.VolumeNode("data-db-1"); first == from || first == second {
-				t.Fatalf("db-0 moved from %s to %s, and db-1 is on %s", from, first, second)
+				t.Fatalf("db-0 moved from %s to %s and db-1 is on %s, want db-0 on the third node", from, first, second)
 			}
 			d.Uncordon(from)
 			time.Sleep(10 * time.Second)

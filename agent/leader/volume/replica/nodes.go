@@ -13,8 +13,8 @@ import (
 )
 
 // replaceReplicaAfter is how long a node must be lost, or unable to update a replica, before
-// another node gets one. Reboots and repairs take less time, and are cheaper than sending all data
-// again.
+// another node gets a new replica. Reboots and repairs usually take less time, and waiting for them
+// is cheaper than sending all data again.
 const replaceReplicaAfter = 30 * time.Minute
 
 // A node is a candidate for keeping replicas.
@@ -53,8 +53,9 @@ func (p *pass) readNodes() {
 	}
 }
 
-// assign updates the assignment of each node. While there are volumes every node gets one, even if
-// it is empty, because only then does a node remove replicas that are not listed.
+// assign updates the VolumeAssignment of each node. As long as any volume exists, every node gets
+// an assignment, even an empty one, because a node removes unlisted replicas only if it has an
+// assignment.
 func (p *pass) assign() error {
 	assigned := map[string]map[string]storage.NodeVolume{}
 	set := func(node, id string, v storage.NodeVolume) {
@@ -110,7 +111,8 @@ func (p *pass) assign() error {
 	return nil
 }
 
-// mayHaveAssignment avoids decoding every Node in a cluster that never had volumes.
+// mayHaveAssignment reports whether a node may have a VolumeAssignment. It avoids decoding every
+// Node in a cluster that never had volumes.
 func (p *pass) mayHaveAssignment(node string) bool {
 	if _, ok := p.Store.Get(state.Key{Kind: object.KindVolumeAssignment, Name: node}); ok {
 		return true
@@ -119,8 +121,8 @@ func (p *pass) mayHaveAssignment(node string) bool {
 	return ok && object.MayHave(row, object.HintNodeVolumes)
 }
 
-// keepQuarantined makes nodes keep the quarantined data of a volume's earlier owners while the
-// current owner has been down for a long time.
+// keepQuarantined tells a volume's earlier owners to keep their quarantined data if the current
+// owner has been down for a long time.
 func (p *pass) keepQuarantined(v *volume, assigned map[string]map[string]storage.NodeVolume, replicaEntry storage.NodeVolume, set func(node, id string, v storage.NodeVolume)) {
 	if !p.stranded(v) {
 		return

@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/agent/scheduling"
 )
 
-// siblings counts the other Pods of the same workloads on each node: the loss of one node should not
-// stop several of them.
+// siblings counts, for each node, the Pods outside g that belong to the same workloads as g's Pods.
+// Placement uses the counts so that the loss of one node does not stop several Pods of a workload.
 func (p *pass) siblings(g *group) map[string]int {
 	out := map[string]int{}
 	p.Cache.Lock()
@@ -25,9 +25,10 @@ func (p *pass) siblings(g *group) map[string]int {
 	return out
 }
 
-// target returns the best node to move a group to. It must be able to run the Pods, and should have
-// few other Pods of the same workloads and as many of the replicas as possible, so that little is
-// left to send. refused explains why there is no such node.
+// target returns the best node to move a group to. The node must be able to run the group's Pods.
+// target prefers a node with few other Pods of the same workloads, and then one that already has
+// many of the replicas, so that little data is left to send. If there is no such node, refused
+// explains why.
 func (p *pass) target(g *group) (best, refused string) {
 	bestScore, siblings := -1, p.siblings(g)
 	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
@@ -64,8 +65,8 @@ func (p *pass) fits(g *group, node string) (why string) {
 	return p.refusal(g, node, func(*scheduling.Shape) {})
 }
 
-// refusal asks the scheduler's algorithm to place the Pods of a group on a node, after relax has
-// changed their requirements.
+// refusal returns why the scheduler would not place the Pods of a group on a node, or "" if it
+// would. relax is applied to the Pods' requirements first.
 func (p *pass) refusal(g *group, node string, relax func(*scheduling.Shape)) (why string) {
 	var pods []scheduling.Pod
 	var moved []string
@@ -95,19 +96,19 @@ func (p *pass) refusal(g *group, node string, relax func(*scheduling.Shape)) (wh
 type suitability int
 
 const (
-	excluded suitability = iota // by a selector, affinity or taint
-	crowded                     // only if other Pods made room
+	excluded suitability = iota // a selector, affinity or taint excludes the node
+	crowded                     // the Pods would fit only if other Pods were removed
 	suitable
 )
 
-// suitabilityTTL is how long a suitability is reused. Every pass needs it for every group, and
-// computing it locks the cache.
+// suitabilityTTL is how long a computed suitability is cached. Every pass needs one for every
+// group, and computing it locks the leader's cache.
 const suitabilityTTL = 30 * time.Second
 
 type suitabilityKey struct{ pod, node string }
 
 // suitability rates a node for the Pods of a group. A node that is down or cordoned counts as
-// suitable, because that says nothing about the Pods.
+// suitable, because those states do not depend on the Pods' requirements.
 func (p *pass) suitability(g *group, node string) suitability {
 	if n := p.nodes[node]; len(g.pods) == 0 || !n.ready || n.unschedulable {
 		return suitable

@@ -13,11 +13,13 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// The Raft log may be behind the disks, after it was restored or recovered or when a host rejoins
-// under another name. A volume's directory records its ID and its owner's generation, and the
-// directory with the highest generation is authoritative. If the log has never been rolled back, no
-// node can have a higher generation than the log issued, so a node that claims one is trying to
-// take over another node's volume.
+// The Raft log may be older than the data on the nodes' disks. This happens after the log was
+// restored or recovered, or when a host rejoins under another name. A volume's directory therefore
+// records the volume's ID and its owner's generation, and the directory with the highest generation
+// is authoritative.
+//
+// If the log has never been rolled back, no node can have a higher generation than the log has
+// issued. A node that reports one is trying to take over another node's volume.
 
 // reportTimeout is how long a new leader waits for all nodes' reports before it trusts the highest
 // generation it has seen.
@@ -25,23 +27,23 @@ const reportTimeout = time.Minute
 
 // Places describes the volume data on a node's disk.
 type Places struct {
-	Own         map[string]int64 // generations of the volumes that it owns, by ID
+	Own         map[string]int64 // generations of the volumes that the node owns, by ID
 	Quarantined []storage.QuarantinedData
-	// Origins lists the replicas that owned volumes were promoted from.
+	// Origins lists the replicas that were promoted to become the node's own volumes.
 	Origins []Origin
 	// Inventory is nil if the node has not reported one.
 	Inventory *Inventory
 }
 
-// An Origin is the replica that a volume's owner was promoted from.
+// An Origin describes a replica that was promoted when its node became the volume's owner.
 type Origin struct {
 	ID         string // volume ID
 	Generation int64  // generation of the owner that sent the replica
 	At         time.Time
 }
 
-// covers reports whether the replica contained everything that an earlier owner left behind. Both
-// times come from that owner's clock, and the last write is known only to the second.
+// covers reports whether the replica contained all of the quarantined data a. Both timestamps come
+// from the earlier owner's clock, and the time of the last write is known only to the second.
 func (o Origin) covers(a storage.QuarantinedData) bool {
 	return o.ID == a.ID && o.Generation == a.Generation && !a.Written.IsZero() && !o.At.Before(a.Written.Add(time.Second))
 }
@@ -49,7 +51,7 @@ func (o Origin) covers(a storage.QuarantinedData) bool {
 // A termState is the leader's in-memory state about volumes. It starts empty in each term.
 type termState struct {
 	start         time.Time
-	podsGoneSince map[string]time.Time // since when a lost owner has had no Pods in the store, by ID
+	podsGoneSince map[string]time.Time // by volume ID: since when the lost owner has had no Pods in the store
 	lastWarning   map[string]string    // last failover warning, by ID
 
 	suitable      map[suitabilityKey]suitability
@@ -60,8 +62,8 @@ func newTermState() termState {
 	return termState{start: time.Now(), podsGoneSince: map[string]time.Time{}, lastWarning: map[string]string{}}
 }
 
-// Placed records what a node has on its disk. It returns the current generations of those volumes
-// that another node now owns.
+// Placed records which volumes a node has on its disk. It returns the current generation of each
+// such volume that another node now owns.
 func (c *Controller) Placed(node string, places Places) map[string]int64 {
 	absent := c.absences(node, places)
 	c.mu.Lock()
@@ -92,8 +94,8 @@ func (c *Controller) Placed(node string, places Places) map[string]int64 {
 	return out
 }
 
-// forgetRemovedNodes drops the reports of nodes that have left the cluster. Otherwise volumes that
-// were abandoned with a node would be recovered from its last report.
+// forgetRemovedNodes drops the reports of nodes that have left the cluster. Otherwise a volume that
+// was abandoned together with its node would be recreated from the node's last report.
 func (c *Controller) forgetRemovedNodes() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,7 +107,8 @@ func (c *Controller) forgetRemovedNodes() {
 	}
 }
 
-// mayBeNewer reports whether a node can have a later generation of a volume than the log.
+// mayBeNewer reports whether a node can legitimately have a later generation of a volume than the
+// Raft log.
 func (c *Controller) mayBeNewer(v *volume, node string) bool {
 	return node == v.owner() || c.cfg.Recovered != nil && c.cfg.Recovered()
 }
@@ -117,7 +120,7 @@ func (p *pass) place(v *volume) error {
 	defer p.mu.Unlock()
 	generation := storage.VolumeGeneration(v.PersistentVolume)
 	if p.places[v.owner()].Own[v.id()] > 0 {
-		delete(v.Annotations, storage.AnnotationVolumeNew) // its Pod may have exited before it was reported as running
+		delete(v.Annotations, storage.AnnotationVolumeNew) // the volume's Pod may have exited before it was reported as running
 	}
 	best, bestGeneration := "", generation
 	var quarantined []storage.QuarantinedData
@@ -141,7 +144,7 @@ func (p *pass) place(v *volume) error {
 	}
 	text := "now using the data found on " + best + " because " + v.owner() + " has left the cluster or lost the data"
 	if bestGeneration > generation {
-		text = "now using the data on " + best + ", which is newer than the cluster's Raft log"
+		text = "now using the data on " + best + " because that data is newer than the cluster's Raft log"
 	}
 	p.event(v, corev1.EventTypeWarning, "DataFound", text)
 	if best != v.owner() {
@@ -153,9 +156,9 @@ func (p *pass) place(v *volume) error {
 	return nil
 }
 
-// ownerCovers reports whether a volume's owner is ready and has everything that an earlier owner
-// left behind, in which case that data need not be reported. Once the owner is lost, it may be the
-// only copy. The caller holds p.mu.
+// ownerCovers reports whether a volume's owner is ready and has all of the quarantined data a. Such
+// data need not be reported to the user. If the owner is lost, the quarantined data may be the only
+// copy. The caller holds p.mu.
 func (p *pass) ownerCovers(v *volume, a storage.QuarantinedData) bool {
 	owner := p.nodes[v.owner()]
 	return owner != nil && owner.ready && slices.ContainsFunc(p.places[v.owner()].Origins, func(o Origin) bool { return o.covers(a) })
@@ -179,8 +182,9 @@ func (p *pass) allReported() bool {
 	return true
 }
 
-// recoverVolumes recreates missing PersistentVolumes that claims refer to and whose data is on some
-// node. This happens after the log was restored from a snapshot, or when a removed node returns.
+// recoverVolumes recreates a missing PersistentVolume if a claim refers to it and some node has its
+// data. This happens after the Raft log was restored from a snapshot, or when a removed node
+// returns.
 func (p *pass) recoverVolumes() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -209,7 +213,7 @@ func (p *pass) recoverVolumes() error {
 		if node == "" || claim.DeletionTimestamp != nil {
 			continue
 		}
-		delete(found, id) // bind it to only one claim
+		delete(found, id) // bind the volume to only one claim
 		v := storage.ProvisionedVolume{Claim: claim, Node: node, UID: p.UID(), Now: controller.Stamp(p.now)}.Object()
 		v.Name, v.Spec.CSI.VolumeHandle = id, id
 		delete(v.Annotations, storage.AnnotationVolumeNew)
@@ -239,8 +243,8 @@ func (p *pass) warnOnce(v *volume, reason, text string) {
 	}
 }
 
-// freeFor returns how long a lost owner has had no Pods in the store.
-func (p *pass) freeFor(v *volume) time.Duration {
+// podsGoneFor returns how long a volume's lost owner has had no Pods in the store.
+func (p *pass) podsGoneFor(v *volume) time.Duration {
 	since, known := p.podsGoneSince[v.id()]
 	if !known {
 		since = time.Now()

@@ -10,11 +10,11 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Data left behind by an earlier owner may be the newest that exists, if the later owner was lost
-// before it completed a replica. Only the user can decide whether to fail over to it.
+// The quarantined data on an earlier owner may be the newest that exists, if the later owner was
+// lost before it completed a replica. Only the user can decide whether to fail over to that data.
 
-// remains describes the data that earlier owners of a group left behind, with a hint on how to use
-// it. Both are empty if there is none newer than since.
+// remains describes the quarantined data on earlier owners of a group, with a hint on how to use
+// the data. Both results are empty if no such data is newer than since.
 func (p *pass) remains(g *group, since time.Time) (text, hint string) {
 	var found []string
 	for _, v := range g.volumes {
@@ -46,7 +46,7 @@ type source struct {
 
 // sourceOn returns the newest data of a volume on a node that is not its owner.
 func (v *volume) sourceOn(node string) source {
-	if c := storage.ReplicaOn(v.Copies, node); c != nil && !c.At.IsZero() { // from a later owner than any remains
+	if c := storage.ReplicaOn(v.Copies, node); c != nil && !c.At.IsZero() { // a replica is from a later owner than any quarantined data
 		return source{replica: c}
 	}
 	return source{quarantined: storage.QuarantinedOn(v.state.Quarantined, node)}
@@ -59,8 +59,8 @@ func (s source) text() string {
 	return s.quarantined.Text()
 }
 
-// FailoverRemains fails a claim's volume, and the volumes used with it, over to the data that an
-// earlier owner left on a node. It returns a description of what was lost.
+// FailoverRemains fails a claim's volume, and the volumes used with it, over to the quarantined
+// data on a node that previously owned the volume. It returns a description of the data loss.
 func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node string, consent Consent) (summary string, err error) {
 	err = c.change(ctx, claim, func(p *pass, v *volume, g *group) error {
 		if err := p.checkFailover(v, fmt.Sprintf(`save that data with "skein volume backup %s FILE -n %s --remains %s"`, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace, node)); err != nil {
@@ -113,7 +113,7 @@ func (p *pass) checkFailover(v *volume, hint string) error {
 		return refuse(hint, "node %s has the data of %s and is still running", v.owner(), v.claimName())
 	}
 	if owner != nil && owner.Away() {
-		return refuse("restart its agent, or power off the host", "the host of node %s, which has the data of %s, still responds", v.owner(), v.claimName())
+		return refuse("restart the node's agent, or power off the host", "the host of node %s, which has the data of %s, still responds", v.owner(), v.claimName())
 	}
 	return nil
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// chooseReplicas decides which nodes keep replicas of a volume. A replica stays in place, even
-// while its node is down for a while, until its replacement is complete.
+// chooseReplicas decides which nodes keep replicas of a volume. A replica is removed only once its
+// replacement is complete, even if the replica's node is down.
 func (p *pass) chooseReplicas(v *volume) error {
 	if v.placed {
 		return nil
@@ -23,7 +23,7 @@ func (p *pass) chooseReplicas(v *volume) error {
 		return p.nodes[c.Node] == nil || c.Node == v.owner()
 	})
 	if v.Claim == nil { // deleted data does not change, so its existing replicas are enough
-		if before > 0 && len(v.Copies) == 0 { // their nodes were removed
+		if before > 0 && len(v.Copies) == 0 { // the nodes with the replicas were removed
 			p.replaceDeletedReplica(v)
 		}
 		return nil
@@ -54,8 +54,9 @@ func (p *pass) chooseReplicas(v *volume) error {
 	return nil
 }
 
-// lead returns the member whose replica nodes the others adopt, and how many replicas the group
-// needs. It is the member with the most replicated data, which is the most expensive to relocate.
+// lead returns the member of the group whose replica nodes the other members also use, and how many
+// replicas the group needs. It picks the member with the most replicated data, because that
+// member's replicas are the most expensive to relocate.
 func (g *group) lead() (lead *volume, want int) {
 	for _, v := range g.volumes {
 		if n := storage.DesiredReplicas(v.Claim); n > 0 {
@@ -81,8 +82,8 @@ func (p *pass) canSend(v *volume) bool {
 	return owner != nil && owner.ready && !v.state.Missing()
 }
 
-// addReplicas adds replicas until there are enough. Replicas on nodes where the Pods may not run
-// count only if there is no better node.
+// addReplicas adds replicas until there are enough. A replica on a node where the Pods are not
+// allowed to run counts only if there is no better node.
 func (p *pass) addReplicas(v *volume, want int) {
 	healthy, usable := 0, 0
 	for _, c := range v.Copies {
@@ -110,7 +111,8 @@ func (p *pass) placeReplica(v *volume, n *node) {
 	}
 }
 
-// addReplica lists a node among those with a replica, and reports whether it was not listed yet.
+// addReplica adds a node to the volume's list of replicas, and reports whether the node was not
+// listed yet.
 func (v *volume) addReplica(node string) bool {
 	if storage.ReplicaOn(v.Copies, node) != nil {
 		return false
@@ -134,14 +136,15 @@ func (p *pass) healthy(v *volume, c storage.VolumeReplica) bool {
 		return false
 	}
 	if n.lost == 0 && n.unschedulable && c.Problem != "" && p.now.Sub(c.Since) >= replaceReplicaAfter {
-		return false // its disk is full
+		return false // the node's disk is full
 	}
 	return true
 }
 
-// best returns the node that should get a new replica of a volume, or nil. In order, it prefers a
-// node where the Pods can run, with replicas of related volumes, in another zone, without other
-// Pods of the same workload, and with much free disk per replica.
+// best returns the node that should get a new replica of a volume, or nil. In order of importance,
+// it prefers a node that can run the Pods, that has replicas of related volumes, that is in another
+// zone, that has few other Pods of the same workload, and that has the most free disk space per
+// replica.
 func (p *pass) best(v *volume) *node {
 	zones := map[string]bool{}
 	for _, name := range append([]string{v.owner()}, replicaNodes(v.Copies)...) {
@@ -197,7 +200,7 @@ func boolToInt(b bool) int {
 }
 
 // dropReplicas removes surplus replicas once the preferred ones are complete. If lead is not nil,
-// the nodes with its replicas are preferred.
+// nodes that also have a replica of lead are preferred.
 func (p *pass) dropReplicas(v *volume, want int, lead *volume) {
 	if len(v.Copies) <= want {
 		return

@@ -50,20 +50,20 @@ func TestVolumeGetsReplica(t *testing.T) {
 		}
 		replicaNode := copies[0].Node
 		if v, _ := nodeVolume(w, owner, "data"); v.Claim != "default/data" || v.Owner != "" || strings.Join(v.Replicas, " ") != replicaNode || v.Generation != 1 {
-			t.Errorf("unexpected owner assignment %+v", v)
+			t.Errorf("got owner assignment %+v, want generation 1 of default/data with one replica", v)
 		}
 		if v, _ := nodeVolume(w, replicaNode, "data"); v.Owner != owner || v.Replicas != nil {
-			t.Errorf("unexpected replica assignment %+v", v)
+			t.Errorf("got replica assignment %+v, want it to name the owner and no replicas", v)
 		}
 		moment := time.Now()
 		reportReplica(w, "data", replica.Report{Node: replicaNode, At: moment, Bytes: 7, Files: 2})
 		reportReplica(w, "data", replica.Report{Node: replicaNode, Problem: "its disk is full"})
 		w.Settle()
 		if c := replicasOf(w, "data")[0]; !c.At.Equal(moment) || c.Bytes != 7 || c.Files != 2 || c.Problem != "its disk is full" || c.Since.IsZero() {
-			t.Errorf("unexpected replica %+v", c)
+			t.Errorf("got replica %+v, want the reported time, size and problem", c)
 		}
 		if got := w.Events("data"); got["CopyMade"] != 1 || got["CopyFailed"] != 1 {
-			t.Errorf("events %v", got)
+			t.Errorf("got events %v, want one CopyMade and one CopyFailed", got)
 		}
 	})
 }
@@ -106,7 +106,7 @@ func TestReplicaReplacedAfterLongOutage(t *testing.T) {
 		reportReplica(w, "data", replica.Report{Node: got[1].Node, At: time.Now()})
 		w.Settle()
 		if current := replicasOf(w, "data"); len(current) != 1 || current[0].Node != got[1].Node {
-			t.Errorf("after the new replica completed: got %+v", current)
+			t.Errorf("after the new replica completed: got %+v, want only the new replica", current)
 		}
 		if v, ok := nodeVolume(w, first, "data"); ok {
 			t.Errorf("lost node is still assigned %+v", v)
@@ -138,7 +138,7 @@ func TestReplicasRequireFormatAndSettle(t *testing.T) {
 			t.Errorf("new format: got replicas %+v, want one", got)
 		}
 		w.Watch(func(txn *logv1.Txn) { t.Errorf("idle cluster wrote %v", txn) })
-		time.Sleep(30 * time.Minute) // Events would expire after this
+		time.Sleep(30 * time.Minute) // after a longer wait, the leader would delete expired Events
 		w.Watch(nil)
 	})
 }

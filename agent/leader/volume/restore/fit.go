@@ -13,14 +13,14 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A fit rates how well a node suits a restore; lower is better. A restore is not refused for lack
-// of a good node, because getting the data back matters more and a volume can be moved afterwards.
+// A fit rates how well a node suits a restore; lower is better. A restore proceeds even if no node
+// fits well, because getting the data back matters more and a volume can be moved afterwards.
 type fit int
 
 const (
 	fitFully     fit = iota // the scheduler would place the Pods and their volumes there now
-	fitDisk                 // it would if the node had more free CPU and memory
-	fitRules                // it would if the node also had more free disk space
+	fitDisk                 // the Pods would fit if the node had more free CPU and memory
+	fitRules                // the Pods would fit if the node also had more free disk space
 	fitPermitted            // selectors, node affinity and taints permit the Pods there
 	fitNode                 // the node is ready and not cordoned
 )
@@ -43,8 +43,9 @@ func newChooser(c *cache.Cache, ns *namespace, req *Request) *chooser {
 	return out
 }
 
-// simulate calls do while the view shows the cluster as it will be: without the Pods that are to be
-// placed, and with the Pods that other volumes already tie to a node.
+// simulate calls do while the view shows the cluster as it will be after the restore. The view
+// excludes the Pods that are being placed, and includes future Pods whose volumes already tie them
+// to a node.
 func (c *chooser) simulate(do func()) {
 	var keys []string
 	for _, u := range c.users {
@@ -65,7 +66,7 @@ func (c *chooser) simulate(do func()) {
 	})
 }
 
-// pod returns the next Pod of a user, without its claims.
+// pod returns the next Pod that u would run, without its claims.
 func (c *chooser) pod(u *user) scheduling.Pod {
 	shape := c.cache.ShapeNew(c.req.Namespace, u.spec)
 	shape.Claims, shape.Takes = nil, nil
@@ -99,7 +100,7 @@ func (c *chooser) need(node string) (bytes int64) {
 	return bytes
 }
 
-// bestNodes returns the best fit that any node has, and the nodes that have it.
+// bestNodes returns the best fit of any node, and all nodes with that fit.
 func (c *chooser) bestNodes() (best fit, nodes []string) {
 	names := slices.Sorted(maps.Keys(c.cache.Nodes))
 	for best = fitFully; best <= fitNode; best++ {
@@ -137,9 +138,9 @@ func (c *chooser) refusal(node string, level fit) string {
 			}
 		}
 		if n := c.cache.Nodes[node]; n != nil && n.Place.Cordoned {
-			return "it is cordoned"
+			return "the node is cordoned"
 		}
-		return "it cannot currently run them"
+		return "the node cannot currently run them"
 	}
 	return ""
 }

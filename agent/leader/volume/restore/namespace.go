@@ -30,7 +30,7 @@ type namespace struct {
 
 type claim struct {
 	size    int64
-	bound   bool      // it names a volume, which may be missing
+	bound   bool      // the claim names a volume, which may be missing
 	node    string    // node that has or is receiving its data, if any
 	running bool      // a restore is in progress
 	since   time.Time // when its volume was created
@@ -47,7 +47,7 @@ func (c claim) compareAge(other claim) int {
 	return -1
 }
 
-// A user is a Pod that uses claims, or one that a workload would create.
+// A user is a Pod that uses claims. The Pod may exist, or be one that a workload would create.
 type user struct {
 	key    string // as in the scheduler's view
 	owner  string
@@ -88,7 +88,7 @@ func (ns *namespace) readClaims(store *state.Store) error {
 				return err
 			}
 			c.node, c.since = storage.VolumeNode(pv), pv.CreationTimestamp.Time
-			c.bound = c.node != "" // a volume that several nodes reach does not constrain the choice
+			c.bound = c.node != "" // a volume that several nodes can access does not constrain the choice
 		}
 		ns.claims[pvc.Name] = c
 	}
@@ -146,7 +146,7 @@ func (ns *namespace) addStatefulSet(set *appsv1.StatefulSet, pods map[string]boo
 		}
 	}
 	if len(ordinals) == 0 {
-		ordinals[0] = true // the template may name claims itself
+		ordinals[0] = true // the Pod template may refer to claims directly
 	}
 	for _, ordinal := range slices.Sorted(maps.Keys(ordinals)) {
 		pod := set.Name + "-" + strconv.Itoa(ordinal)
@@ -168,7 +168,8 @@ func (ns *namespace) addUser(u *user) {
 	}
 }
 
-// group returns the users that must share a node with the given claims, and their other claims.
+// group returns the users that must share a node with the given claims, and the other claims of
+// those users.
 func (ns *namespace) group(claims map[string]int64) (users []*user, related []string) {
 	queue := slices.Sorted(maps.Keys(claims))
 	for i := 0; i < len(queue); i++ {
@@ -187,8 +188,9 @@ func (ns *namespace) group(claims map[string]int64) (users []*user, related []st
 	return users, slices.Sorted(slices.Values(queue[len(claims):]))
 }
 
-// possiblyRelated returns the claims that a workload which has not been applied yet may use
-// together with the given ones: those without a user and with the same StatefulSet ordinal, or none.
+// possiblyRelated returns the claims that a future workload might use together with the given
+// claims. These are the claims that have no user and whose names end in the same StatefulSet
+// ordinal, or likewise in no ordinal.
 func (ns *namespace) possiblyRelated(claims map[string]int64) (out []string) {
 	ordinals := map[string]bool{}
 	for name := range claims {

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// cacheTimeout limits the wait for the leader's cache, which stops when the term ends.
+// cacheTimeout limits the wait for the leader's cache. The cache stops updating when the term ends.
 const cacheTimeout = 10 * time.Second
 
 // A Request asks for one node for claims that are restored together.
@@ -26,7 +26,7 @@ type Request struct {
 	Claims map[string]int64
 	// Node is the user's choice, if any.
 	Node string
-	// Room has each node's free bytes, less the amount by which its volumes may still grow.
+	// Room has each node's free bytes, minus the amount by which the node's volumes may still grow.
 	Room map[string]int64
 }
 
@@ -103,7 +103,8 @@ func (p *Placer) Place(ctx context.Context, req Request) (Placement, error) {
 func (c *chooser) choose() string {
 	best, candidates := c.bestNodes()
 
-	// Follow the related claims, unless that strands the Pods and another node would not.
+	// Prefer a node that has the related claims, unless the Pods may not run there but may run on
+	// another node.
 	for _, node := range c.nodesOf(c.related) {
 		if c.permitted(node) || best > fitPermitted {
 			return node
@@ -129,8 +130,9 @@ func (c *chooser) choose() string {
 	return slices.MaxFunc(candidates, func(a, b string) int { return cmp.Compare(c.req.Room[a], c.req.Room[b]) })
 }
 
-// nodesOf returns the ready nodes that have the data of claims. The node that received a volume
-// last comes first: it reflects the latest decision of the user or of an earlier restore.
+// nodesOf returns the ready nodes that have the data of claims. The node that most recently
+// received a volume comes first, because it reflects the latest decision of the user or of an
+// earlier restore.
 func (c *chooser) nodesOf(claims []string) (nodes []string) {
 	claims = slices.Sorted(slices.Values(claims))
 	slices.SortStableFunc(claims, func(a, b string) int { return c.ns.claims[b].compareAge(c.ns.claims[a]) })

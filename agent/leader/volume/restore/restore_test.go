@@ -18,7 +18,7 @@ import (
 
 const gib = 1 << 30
 
-// place requests a node for a claim, while the given node has the most room.
+// place requests a node for a claim. The node roomiest has the most free space.
 func place(w *leadertest.World, claim, roomiest string) restore.Placement {
 	w.T.Helper()
 	room := map[string]int64{"n1": 100 * gib, "n2": 100 * gib, "n3": 100 * gib}
@@ -75,7 +75,7 @@ func TestPodClaimsStayTogether(t *testing.T) {
 				first := place(w, "data-db-0", "n2")
 				concurrent := place(w, "wal-db-0", "n3")
 				if concurrent.Node != first.Node {
-					t.Errorf("concurrent restores go to %s and %s", first.Node, concurrent.Node)
+					t.Errorf("concurrent restores go to %s and %s, want the same node", first.Node, concurrent.Node)
 				}
 				first.Release()
 				concurrent.Release()

@@ -31,8 +31,8 @@ type measurement struct {
 }
 
 // updateConditions sets a claim's conditions for a nearly full volume, and for a disk that the
-// volume is filling. It reports whether they changed, and returns the messages of those that got
-// worse.
+// volume is filling. It reports whether the conditions changed, and returns the messages of those
+// that got worse.
 func updateConditions(claim *corev1.PersistentVolumeClaim, m measurement, now time.Time) (changed bool, worse []string) {
 	percent := int64(0)
 	if m.size > 0 {
@@ -76,8 +76,8 @@ func updateConditions(claim *corev1.PersistentVolumeClaim, m measurement, now ti
 	return changed, worse
 }
 
-// thresholdFor returns the highest threshold that is reached, or that was reached and has not
-// cleared yet.
+// thresholdFor returns the highest threshold that percent reaches. A threshold up to before also
+// counts until its warning clears.
 func thresholdFor(percent, before int64) (threshold int64) {
 	for _, t := range thresholds {
 		if percent >= t || t <= before && percent >= t-hysteresis {

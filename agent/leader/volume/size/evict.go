@@ -9,12 +9,13 @@ import (
 	"github.com/skein-dev/skein/internal/bytesize"
 )
 
-// minEvictDivisor sets the minimum size for deleting retained data early, as a fraction
-// 1/minEvictDivisor of the disk. Deleting less would lose data without freeing useful space.
+// minEvictDivisor sets the minimum size of retained data that is deleted early: the disk's size
+// divided by minEvictDivisor. Deleting less would lose data without freeing useful space.
 const minEvictDivisor = 1000
 
-// nextEviction returns the released volume to delete now to free up space: the oldest one that is
-// large enough. Volumes are deleted one at a time, because one may be enough.
+// nextEviction returns the released volume to delete now to free up space. It picks the oldest one
+// that is large enough. Volumes are deleted one at a time, because one deletion may free enough
+// space.
 func (d *disk) nextEviction(released []*corev1.PersistentVolume) (first *corev1.PersistentVolume) {
 	if d.usedPercent() < storage.EvictDeletedPercent {
 		return nil
@@ -34,7 +35,7 @@ func (d *disk) nextEviction(released []*corev1.PersistentVolume) (first *corev1.
 	return first
 }
 
-// removed reports whether a volume's node has carried out the deletion of its data.
+// removed reports whether a volume's node has deleted the volume's data.
 func (d *disk) removed(v *corev1.PersistentVolume) bool {
 	id := v.Spec.CSI.VolumeHandle
 	return d.deleting[id] && d.usage.GetDiskBytes() > 0 && d.used[id] == nil
@@ -53,8 +54,8 @@ func (d *disk) evictionMessage(node string, v *corev1.PersistentVolume) string {
 		node, d.usedPercent(), v.Spec.ClaimRef.Namespace, v.Spec.ClaimRef.Name, until.UTC().Format("2006-01-02"), bytesize.Binary(d.used[v.Spec.CSI.VolumeHandle].GetBytes()))
 }
 
-// largest returns the ID of the largest volume on a disk, or "" if it uses less than a tenth of the
-// disk.
+// largest returns the ID of the largest volume on a disk, or "" if that volume uses less than a
+// tenth of the disk.
 func (d *disk) largest() (id string) {
 	var maxBytes int64
 	for _, u := range d.usage.GetVolumes() {

@@ -22,8 +22,8 @@ import (
 
 // A UsageFetcher fetches disk usage from nodes.
 type UsageFetcher interface {
-	// VolumeUsage returns the usage of a node's volumes. sizes gives the node each volume's size
-	// limit, by ID.
+	// VolumeUsage returns the usage of a node's volumes. The request tells the node the size limit
+	// of each volume; sizes is keyed by volume ID.
 	VolumeUsage(ctx context.Context, node string, sizes map[string]int64) (*skeinv1.VolumeUsageResponse, error)
 }
 
@@ -116,7 +116,7 @@ func (c *Controller) measure(ctx context.Context, disks map[string]*disk) {
 		wg.Go(func() {
 			usage, err := c.fetcher.VolumeUsage(ctx, node, d.volumes)
 			if err != nil {
-				return // down or an older build; keep the previous state
+				return // the node is down or runs an older build; keep the previous state
 			}
 			d.usage = usage
 			for _, u := range usage.GetVolumes() {
