@@ -34,7 +34,7 @@ func TestScaleToZero(t *testing.T) {
 	l.skein("status")
 	l.skein("rollout", "status", "deploy/shop")
 	for _, target := range []string{"deploy/shop", "https://shop.test"} {
-		if got := l.try("explain", target).stdout; !strings.Contains(got, "is sleeping") {
+		if got := l.try("explain", target).out; !strings.Contains(got, "is sleeping") {
 			t.Errorf("explain %s:\n%s", target, got)
 		}
 	}

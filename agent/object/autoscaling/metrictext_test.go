@@ -14,7 +14,7 @@ func TestMetricFormatsInProseAndTables(t *testing.T) {
 		"9.9 in total (target 5)": {Type: autoscalingv2.ValueMetricType, Value: want},
 	} {
 		source := &autoscalingv2.ObjectMetricSource{Target: target}
-		source.Metric.Name, source.DescribedObject.Name = OpenConnections, "web"
+		source.Metric.Name, source.DescribedObject.Kind, source.DescribedObject.Name = OpenConnections, "Service", "web"
 		a := &autoscalingv2.HorizontalPodAutoscaler{}
 		a.Spec.Metrics = []autoscalingv2.MetricSpec{{Object: source}}
 		a.Status.CurrentMetrics = []autoscalingv2.MetricStatus{{Object: &autoscalingv2.ObjectMetricStatus{Current: autoscalingv2.MetricValueStatus{Value: current, AverageValue: current}}}}
