@@ -29,7 +29,8 @@ func (c *Cluster) callLeader(do func(context.Context, *apiClient) error) string 
 	return errorText(do(ctx, p))
 }
 
-// restoreBackup unpacks a backup with the agents' code, and compares it with the ledger.
+// restoreBackup unpacks a backup with the agents' code and compares the restored data with the
+// ledger.
 func (c *Cluster) restoreBackup(claim string, b *skeinv1.StoredBackup, keys []*age.X25519Identity) (volumetest.Data, error) {
 	const id = "restored"
 	disk := &volumetest.Replicator{Store: volumetest.NewStore(time.Now, nil)}
@@ -44,8 +45,9 @@ func (c *Cluster) restoreBackup(claim string, b *skeinv1.StoredBackup, keys []*a
 	return data, c.data.checkRestored(b.GetVolume(), b.GetMomentUnixMs(), data)
 }
 
-// checkListed restores every backup of the claims that is listed without a problem, and returns
-// their IDs by claim. The other claims of a backup's group must have it too, with as many writes.
+// checkListed restores each backup of the given claims that is listed without a problem, and
+// returns the IDs of those backups by claim. If a backup covers a group of claims, it must be
+// restorable for every claim in the group, with the same number of writes.
 func (c *Cluster) checkListed(claims ...string) (good map[string][]string, reason string) {
 	good = map[string][]string{}
 	for _, claim := range claims {
@@ -79,16 +81,16 @@ func (c *Cluster) restoreGroup(claim string, b *skeinv1.StoredBackup) error {
 		member := &skeinv1.StoredBackup{Id: b.GetId(), MomentUnixMs: b.GetMomentUnixMs(), Volume: c.volumeOfClaim(other).Name}
 		otherData, err := c.restoreBackup(other, member, c.bucket.keys)
 		if err != nil {
-			return fmt.Errorf("claim %s of its group: %w", other, err)
+			return fmt.Errorf("restore claim %s of the same group: %w", other, err)
 		}
 		if data.Len() != otherData.Len() {
-			return fmt.Errorf("it has %d writes, but the backup of %s has %d", data.Len(), other, otherData.Len())
+			return fmt.Errorf("the restored volume has %d writes, but the backup of %s has %d", data.Len(), other, otherData.Len())
 		}
 	}
 	return nil
 }
 
-// volumeOfClaim returns the volume of a claim that is bound. The simulation deletes no claim.
+// volumeOfClaim returns the volume of a bound claim. The simulation never deletes claims.
 func (c *Cluster) volumeOfClaim(claim string) volumeWithState {
 	all := allVolumes(c.stores.latest())
 	return all[slices.IndexFunc(all, func(v volumeWithState) bool { return v.Spec.ClaimRef.Name == claim })]
@@ -110,8 +112,9 @@ func (c *Cluster) backupProblems() (problems map[string]string, reason string) {
 	})
 }
 
-// backupsAreTruthful returns "" if every backup that is listed without a problem can be restored,
-// and if that includes the last backup of each claim for which status reports no problem.
+// backupsAreTruthful checks that every backup listed without a problem can be restored. It returns
+// "" if each claim's last backup is one of those backups or status reports a problem with the
+// claim.
 func (c *Cluster) backupsAreTruthful() string {
 	volumes := allVolumes(c.stores.latest())
 	problems, reason := c.backupProblems()
@@ -125,7 +128,7 @@ func (c *Cluster) backupsAreTruthful() string {
 			return reason
 		}
 		if last != "" && problems[claim] == "" && !slices.Contains(good[claim], last) {
-			return fmt.Sprintf("status reports no problem with %s, whose last backup %s cannot be restored", claim, last)
+			return fmt.Sprintf("status reports no problem with %s, but its last backup, %s, cannot be restored", claim, last)
 		}
 	}
 	return ""

@@ -15,16 +15,17 @@ import (
 
 // A backupFault describes one run of damageBackup.
 type backupFault struct {
-	claim     int  // selects the claim, modulo their number
-	encrypted bool // before the damage
+	claim     int  // index of the claim, modulo the number of claims
+	encrypted bool // enable encryption before the damage
 	kind      damage
 	position  float64
 	base      bool // damage the full backup instead of the incremental one
-	verify    bool // before the next backup
-	newKey    bool // before the next backup
-	// killAfter is the number of objects after which an agent is killed during a backup; 0: never.
+	verify    bool // verify the damaged backup before the next one is taken
+	newKey    bool // rotate the key before the next backup
+	// killAfter is the number of objects that a backup writes to the bucket before an agent is
+	// killed. If it is 0, no agent is killed.
 	killAfter  int64
-	killLeader bool // instead of the volume's owner
+	killLeader bool // kill the leader instead of the volume's owner
 }
 
 func drawBackupFault(seed uint64) backupFault {
@@ -67,7 +68,7 @@ func (c *Cluster) damageBackup(f backupFault) {
 	if f.base {
 		victim = last.GetBase()
 	}
-	c.pass(checkInterval) // so that a rewritten archive is newer than its checksum
+	c.advance(checkInterval) // so that a rewritten archive is newer than its checksum
 	c.trace.add("FATE", "%s backup %s of %s: %+v", f.kind, victim, claim, f)
 	if err := c.bucket.damage(claim, last.GetVolume(), victim, f.kind, f.position); err != nil {
 		c.fail("damage a backup: %v", err)
@@ -105,7 +106,8 @@ func (c *Cluster) damageBackup(f backupFault) {
 	})
 }
 
-// backUp requests backups of a claim until one is accepted. It returns nil if a check has failed.
+// backUp requests backups of a claim until accept returns true for one. It returns nil if a check
+// has failed.
 func (c *Cluster) backUp(claim string, accept func(*skeinv1.StoredBackup) bool) (accepted *skeinv1.StoredBackup) {
 	c.within(time.Minute, claim+" is backed up", func() string {
 		return c.callLeader(func(ctx context.Context, p *apiClient) error {
@@ -115,7 +117,7 @@ func (c *Cluster) backUp(claim string, accept func(*skeinv1.StoredBackup) bool) 
 				return err
 			}
 			if !accept(res.GetBackup()) {
-				return fmt.Errorf("the backup is %v", res.GetBackup())
+				return fmt.Errorf("backup %v does not meet the trial's conditions", res.GetBackup())
 			}
 			accepted = res.GetBackup()
 			return nil
@@ -140,10 +142,10 @@ func (c *Cluster) changeBackupKey() {
 }
 
 // verifyDamaged verifies a backup that cannot be restored, and returns the problem that was found.
-// Status must report it as long as that backup is the claim's last.
+// Status must report the problem as long as the backup is the claim's most recent one.
 func (c *Cluster) verifyDamaged(claim, id string, deleted bool) (problem string) {
 	start := &skeinv1.VerifyBackupStart{Claim: claim, From: id}
-	if deleted { // it cannot be named, but the cluster remembers it as the newest
+	if deleted { // the ID no longer exists, but the cluster still records the backup as the newest
 		start.From = ""
 	}
 	var res *skeinv1.VerifyBackupResponse
@@ -153,12 +155,12 @@ func (c *Cluster) verifyDamaged(claim, id string, deleted bool) (problem string)
 			if err != nil {
 				return err
 			}
-			_ = stream.Send(&skeinv1.VerifyBackupRequest{Start: start}) // the response has the cause
+			_ = stream.Send(&skeinv1.VerifyBackupRequest{Start: start}) // CloseAndReceive returns the error
 			res, err = stream.CloseAndReceive()
 			c.trace.add("user", "verified %s: %v, %v", claim, res, err)
 			return err
 		})
-	}) || res.GetBackup().GetId() != id { // a scheduled backup has followed it
+	}) || res.GetBackup().GetId() != id { // a scheduled backup was taken since
 		return ""
 	}
 	if problem = res.GetProblem(); problem == "" {
@@ -166,7 +168,7 @@ func (c *Cluster) verifyDamaged(claim, id string, deleted bool) (problem string)
 	}
 	problems, reason := c.backupProblems()
 	if reason == "" && problems[claim] == "" && c.volumeOfClaim(claim).state.Backup.ID == id {
-		c.fail("status reports no problem with %s, whose last backup has failed verification: %s", claim, problem)
+		c.fail("status reports no problem with %s, but its last backup failed verification: %s", claim, problem)
 	}
 	return problem
 }
@@ -197,7 +199,7 @@ func (c *Cluster) interruptBackup(claim string, f backupFault) {
 		victim = c.machine(storage.VolumeNode(c.volumeOfClaim(claim).PersistentVolume))
 	}
 	c.Kill(victim)
-	c.pass(checkInterval)
+	c.advance(checkInterval)
 	cancel()
 	<-done
 	c.Start(victim)

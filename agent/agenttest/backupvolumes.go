@@ -19,8 +19,9 @@ import (
 // A model volume is backed up as a directory with two files.
 const (
 	writesFile = "writes" // volumetest.Data as JSON
-	// staticFile never changes, so an incremental backup needs its base. It is incompressible and
-	// large enough that the changes stay below half of the full backup.
+	// staticFile never changes, so restoring an incremental backup requires the full backup. The
+	// file is incompressible, and large enough that the changes stay below half the size of the
+	// full backup.
 	staticFile = "static"
 )
 

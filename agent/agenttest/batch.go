@@ -25,11 +25,11 @@ const (
 	shards        = "shards"     // name prefix of the Indexed Jobs
 	limited       = "limited"    // name of the namespace with a quota, and of its Deployment
 	podQuota      = 3            // number of Pods that the quota allows
-	finishCommand = "finish"     // command that exits successfully after a while
+	finishCommand = "finish"     // command that exits successfully after a short delay
 )
 
-// podTemplate returns the YAML of a Pod template that runs command in the given image version. It
-// is indented for use in a workload's spec.
+// podTemplate returns the YAML of a Pod template that runs command in the given image version. The
+// YAML is indented for use in a workload's spec.
 func podTemplate(app, command string, version int) string {
 	return fmt.Sprintf(`
   template:

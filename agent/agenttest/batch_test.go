@@ -38,7 +38,7 @@ func TestCronRunGaps(t *testing.T) {
 	} {
 		recorded, gap := recordedMinutes{}, ""
 		for _, runs := range c.steps {
-			if gap = recorded.gap(runs); gap != "" {
+			if gap = recorded.findGap(runs); gap != "" {
 				break
 			}
 		}
@@ -56,7 +56,7 @@ func TestRunsShowsLastOutputLine(t *testing.T) {
 		c.apply(cronManifest(minutely, "schedule: '* * * * *'"))
 		due := time.Now().Truncate(time.Minute).Add(time.Minute)
 		time.Sleep(time.Until(due) + 10*time.Second)
-		c.user(func(ctx context.Context, p *apiClient) error {
+		c.callAPI(func(ctx context.Context, p *apiClient) error {
 			res, err := p.RolloutHistory(ctx, &skeinv1.RolloutHistoryRequest{Object: &skeinv1.ObjectRef{Kind: "cronjob", Name: minutely}})
 			if err != nil {
 				return err
@@ -77,7 +77,7 @@ func TestRunsShowsLastOutputLine(t *testing.T) {
 }
 
 // The node loses power around the time that the container exits, either briefly or for longer than
-// the lease. Meanwhile oneActivePodPerSlot checks that no two Pods of the Job are active at once.
+// the lease. Meanwhile, oneActivePodPerSlot checks that no two Pods of the Job are active at once.
 func TestJobSucceedsOnceAcrossPowerLoss(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
@@ -94,7 +94,7 @@ func TestJobSucceedsOnceAcrossPowerLoss(t *testing.T) {
 				}
 				time.Sleep(time.Until(start.Add(runs + offset)))
 				c.PowerOff(m)
-				c.pass(downtime)
+				c.advance(downtime)
 				c.Start(m)
 				var j *batchv1.Job
 				if !c.within(time.Minute, name+" has finished and the cluster is healthy", func() string {
@@ -106,7 +106,8 @@ func TestJobSucceedsOnceAcrossPowerLoss(t *testing.T) {
 				}
 				moved := batch.RecordOf(j).Moved
 				if moves[moved] = true; batch.FinishedCondition(j).Type != batchv1.JobComplete || j.Status.Succeeded != 1 || j.Status.Failed != 0 || moved > 1 || offset == time.Second && moved > 0 {
-					t.Errorf("powered off for %s, starting %s after the exit: moved %d times, status %+v", downtime, offset, moved, j.Status)
+					t.Errorf("powered off for %s, starting %s after the exit: got %d moves and status %+v, want one "+
+						"success, no failure and at most one move (none after 1s)", downtime, offset, moved, j.Status)
 				}
 			}
 		}
@@ -127,7 +128,7 @@ func (c *Cluster) awaitContainer(job string) (machine *Machine, since time.Time)
 				}
 			}
 		}
-		return "none is running"
+		return "no container is running"
 	})
 	return machine, since
 }

@@ -24,8 +24,8 @@ const (
 	bucketName     = "backups"
 	bucketEndpoint = "http://s3.invalid"
 	bucketRegion   = "us-east-1"
-	// bucketLatency is the delay before and after each request. It allows a fault to occur between
-	// two requests.
+	// bucketLatency is the delay before and after each request. The delay allows a fault to occur
+	// between two requests.
 	bucketLatency = 2 * time.Millisecond
 
 	backupAnnotations = `skein.dev/backup: "* * * * *", skein.dev/backup-verify: "* * * * *", skein.dev/backup-to: "s3://` + bucketName + `"`
@@ -138,8 +138,8 @@ const (
 	allDeleted     damage = "delete all objects of"
 )
 
-// damage corrupts or deletes the claim's backup with the given ID. position, in [0, 1), selects the
-// byte.
+// damage corrupts or deletes the claim's backup with the given ID. position, in [0, 1), is the
+// relative offset of the damage in the archive.
 func (b *bucket) damage(claim, volume, id string, kind damage, position float64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -22,14 +22,15 @@ import (
 // bugVariable enables one of them.
 type bug struct {
 	name  string
-	seed  uint64 // tried before the search from seed 1; 0 for none
-	test  string // finds the bug instead of TestSimulation, if seeds rarely reach it
-	pkg   string // the directory of test, relative to the module, if it is not this one
+	seed  uint64 // tried first, before the search starts at seed 1; 0 for none
+	test  string // test to run instead of TestSimulation, for bugs that seeds rarely reach
+	pkg   string // directory of test relative to the module; empty for this package
 	edits []edit
 }
 
-// An edit replaces text that occurs exactly once in a file, whose path is relative to the module.
-// In the new text, BUG is true if this bug is enabled. If it is false the code must behave as before.
+// An edit replaces text that occurs exactly once in a file. The file's path is relative to the
+// module. In the new text, the expression BUG is true if this bug is enabled. If BUG is false, the
+// code must behave as before.
 type edit struct{ file, old, planted string }
 
 const bugVariable = "SKEIN_PLANTED_BUG"
@@ -216,7 +217,7 @@ func (e edit) apply(files map[string]string, root, bug string) error {
 var (
 	plantFlag   = flag.Bool("plant", false, "build the simulation with the planted bugs and check that each is found")
 	bugFlag     = flag.String("bug", "", "with -plant, try only the bugs whose name matches this regular expression")
-	maxSeedFlag = flag.Uint64("most", 60, "with -plant, the last seed of the search for a bug")
+	maxSeedFlag = flag.Uint64("most", 60, "with -plant, the highest seed to try for each bug")
 )
 
 // TestPlantedBugsAreFound takes many minutes and runs only with -plant, as in "make sim-bugs".
@@ -230,7 +231,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	program := buildPlanted(t, "agent/agenttest")
-	// If the binary failed by itself, every bug would count as found.
+	// If the binary failed with no bug enabled, every bug would count as found.
 	if failed, out := runPlanted(t, program, "", "TestSimulation", 1); failed {
 		t.Fatalf("seed 1 fails with no bug enabled:\n%s", out)
 	}
@@ -244,7 +245,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	}
 }
 
-// search runs the bug's own test, or else seeds until one fails.
+// search runs the bug's test if it has one. Otherwise it runs seeds until one fails.
 func (b bug) search(t *testing.T, program string) {
 	t.Helper()
 	if b.pkg != "" {
@@ -256,7 +257,7 @@ func (b bug) search(t *testing.T, program string) {
 		}
 		failed, out := runPlanted(t, program, b.name, b.test, 0)
 		if !failed {
-			t.Fatalf("not found by %s", b.test)
+			t.Fatalf("%s did not find the bug", b.test)
 		}
 		t.Logf("found by %s: %s", b.test, firstFailure.FindString(out))
 		return
@@ -276,7 +277,7 @@ func (b bug) search(t *testing.T, program string) {
 			return
 		}
 	}
-	t.Errorf("not found by %d seeds", len(seeds))
+	t.Errorf("none of %d seeds found the bug", len(seeds))
 }
 
 // firstFailure selects a line of a failed run for the log. Only the exit code decides the result.
@@ -325,10 +326,10 @@ func buildPlanted(t *testing.T, pkg string) string {
 	return program
 }
 
-// runPlanted runs one test with one bug enabled, under the same retry policy as the gate.
+// runPlanted runs one test with one bug enabled, under the same retry policy as a normal test run.
 func runPlanted(t *testing.T, program, bug, test string, seed uint64) (failed bool, output string) {
 	t.Helper()
-	dir := t.TempDir() // also for the files that a panic leaves behind
+	dir := t.TempDir() // also holds the files that a panic leaves behind
 	cmd := exec.CommandContext(t.Context(), program, "-test.run", "^"+test+"$")
 	if seed != 0 {
 		cmd.Args = append(cmd.Args, "-seed", strconv.FormatUint(seed, 10), "-keep", dir)

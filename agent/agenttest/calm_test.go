@@ -38,7 +38,7 @@ func TestNoFalseAlarms(t *testing.T) {
 	const size = 5
 	hours := *nodeHoursFlag
 	inCluster(t, size, func(c *Cluster) {
-		c.user(func(ctx context.Context, p *apiClient) error {
+		c.callAPI(func(ctx context.Context, p *apiClient) error {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: deployment("web", 2*size, 1)}))
 		})
 		if !c.eventually(time.Minute, "all Pods are running", c.settled) {
@@ -53,7 +53,7 @@ func TestNoFalseAlarms(t *testing.T) {
 			time.Sleep(stalls[random.IntN(len(stalls))])
 			c.Resume(m)
 			count++
-			c.pass(time.Duration(random.Int64N(int64(time.Minute / size))))
+			c.advance(time.Duration(random.Int64N(int64(time.Minute / size))))
 			if now := c.placement(); !maps.Equal(before, now) {
 				c.fail("Pods were rescheduled after %v and %d stalls: got %v, want %v", time.Since(start), count, now, before)
 				return

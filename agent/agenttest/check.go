@@ -33,7 +33,8 @@ func (c *Cluster) readyNodes() []string {
 	return out
 }
 
-// running returns the machine's running containers, limited to the given Pods if there are any.
+// running returns the machine's running containers. If Pod UIDs are given, it returns only the
+// containers of those Pods.
 func (m *Machine) running(pods ...string) []container.Status {
 	all, err := m.driver.List(m.cluster.t.Context(), pods...)
 	if err != nil {
@@ -75,14 +76,14 @@ func (c *Cluster) checkStopAllowed(m *Machine, id container.ID) {
 
 // checkGracePeriod checks that a container gets its Pod's full grace period, regardless of the
 // clock of the node that deleted the Pod. A retry may use a shorter period.
-func (c *Cluster) checkGracePeriod(l *process, id container.ID, grace time.Duration) {
-	l.mu.Lock()
-	isRetry := l.stopped[id]
-	if l.stopped == nil {
-		l.stopped = map[container.ID]bool{}
+func (c *Cluster) checkGracePeriod(proc *process, id container.ID, grace time.Duration) {
+	proc.mu.Lock()
+	isRetry := proc.stopped[id]
+	if proc.stopped == nil {
+		proc.stopped = map[container.ID]bool{}
 	}
-	l.stopped[id] = true
-	l.mu.Unlock()
+	proc.stopped[id] = true
+	proc.mu.Unlock()
 	c.mu.Lock()
 	onStop := c.onStop
 	c.mu.Unlock()
@@ -94,7 +95,7 @@ func (c *Cluster) checkGracePeriod(l *process, id container.ID, grace time.Durat
 		// A Pod that has finished or whose lease has expired gets no grace period.
 		hasGrace := p.Status.Phase != corev1.PodFailed && p.Status.Phase != corev1.PodSucceeded && !core.Leased(p.Annotations)
 		if s := p.DeletionGracePeriodSeconds; hasGrace && !isRetry && s != nil && grace < time.Duration(*s-1)*time.Second {
-			c.fail("%s gave container %s of Pod %s a grace period of %s, want %ds (resource version %s, store index %d)", l.machine.Name, id, p.Name, grace, *s, p.ResourceVersion, store.Index())
+			c.fail("%s gave container %s of Pod %s a grace period of %s, want %ds (resource version %s, store index %d)", proc.machine.Name, id, p.Name, grace, *s, p.ResourceVersion, store.Index())
 		}
 	}
 }
@@ -180,8 +181,8 @@ func (c *Cluster) noNodeSuspect() check {
 	}
 }
 
-// maxWriteRate is the maximum number of Raft log entries per second. Users and faults cause a few
-// hundred.
+// maxWriteRate is the maximum number of Raft log entries per second. Users and faults normally
+// cause a few hundred per second.
 const maxWriteRate = 400
 
 // writeRateBounded returns a check that no component writes to the Raft log in a loop.
@@ -364,7 +365,7 @@ func (c *Cluster) watchSettled(w *watchState) string {
 		want[row.Key.Namespace+"/"+row.Key.Name] = row.Version
 	}
 	if !maps.Equal(want, got) {
-		return fmt.Sprintf("the watcher has %v, but the store has %v", got, want)
+		return fmt.Sprintf("the watcher has versions %v, but the store has %v", got, want)
 	}
 	return ""
 }
@@ -392,7 +393,7 @@ func (c *Cluster) storesAgree() string {
 		case from == "":
 			first, from, at = rows, m.Name, index
 		case index != at:
-			return fmt.Sprintf("%s is at index %d, %s at %d", from, at, m.Name, index)
+			return fmt.Sprintf("%s is at index %d, but %s is at index %d", from, at, m.Name, index)
 		case !slices.EqualFunc(first, rows, sameRow):
 			c.fail("the stores of %s and %s differ at index %d", from, m.Name, index)
 		}

@@ -34,7 +34,7 @@ func TestNoGoroutineLeakAfterChurn(t *testing.T) {
 		}
 		round := func(number int) {
 			name := fmt.Sprintf("churn-%d", number)
-			c.user(func(ctx context.Context, p *apiClient) error {
+			c.callAPI(func(ctx context.Context, p *apiClient) error {
 				return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: deployment(name, 12, 1)}))
 			})
 			for i := range 10 {
@@ -50,7 +50,7 @@ func TestNoGoroutineLeakAfterChurn(t *testing.T) {
 				p.close()
 			}
 			c.eventually(time.Minute, "all Pods are running", c.settled)
-			c.user(func(ctx context.Context, p *apiClient) error {
+			c.callAPI(func(ctx context.Context, p *apiClient) error {
 				return errOf(p.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "deployment", Namespace: "default", Name: name}}, GraceSeconds: -1}))
 			})
 			c.Kill(c.machines[1])

@@ -38,7 +38,7 @@ func (c *Cluster) adminToken(m *Machine) string {
 		connecthttp.NewTransport(&http.Client{Transport: transport}, "http://skein")))
 	defer transport.CloseIdleConnections()
 	var token string
-	c.eventually(time.Minute, "root gets a token", func() string {
+	c.eventually(time.Minute, "an admin token is created through the local socket", func() string {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		res, err := root.CreateToken(ctx, &skeinv1.CreateTokenRequest{Role: "admin"})

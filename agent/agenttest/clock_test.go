@@ -36,10 +36,10 @@ func TestClockYearsAhead(t *testing.T) {
 		c.PowerOff(m)
 		c.SetClock(m, 20*365*24*time.Hour)
 		c.Start(m)
-		c.pass(20 * time.Second)
+		c.advance(20 * time.Second)
 		c.write("meanwhile")
 		if l := c.leader(); l == m {
-			c.fail("%s is the leader", m.Name)
+			c.fail("%s became the leader although its clock is 20 years ahead", m.Name)
 		}
 		c.SetClock(m, 0)
 		c.eventually(time.Minute, "the cluster is healthy", c.settled)

@@ -37,7 +37,7 @@ type Cluster struct {
 	membersAt      uint64
 	hadQuorum      bool
 	lastHealthy    string
-	statefulChecks []check // checks that keep state; see pass
+	statefulChecks []check // checks that keep state; see advance
 	peakWriteRate  float64
 	drainsBlocked  atomic.Bool  // blocks new drains; see withoutDrains
 	drains         atomic.Int32 // number of drains in progress
@@ -65,31 +65,31 @@ func newCluster(t testing.TB, seed uint64, size int) *Cluster {
 	return formCluster(t, seed, size, size)
 }
 
-// formCluster creates size machines, of which only the first few join the cluster. The others join
-// when they are started.
-func formCluster(t testing.TB, seed uint64, size, first int) *Cluster {
+// formCluster creates size machines. initial is the number of machines that join the cluster now.
+// The others join when they are started.
+func formCluster(t testing.TB, seed uint64, size, initial int) *Cluster {
 	t.Helper()
 	c := emptyCluster(t, seed)
 	root := t.TempDir()
 	for i := range size {
 		c.add(seed+uint64(i), root)
 	}
-	c.form(first)
+	c.form(initial)
 	return c
 }
 
-// form starts the given number of machines and waits until they are ready. The first one
+// form starts the given number of machines and waits until they are ready. The first machine
 // initializes the cluster.
-func (c *Cluster) form(first int) {
+func (c *Cluster) form(initial int) {
 	c.machines[0].start(true, nil, "")
 	<-c.tokenReady
 	c.admin = c.adminToken(c.machines[0])
-	for _, m := range c.machines[1:first] {
+	for _, m := range c.machines[1:initial] {
 		c.join(m)
 	}
 	c.eventually(time.Minute, "all nodes are ready", func() string {
-		if n := len(c.readyNodes()); n != first {
-			return fmt.Sprintf("%d of %d are ready", n, first)
+		if n := len(c.readyNodes()); n != initial {
+			return fmt.Sprintf("%d of %d nodes are ready", n, initial)
 		}
 		return ""
 	})
@@ -155,8 +155,8 @@ func (c *Cluster) recordJoinToken(text string) {
 	}
 }
 
-// join starts an agent, which joins the cluster unless it is already a member. A new seed node is
-// picked on each start until the join succeeds.
+// join starts an agent, which joins the cluster unless it is already a member. Until a join
+// succeeds, each call picks a new seed node.
 func (c *Cluster) join(m *Machine) {
 	c.mu.Lock()
 	token := c.token
@@ -205,7 +205,7 @@ func (c *Cluster) terminate(m *Machine, powerLost bool) {
 	if m.proc == nil {
 		return
 	}
-	l := m.proc
+	proc := m.proc
 	m.proc, m.paused = nil, false
 	c.net.Crash(m.addr.Addr())
 	c.net.Thaw(m.addr.Addr())
@@ -221,8 +221,8 @@ func (c *Cluster) terminate(m *Machine, powerLost bool) {
 	if err != nil {
 		c.fail("%v", err)
 	}
-	l.markDead()
-	l.cancel()
+	proc.markDead()
+	proc.cancel()
 }
 
 // Start powers a machine on and starts its agent with the existing disk.
@@ -284,8 +284,8 @@ func (c *Cluster) Stop() {
 		}
 	}
 	for _, m := range c.machines {
-		for _, l := range m.past {
-			c.awaitExit(m, l)
+		for _, proc := range m.past {
+			c.awaitExit(m, proc)
 		}
 		c.net.Crash(m.addr.Addr())
 	}
@@ -293,12 +293,13 @@ func (c *Cluster) Stop() {
 }
 
 // awaitExit waits for an agent to exit. A minute is enough for Raft and all in-flight calls to time
-// out. It panics after that, because the agent would keep the bubble alive forever.
-func (c *Cluster) awaitExit(m *Machine, l *process) {
+// out. After a minute awaitExit panics, because the agent would keep the synctest bubble alive
+// forever.
+func (c *Cluster) awaitExit(m *Machine, proc *process) {
 	timeout := time.NewTimer(time.Minute)
 	defer timeout.Stop()
 	select {
-	case <-l.done:
+	case <-proc.done:
 	case <-timeout.C:
 		c.trace.goroutines()
 		c.fail("the agent on %s did not exit", m.Name)
@@ -321,14 +322,14 @@ func (c *Cluster) heal() {
 type storeSet struct{ cluster *Cluster }
 
 // latest returns the store with the highest index, or nil if there is none yet.
-func (w *storeSet) latest() *state.Store {
+func (set *storeSet) latest() *state.Store {
 	var best *state.Store
-	for _, m := range w.cluster.machines {
-		w.cluster.mu.Lock()
+	for _, m := range set.cluster.machines {
+		set.cluster.mu.Lock()
 		past := m.past // append-only
-		w.cluster.mu.Unlock()
-		for _, l := range past {
-			if a := l.current(); a != nil {
+		set.cluster.mu.Unlock()
+		for _, proc := range past {
+			if a := proc.current(); a != nil {
 				if s := a.Consensus().Store(); best == nil || s.Index() > best.Index() {
 					best = s
 				}

@@ -23,8 +23,8 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// "skein apply" creates a volume by copying files before it applies the manifest that names the
-// volume. Only a test of both steps shows whether a file can be applied twice.
+// "skein apply" copies files into a new volume and then applies the manifest that refers to the
+// volume. Only a test of both steps shows whether a Compose file can be applied twice.
 func TestReapplyComposeWithBindMounts(t *testing.T) {
 	t.Parallel()
 	socket := startWithRealVolumes(t)
@@ -68,9 +68,9 @@ services:
 	apply("with another file in the directory", "deployment/web unchanged", "updated from "+filepath.Join(dir, "data")+": 1 file")
 }
 
-// A database migration must not run again because a newer build applies the file, or because the
-// mounted files have a different owner. testdata/compose has the output of "skein convert" for this
-// file from released builds.
+// A database migration must not run again just because a newer build applies the Compose file, or
+// because the mounted files have a different owner. testdata/compose contains the output of "skein
+// convert" for this Compose file from released builds.
 func TestComposeJobIsNotRerunAfterUpgrade(t *testing.T) {
 	t.Parallel()
 	socket := startWithRealVolumes(t)
@@ -107,16 +107,16 @@ services:
 		run("apply", "-f", filepath.Join("testdata", "compose", build+".yaml"), "--timeout", "30s")
 		run("wait", job, "-n", "shop", "--for", "condition=Complete", "--timeout", "30s")
 		if _, out := skein(t, "--socket", socket, "diff", "-f", file); strings.Contains(out, "job/") {
-			t.Errorf("created by %s, but this build shows a diff:\n%s", build, out)
+			t.Errorf("Job created by build %s: this build shows a diff, want none:\n%s", build, out)
 		}
 		for range 2 {
 			if out := run("apply", "-f", file, "--timeout", "30s"); !strings.Contains(out, job+" unchanged") || created.MatchString(out) {
-				t.Errorf("created by %s, then applied by this build:\n%s", build, out)
+				t.Errorf("Job created by build %s: want it unchanged when this build applies the file, got:\n%s", build, out)
 			}
 		}
 		write("compose.yaml", project+"    environment: {STEP: two}\n")
 		if out := run("apply", "-f", file, "--timeout", "30s"); strings.Contains(out, job+" unchanged") || !created.MatchString(out) {
-			t.Errorf("created by %s, then changed:\n%s", build, out)
+			t.Errorf("Job created by build %s: want a new Job after the environment changed, got:\n%s", build, out)
 		}
 		run("delete", "namespace", "shop", "--timeout", "30s")
 	}
@@ -131,8 +131,8 @@ func startWithRealVolumes(t *testing.T) string {
 	}
 	c := emptyCluster(t, 1)
 	m := c.add(1, t.TempDir())
-	l := &process{machine: m, done: make(chan struct{})}
-	host := m.agentHost(l)
+	proc := &process{machine: m, done: make(chan struct{})}
+	host := m.agentHost(proc)
 	host.Network = localNetwork{host.Network}
 	host.Driver = func(agent.Config) (agent.Driver, error) { return plainDriver{m.driver}, nil }
 	var store *volume.Store
@@ -188,8 +188,8 @@ func (plainDriver) Run(ctx context.Context) error {
 	return nil
 }
 
-// CopyOut reports a missing file with the real driver's error type, which the API server passes on
-// to the client. "skein apply" relies on that to recognize a new file.
+// CopyOut reports a missing file with the real driver's error type. The API server passes that
+// error on to the client, and "skein apply" relies on it to recognize a new file.
 func (d plainDriver) CopyOut(ctx context.Context, id container.ID, src string, w io.Writer) ([]string, error) {
 	notices, err := d.Driver.CopyOut(ctx, id, src, w)
 	if err != nil && !errors.Is(err, container.ErrNotFound) {

@@ -17,30 +17,30 @@ import (
 // Names of the CronJobs.
 const (
 	minutely = "minutely"
-	nightly  = "nightly" // 02:00 and 02:59 Berlin time, in the hour that is skipped or repeated
+	nightly  = "nightly" // runs at 02:00 and 02:59 Berlin time, in the hour that is skipped or repeated
 )
 
 // A dstChange is a daylight saving time transition in Berlin.
 type dstChange struct {
 	due     time.Time // when nightly must run: at the transition or a minute before it
-	earlier time.Time // the only other run that a clock off by an hour can reach
+	earlier time.Time // the only other run that a node can start if its clock is off by an hour
 }
 
 var (
-	toSummer = dstChange{due: time.Date(2027, 3, 28, 1, 0, 0, 0, time.UTC)} // one run for both times, after the skipped hour
+	toSummer = dstChange{due: time.Date(2027, 3, 28, 1, 0, 0, 0, time.UTC)} // 02:00 and 02:59 share one run, after the skipped hour
 	toWinter = dstChange{due: time.Date(2026, 10, 25, 0, 59, 0, 0, time.UTC), earlier: time.Date(2026, 10, 25, 0, 0, 0, 0, time.UTC)}
 )
 
-// awaitDSTChange advances the virtual clock to shortly before a transition for two seeds in three,
-// so that the transition happens during the faults. For the other seeds it returns the zero value.
-// It must be the first call in the bubble.
+// awaitDSTChange advances the virtual clock to shortly before a transition, so that the transition
+// happens during the faults. For one seed in three, it leaves the clock alone and returns the zero
+// value. It must be the first call in the synctest bubble.
 func awaitDSTChange(seed uint64) dstChange {
-	n := []dstChange{{}, toSummer, toWinter}[seed%3]
-	if !n.due.IsZero() {
+	change := []dstChange{{}, toSummer, toWinter}[seed%3]
+	if !change.due.IsZero() {
 		before := time.Duration(20+rand.New(rand.NewPCG(seed, 2)).IntN(60)) * time.Second
-		time.Sleep(time.Until(n.due) - before)
+		time.Sleep(time.Until(change.due) - before)
 	}
-	return n
+	return change
 }
 
 func cronManifest(name, schedule string) string {
@@ -69,7 +69,7 @@ func firesOnce() check {
 			}
 			key := j.Spec.Template.Labels["app"] + " at " + at
 			if uid, known := jobs[key]; known && uid != j.UID {
-				c.fail("%s has a second Job, %s", key, j.Name)
+				c.fail("the run of %s has a second Job, %s", key, j.Name)
 			}
 			jobs[key] = j.UID
 		}
@@ -77,7 +77,7 @@ func firesOnce() check {
 			reason, runs := "", batch.CronRecordOf(cron).Runs
 			switch {
 			case cron.Name == minutely:
-				reason = recorded.gap(runs)
+				reason = recorded.findGap(runs)
 			case cron.Name == nightly && !c.dst.due.IsZero():
 				reason = c.dst.unexpectedRun(runs)
 			}
@@ -89,10 +89,10 @@ func firesOnce() check {
 }
 
 // unexpectedRun describes a run of nightly at a time that is not in its schedule, or returns "".
-func (n dstChange) unexpectedRun(runs []batch.CronRun) string {
+func (change dstChange) unexpectedRun(runs []batch.CronRun) string {
 	for _, run := range runs {
-		if !run.At.Equal(n.due) && !run.At.Equal(n.earlier) {
-			return fmt.Sprintf("it ran for %s, want %s", run.At.UTC(), n.due)
+		if !run.At.Equal(change.due) && !run.At.Equal(change.earlier) {
+			return fmt.Sprintf("got a run scheduled for %s, want %s", run.At.UTC(), change.due)
 		}
 	}
 	return ""
@@ -102,10 +102,10 @@ func (n dstChange) unexpectedRun(runs []batch.CronRun) string {
 // CronJob.
 type recordedMinutes map[int64]bool
 
-// gap describes minutes that are missing from runs, which is ordered newest first, or returns "".
-// Minutes that were recorded before a clock was set back are not missing: they do not run again
-// once the clock is corrected.
-func (t recordedMinutes) gap(runs []batch.CronRun) string {
+// findGap describes minutes that are missing from runs, or returns "" if there are none. runs is
+// ordered newest first. Minutes that were recorded before a clock was set back are not missing:
+// they do not run again once the clock is corrected.
+func (t recordedMinutes) findGap(runs []batch.CronRun) string {
 	for i, run := range slices.Backward(runs) {
 		minute := run.At.Unix() / 60
 		if last := i == len(runs)-1; !last && !t[minute] && !t[minute-1] && run.At.After(lastTime(runs[i+1])) {
@@ -144,7 +144,7 @@ func (c *Cluster) cronSettled() string {
 			continue
 		}
 		if !slices.ContainsFunc(r.Runs, func(run batch.CronRun) bool { return run.Job != "" && run.At.Equal(want) }) {
-			return fmt.Sprintf("%s has no run for %s at %s: %+v", cron.Name, want.UTC(), now.UTC(), r)
+			return fmt.Sprintf("%s has no run scheduled for %s, and the time is %s: %+v", cron.Name, want.UTC(), now.UTC(), r)
 		}
 	}
 	for _, j := range decoded[batchv1.Job](store, object.KindJob) {

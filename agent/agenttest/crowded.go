@@ -21,7 +21,7 @@ const (
 	crowdedMinAvailable = 2         // minAvailable of its PodDisruptionBudget
 	urgent              = "urgent"  // high priority; preempts crowded when scaled up
 	urgentMaxReplicas   = 5
-	perMachine          = 2 // Pods of either Deployment that fit on a node
+	perMachine          = 2 // number of Pods of either Deployment that fit on a node
 
 	// nominationTimeout is how long a Pod may stay nominated. It allows for the victims to exit and
 	// for a leader change.
@@ -57,7 +57,8 @@ func (u *users) scaleUrgent(ctx context.Context, random *rand.Rand, number int) 
 	}
 }
 
-// nominatedPodsAreBound returns a check that a nominated Pod is bound within nominationTimeout.
+// nominatedPodsAreBound returns a check that a Pod with a nominated node is bound within
+// nominationTimeout.
 func nominatedPodsAreBound() check {
 	since := map[string]time.Time{} // by UID
 	return func(c *Cluster) {
@@ -75,7 +76,7 @@ func nominatedPodsAreBound() check {
 				first = time.Now()
 			}
 			if time.Since(first) > nominationTimeout {
-				c.miss("%s has been nominated for %s for %s and is still not bound", p.Name, p.Status.NominatedNodeName, time.Since(first))
+				c.failDeadline("%s was nominated for node %s %s ago and is still not bound", p.Name, p.Status.NominatedNodeName, time.Since(first))
 				continue
 			}
 			waiting[row.UID+p.Status.NominatedNodeName] = first
@@ -85,8 +86,8 @@ func nominatedPodsAreBound() check {
 }
 
 // crowdSettled returns "" once the high-priority Pods have all the capacity that the disruption
-// budget allows and the low-priority Pods have the rest. The high-priority Pods may have more,
-// because the budget does not protect Pods that were lost with their node.
+// budget allows and the low-priority Pods have the rest. The high-priority Pods may have more
+// capacity than that, because the budget does not protect Pods that were lost with their node.
 func (c *Cluster) crowdSettled(deployments []*appsv1.Deployment, counts map[string]int) string {
 	i := slices.IndexFunc(deployments, func(d *appsv1.Deployment) bool { return d.Name == urgent })
 	if i < 0 {

@@ -15,14 +15,14 @@ import (
 )
 
 // openStores opens the Raft stores on a machine's disk for one agent process.
-func openStores(disk *consensustest.Disk, l *process) (*consensus.Stores, error) {
+func openStores(disk *consensustest.Disk, proc *process) (*consensus.Stores, error) {
 	s, err := disk.Open()
 	if err != nil {
 		return nil, fmt.Errorf("open disk: %w", err)
 	}
-	l.mu.Lock()
-	l.stores = s
-	l.mu.Unlock()
+	proc.mu.Lock()
+	proc.stores = s
+	proc.mu.Unlock()
 	return &consensus.Stores{
 		Log: s.Log, Stable: stable{s.Stable}, Snapshots: s.Snapshots,
 		Closer: closer(s.Close),
@@ -53,11 +53,12 @@ func (s stable) SetUint64(key []byte, n uint64) error {
 // restartDelay is how long the service manager waits before restarting an agent that has exited.
 const restartDelay = time.Second
 
-// joinTimeout is how long an operator lets an agent retry a join before naming another node.
+// joinTimeout is how long an operator lets an agent retry a join before restarting it with another
+// seed node.
 const joinTimeout = 15 * time.Second
 
-// revive restarts agents that have exited or have failed to join within joinTimeout.
-func (c *Cluster) revive() {
+// restartFailedAgents restarts agents that have exited or have failed to join within joinTimeout.
+func (c *Cluster) restartFailedAgents() {
 	for _, m := range c.machines {
 		if m.proc == nil {
 			continue
@@ -130,7 +131,7 @@ func (c *Cluster) tearFiles(m *Machine) error {
 			return nil
 		})
 		if err != nil {
-			return fmt.Errorf("tear the files of %s: %w", m.Name, err)
+			return fmt.Errorf("truncate the unsynced files of %s: %w", m.Name, err)
 		}
 	}
 	return nil

@@ -29,7 +29,7 @@ func TestDrainSurvivesLeaderFailure(t *testing.T) {
 		t.Run(fmt.Sprint(after, "ms"), func(t *testing.T) {
 			t.Parallel()
 			inCluster(t, 5, func(c *Cluster) {
-				c.user(func(ctx context.Context, p *apiClient) error {
+				c.callAPI(func(ctx context.Context, p *apiClient) error {
 					return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: guardedManifest()}))
 				})
 				if !c.eventually(time.Minute, "the cluster is healthy", c.settled) {
@@ -43,7 +43,7 @@ func TestDrainSurvivesLeaderFailure(t *testing.T) {
 						node = p.Spec.NodeName
 					}
 				}
-				c.pass(time.Second) // let the leader see the current readiness
+				c.advance(time.Second) // let the leader see the current readiness
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
@@ -58,11 +58,11 @@ func TestDrainSurvivesLeaderFailure(t *testing.T) {
 						time.Sleep(200 * time.Millisecond)
 					}
 				}()
-				c.pass(time.Duration(after) * time.Millisecond)
+				c.advance(time.Duration(after) * time.Millisecond)
 				c.Kill(lead)
-				c.pass(3 * time.Second)
+				c.advance(3 * time.Second)
 				c.Start(lead)
-				c.pass(10 * time.Second)
+				c.advance(10 * time.Second)
 				<-done
 				c.awaitEmpty(node)
 				c.eventually(time.Minute, "the cluster is healthy", c.settled)
@@ -75,19 +75,19 @@ func TestDrainSurvivesLeaderFailure(t *testing.T) {
 func TestDrainLeader(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
-		c.user(func(ctx context.Context, p *apiClient) error {
+		c.callAPI(func(ctx context.Context, p *apiClient) error {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: guardedManifest()}))
 		})
 		if !c.eventually(time.Minute, "the cluster is healthy", c.settled) {
 			return
 		}
 		lead := c.leader()
-		c.pass(time.Second)
-		c.user(func(ctx context.Context, p *apiClient) error {
+		c.advance(time.Second)
+		c.callAPI(func(ctx context.Context, p *apiClient) error {
 			_, err := drain(ctx, p, &skeinv1.DrainRequest{Node: lead.Name, TimeoutMs: 30_000})
 			return err
 		})
-		c.pass(time.Second)
+		c.advance(time.Second)
 		c.awaitEmpty(lead.Name)
 		if now := c.leader(); now == nil || now == lead {
 			c.fail("%s is still the leader", lead.Name)

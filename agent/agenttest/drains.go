@@ -15,10 +15,10 @@ import (
 )
 
 // guarded is a Deployment whose Pods are never deleted by users. Its strategy stops Pods before
-// creating replacements, so only its disruption budget keeps guardedMinAvailable of them running.
+// creating replacements, so only its disruption budget keeps guardedMinAvailable Pods running.
 const (
 	guarded             = "guarded"
-	guardedPods         = 8 // so that at least one node has two
+	guardedPods         = 8 // so that at least one node has two Pods
 	guardedMinAvailable = 7
 )
 
@@ -56,7 +56,7 @@ func (u *users) drainOne(ctx context.Context, random *rand.Rand, number int) {
 		last, err := drain(ctx, p, &skeinv1.DrainRequest{Node: node, TimeoutMs: timeout.Milliseconds(), Volumes: volumes})
 		u.cluster.trace.add("user", "%d drained %s for %s, volumes: %t: %v, %v", number, node, timeout, volumes, last, err)
 	})
-	for uncordoned := false; !uncordoned && ctx.Err() == nil; { // a cordoned node would keep Pods from their volumes
+	for uncordoned := false; !uncordoned && ctx.Err() == nil; { // Pods could not return to their volumes on a cordoned node
 		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
 			err := uncordon(ctx, p, node)
 			u.cluster.trace.add("user", "%d uncordoned %s: %v", number, node, err)
@@ -72,7 +72,7 @@ func (c *Cluster) withoutDrains(do func()) {
 	defer c.drainsBlocked.Store(false)
 	if c.within(time.Minute, "all drains have finished", func() string {
 		if n := c.drains.Load(); n > 0 {
-			return fmt.Sprintf("%d in progress", n)
+			return fmt.Sprintf("%d drains are in progress", n)
 		}
 		return ""
 	}) {
@@ -108,12 +108,12 @@ func (c *Cluster) uncordonAll() {
 	}
 }
 
-// readinessLag is how long the leader may act on a Pod's outdated readiness. Its writes race with
-// the nodes' status updates.
+// readinessLag is how long the leader may act on a Pod's outdated readiness. The leader's writes
+// race with the nodes' status updates.
 const readinessLag = time.Second
 
 // budgetRespected returns a check that a Pod of the given app is evicted only while at least
-// minAvailable others are ready.
+// minAvailable other Pods are ready.
 func budgetRespected(app string, minAvailable int) check {
 	ready := map[string]time.Time{} // when last seen ready, by UID
 	terminating := map[string]bool{}

@@ -110,12 +110,12 @@ func (c *Cluster) failOver(random *rand.Rand) {
 		}
 	}
 	if random.IntN(2) == 0 {
-		c.pass(5 * time.Second)
+		c.advance(5 * time.Second)
 	}
 	if random.IntN(2) == 0 { // the node is unaware of the failover and must not write to its stale data
 		c.isolate(victim)
 		c.Start(victim)
-		c.pass(2 * startupSyncTimeout)
+		c.advance(2 * startupSyncTimeout)
 	}
 	c.heal()
 	c.Start(victim)
@@ -148,7 +148,7 @@ func (c *Cluster) interruptMove(random *rand.Rand) {
 		last, err := moveVolume(ctx, p, moved.Spec.ClaimRef.Name)
 		c.trace.add("user", "moved %s from %s: %v, %v", moved.Spec.ClaimRef.Name, from, last, err)
 	}()
-	c.pass(time.Duration(random.IntN(4000)) * time.Millisecond)
+	c.advance(time.Duration(random.IntN(4000)) * time.Millisecond)
 	stop()
 	<-done
 	victim := c.leader()
@@ -163,7 +163,7 @@ func (c *Cluster) interruptMove(random *rand.Rand) {
 	} else {
 		c.PowerOff(victim)
 	}
-	c.pass(time.Duration(random.IntN(4000)) * time.Millisecond)
+	c.advance(time.Duration(random.IntN(4000)) * time.Millisecond)
 	c.Start(victim)
 	c.awaitHealthy(victim)
 	c.within(time.Minute, "the move of "+moved.Spec.ClaimRef.Name+" has ended", func() string {
@@ -214,7 +214,7 @@ var replicaTimePattern = regexp.MustCompile(`is from (\d{4}-\d\d-\d\d \d\d:\d\d:
 func (c *Cluster) forceFailover(m *Machine, v *corev1.PersistentVolume) {
 	c.within(time.Minute, v.Spec.ClaimRef.Name+" fails over to its replica", func() string {
 		if !slices.ContainsFunc(c.replicatedVolumes(m), func(now *corev1.PersistentVolume) bool { return now.Name == v.Name }) {
-			return "" // the response was lost, or it failed over with its group
+			return "" // an earlier request succeeded, or the volume failed over with its group
 		}
 		others := c.up()
 		p := c.newClient(50, others[0])

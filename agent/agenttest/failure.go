@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A failure is a check that did not hold. Its kind decides whether the seed may be run again.
+// A failure is a check that did not hold. Its kind determines whether the seed may be retried.
 type failure struct {
 	kind failureKind
 	text string
@@ -32,13 +32,14 @@ func hasViolation(failures []failure) bool {
 	return slices.ContainsFunc(failures, func(f failure) bool { return f.kind == violation })
 }
 
-// fail records a violation. Every check uses it unless all it tests is how long something takes.
+// fail records a violation. All checks use it, except those that only test how long something
+// takes.
 func (c *Cluster) fail(format string, args ...any) {
 	c.record(failure{violation, fmt.Sprintf(format, args...)})
 }
 
-// miss records a missed deadline.
-func (c *Cluster) miss(format string, args ...any) {
+// failDeadline records a missed deadline.
+func (c *Cluster) failDeadline(format string, args ...any) {
 	c.record(failure{missedDeadline, fmt.Sprintf(format, args...)})
 }
 
@@ -58,15 +59,15 @@ func (c *Cluster) failed() []failure {
 
 func (c *Cluster) violated() bool { return hasViolation(c.failed()) }
 
-// The three functions below poll a condition, which returns "" if it holds and otherwise the reason
-// why not. A condition that sees a state that is wrong at any time must call fail itself.
+// The three functions below poll a condition. The condition returns "" if it holds, and otherwise
+// the reason why it does not. If it sees a state that is never allowed, it must call fail itself.
 
-// eventually waits for a condition and records a missed deadline after the timeout. It polls even
-// if a check has failed, and before the cluster has formed.
+// eventually waits for a condition and records a missed deadline after the timeout. Unlike within,
+// it keeps polling after a check has failed, and it can be used before the cluster has formed.
 func (c *Cluster) eventually(timeout time.Duration, desc string, cond func() string) bool {
 	reason := ""
 	for end := time.Now().Add(timeout); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		c.revive()
+		c.restartFailedAgents()
 		if !c.violated() {
 			c.run(checks)
 		}
@@ -74,17 +75,18 @@ func (c *Cluster) eventually(timeout time.Duration, desc string, cond func() str
 			return true
 		}
 	}
-	c.miss("timed out after %s waiting until %s: %s", timeout, desc, reason)
+	c.failDeadline("timed out after %s waiting until %s: %s", timeout, desc, reason)
 	return false
 }
 
-// within is eventually for trials. It also runs the checks that keep state, and returns false as
-// soon as any check has failed, because the rest of a trial assumes that the earlier steps worked.
+// within is like eventually, but for use in trials. It also runs the stateful checks. It returns
+// false as soon as any check has failed, because the rest of a trial assumes that the earlier steps
+// worked.
 func (c *Cluster) within(timeout time.Duration, desc string, cond func() string) bool {
 	reason := ""
-	for end := time.Now().Add(timeout); len(c.failed()) == 0; c.pass(checkInterval) {
+	for end := time.Now().Add(timeout); len(c.failed()) == 0; c.advance(checkInterval) {
 		if !time.Now().Before(end) {
-			c.miss("timed out after %s waiting until %s: %s", timeout, desc, reason)
+			c.failDeadline("timed out after %s waiting until %s: %s", timeout, desc, reason)
 			break
 		}
 		if reason = cond(); reason == "" {
@@ -98,13 +100,13 @@ func (c *Cluster) within(timeout time.Duration, desc string, cond func() string)
 const convergeTimeout = 3 * time.Minute
 
 // converges checks the final state, after all faults have ended. A state that is still wrong after
-// convergeTimeout is not late: a lost update or an orphaned container looks like this. It is
-// therefore a violation.
+// convergeTimeout counts as a violation, not as a missed deadline, because it indicates a bug such
+// as a lost update or an orphaned container.
 func (c *Cluster) converges(desc string, cond func() string) bool {
 	reason := ""
-	for end := time.Now().Add(convergeTimeout); !c.violated(); c.pass(checkInterval) {
+	for end := time.Now().Add(convergeTimeout); !c.violated(); c.advance(checkInterval) {
 		if !time.Now().Before(end) {
-			c.fail("wrong final state: %s: %s", desc, reason)
+			c.fail("wrong final state: expected that %s: %s", desc, reason)
 			c.trace.goroutines()
 			break
 		}

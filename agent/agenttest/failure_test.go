@@ -26,7 +26,7 @@ func (r *recorder) Logf(format string, args ...any) {
 
 func TestOnlyMissedDeadlinesAreRetried(t *testing.T) {
 	t.Parallel()
-	// The texts are swapped on purpose: only the kind may decide.
+	// The texts are swapped on purpose: a retry must depend only on the kind.
 	broken, late := failure{violation, "timed out after 10s"}, failure{missedDeadline, "two writers"}
 	retry := []string{"RETRY after " + late.String()}
 	for _, tt := range []struct {
@@ -89,13 +89,13 @@ func TestWaitsClassifyTheirFailures(t *testing.T) {
 		{"converges", func(c *Cluster) bool { return c.converges("x", never) }, []failureKind{violation}},
 		{"violation during eventually", func(c *Cluster) bool { return c.eventually(time.Second, "x", twoLeaders(c)) }, []failureKind{violation, missedDeadline}},
 		{"violation during within", func(c *Cluster) bool { return c.within(time.Second, "x", twoLeaders(c)) }, []failureKind{violation}},
-		{"converges after a miss", func(c *Cluster) bool { c.miss("x"); return c.converges("x", never) }, []failureKind{missedDeadline, violation}},
+		{"converges after a miss", func(c *Cluster) bool { c.failDeadline("x"); return c.converges("x", never) }, []failureKind{missedDeadline, violation}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			inCluster(t, 1, func(c *Cluster) {
 				if tt.wait(c) {
-					t.Error("the wait succeeded")
+					t.Error("the wait succeeded, want it to fail")
 				}
 				if got := c.failed(); !cmp.Equal(kinds(got), tt.want) {
 					t.Errorf("got failures %v, want kinds %v", got, tt.want)
@@ -121,18 +121,18 @@ func TestFailureEndsTrials(t *testing.T) {
 			c.statefulChecks = []check{func(c *Cluster) { c.fail("second") }}
 		}, []failureKind{violation}},
 		{"invariants are checked after a miss", func(c *Cluster, _ *rand.Rand, _ *users) {
-			c.miss("first")
+			c.failDeadline("first")
 			c.statefulChecks = []check{func(c *Cluster) { c.fail("second") }}
 		}, []failureKind{missedDeadline, violation}},
 		{"the history is checked after a miss", func(c *Cluster, _ *rand.Rand, work *users) {
-			c.miss("first")
+			c.failDeadline("first")
 			work.history.end(0, work.history.begin(), request{register: "reg-0"}, response{value: "never written"})
 			c.statefulChecks = []check{func(c *Cluster) { c.fail("end the run early") }}
 		}, []failureKind{missedDeadline, violation, violation}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			next := func(*Cluster, *rand.Rand, *users) { t.Error("the next trial ran") }
+			next := func(*Cluster, *rand.Rand, *users) { t.Error("the next trial ran after a failure") }
 			if got, _ := simulate(t, scenario{seed: 2, trials: []trial{tt.first, next}}); !cmp.Equal(kinds(got), tt.want) {
 				t.Errorf("got failures %v, want kinds %v", got, tt.want)
 			}
@@ -140,15 +140,15 @@ func TestFailureEndsTrials(t *testing.T) {
 	}
 }
 
-// Three checks recognize log messages or output by their text. If that text changed, they would
-// never fail again.
+// Three checks recognize log messages or output by their text. If that text changed, the checks
+// would silently stop detecting failures.
 func TestChecksRecognizeAgentMessages(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
-		c.user(func(ctx context.Context, p *apiClient) error {
+		c.callAPI(func(ctx context.Context, p *apiClient) error {
 			res, err := p.Status(ctx, &skeinv1.StatusRequest{})
 			if err == nil && !strings.Contains(res.GetText(), statusHealthy) {
 				err = fmt.Errorf("status does not print %q:\n%s", statusHealthy, res.GetText())
@@ -156,11 +156,12 @@ func TestChecksRecognizeAgentMessages(t *testing.T) {
 			return err
 		})
 		// If the leader notices the broken stream before enough nodes have missed a heartbeat, it
-		// declares the node lost without suspecting it first. That order is rare.
+		// declares the node lost without suspecting it first. That is rare, so a few attempts are
+		// enough.
 		for range 5 {
 			m := c.follower()
 			c.PowerOff(m)
-			c.pass(5 * time.Second)
+			c.advance(5 * time.Second)
 			if slices.Contains(c.readyNodes(), m.Name) {
 				t.Errorf("%s is still ready without power", m.Name)
 			}
@@ -171,7 +172,7 @@ func TestChecksRecognizeAgentMessages(t *testing.T) {
 			c.eventually(time.Minute, "there are three voters", c.settled)
 		}
 		if c.trace.suspicions() == 0 {
-			t.Error("the trace counted no suspicion of a node without power")
+			t.Error("the trace recorded no suspicion of a node that is powered off")
 		}
 		c.trace.mu.Lock()
 		defer c.trace.mu.Unlock()

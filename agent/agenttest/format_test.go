@@ -34,18 +34,18 @@ func (c *Cluster) restartWithFormat(m *Machine, format uint32) {
 }
 
 // crashError returns the error with which the agent exited, or "" if it has not crashed.
-func (l *process) crashError() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.crashed {
+func (proc *process) crashError() string {
+	proc.mu.Lock()
+	defer proc.mu.Unlock()
+	if !proc.crashed {
 		return ""
 	}
-	return errorText(l.err)
+	return errorText(proc.err)
 }
 
-// raised returns the name and format of each machine whose data directory does not have this
+// raisedFormats returns the name and format of each machine whose data directory does not have this
 // build's format.
-func (c *Cluster) raised() (names []string) {
+func (c *Cluster) raisedFormats() (names []string) {
 	for _, m := range c.machines {
 		if body, err := os.ReadFile(filepath.Join(m.dir, "format")); err == nil && strings.TrimSpace(string(body)) != strconv.Itoa(oldFormat) {
 			names = append(names, m.Name+" "+strings.TrimSpace(string(body)))
@@ -55,7 +55,7 @@ func (c *Cluster) raised() (names []string) {
 }
 
 func (c *Cluster) write(name string) {
-	c.user(func(ctx context.Context, p *apiClient) error {
+	c.callAPI(func(ctx context.Context, p *apiClient) error {
 		return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: deployment(name, 2, 1)}))
 	})
 }
@@ -65,7 +65,7 @@ func TestFormatIsRaisedAfterAllNodesUpgrade(t *testing.T) {
 	inCluster(t, 3, func(c *Cluster) {
 		checkNotRaised := func(when string) {
 			time.Sleep(time.Minute)
-			if got := c.raised(); got != nil {
+			if got := c.raisedFormats(); got != nil {
 				c.fail("the format was raised %s: %v", when, got)
 			}
 		}
@@ -86,7 +86,7 @@ func TestFormatIsRaisedAfterAllNodesUpgrade(t *testing.T) {
 		c.machines[1].format = nextFormat
 		c.Start(c.machines[1])
 		c.eventually(time.Minute, "the format is raised", func() string {
-			if got := c.raised(); strings.Join(got, ",") != strings.ReplaceAll("n1 N,n2 N,n3 N", "N", strconv.Itoa(nextFormat)) {
+			if got := c.raisedFormats(); strings.Join(got, ",") != strings.ReplaceAll("n1 N,n2 N,n3 N", "N", strconv.Itoa(nextFormat)) {
 				return fmt.Sprint(got)
 			}
 			return ""
@@ -98,7 +98,7 @@ func TestFormatIsRaisedAfterAllNodesUpgrade(t *testing.T) {
 		c.Start(m)
 		c.eventually(time.Minute, "the old build refuses to start", func() string {
 			if exitErr := m.proc.crashError(); !strings.HasSuffix(exitErr, fmt.Sprintf("has format %d, but this build supports only up to format %d", nextFormat, oldFormat)) {
-				return "it exited with: " + exitErr
+				return "got exit error: " + exitErr
 			}
 			return ""
 		})

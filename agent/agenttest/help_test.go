@@ -23,7 +23,8 @@ func inCluster(t *testing.T, size int, test func(c *Cluster)) {
 	})
 }
 
-// skipIfShort skips a test of a whole cluster. With -short only the shortened seed runs one.
+// skipIfShort skips a test of a whole cluster. With -short, only the shortened simulation starts a
+// cluster.
 func skipIfShort(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
@@ -31,8 +32,8 @@ func skipIfShort(t *testing.T) {
 	}
 }
 
-// user calls do with an API client until it succeeds.
-func (c *Cluster) user(do func(context.Context, *apiClient) error) {
+// callAPI calls do with an API client until do succeeds.
+func (c *Cluster) callAPI(do func(context.Context, *apiClient) error) {
 	c.eventually(time.Minute, "the request succeeds", func() string {
 		p := c.newClient(0, c.machines[0])
 		defer p.close()

@@ -70,7 +70,7 @@ var registers = porcupine.Model{
 		case in.expect == nil || *in.expect == state:
 			return true, in.value
 		}
-		return out.unknown, state // rejected, which is valid only if the outcome is unknown
+		return out.unknown, state // the compare-and-swap failed, so it must not have been acknowledged
 	},
 }
 
@@ -85,9 +85,9 @@ func (h *history) check() error {
 	return nil
 }
 
-// bounded limits the intervals of writes with an unknown outcome. Each value is written only once,
-// so such a write took effect before the first response that shows its value. If no response does,
-// the write is dropped.
+// bounded gives each write with an unknown outcome an end time. Each value is written only once, so
+// such a write took effect before the first response that shows its value. If no response shows the
+// value, the write is dropped.
 func bounded(ops []porcupine.Operation) []porcupine.Operation {
 	type key struct{ register, value string }
 	seen := map[key]int64{}

@@ -26,7 +26,7 @@ func TestIsolatedNodeStopsOnlyAnnotatedPods(t *testing.T) {
 	inCluster(t, 3, func(c *Cluster) {
 		stop := strings.Replace(string(deployment("stop", 3, 1)), "      labels: {", "      annotations: {skein.dev/when-isolated: stop}\n      labels: {", 1)
 		for _, manifest := range []string{stop, string(deployment("keep", 3, 1))} {
-			c.user(func(ctx context.Context, p *apiClient) error {
+			c.callAPI(func(ctx context.Context, p *apiClient) error {
 				return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(manifest)}))
 			})
 		}

@@ -18,8 +18,8 @@ func (c *Cluster) exitError(m *Machine) error {
 	return m.proc.err
 }
 
-// A node that is configured to initialize a cluster may have done so long ago and since got a new
-// disk.
+// A node that is configured to initialize a cluster may have done so long ago and had its disk
+// replaced since. It must join the existing cluster instead of forming a second one.
 func TestInitWithNewDiskJoinsExistingCluster(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
@@ -33,7 +33,7 @@ func TestInitWithNewDiskJoinsExistingCluster(t *testing.T) {
 		m.start(true, others, c.token)
 		c.eventually(time.Minute, "the node has joined", func() string {
 			if !slices.Contains(c.readyNodes(), m.Name) {
-				return "it is not ready"
+				return "the node is not ready"
 			}
 			return ""
 		})

@@ -20,8 +20,8 @@ import (
 // writeInterval is how often each stateful Pod writes to its volumes.
 const writeInterval = 100 * time.Millisecond
 
-// A ledger records every acknowledged write to a volume and the cluster's reported state of its
-// replicas. It uses them to check that a Pod sees the data that it should.
+// A ledger records every acknowledged write to a volume, and the state that the cluster reports for
+// the volume's replicas. The checks use it to verify that a Pod sees the expected data.
 type ledger struct {
 	trace *trace
 
@@ -39,7 +39,7 @@ type volumeRecord struct {
 	abandoned []volumetest.Data
 	snapshots []snapshot // taken for backups
 	// replicaData holds the contents of replicas by their reported time. If a clock jump gives two
-	// replicas the same time, the shorter one is kept.
+	// replicas the same time, the one with fewer writes is kept.
 	replicaData map[int64]volumetest.Data
 	reports     map[int64]volumeReport // by generation
 
@@ -61,21 +61,21 @@ func newLedger(events *trace) *ledger {
 }
 
 func (l *ledger) record(id string) *volumeRecord {
-	a := l.volumes[id]
-	if a == nil {
-		a = &volumeRecord{replicaData: map[int64]volumetest.Data{}, reports: map[int64]volumeReport{}}
-		l.volumes[id] = a
+	rec := l.volumes[id]
+	if rec == nil {
+		rec = &volumeRecord{replicaData: map[int64]volumetest.Data{}, reports: map[int64]volumeReport{}}
+		l.volumes[id] = rec
 	}
-	return a
+	return rec
 }
 
 // recordReplica records the contents of a completed replica.
 func (l *ledger) recordReplica(id string, at time.Time, data volumetest.Data) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.record(id)
-	if old, known := a.replicaData[at.UnixMilli()]; !known || data.IsPrefixOf(old) {
-		a.replicaData[at.UnixMilli()] = data
+	rec := l.record(id)
+	if old, known := rec.replicaData[at.UnixMilli()]; !known || data.IsPrefixOf(old) {
+		rec.replicaData[at.UnixMilli()] = data
 	}
 }
 
@@ -88,21 +88,21 @@ type snapshot struct {
 func (l *ledger) addSnapshot(id string, at time.Time, data volumetest.Data) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.record(id)
-	a.snapshots = append(a.snapshots, snapshot{at.UnixMilli(), data})
+	rec := l.record(id)
+	rec.snapshots = append(rec.snapshots, snapshot{at.UnixMilli(), data})
 }
 
-// checkRestored returns an error unless data is a prefix of the acknowledged writes, and is what
-// the volume had at the time that its backup is listed with.
+// checkRestored returns an error unless data is a prefix of the acknowledged writes and equals the
+// volume's contents at unixMilli, the time that is listed for the backup.
 func (l *ledger) checkRestored(id string, unixMilli int64, data volumetest.Data) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.record(id)
-	if !data.IsPrefixOf(a.data) && !slices.ContainsFunc(a.abandoned, data.IsPrefixOf) {
-		return fmt.Errorf("it has %s, which is not a prefix of %s or of %v", data, a.data, a.abandoned)
+	rec := l.record(id)
+	if !data.IsPrefixOf(rec.data) && !slices.ContainsFunc(rec.abandoned, data.IsPrefixOf) {
+		return fmt.Errorf("the restored data %s is not a prefix of the current contents %s or of the abandoned contents %v", data, rec.data, rec.abandoned)
 	}
-	if !slices.ContainsFunc(a.snapshots, func(s snapshot) bool { return s.unixMilli == unixMilli && slices.Equal(s.data, data) }) {
-		return fmt.Errorf("it has %s, which the volume did not have at %s", data, time.UnixMilli(unixMilli).UTC())
+	if !slices.ContainsFunc(rec.snapshots, func(s snapshot) bool { return s.unixMilli == unixMilli && slices.Equal(s.data, data) }) {
+		return fmt.Errorf("the restored data %s is not what the volume contained at %s", data, time.UnixMilli(unixMilli).UTC())
 	}
 	return nil
 }
@@ -158,51 +158,51 @@ func (l *ledger) observeVolume(full volumeWithState, ready map[string]bool) {
 	if move := full.state.Move; move != nil {
 		report.move = storage.VolumeMove{To: move.To, Stopping: move.Stopping}
 	}
-	a, generation := l.record(v.Name), storage.VolumeGeneration(v)
-	if before, known := a.reports[generation-1]; known && a.reports[generation].owner == "" {
+	rec, generation := l.record(v.Name), storage.VolumeGeneration(v)
+	if before, known := rec.reports[generation-1]; known && rec.reports[generation].owner == "" {
 		before.available = before.available && ready[before.owner] // the owner may have been lost since
-		a.reports[generation-1] = before
+		rec.reports[generation-1] = before
 	}
-	if old := a.reports[generation]; old.owner != report.owner || old.available != report.available || old.move != report.move {
+	if old := rec.reports[generation]; old.owner != report.owner || old.available != report.available || old.move != report.move {
 		l.trace.add("DATA", "%s %s: generation %d on %s, available: %t; moving to %q, stopping Pods: %t; replicas: %v",
 			v.Spec.ClaimRef.Name, v.Name, generation, report.owner, report.available, report.move.To, report.move.Stopping, report.replicas)
 	}
-	a.reports[generation] = report
+	rec.reports[generation] = report
 }
 
 // write records a Pod's next write to a volume whose current contents are given. It returns the
-// write's sequence number, and describes a violation if the contents are wrong or there is a second
-// writer.
+// write's sequence number. problem is not empty if the contents are wrong or the volume has a
+// second writer.
 func (l *ledger) write(machine, pod, id string, generation int64, current volumetest.Data) (number int64, problem string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.record(id)
-	if a.round == l.round && a.writer != pod {
-		problem = fmt.Sprintf("volume %s has two writers: Pod %s, and Pod %s on %s", id, a.writer, pod, machine)
-	} else if !slices.Equal(current, a.data) {
-		if reason := a.checkLoss(generation, current); reason != "" {
-			problem = fmt.Sprintf("Pod %s on %s writes to volume %s of generation %d, which has %s, want %s: %s", pod, machine, id, generation, current, a.data, reason)
+	rec := l.record(id)
+	if rec.round == l.round && rec.writer != pod {
+		problem = fmt.Sprintf("volume %s has two writers: Pod %s, and Pod %s on %s", id, rec.writer, pod, machine)
+	} else if !slices.Equal(current, rec.data) {
+		if reason := rec.checkLoss(generation, current); reason != "" {
+			problem = fmt.Sprintf("Pod %s on %s writes to volume %s of generation %d: got contents %s, want %s: %s", pod, machine, id, generation, current, rec.data, reason)
 		}
-		a.abandoned, a.data = append(a.abandoned, a.data), current
+		rec.abandoned, rec.data = append(rec.abandoned, rec.data), current
 	}
-	a.round, a.writer, a.generation = l.round, pod, generation
-	a.last++
-	a.data = a.data.With(a.last)
-	return a.last, problem
+	rec.round, rec.writer, rec.generation = l.round, pod, generation
+	rec.last++
+	rec.data = rec.data.With(rec.last)
+	return rec.last, problem
 }
 
-// checkLoss explains why a volume must not have the given contents instead of all acknowledged
-// writes. It returns "" if the loss is allowed: since the last write, the owner was lost and the
-// volume failed over to a replica that is at least as recent as reported.
-func (a *volumeRecord) checkLoss(generation int64, got volumetest.Data) string {
-	if !got.IsPrefixOf(a.data) {
-		return "it was overwritten by an earlier owner"
+// checkLoss is called when a volume's contents differ from the acknowledged writes. It returns ""
+// if the loss is allowed: since the last write, the owner was lost and the volume failed over to a
+// replica that is at least as recent as reported. Otherwise it describes the violation.
+func (rec *volumeRecord) checkLoss(generation int64, got volumetest.Data) string {
+	if !got.IsPrefixOf(rec.data) {
+		return "the volume was overwritten by an earlier owner"
 	}
 	reason := "acknowledged writes were lost without a change of owner"
-	for g := a.generation; g < generation; g++ {
-		before, after := a.reports[g], a.reports[g+1]
+	for g := rec.generation; g < generation; g++ {
+		before, after := rec.reports[g], rec.reports[g+1]
 		at := before.replicas[after.owner]
-		switch reported := a.replicaData[at.UnixMilli()]; {
+		switch reported := rec.replicaData[at.UnixMilli()]; {
 		case before.available:
 			reason = "acknowledged writes were lost although the owner " + before.owner + " was available"
 		case at.IsZero():
@@ -242,7 +242,8 @@ func (m *Machine) writeData() {
 		if !strings.HasPrefix(spec.Sandbox.Name, stateful+"-") || m.driver.Frozen(s.ID.Pod) {
 			continue
 		}
-		// Each write goes to all of the Pod's volumes at once, so they must be equally long.
+		// Each write goes to all of the Pod's volumes at once, so all must have the same number of
+		// writes.
 		length := int64(-1)
 		m.volumes.Write(s.ID.Pod, func(id string, generation int64, current volumetest.Data) int64 {
 			if length >= 0 && length != current.Len() {

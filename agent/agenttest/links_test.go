@@ -42,11 +42,11 @@ func withExclusive(t *testing.T, test func(c *Cluster, home *Machine)) {
 		c.eventually(time.Minute, "the exclusive Pod is not on the leader", func() string {
 			if m := c.activeOn(exclusiveName); m == nil || m == c.leader() {
 				c.transfer(c.t.Context(), c.follower())
-				return "it is on the leader or not running"
+				return "the Pod is on the leader or is not running"
 			}
 			return ""
 		})
-		c.pass(12 * time.Second) // let the leader learn about the lease
+		c.advance(12 * time.Second) // let the leader learn about the lease
 		if len(c.failed()) == 0 {
 			test(c, c.activeOn(exclusiveName))
 		}
@@ -85,7 +85,7 @@ func TestRescheduleAfterGracefulAgentStop(t *testing.T) {
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.Quit(home)
 		c.within(5*time.Second, home.Name+" is not ready", func() string { return c.unready(home) })
-		c.within(35*time.Second, "its Pods are rescheduled", func() string { return c.rescheduled(home) })
+		c.within(35*time.Second, "the node's Pods are rescheduled", func() string { return c.rescheduled(home) })
 	})
 }
 
@@ -93,7 +93,7 @@ func TestRescheduleAfterGracefulAgentStop(t *testing.T) {
 func (c *Cluster) unready(m *Machine) string {
 	for _, name := range c.readyNodes() {
 		if name == m.Name {
-			return "it is ready"
+			return "the node is still ready"
 		}
 	}
 	return ""
@@ -116,7 +116,7 @@ func TestRescheduleAfterLeaderLinkFailure(t *testing.T) {
 					c.net.Cut(home.addr.Addr(), lead)
 				}
 				c.within(15*time.Second, home.Name+" is not ready", func() string { return c.unready(home) })
-				c.within(35*time.Second, "its Pods are rescheduled", func() string { return c.rescheduled(home) })
+				c.within(35*time.Second, "the node's Pods are rescheduled", func() string { return c.rescheduled(home) })
 				c.heal()
 				c.within(time.Minute, "the cluster is healthy", c.settled)
 			})
@@ -130,7 +130,7 @@ func TestRescheduleWhenStreamsAreDropped(t *testing.T) {
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.dropTraffic(home, gossiptest.Streams)
 		c.within(15*time.Second, home.Name+" is not ready", func() string { return c.unready(home) })
-		c.within(35*time.Second, "its Pods are rescheduled", func() string { return c.rescheduled(home) })
+		c.within(35*time.Second, "the node's Pods are rescheduled", func() string { return c.rescheduled(home) })
 		c.heal()
 		c.within(time.Minute, "the cluster is healthy", c.settled)
 	})
@@ -142,9 +142,9 @@ func TestNodeWithoutDatagramsStaysReady(t *testing.T) {
 	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.dropTraffic(home, gossiptest.Datagrams)
-		c.pass(time.Minute, noNodeLost, func(c *Cluster) {
+		c.advance(time.Minute, noNodeLost, func(c *Cluster) {
 			if len(c.readyNodes()) != len(c.machines) {
-				c.fail("only %v are ready", c.readyNodes())
+				c.fail("only nodes %v are ready", c.readyNodes())
 			}
 		})
 		if m := c.activeOn(exclusiveName); m != home {
@@ -158,15 +158,15 @@ func TestNodeWithoutDatagramsStaysReady(t *testing.T) {
 	})
 }
 
-// If the agent is paused, an exclusive Pod is killed when its lease expires after 10s. It must be
-// replaced then, not after the usual 30s.
+// If the agent is paused, an exclusive Pod is killed when its lease expires after 10s. The Pod must
+// be replaced at that point, not after the usual 30s.
 func TestExclusivePodIsReplacedOnLeaseExpiry(t *testing.T) {
 	t.Parallel()
 	withExclusive(t, func(c *Cluster, home *Machine) {
 		c.Pause(home)
 		c.within(14*time.Second, "the exclusive Pod runs on another node", func() string {
 			if m := c.activeOn(exclusiveName); m == nil || m == home {
-				return "it is not running there"
+				return "the Pod is not running where it should"
 			}
 			return ""
 		})
@@ -175,8 +175,8 @@ func TestExclusivePodIsReplacedOnLeaseExpiry(t *testing.T) {
 	})
 }
 
-// Without a quorum no node is declared lost, and a suspicion expires after a few seconds. Services
-// must not route to a dead node again after that.
+// Without a quorum, no node is declared lost, and a suspicion expires after a few seconds. Services
+// must not route to a dead node again when the suspicion expires.
 func TestServiceAvoidsDeadNodesWithoutLeader(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
@@ -190,8 +190,8 @@ func TestServiceAvoidsDeadNodesWithoutLeader(t *testing.T) {
 		for _, m := range []*Machine{c.leader(), c.follower()} {
 			c.PowerOff(m)
 		}
-		c.pass(5 * time.Second)
-		c.pass(2*time.Minute, func(c *Cluster) {
+		c.advance(5 * time.Second)
+		c.advance(2*time.Minute, func(c *Cluster) {
 			for _, m := range c.up() {
 				if n := len(webEndpoints(m)); n != 6 {
 					c.fail("%s routes to %d Pods, want the 6 on live nodes", m.Name, n)

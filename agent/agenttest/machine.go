@@ -52,9 +52,9 @@ type Machine struct {
 	volumes    *volumetest.Store
 	table      *dataplanetest.Table // Service rules; survive agent restarts, as in the kernel
 	starts     int
-	format     uint32 // stored format that its agent supports; 0 means this build's
+	format     uint32 // stored format that the agent supports; 0 means the default
 	seed       string // address to join through
-	realStores bool   // use the real Raft stores in dir, written by another build
+	realStores bool   // use Raft stores on disk in dir, which another build wrote
 
 	clockOffset atomic.Int64 // wall clock offset in nanoseconds
 	disk        *consensustest.Disk
@@ -62,7 +62,7 @@ type Machine struct {
 	poweredOn   bool
 	paused      bool
 	proc        *process   // current agent, or nil
-	past        []*process // all agents so far; writes hold the cluster's mu
+	past        []*process // all agents so far; guarded by the cluster's mu
 }
 
 // A process is one run of an agent. Once it is dead, its calls have no effect.
@@ -88,11 +88,11 @@ var errDead = errors.New("agent is dead")
 
 // enter guards every call from the agent to the machine. It blocks while the agent is paused and
 // fails once the agent is dead.
-func (l *process) enter() error {
+func (proc *process) enter() error {
 	for {
-		l.mu.Lock()
-		dead, resumed := l.dead, l.resumed
-		l.mu.Unlock()
+		proc.mu.Lock()
+		dead, resumed := proc.dead, proc.resumed
+		proc.mu.Unlock()
 		switch {
 		case dead:
 			return errDead
@@ -103,19 +103,19 @@ func (l *process) enter() error {
 	}
 }
 
-func (l *process) current() *agent.Agent {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.agent
+func (proc *process) current() *agent.Agent {
+	proc.mu.Lock()
+	defer proc.mu.Unlock()
+	return proc.agent
 }
 
-func (l *process) markDead() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.dead = true
-	if l.resumed != nil {
-		close(l.resumed)
-		l.resumed = nil
+func (proc *process) markDead() {
+	proc.mu.Lock()
+	defer proc.mu.Unlock()
+	proc.dead = true
+	if proc.resumed != nil {
+		close(proc.resumed)
+		proc.resumed = nil
 	}
 }
 
@@ -123,9 +123,9 @@ func (l *process) markDead() {
 // already a member.
 func (m *Machine) start(first bool, join []string, token string) {
 	ctx, cancel := context.WithCancel(context.Background())
-	l := &process{machine: m, cancel: cancel, done: make(chan struct{}), startedAt: time.Now()}
+	proc := &process{machine: m, cancel: cancel, done: make(chan struct{}), startedAt: time.Now()}
 	m.cluster.mu.Lock()
-	m.proc, m.past = l, append(m.past, l)
+	m.proc, m.past = proc, append(m.past, proc)
 	m.cluster.mu.Unlock()
 	m.starts++
 	log := slog.New(m.cluster.trace.handler(m.Name))
@@ -133,25 +133,25 @@ func (m *Machine) start(first bool, join []string, token string) {
 		DataDir: m.dir, RunDir: filepath.Join(m.dir, "run"), ShimDir: filepath.Join(m.dir, "keeper"),
 		Socket: "socket", Listen: m.addr, Advertise: m.addr, Name: m.Name,
 		Init: first, Join: join, Token: token, Version: "sim", Format: m.format, Logger: log,
-		Announcement: m.cluster.recordJoinToken, Host: m.agentHost(l),
+		Announcement: m.cluster.recordJoinToken, Host: m.agentHost(proc),
 	}
 	go func() {
-		defer close(l.done)
+		defer close(proc.done)
 		a, err := agent.New(ctx, cfg)
 		if err == nil {
-			l.mu.Lock()
-			l.agent = a
-			l.mu.Unlock()
+			proc.mu.Lock()
+			proc.agent = a
+			proc.mu.Unlock()
 			followCtx, stop := context.WithCancel(ctx)
 			go m.cluster.data.follow(followCtx, a.Consensus().Store())
 			err = a.Run(ctx)
 			stop()
 		}
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if l.err = err; err != nil && !l.dead {
+		proc.mu.Lock()
+		defer proc.mu.Unlock()
+		if proc.err = err; err != nil && !proc.dead {
 			m.cluster.trace.add(m.Name, "agent exited: %v", err)
-			l.crashed, l.exitedAt = true, time.Now()
+			proc.crashed, proc.exitedAt = true, time.Now()
 		}
 	}()
 }
@@ -162,21 +162,21 @@ func (m *Machine) now() time.Time {
 }
 
 // agentHost returns the agent.Host through which an agent uses the machine.
-func (m *Machine) agentHost(l *process) agent.Host {
+func (m *Machine) agentHost(proc *process) agent.Host {
 	disk, scratch := m.disk, filepath.Dir(m.dir)
-	stores := func(string, *slog.Logger) (*consensus.Stores, error) { return openStores(disk, l) }
+	stores := func(string, *slog.Logger) (*consensus.Stores, error) { return openStores(disk, proc) }
 	if m.realStores {
 		stores = consensus.OpenStores
 	}
 	return agent.Host{
-		Network: &network{proc: l, host: m.host},
+		Network: &network{proc: proc, host: m.host},
 		Stores:  stores,
-		Driver:  func(agent.Config) (agent.Driver, error) { return &driver{Driver: m.driver, proc: l}, nil },
-		Volumes: func(agent.Config) (agent.VolumeStore, error) { return newVolumes(l), nil },
+		Driver:  func(agent.Config) (agent.Driver, error) { return &driver{Driver: m.driver, proc: proc}, nil },
+		Volumes: func(agent.Config) (agent.VolumeStore, error) { return newVolumes(proc), nil },
 		BackupVolumes: func(pods func() freeze.Pods) backup.Volumes {
-			return &backupVolumes{disk: &volumetest.Replicator{Store: m.volumes, Alive: l.enter}, pods: pods, ledger: m.cluster.data, scratch: scratch}
+			return &backupVolumes{disk: &volumetest.Replicator{Store: m.volumes, Alive: proc.enter}, pods: pods, ledger: m.cluster.data, scratch: scratch}
 		},
-		Buckets: bucketClient{m.cluster.bucket, l.enter},
+		Buckets: bucketClient{m.cluster.bucket, proc.enter},
 		Images:  func(agent.Config) (imagestore.Store, error) { return images{}, nil },
 		Machine: func(agent.Config) (containerspec.Machine, error) {
 			return containerspec.Machine{CPUMilli: 8000, MemoryBytes: 16 << 30, DiskBytes: 100 << 30, Pods: 200, Info: corev1.NodeSystemInfo{MachineID: m.Name}}, nil
@@ -186,7 +186,7 @@ func (m *Machine) agentHost(l *process) agent.Host {
 			return agent.DataPlane{Table: m.table, Overlay: new(dataplanetest.Fabric), Names: new(dataplanetest.Names)}, nil
 		},
 		Router: func(routerprocess.Config) agent.RouterProcess { return new(routingtest.Process) },
-		Disk:   func(agent.Config) (watch.Medium, error) { return medium{disk: disk, proc: l}, nil },
+		Disk:   func(agent.Config) (watch.Medium, error) { return medium{disk: disk, proc: proc}, nil },
 		Load: func(agent.Config) func() (gossip.Load, error) {
 			return func() (gossip.Load, error) { return gossip.Load{}, nil }
 		},
@@ -275,7 +275,7 @@ func (n *network) DialPacket(ctx context.Context, addr netip.AddrPort) (net.Conn
 func (n *network) ProbeTCP(ctx context.Context, addr netip.AddrPort) bool {
 	conn, err := n.Dial(ctx, "tcp", addr.String())
 	if err == nil {
-		_ = conn.Close() // only a probe
+		_ = conn.Close() // the connection was only a probe
 		return true
 	}
 	return errors.Is(err, syscall.ECONNREFUSED)

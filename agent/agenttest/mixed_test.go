@@ -16,7 +16,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// autoscaler has a kind that the first release does not support.
+// autoscaler is a manifest of a kind that the first release does not support.
 const autoscaler = `
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
@@ -54,8 +54,8 @@ func (c *Cluster) formatBlocker(m *Machine) string {
 	return ""
 }
 
-// A cluster of the first release is upgraded node by node. A new kind is rejected until the last
-// node is upgraded.
+// A cluster that runs the first release is upgraded node by node. A new kind is rejected until the
+// last node is upgraded.
 func TestNewKindRequiresAllNodesUpgraded(t *testing.T) {
 	t.Parallel()
 	if agent.DefaultFormat == object.FormatReleased {

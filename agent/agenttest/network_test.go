@@ -20,7 +20,7 @@ import (
 
 // apply applies manifests through the API.
 func (c *Cluster) apply(manifests ...string) {
-	c.user(func(ctx context.Context, p *apiClient) error {
+	c.callAPI(func(ctx context.Context, p *apiClient) error {
 		return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(strings.Join(manifests, "\n---\n"))}))
 	})
 }
@@ -68,7 +68,7 @@ func (c *Cluster) awaitWebEndpoints(timeout time.Duration, desc string, n int, m
 	})
 }
 
-// stayer is an additional Pod of the web Service with a long grace period.
+// stayer is an additional Pod behind the web Service. It has a long grace period.
 const stayer = `apiVersion: v1
 kind: Pod
 metadata: {name: stayer, labels: {app: web}}
@@ -76,8 +76,8 @@ spec:
   terminationGracePeriodSeconds: 60
   containers: [{name: main, image: program:v1}]`
 
-// When 500 Pods are deleted at once and another endpoint remains, none may be stopped while a node
-// still routes to it. The last endpoint receives traffic until it exits.
+// When 500 Pods are deleted at once and another endpoint remains, no Pod may be stopped while a
+// node still routes to it. The last endpoint receives traffic until it exits.
 func TestMassDeletionRemovesEndpointsFirst(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
@@ -109,12 +109,12 @@ func TestMassDeletionRemovesEndpointsFirst(t *testing.T) {
 		})
 		remove := func(kind, name string, remaining int) (start time.Time) {
 			start = time.Now()
-			c.user(func(ctx context.Context, p *apiClient) error {
+			c.callAPI(func(ctx context.Context, p *apiClient) error {
 				return errOf(p.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: kind, Namespace: "default", Name: name}}, GraceSeconds: -1}))
 			})
 			c.eventually(2*time.Minute, "the Pods are deleted", func() string {
 				if n := len(decoded[corev1.Pod](c.stores.latest(), object.KindPod)); n != remaining {
-					return fmt.Sprintf("%d remain", n)
+					return fmt.Sprintf("%d Pods remain", n)
 				}
 				return ""
 			})
@@ -124,7 +124,7 @@ func TestMassDeletionRemovesEndpointsFirst(t *testing.T) {
 		start := remove("deployment", "web", 1)
 		// Stopping them one at a time would take 500 grace periods of 2s.
 		if took := time.Since(start); took > time.Minute {
-			c.fail("deletion took %v", took)
+			c.fail("deleting 500 Pods took %v, want at most a minute", took)
 		}
 		mu.Lock()
 		if len(stoppedAt) != 500 || len(early) > 0 {
@@ -138,7 +138,7 @@ func TestMassDeletionRemovesEndpointsFirst(t *testing.T) {
 			c.fail("%d nodes routed to the last Pod when it was stopped, want all", early[last])
 		}
 		if waited := stoppedAt[last].Sub(start); waited < 0 || waited > 5*time.Second {
-			c.fail("the last Pod was stopped after %v", waited)
+			c.fail("the last Pod was stopped %v after its deletion, want at most 5s", waited)
 		}
 	})
 }
@@ -167,13 +167,13 @@ func testNoStaleEndpointsAfter(t *testing.T, downtime time.Duration) {
 		}
 		c.PowerOff(victim)
 		others := slices.DeleteFunc(slices.Clone(c.machines), func(m *Machine) bool { return m == victim })
-		c.awaitWebEndpoints(time.Minute, "its Pods are rescheduled", 6, others)
+		c.awaitWebEndpoints(time.Minute, "the node's Pods are rescheduled", 6, others)
 		c.apply(string(deployment("web", 4, 2)),
 			"apiVersion: v1\nkind: Service\nmetadata: {name: new}\nspec: {clusterIP: 10.96.7.9, selector: {app: web}, ports: [{port: 80}]}")
-		c.user(func(ctx context.Context, p *apiClient) error {
+		c.callAPI(func(ctx context.Context, p *apiClient) error {
 			return errOf(p.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "service", Namespace: "default", Name: "old"}}, GraceSeconds: -1}))
 		})
-		c.pass(downtime)
+		c.advance(downtime)
 		c.Start(victim)
 		c.awaitWebEndpoints(10*time.Second, "the node routes to the current Pods", 4, c.machines)
 		c.eventually(time.Second, "the node has the current Services", func() string {
@@ -181,7 +181,7 @@ func testNoStaleEndpointsAfter(t *testing.T, downtime time.Duration) {
 				return fmt.Sprintf("the deleted Service routes to %v", got)
 			}
 			if got, want := endpoints(victim, "10.96.7.9:80"), endpoints(c.leader(), "10.96.7.9:80"); len(got) != 4 || !slices.Equal(got, want) {
-				return fmt.Sprintf("the new Service routes to %v, but on the leader to %v", got, want)
+				return fmt.Sprintf("the new Service routes to %v on the restarted node, but to %v on the leader", got, want)
 			}
 			return ""
 		})

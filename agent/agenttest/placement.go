@@ -49,8 +49,8 @@ func patch(ctx context.Context, p *apiClient, kind, name, change string) error {
 	return errOf(p.Patch(ctx, &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: kind, Name: name}, MergePatch: []byte(change)}))
 }
 
-// changePlacement labels nodes, scales the ReplicaSet and deletes its Pods. After the trials, which
-// need every node to be schedulable, it also taints one node at a time.
+// changePlacement labels nodes, scales the ReplicaSet and deletes its Pods. Once the trials have
+// finished, it also taints one node at a time. The trials need every node to be schedulable.
 func (u *users) changePlacement(ctx context.Context, random *rand.Rand, number int) {
 	change := func(kind, name, change string) (done bool) {
 		u.call(ctx, random, number, func(ctx context.Context, p *apiClient) {
@@ -107,8 +107,8 @@ func (c *Cluster) patchNode(m *Machine, change string) {
 	})
 }
 
-// excludeNode checks that the DaemonSet leaves a labeled node, stays off it while it is tainted,
-// and returns once the label and the taint are removed.
+// excludeNode checks that the DaemonSet's Pod is removed from a labeled node, is not recreated
+// while the node is tainted, and returns once the label and the taint are removed.
 func (c *Cluster) excludeNode() {
 	m := c.machines[len(c.machines)-1]
 	for _, change := range []string{bar, taint(corev1.TaintEffectNoSchedule), unbar, untaint} {

@@ -16,7 +16,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// These tests cover situations that random seeds rarely reach. Each finds one of the planted bugs.
+// These tests cover situations that random seeds rarely reach. Each test finds one of the planted
+// bugs.
 
 // The leader is killed after it has recorded that all data of a move was sent, but before it
 // records the new owner. The next leader must receive the final report too.
@@ -57,7 +58,7 @@ func TestMoveSurvivesLeaderFailureAfterFinalSync(t *testing.T) {
 		stop()
 		<-done
 		lead.disk.Heal()
-		c.pass(time.Second)
+		c.advance(time.Second)
 		c.Start(lead)
 		c.eventually(20*time.Second, "the volume has a new owner", func() string {
 			if move := c.pendingMove(v.Name); move != nil {
@@ -83,7 +84,7 @@ func (c *Cluster) targetReplicaTime(name string) time.Time {
 	return time.Time{}
 }
 
-// A non-voter restarts after all voters that it knew when it joined are gone. It must have
+// A non-voter restarts after all of the voters from the time of its join are gone. It must have
 // persisted their replacements.
 func TestNonVoterPersistsReplacementVoters(t *testing.T) {
 	t.Parallel()
@@ -91,7 +92,7 @@ func TestNonVoterPersistsReplacementVoters(t *testing.T) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
-		c.pass(10 * time.Second)
+		c.advance(10 * time.Second)
 		old := slices.DeleteFunc(c.up(), func(m *Machine) bool { return !c.isVoter(m) })
 		for _, m := range old {
 			if m == c.leader() {
@@ -101,12 +102,12 @@ func TestNonVoterPersistsReplacementVoters(t *testing.T) {
 			c.eventually(time.Minute, "the voter is replaced", func() string {
 				now := slices.DeleteFunc(c.up(), func(m *Machine) bool { return !c.isVoter(m) })
 				if len(now) != 3 {
-					return fmt.Sprintf("%d voters", len(now))
+					return fmt.Sprintf("got %d voters, want 3", len(now))
 				}
 				return ""
 			})
 		}
-		c.pass(10 * time.Second)
+		c.advance(10 * time.Second)
 		i := slices.IndexFunc(c.up(), func(m *Machine) bool { return !c.isVoter(m) })
 		last := c.up()[i]
 		c.Kill(last)
@@ -132,9 +133,9 @@ func TestPodFollowsMovedVolume(t *testing.T) {
 		}
 		for _, v := range decoded[corev1.PersistentVolume](c.stores.latest(), object.KindPersistentVolume) {
 			if !strings.HasPrefix(v.Spec.ClaimRef.Name, "data-") {
-				continue // it moves with the data claim of its Pod
+				continue // the volume moves together with its Pod's data claim
 			}
-			c.user(func(ctx context.Context, p *apiClient) error {
+			c.callAPI(func(ctx context.Context, p *apiClient) error {
 				_, err := moveVolume(ctx, p, v.Spec.ClaimRef.Name)
 				return err
 			})

@@ -21,21 +21,21 @@ metadata: {name: web}
 spec: {clusterIP: 10.96.7.7, selector: {app: web}, ports: [{port: 80}]}
 `
 
-// Without a quorum nothing can be committed. The remaining nodes must still learn that a Pod has
-// failed, directly from its node.
+// Without a quorum, nothing can be committed. The remaining nodes must still learn that a Pod has
+// failed, directly from the Pod's node.
 func TestFailedPodGetsNoTrafficWithoutLeader(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
-		c.user(func(ctx context.Context, p *apiClient) error {
+		c.callAPI(func(ctx context.Context, p *apiClient) error {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: slices.Concat(deployment("web", 10, 1), []byte("---\n"+webService))}))
 		})
 		c.eventually(time.Minute, "the Service has ten endpoints", func() string {
 			for _, m := range c.machines {
 				if n := len(webEndpoints(m)); n != 10 {
-					return fmt.Sprintf("%s has %d", m.Name, n)
+					return fmt.Sprintf("%s has %d endpoints", m.Name, n)
 				}
 			}
 			return ""
@@ -58,7 +58,7 @@ func TestFailedPodGetsNoTrafficWithoutLeader(t *testing.T) {
 				c.PowerOff(m)
 			}
 		}
-		c.pass(5 * time.Second)
+		c.advance(5 * time.Second)
 		var failing *corev1.Pod
 		for _, p := range decoded[corev1.Pod](c.stores.latest(), object.KindPod) {
 			if p.Spec.NodeName == broken.Name {

@@ -17,7 +17,7 @@ import (
 func TestVoterDemotedWhileOffRecovers(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
-		c.user(func(ctx context.Context, p *apiClient) error {
+		c.callAPI(func(ctx context.Context, p *apiClient) error {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: deployment("web", 6, 1)}))
 		})
 		var victim *Machine
@@ -44,7 +44,7 @@ func TestVoterDemotedWhileOffRecovers(t *testing.T) {
 }
 
 // The first node must persist the other voters, although they were not voters when they joined.
-// Otherwise it has no peer to contact if it is removed from Raft while it is down.
+// Otherwise, if the first node is removed from Raft while it is down, it has no peer to contact.
 func TestFirstNodePersistsVoters(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
@@ -61,9 +61,9 @@ func TestFirstNodePersistsVoters(t *testing.T) {
 	})
 }
 
-// A voter is paused while it is demoted and leadership moves to a node that was not a member
-// before. It must not keep trusting its stale state, in which it is still a voter and the new
-// leader is unknown.
+// While a voter is paused, it is demoted and leadership moves to a node that was not a member
+// before. When the paused node resumes, it must not keep trusting its stale state, in which it is
+// still a voter and the new leader is unknown.
 func TestPausedVoterRecoversAfterMembershipChange(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
@@ -85,9 +85,9 @@ func TestPausedVoterRecoversAfterMembershipChange(t *testing.T) {
 			}
 			c.eventually(time.Minute, "the paused voter is demoted", func() string { return c.demoted(paused) })
 			c.Kill(m)
-			c.pass(15 * time.Second)
+			c.advance(15 * time.Second)
 			c.Start(m)
-			c.pass(15 * time.Second)
+			c.advance(15 * time.Second)
 		}
 		c.Resume(paused)
 		c.eventually(time.Minute, "the cluster is healthy", c.settled)
@@ -102,8 +102,9 @@ func (c *Cluster) demoted(paused *Machine) string {
 	return ""
 }
 
-// The first node is killed after it logs a second voter but before it replicates the entry. After
-// the restart it needs that node's vote, so it must find its address and accept its connections.
+// The first node is killed after it appends a second voter to its log, but before it replicates the
+// entry. After the restart, it needs the second voter's vote, so it must find that voter's address
+// and accept connections from it.
 func TestFirstNodeFindsUncommittedVoter(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {
@@ -129,8 +130,8 @@ func TestFirstNodeFindsUncommittedVoter(t *testing.T) {
 	})
 }
 
-// A returning member must accept a leader that joined Raft while it was down. Its own log does not
-// list that leader, and no other node will update it.
+// A returning member must accept a leader that joined Raft while the member was down. The member's
+// log does not list that leader, and no other node will update the log.
 func TestReturningMemberAcceptsUnknownLeader(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
@@ -146,7 +147,7 @@ func TestReturningMemberAcceptsUnknownLeader(t *testing.T) {
 				victim = m
 			}
 		}
-		c.PowerOff(fresh) // victim's log does not list it as a member
+		c.PowerOff(fresh) // the victim's log does not list fresh as a member
 		c.PowerOff(victim)
 		c.Start(fresh)
 		c.eventually(time.Minute, "the voter is replaced", func() string {
@@ -179,8 +180,8 @@ func TestReturningMemberAcceptsUnknownLeader(t *testing.T) {
 	})
 }
 
-// Nodes outside Raft must learn about voters that are added after they join. In a new cluster they
-// initially know only the first node. If it is lost, they must still find the leader and accept
+// Nodes outside Raft must learn about voters that are added later. In a new cluster, they initially
+// know only the first node. If that node is lost, they must still find the leader and accept
 // promotion.
 func TestNonVoterSurvivesLossOfSeed(t *testing.T) {
 	t.Parallel()
@@ -188,7 +189,7 @@ func TestNonVoterSurvivesLossOfSeed(t *testing.T) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
-		c.pass(10 * time.Second)
+		c.advance(10 * time.Second)
 		c.PowerOff(c.machines[0])
 		for _, m := range c.machines[1:] {
 			c.eventually(20*time.Second, m.Name+" serves requests", func() string { return c.serves(m) })
@@ -203,14 +204,14 @@ func TestNonVoterSurvivesLossOfSeed(t *testing.T) {
 }
 
 // The first node of a new cluster is lost right after other nodes become voters. Non-voters must
-// have learned about them by then.
+// have learned about the new voters by then.
 func TestNonVoterSurvivesEarlyLossOfFirstNode(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 5, func(c *Cluster) {
 		if !c.eventually(time.Minute, "there are three voters", c.settled) {
 			return
 		}
-		c.pass(500 * time.Millisecond)
+		c.advance(500 * time.Millisecond)
 		c.PowerOff(c.machines[0])
 		for _, m := range c.machines[1:] {
 			c.eventually(20*time.Second, m.Name+" serves requests", func() string { return c.serves(m) })
@@ -218,7 +219,7 @@ func TestNonVoterSurvivesEarlyLossOfFirstNode(t *testing.T) {
 	})
 }
 
-// A node outside Raft stores no tokens, but must not reject a joining node's token as unknown.
+// A node outside Raft stores no tokens, but it must not reject a joining node's token as unknown.
 func TestJoinThroughNonVoter(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {

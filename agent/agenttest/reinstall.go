@@ -17,9 +17,9 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/volumetest"
 )
 
-// reinstall brings a machine back under its old name without its volumes and replicas: either with
-// a new disk for volumes, or removed and installed from scratch. Status must report each volume
-// that it owned, and the failover that status suggests must work.
+// reinstall brings a machine back under its old name, but without its volumes and replicas. Either
+// only the disk for volumes is replaced, or the node is removed and installed from scratch. Status
+// must report each volume that the node owned, and the failover that status suggests must work.
 func (c *Cluster) reinstall(random *rand.Rand) {
 	// The first machine is started with --init, so it would form a new cluster.
 	candidates := slices.DeleteFunc(c.up()[1:], func(m *Machine) bool { return m == c.leader() || len(c.replicatedVolumes(m)) == 0 })
@@ -31,12 +31,12 @@ func (c *Cluster) reinstall(random *rand.Rand) {
 	c.PowerOff(m)
 	c.within(30*time.Second, m.Name+" is lost", func() string {
 		if slices.Contains(c.readyNodes(), m.Name) {
-			return "it is ready"
+			return "the node is still ready"
 		}
 		return ""
 	})
 	owned := slices.DeleteFunc(allVolumes(c.stores.latest()), func(v volumeWithState) bool { return storage.VolumeNode(v.PersistentVolume) != m.Name })
-	if len(owned) == len(c.replicatedVolumes(m)) { // otherwise data would be lost for good
+	if len(owned) == len(c.replicatedVolumes(m)) { // otherwise data would be lost permanently
 		c.trace.add("FATE", "erase the volumes of %s; from scratch: %t", m.Name, fromScratch)
 		m.volumes = volumetest.NewStore(m.now, c.data.recordReplica)
 		if fromScratch {
@@ -66,8 +66,8 @@ func (c *Cluster) removeNode(m *Machine) {
 	})
 }
 
-// statusIsTruthful returns "" if every replica that the cluster lists exists, and status names
-// every volume whose owner does not have it. All machines must be running.
+// statusIsTruthful returns "" if every replica that the cluster lists exists, and status reports
+// every volume that is missing from its owner's disk. All machines must be running.
 func (c *Cluster) statusIsTruthful() string {
 	p := c.newClient(53, c.machines[0])
 	defer p.close()
@@ -81,12 +81,12 @@ func (c *Cluster) statusIsTruthful() string {
 		claim, owner := v.Spec.ClaimRef.Name, c.machine(storage.VolumeNode(v.PersistentVolume))
 		for _, replica := range v.state.Replicas {
 			if !replica.At.IsZero() && !c.machine(replica.Node).volumes.Holds(v.Name) {
-				return fmt.Sprintf("%s is listed with a replica on %s, which has none", claim, replica.Node)
+				return fmt.Sprintf("%s is listed with a replica on %s, but that node has no replica", claim, replica.Node)
 			}
 		}
 		lost := v.Annotations[storage.AnnotationVolumeNew] == "" && !owner.volumes.Holds(v.Name)
 		if lost && (strings.Contains(res.GetText(), statusHealthy) || !strings.Contains(res.GetText(), "persistentvolumeclaim/"+claim+" has no data")) {
-			return fmt.Sprintf("%s does not have %s, but status reports:\n%s", owner.Name, claim, res.GetText())
+			return fmt.Sprintf("node %s does not have the volume of %s, but status does not report that:\n%s", owner.Name, claim, res.GetText())
 		}
 	}
 	return ""

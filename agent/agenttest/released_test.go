@@ -94,7 +94,7 @@ func (r release) objects(t testing.TB) (all []document) {
 		err = json.Unmarshal(text, &all)
 	}
 	if err != nil || len(all) == 0 {
-		t.Fatalf("%d objects: %v", len(all), err)
+		t.Fatalf("read objects.json: got %d objects and error %v, want at least one object", len(all), err)
 	}
 	return all
 }
@@ -184,7 +184,7 @@ func (r release) inCluster(t *testing.T, test func(*Cluster)) {
 		root := t.TempDir()
 		r.unpack(t, root)
 		stored := readReleased(t, filepath.Join(root, "n1"))
-		time.Sleep(time.Until(stored.Written) + time.Minute) // so that its certificates are valid
+		time.Sleep(time.Until(stored.Written) + time.Minute) // so that the release's certificates are valid
 		c := emptyCluster(t, 1)
 		for _, member := range stored.Store.List(object.KindNode, "", "") {
 			node, err := object.Decode[corev1.Node](member)
@@ -212,7 +212,7 @@ func (r release) inCluster(t *testing.T, test func(*Cluster)) {
 func (c *Cluster) list(kinds ...string) map[string]document {
 	all := map[string]document{}
 	for _, kind := range kinds {
-		c.user(func(ctx context.Context, p *apiClient) error {
+		c.callAPI(func(ctx context.Context, p *apiClient) error {
 			res, err := p.Get(ctx, &skeinv1.GetRequest{Kind: kind, AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
 			if err != nil {
 				return err
@@ -231,7 +231,8 @@ func (c *Cluster) list(kinds ...string) map[string]document {
 }
 
 // desiredState returns the fields of an object that change only when a user or a controller
-// modifies it. It omits the status and metadata that depends on the leader or the log index.
+// modifies the object. It omits the status, and any metadata that depends on the leader or the log
+// index.
 func desiredState(d document) document {
 	out := document{}
 	for field, value := range d {
@@ -249,7 +250,7 @@ func desiredState(d document) document {
 // actions applies manifests and returns the action taken for each object.
 func (c *Cluster) actions(manifests []byte) map[string]string {
 	out := map[string]string{}
-	c.user(func(ctx context.Context, p *apiClient) error {
+	c.callAPI(func(ctx context.Context, p *apiClient) error {
 		res, err := p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: manifests})
 		for _, applied := range res.GetApplied() {
 			out[applied.GetObject().GetKind()+"/"+applied.GetObject().GetName()] = applied.GetAction()
@@ -283,8 +284,8 @@ func TestUpgradeFromReleaseChangesNothing(t *testing.T) {
 	}
 }
 
-// testTakeover checks that the current build changes nothing in the release's cluster. more names
-// the objects in its manifests beyond those that every fixture has.
+// testTakeover checks that the current build changes nothing in the release's cluster. more lists
+// the objects in the release's manifests that are not common to all fixtures.
 func (r release) testTakeover(t *testing.T, more []string) {
 	manifests, err := os.ReadFile(r.file("manifests.yaml"))
 	if err != nil {
@@ -304,7 +305,7 @@ func (r release) testTakeover(t *testing.T, more []string) {
 	}
 	want, kinds := map[string]document{}, []string{}
 	for _, d := range r.objects(t) {
-		if kind := fmt.Sprint(d["kind"]); kind != object.KindEndpointSlice && kind != object.KindEndpoints { // they follow the Pods
+		if kind := fmt.Sprint(d["kind"]); kind != object.KindEndpointSlice && kind != object.KindEndpoints { // these change with the Pods
 			want[documentKey(d)] = desiredState(d)
 			if !slices.Contains(kinds, kind) {
 				kinds = append(kinds, kind)
@@ -340,7 +341,7 @@ func (r release) testTakeover(t *testing.T, more []string) {
 		}
 		checkUnchanged("after reapplying the manifests")
 
-		c.user(func(ctx context.Context, p *apiClient) error {
+		c.callAPI(func(ctx context.Context, p *apiClient) error {
 			return errors.Join(
 				errOf(p.Delete(ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "service", Name: "web"}, {Kind: "secret", Name: "password"}}})),
 				restoreSnapshot(ctx, p, snapshot))

@@ -49,7 +49,7 @@ func TestRestoreSnapshotIntoNewCluster(t *testing.T) {
 	inCluster(t, 3, func(c *Cluster) {
 		c.apply(string(deployment("web", 4, 1)), webService, exclusive())
 		c.awaitWebEndpoints(time.Minute, "the Service has four endpoints", 4, c.machines)
-		c.user(func(ctx context.Context, p *apiClient) (err error) {
+		c.callAPI(func(ctx context.Context, p *apiClient) (err error) {
 			file, err = saveSnapshot(ctx, p)
 			return err
 		})
@@ -57,12 +57,12 @@ func TestRestoreSnapshotIntoNewCluster(t *testing.T) {
 	if len(file) == 0 {
 		t.Fatal("the snapshot is empty")
 	}
-	inCluster(t, 3, func(c *Cluster) { // its leader has not allocated any Service IP yet
-		c.user(func(ctx context.Context, p *apiClient) error { return restoreSnapshot(ctx, p, file) })
+	inCluster(t, 3, func(c *Cluster) { // the new leader has not allocated any Service IP yet
+		c.callAPI(func(ctx context.Context, p *apiClient) error { return restoreSnapshot(ctx, p, file) })
 		c.awaitWebEndpoints(time.Minute, "the Service has four endpoints", 4, c.machines)
 		c.eventually(time.Minute, "the exclusive Pod is running", func() string {
 			if c.activeOn(exclusiveName) == nil {
-				return "it is not running there"
+				return "the Pod is not running where it should"
 			}
 			return ""
 		})

@@ -45,7 +45,7 @@ func decoded[T any](store *state.Store, kind string) []*T {
 	for _, row := range store.List(kind, "", "") {
 		obj, err := read[T](row)
 		if err != nil {
-			panic(fmt.Sprintf("decode %s: %v", row.Key, err)) // skipping it would hide it from every check
+			panic(fmt.Sprintf("decode %s: %v", row.Key, err)) // skipping the row would hide it from every check
 		}
 		out = append(out, obj)
 	}

@@ -25,8 +25,8 @@ const (
 	scaled            = "scaled"
 	scaledMaxReplicas = 12
 	scaledCores       = 0.005 // target usage per Pod: half of its request
-	// scaledFinalLoad is the final load, in Pods. With either 9 or 10 replicas, the load stays
-	// within the autoscaler's tolerance despite noise.
+	// scaledFinalLoad is the final load, expressed as the number of Pods that it requires. With
+	// either 9 or 10 replicas, the load stays within the autoscaler's tolerance despite noise.
 	scaledFinalLoad = 9.3
 )
 
@@ -49,8 +49,8 @@ spec:
 `, scaled, scaledMaxReplicas)
 }
 
-// A loadModel computes the load on that Deployment as a function of virtual time, and the resulting
-// CPU usage of its Pods.
+// A loadModel computes the load on the autoscaled Deployment as a function of virtual time, and the
+// resulting CPU usage of its Pods.
 type loadModel struct {
 	cluster *Cluster
 
@@ -67,34 +67,34 @@ func newLoadModel(c *Cluster, seed uint64) *loadModel {
 	return &loadModel{cluster: c, random: rand.New(rand.NewPCG(seed, 50)), start: time.Now(), used: map[string]time.Duration{}, sampledAt: map[string]time.Time{}}
 }
 
-// pods returns the number of Pods that the load requires at a given time, without noise. It is a
-// sine wave with a period of 40s.
-func (d *loadModel) pods(at time.Time) float64 {
-	if !d.steadySince.IsZero() && !at.Before(d.steadySince) {
+// pods returns the number of Pods that the load requires at a given time, without noise. The load
+// is a sine wave with a period of 40s.
+func (load *loadModel) pods(at time.Time) float64 {
+	if !load.steadySince.IsZero() && !at.Before(load.steadySince) {
 		return scaledFinalLoad
 	}
-	return 5 + 4*math.Sin(2*math.Pi*at.Sub(d.start).Seconds()/40)
+	return 5 + 4*math.Sin(2*math.Pi*at.Sub(load.start).Seconds()/40)
 }
 
 // holdSteady makes the load constant from now on.
-func (d *loadModel) holdSteady() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.steadySince = time.Now()
+func (load *loadModel) holdSteady() {
+	load.mu.Lock()
+	defer load.mu.Unlock()
+	load.steadySince = time.Now()
 }
 
 // steadyFor returns how long the load has been constant.
-func (d *loadModel) steadyFor() time.Duration {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return time.Since(d.steadySince)
+func (load *loadModel) steadyFor() time.Duration {
+	load.mu.Lock()
+	defer load.mu.Unlock()
+	return time.Since(load.steadySince)
 }
 
 // cpu returns a Pod's cumulative CPU time. The load is shared by the ready Pods that are not
 // terminating.
-func (d *loadModel) cpu(uid string) time.Duration {
+func (load *loadModel) cpu(uid string) time.Duration {
 	ready, serving := 0, false
-	if store := d.cluster.stores.latest(); store != nil {
+	if store := load.cluster.stores.latest(); store != nil {
 		for _, row := range store.List(object.KindPod, "", object.LabelIndex("app", scaled)) {
 			if p, err := read[corev1.Pod](row); err == nil && isReady(p) && p.DeletionTimestamp == nil {
 				ready++
@@ -102,18 +102,18 @@ func (d *loadModel) cpu(uid string) time.Duration {
 			}
 		}
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	load.mu.Lock()
+	defer load.mu.Unlock()
 	now := time.Now()
-	if last, known := d.sampledAt[uid]; known && serving {
-		noise := 0.9 + 0.2*d.random.Float64()
-		d.used[uid] += time.Duration(d.pods(now) * noise * scaledCores / float64(ready) * float64(now.Sub(last)))
+	if last, known := load.sampledAt[uid]; known && serving {
+		noise := 0.9 + 0.2*load.random.Float64()
+		load.used[uid] += time.Duration(load.pods(now) * noise * scaledCores / float64(ready) * float64(now.Sub(last)))
 	}
 	if !serving {
-		d.idle = now
+		load.idle = now
 	}
-	d.sampledAt[uid] = now
-	return d.used[uid]
+	load.sampledAt[uid] = now
+	return load.used[uid]
 }
 
 // Usage returns container usage, with CPU time taken from the load model.
@@ -157,16 +157,17 @@ func (u *users) scale(ctx context.Context, random *rand.Rand, number int) {
 	}
 }
 
-// maxLoadAge is how old the load behind a scaling decision may be. The load is sampled every two
-// seconds and must persist for three, and faults delay the write.
+// maxLoadAge is the maximum age of the load on which a scaling decision is based. The load is
+// sampled every two seconds, a change must persist for three seconds, and faults can delay the
+// write of the decision.
 const maxLoadAge = 15 * time.Second
 
 // scalesByLoad returns a check that the autoscaler scales up only when the load requires more
-// replicas, and down only when it requires fewer.
+// replicas, and down only when the load requires fewer.
 func scalesByLoad() check {
 	var last time.Time
 	var index uint64
-	var lastGrowth, stallStart, stallEnd time.Time // last log growth, and the start and end of the last stall
+	var lastGrowth, stallStart, stallEnd time.Time // when the Raft log last grew, and when its last stall began and ended
 	return func(c *Cluster) {
 		store, load := c.stores.latest(), c.load.Load()
 		if store == nil || load == nil {
@@ -228,18 +229,18 @@ func (c *Cluster) scaledSettled() string {
 }
 
 // stabilityWindow is how long the autoscaler must stay idle. It is the stabilization window plus
-// the samples needed for a decision.
+// the time to collect the samples for one decision.
 const stabilityWindow = 12 * time.Second
 
 // checkScalingStable checks that the autoscaler makes no more decisions once the cluster is healthy
 // and the replica count matches the constant load.
 func (c *Cluster) checkScalingStable() {
-	c.pass(maxLoadAge - c.load.Load().steadyFor())
+	c.advance(maxLoadAge - c.load.Load().steadyFor())
 	if !c.converges("the replica count matches the constant load", c.scaledSettled) {
 		return
 	}
 	before := c.lastDecision()
-	c.pass(stabilityWindow, func(c *Cluster) {
+	c.advance(stabilityWindow, func(c *Cluster) {
 		if d := c.lastDecision(); !d.At.Equal(before.At) || d.To != before.To {
 			c.fail("%s is flapping: it was scaled from %d to %d (%s) at a constant load of %.1f Pods", scaled, d.From, d.To, d.Why, scaledFinalLoad)
 		}

@@ -108,7 +108,7 @@ func (s leakScanner) rows() {
 	}
 }
 
-// responses scans API responses for users who may not read Secrets.
+// responses scans the API responses that are available to users who may not read Secrets.
 func (s leakScanner) responses(ctx context.Context, p *apiClient) error {
 	for _, kind := range []string{"secrets", "pods", "events"} {
 		res, err := p.Get(ctx, &skeinv1.GetRequest{Kind: kind, Format: skeinv1.Format_FORMAT_WIDE})
@@ -153,8 +153,8 @@ func (s leakScanner) responses(ctx context.Context, p *apiClient) error {
 	return err
 }
 
-// changes patches the Secret outside its manifest and scans the resulting diff and conflict.
-// Afterwards the Deployment that uses it has two revisions.
+// changes patches the Secret so that it differs from its manifest, and scans the resulting diff and
+// conflict. Afterward, the Deployment that uses the Secret has two revisions.
 func (s leakScanner) changes(ctx context.Context, p *apiClient) error {
 	patch := `{"data":{"password":"` + base64.StdEncoding.EncodeToString([]byte(canary+"-2")) + `"}}`
 	if _, err := p.Patch(ctx, &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "secret", Name: "db"}, MergePatch: []byte(patch)}); err != nil {
@@ -212,7 +212,7 @@ func TestSecretDoesNotLeak(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
 		c.eventually(time.Minute, "there are three voters", c.settled)
-		c.user(func(ctx context.Context, p *apiClient) error {
+		c.callAPI(func(ctx context.Context, p *apiClient) error {
 			return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: []byte(secretManifests)}))
 		})
 		c.eventually(time.Minute, "two Pods have the secret and the third is waiting", func() string {
@@ -226,22 +226,22 @@ func TestSecretDoesNotLeak(t *testing.T) {
 				}
 			}
 			doc := ""
-			c.user(func(ctx context.Context, p *apiClient) error {
+			c.callAPI(func(ctx context.Context, p *apiClient) error {
 				res, err := p.Get(ctx, &skeinv1.GetRequest{Kind: "pod", Name: "waits", Format: skeinv1.Format_FORMAT_JSON})
 				doc = string(res.GetDocument())
 				return err
 			})
 			if mounted != 2 || !strings.Contains(doc, `has no key \"none\"`) {
-				return fmt.Sprintf("%d Pods have it: %s", mounted, doc)
+				return fmt.Sprintf("%d Pods have the secret, and the third Pod is: %s", mounted, doc)
 			}
 			return ""
 		})
 		s := leakScanner{c}
-		c.user(s.changes)
-		c.user(s.explanations)
+		c.callAPI(s.changes)
+		c.callAPI(s.explanations)
 		s.rows()
 		s.files()
-		c.user(s.responses)
+		c.callAPI(s.responses)
 		s.scan("the agents' logs", []byte(c.trace.String()))
 	})
 }

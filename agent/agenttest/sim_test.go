@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 
 func TestThreeNodesFormCluster(t *testing.T) {
 	t.Parallel()
-	inCluster(t, 3, func(c *Cluster) { c.pass(time.Minute) })
+	inCluster(t, 3, func(c *Cluster) { c.advance(time.Minute) })
 }
 
 // TestSimulation runs two seeds, or one shortened seed with -short. "make sim" runs more.
@@ -45,7 +45,7 @@ func TestSimulation(t *testing.T) {
 	}
 	var ran, failed, retried atomic.Int64
 	t.Cleanup(func() {
-		t.Logf("%d of %d failed; %d were run again after a missed deadline", failed.Load(), ran.Load(), retried.Load())
+		t.Logf("%d of %d runs failed; %d were retried after a missed deadline", failed.Load(), ran.Load(), retried.Load())
 	})
 	for i := range runs {
 		seed := cmp.Or(*seedFlag, *fromFlag+uint64(i))
@@ -74,11 +74,11 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// shortScenario is cheap enough for the race detector. It has the whole workload, so all of the
-// leader's controllers run together, a change of leader and a few faults.
+// shortScenario is cheap enough for the race detector. It includes a leader change and a few
+// faults. It also has the whole workload, so all of the leader's controllers run together.
 func shortScenario(seed uint64) scenario {
 	return scenario{seed: seed, faults: 3, trials: []trial{
-		(*Cluster).release,
+		(*Cluster).rollBackBadVersion,
 		func(c *Cluster, _ *rand.Rand, work *users) { c.handOver(work) },
 	}}
 }
@@ -90,7 +90,7 @@ type reporter interface {
 }
 
 // runSeed applies the retry policy. A run whose only failures are missed deadlines is logged and
-// repeated once. A violation in either run, or a miss in the second, fails the test.
+// repeated once. A violation in either run, or a missed deadline in the second run, fails the test.
 func runSeed(t reporter, run func(attempt int) []failure) {
 	failures := run(1)
 	if len(failures) > 0 && !hasViolation(failures) {
@@ -131,7 +131,7 @@ func TestGiveUpOnlyWhenStuck(t *testing.T) {
 			time.Sleep(stuckAfter - time.Second)
 		}
 		if took := (<-stuck).Sub(start); took <= 5*(stuckAfter-time.Second) || took > 7*stuckAfter {
-			t.Errorf("gave up after %s", took)
+			t.Errorf("gave up after %s, want one or two stuckAfter periods after the last progress", took)
 		}
 	})
 }

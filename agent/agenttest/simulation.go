@@ -16,8 +16,9 @@ import (
 const (
 	// checkInterval is how often the invariants are checked.
 	checkInterval = 200 * time.Millisecond
-	// stuckAfter is how long, in real time, a simulation may add nothing to its trace before it is
-	// aborted because its virtual clock has stopped. It allows for a busy host.
+	// stuckAfter is how long, in real time, a simulation's trace may stop growing. After that, the
+	// virtual clock is assumed to have stopped and the simulation is aborted. The value allows for
+	// a busy host.
 	stuckAfter = 5 * time.Minute
 )
 
@@ -28,17 +29,19 @@ type scenario struct {
 	faults int
 }
 
-// A trial starts with a healthy cluster and leaves it healthy, unless a check fails.
+// A trial is a scripted fault with a known outcome. It starts with a healthy cluster and leaves the
+// cluster healthy, unless a check fails.
 type trial func(c *Cluster, random *rand.Rand, work *users)
 
 func fullScenario(seed uint64) scenario {
 	return scenario{seed: seed, faults: 20, trials: []trial{
-		func(c *Cluster, _ *rand.Rand, _ *users) { c.pass(5*time.Second, noNodeLost, c.noNodeSuspect()) },
+		func(c *Cluster, _ *rand.Rand, _ *users) { c.advance(5*time.Second, noNodeLost, c.noNodeSuspect()) },
 		func(c *Cluster, _ *rand.Rand, work *users) { c.contend(work) },
-		(*Cluster).release,
+		(*Cluster).rollBackBadVersion,
 		func(c *Cluster, r *rand.Rand, _ *users) { c.withoutDrains(func() { c.cutFollowerLink(r) }) },
 		func(c *Cluster, r *rand.Rand, _ *users) { c.briefPartition(r) },
-		// Before handOver: a node that looks for a new leader learns all voters, which hides bugs.
+		// This must run before handOver. A node that looks for a new leader learns about all
+		// voters, and that would hide bugs.
 		func(c *Cluster, r *rand.Rand, _ *users) { c.replaceVoter(r) },
 		func(c *Cluster, _ *rand.Rand, work *users) { c.handOver(work) },
 		func(c *Cluster, r *rand.Rand, _ *users) {
@@ -56,9 +59,10 @@ func fullScenario(seed uint64) scenario {
 
 // simulate runs a scenario and returns its failures and its trace.
 //
-// A violation ends the run at once. A missed deadline ends only the trials and faults, whose checks
-// assume a healthy cluster and would report consequences of the miss as violations. The invariants,
-// the final state and the history are still checked, so a miss cannot hide a violation of those.
+// A violation ends the run at once. A missed deadline ends only the trials and faults, because
+// their checks assume a healthy cluster and would report its consequences as violations. The
+// invariants, the final state and the history are still checked, so a missed deadline cannot hide a
+// violation there.
 func simulate(t *testing.T, s scenario) ([]failure, *trace) {
 	t.Helper()
 	seed := s.seed
@@ -72,17 +76,17 @@ func simulate(t *testing.T, s scenario) ([]failure, *trace) {
 		panic(fmt.Sprintf("seed %d is stuck; its trace is in %s (%v)", seed, path, events.save(path)))
 	})
 	synctest.Test(t, func(t *testing.T) {
-		night := awaitDSTChange(seed)
+		dst := awaitDSTChange(seed)
 		random := rand.New(rand.NewPCG(seed, 0))
 		size := []int{3, 3, 3, 3, 3, 4, 5, 5, 5, 7}[random.IntN(10)]
 		c = formCluster(t, seed, size, max(3, size-random.IntN(size/2)))
 		running.Store(c.trace)
 		if len(c.failed()) == 0 {
-			c.autoFailover, c.dst = seed%4 == 0, night
+			c.autoFailover, c.dst = seed%4 == 0, dst
 			work = c.startUsers(seed)
 			c.runScenario(s, random, work)
 			if !c.violated() {
-				c.recover(work)
+				c.checkRecovery(work)
 			}
 			work.end()
 		}
@@ -135,12 +139,12 @@ func (c *Cluster) runScenario(s scenario, random *rand.Rand, work *users) {
 			return
 		}
 		c.injectFault(random)
-		c.pass(time.Duration(100+random.IntN(5000)) * time.Millisecond)
+		c.advance(time.Duration(100+random.IntN(5000)) * time.Millisecond)
 	}
 }
 
-// cutFollowerLink cuts the link between two followers. All other nodes still reach both, so neither
-// may be marked lost. With enough observers, neither may even become suspect.
+// cutFollowerLink cuts the link between two followers. All other nodes still reach both followers,
+// so neither may be marked lost. With enough observers, neither may even become suspect.
 func (c *Cluster) cutFollowerLink(random *rand.Rand) {
 	lead := c.leader()
 	if lead == nil {
@@ -154,32 +158,32 @@ func (c *Cluster) cutFollowerLink(random *rand.Rand) {
 	if len(c.up()) >= 4 {
 		extra = append(extra, c.noNodeSuspect())
 	}
-	c.pass(6*time.Second, extra...)
+	c.advance(6*time.Second, extra...)
 	c.heal()
-	c.pass(2 * time.Second)
+	c.advance(2 * time.Second)
 	c.restartFollower()
 }
 
 // rebootTime is the duration of a quick reboot. The leader takes one second to consider a voter
-// dead and another to decide whether to replace it.
+// dead and another second to decide whether to replace it.
 const rebootTime = 2800 * time.Millisecond
 
-// restartFollower briefly takes down a follower, twice. An agent restart, as in an upgrade, must
-// cost it neither its Pods nor its vote. A quick reboot must not cost it its vote.
+// restartFollower briefly takes down a follower, twice. After an agent restart, as in an upgrade,
+// the node must keep its Pods and remain a voter. After a quick reboot, it must remain a voter.
 func (c *Cluster) restartFollower() {
 	if m := c.follower(); m != nil {
 		c.Kill(m)
-		c.pass(2*time.Second, noNodeLost)
+		c.advance(2*time.Second, noNodeLost)
 		c.Start(m)
-		c.pass(3*time.Second, noNodeLost)
-		c.mustVote(m)
+		c.advance(3*time.Second, noNodeLost)
+		c.checkStillVoter(m)
 	}
 	if m := c.follower(); m != nil {
 		c.PowerOff(m)
-		c.pass(rebootTime)
+		c.advance(rebootTime)
 		c.Start(m)
-		c.pass(3 * time.Second)
-		c.mustVote(m)
+		c.advance(3 * time.Second)
+		c.checkStillVoter(m)
 	}
 }
 
@@ -193,9 +197,9 @@ func (c *Cluster) follower() *Machine {
 	return nil
 }
 
-func (c *Cluster) mustVote(m *Machine) {
+func (c *Cluster) checkStillVoter(m *Machine) {
 	if c.leader() != nil && !c.isVoter(m) {
-		c.fail("%s lost its vote after a brief outage", m.Name)
+		c.fail("%s is no longer a voter after a brief outage", m.Name)
 	}
 }
 
@@ -209,25 +213,26 @@ func (c *Cluster) isVoter(m *Machine) bool {
 	return err == nil && slices.Contains(members, consensus.Member{Name: m.Name, Voter: true})
 }
 
-// pass advances time and checks the invariants. It returns early only after a violation.
-func (c *Cluster) pass(d time.Duration, more ...check) {
+// advance advances virtual time by d and checks the invariants. It returns early only after a
+// violation.
+func (c *Cluster) advance(d time.Duration, more ...check) {
 	if c.statefulChecks == nil {
 		c.statefulChecks = []check{budgetRespected(guarded, guardedMinAvailable), budgetRespected(crowded, crowdedMinAvailable), scalesByLoad(), podsKeepVolumes(), writeRateBounded(), firesOnce(), withinQuota(), nominatedPodsAreBound()}
 	}
 	more = append(more, c.statefulChecks...)
 	for end := time.Now().Add(d); time.Now().Before(end) && !c.violated(); {
 		time.Sleep(min(checkInterval, time.Until(end)))
-		c.revive()
+		c.restartFailedAgents()
 		synctest.Wait() // the checks read several nodes, which must not change meanwhile
 		c.run(checks)
 		c.run(more)
 	}
 }
 
-// recover ends all faults and checks the final state.
-func (c *Cluster) recover(work *users) {
+// checkRecovery ends all faults and checks the final state.
+func (c *Cluster) checkRecovery(work *users) {
 	c.restore()
-	c.pass(10 * time.Second)
+	c.advance(10 * time.Second)
 	work.stopWork()
 	c.load.Load().holdSteady()
 	if !c.converges("the API responds", func() string { return c.serves(c.machines[0]) }) {
@@ -237,9 +242,9 @@ func (c *Cluster) recover(work *users) {
 	c.applyStatefulSet(9) // the last applied version may be bad
 	c.converges("the replica count matches the load", c.scaledSettled)
 	c.converges("the cluster is healthy", c.settled)
-	c.converges("status is truthful", c.statusIsTruthful)
+	c.converges("status matches the volumes on disk", c.statusIsTruthful)
 	c.converges("the CronJobs have run", c.cronSettled)
-	c.converges("no bad version runs", c.onlyGood)
+	c.converges("no bad version runs", c.onlyGoodVersionsRun)
 	c.converges("the watcher has every change", func() string { return c.watchSettled(work.watched) })
 	c.converges("the voters' stores are equal", c.storesAgree)
 	c.converges("the backups can be restored", c.backupsAreTruthful)

@@ -24,8 +24,8 @@ spec:
           restartPolicy: Never
           containers: [{name: main, image: "program:v1"}]`
 
-// In virtual time, only container starts and the network take time. Any other delay before a Pod is
-// ready would be visible.
+// In virtual time, only container starts and the network take time, so this test detects any other
+// delay before a Pod is ready.
 func TestPodStartHasNoExtraDelay(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 3, func(c *Cluster) {

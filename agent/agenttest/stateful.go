@@ -99,17 +99,17 @@ type volumes struct {
 	proc       *process
 }
 
-func newVolumes(l *process) *volumes {
-	dirs := l.machine.volumes
-	return &volumes{dirs, &volumetest.Replicator{Store: dirs, Alive: l.enter}, l}
+func newVolumes(proc *process) *volumes {
+	dirs := proc.machine.volumes
+	return &volumes{dirs, &volumetest.Replicator{Store: dirs, Alive: proc.enter}, proc}
 }
 
 func (v *volumes) Replicas() agent.Replicas {
 	return checkedReplicas{v.replicator, v.proc.machine.cluster}
 }
 
-// checkedReplicas checks every replica of a group when it is created, because few are ever used by
-// a failover.
+// checkedReplicas checks that the replicas of a group are consistent as soon as they are created,
+// because few replicas are ever used in a failover.
 type checkedReplicas struct {
 	*volumetest.Replicator
 	cluster *Cluster
@@ -166,9 +166,9 @@ func (v *volumes) Persistent(ctx context.Context, pod, container string, number 
 	return dir, err
 }
 
-// podsKeepVolumes returns a check that each ordinal has at most one active Pod, which runs on the
-// volume's node and always mounts the same volume. The volume may change nodes only with a higher
-// generation.
+// podsKeepVolumes returns a check that each ordinal has at most one active Pod, and that this Pod
+// runs on the volume's node and always mounts the same volume. The volume may move to another node
+// only if its generation increases.
 func podsKeepVolumes() check {
 	lastMounts := map[string]mount{} // by Pod
 	return func(c *Cluster) {
@@ -192,7 +192,7 @@ func podsKeepVolumes() check {
 				case last.volume == "" || current.volume == last.volume && current.generation > last.generation:
 					lastMounts[name] = current
 				default:
-					c.fail("%s is running with %+v, want %+v", name, current, last)
+					c.fail("%s is running with mount %+v, want %+v", name, current, last)
 				}
 			}
 		}

@@ -17,7 +17,7 @@ import (
 
 const (
 	// rescheduleTimeout is how long it may take to reschedule the Pods of a node that the leader
-	// cannot reach. Its stream has to break, and then the node has 30s to reconnect.
+	// cannot reach. The node's stream has to break first, and then the node has 30s to reconnect.
 	rescheduleTimeout = 60 * time.Second
 	// statusDelay is how soon status must report a problem.
 	statusDelay = 15 * time.Second
@@ -27,9 +27,9 @@ const (
 	statusProblems = "Problems:"
 )
 
-// strand makes a node unreachable from the leader, in ways that may leave it reachable from other
-// nodes. It checks that the node's Pods are rescheduled in time and that status reports a problem
-// in the meantime.
+// strand makes a node unreachable from the leader, in ways that may leave the node reachable from
+// other nodes. It checks that the node's Pods are rescheduled in time and that status reports a
+// problem in the meantime.
 func (c *Cluster) strand(random *rand.Rand) {
 	lead := c.leader()
 	others := slices.DeleteFunc(c.up(), func(m *Machine) bool { return m == lead })
@@ -65,7 +65,7 @@ func (c *Cluster) strand(random *rand.Rand) {
 	c.Start(m)
 	c.within(30*time.Second, m.Name+" is ready again", func() string {
 		if ready := c.readyNodes(); !slices.Contains(ready, m.Name) {
-			return fmt.Sprintf("only %v are ready", ready)
+			return fmt.Sprintf("only nodes %v are ready", ready)
 		}
 		return ""
 	})

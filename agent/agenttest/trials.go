@@ -23,8 +23,8 @@ func (c *Cluster) up() []*Machine {
 }
 
 // contend sends several writes at once that all expect the same version of a register. At most one
-// may succeed. The links are delayed so that the leader validates all of them before it commits the
-// first, which leaves the decision to the state machine.
+// may succeed. The links are delayed so that the leader validates all of the writes before it
+// commits the first one. The state machine then has to reject the others.
 func (c *Cluster) contend(work *users) {
 	const first, writers = 32, 4 // user numbers
 	lead := c.leader()
@@ -59,20 +59,20 @@ func (c *Cluster) contend(work *users) {
 		}
 		group.Wait()
 		if n := succeeded.Load(); n > 1 {
-			c.fail("%d writes that expected version %s of %s succeeded", n, current.ResourceVersion, register)
+			c.fail("%d writes that expected version %s of %s succeeded, want at most 1", n, current.ResourceVersion, register)
 		}
 	}
 }
 
-// briefPartition isolates a node other than the leader for long enough to be declared lost, but not
-// long enough for its streams to break.
+// briefPartition isolates a node other than the leader. The partition lasts long enough for the
+// node to be declared lost, but not long enough for its streams to break.
 func (c *Cluster) briefPartition(random *rand.Rand) {
 	others := slices.DeleteFunc(c.up(), func(m *Machine) bool { return m == c.leader() })
 	m := others[random.IntN(len(others))]
 	c.isolateBriefly(m, random)
 	c.within(10*time.Second, m.Name+" is ready again", func() string {
 		if ready := c.readyNodes(); !slices.Contains(ready, m.Name) {
-			return fmt.Sprintf("only %v are ready", ready)
+			return fmt.Sprintf("only nodes %v are ready", ready)
 		}
 		return ""
 	})
@@ -81,7 +81,7 @@ func (c *Cluster) briefPartition(random *rand.Rand) {
 // isolateBriefly isolates a node for 1.5s to 3.8s.
 func (c *Cluster) isolateBriefly(m *Machine, random *rand.Rand) {
 	c.isolate(m)
-	c.pass(1500*time.Millisecond + time.Duration(random.IntN(2300))*time.Millisecond)
+	c.advance(1500*time.Millisecond + time.Duration(random.IntN(2300))*time.Millisecond)
 	c.trace.add("FATE", "restore the links of %s", m.Name)
 	c.net.HealHost(m.addr.Addr())
 }
@@ -108,9 +108,9 @@ func (c *Cluster) handOver(work *users) {
 			work.write(call, p, 31, "reg-0", fmt.Sprintf("31-%d", n), nil)
 		})
 	})
-	c.pass(checkInterval)
+	c.advance(checkInterval)
 	group.Go(func() { c.transfer(ctx, next) })
-	c.pass(3 * lag)
+	c.advance(3 * lag)
 	stop()
 	group.Wait()
 	c.heal()
@@ -131,10 +131,10 @@ func (c *Cluster) transfer(ctx context.Context, to *Machine) {
 	}
 }
 
-// lag is the delay of traffic to the leader. A longer delay could make it step down.
+// lag is the delay of traffic to the leader. A longer delay could make the leader step down.
 const lag = 100 * time.Millisecond
 
-// repeat calls do in a loop as an additional user of m.
+// repeat calls do in a loop, as an additional user who is connected to m.
 func (u *users) repeat(ctx context.Context, number int, m *Machine, do func(context.Context, *apiClient, int)) {
 	p := u.cluster.newClient(number, m)
 	defer p.close()
@@ -151,10 +151,10 @@ func (u *users) repeat(ctx context.Context, number int, m *Machine, do func(cont
 	}
 }
 
-// replaceVoter powers off a voter until another node has replaced it. Sometimes it then also powers
-// off the leader or transfers leadership to the replacement, so that the old voter comes back to a
-// leader that it does not know. If the lost voter is the first node and the leader, nodes that know
-// no other voter have no peer left to contact.
+// replaceVoter powers off a voter until another node has replaced it. In some runs it then powers
+// off the leader or transfers leadership to the replacement, so that the old voter returns to an
+// unknown leader. If the lost voter is both the first node and the leader, nodes that know no other
+// voter have no peer left to contact.
 func (c *Cluster) replaceVoter(random *rand.Rand) {
 	victim, next := c.leader(), (*Machine)(nil)
 	if random.IntN(2) == 0 {
@@ -237,7 +237,7 @@ func (c *Cluster) knowsLeader(m *Machine) string {
 		return ""
 	}
 	if a := m.proc.current(); a == nil || a.Consensus().Leader() != lead.Name {
-		return fmt.Sprintf("it is a Raft member but does not know that %s is the leader", lead.Name)
+		return fmt.Sprintf("the node is a Raft member but does not know that %s is the leader", lead.Name)
 	}
 	return ""
 }

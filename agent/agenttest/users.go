@@ -26,7 +26,7 @@ type users struct {
 	writers     sync.WaitGroup // users that make changes
 	stop        context.CancelFunc
 	stopWriters context.CancelFunc // stops the users that make changes
-	canPublish  chan struct{}      // closed once publish may start; see release
+	canPublish  chan struct{}      // closed once publish may start; see rollBackBadVersion
 
 	mu      sync.Mutex
 	clients map[clientKey]*apiClient

@@ -16,8 +16,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// published is a Deployment that also receives bad versions. Its first version is good, so there is
-// always a revision to roll back to.
+// published is a Deployment to which users also apply bad versions. Its first version is good, so
+// there is always a revision to roll back to.
 const published = "published"
 
 // crashCommand is a command that fails shortly after it starts.
@@ -59,9 +59,9 @@ func (u *users) publish(ctx context.Context, random *rand.Rand, number int) {
 	}
 }
 
-// release rolls out a good version and then a bad one. The bad version must be rolled back
-// automatically, even across a leader change, without losing any good Pod.
-func (c *Cluster) release(random *rand.Rand, work *users) {
+// rollBackBadVersion rolls out a good version and then a bad one. The bad version must be rolled
+// back automatically, even across a leader change, and no Pod of the good version may be lost.
+func (c *Cluster) rollBackBadVersion(random *rand.Rand, work *users) {
 	defer close(work.canPublish)
 	const replicas = 3
 	apply := func(manifest []byte) func() string {
@@ -85,7 +85,7 @@ func (c *Cluster) release(random *rand.Rand, work *users) {
 	if !c.within(time.Minute, "a bad version is applied", apply(publishedManifest(replicas, 2, false))) {
 		return
 	}
-	c.pass(time.Duration(random.IntN(1500))*time.Millisecond, checkAvailable)
+	c.advance(time.Duration(random.IntN(1500))*time.Millisecond, checkAvailable)
 	if next := c.follower(); next != nil && random.IntN(2) == 0 {
 		c.transfer(c.t.Context(), next)
 	}
@@ -137,9 +137,9 @@ func (c *Cluster) rolloutReasonIs(reason string) string {
 	}
 }
 
-// onlyGood returns "" if no Pod runs a bad version and the Deployment reports the right outcome for
-// the last version applied.
-func (c *Cluster) onlyGood() string {
+// onlyGoodVersionsRun returns "" if no Pod runs a bad version and the Deployment reports the right
+// outcome for the last version applied.
+func (c *Cluster) onlyGoodVersionsRun() string {
 	d := c.publishedDeployment()
 	if d.Name == "" {
 		return ""

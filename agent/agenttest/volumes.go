@@ -21,7 +21,8 @@ func allVolumes(store *state.Store) (out []volumeWithState) {
 	return out
 }
 
-// volumesIn skips rows that cannot be decoded, which another check reports.
+// volumesIn returns the volumes in a view. It skips rows that cannot be decoded, because another
+// check reports them.
 func volumesIn(view state.View) (out []volumeWithState) {
 	for _, row := range view.List(object.KindPersistentVolume, "", "") {
 		v, err := read[corev1.PersistentVolume](row)

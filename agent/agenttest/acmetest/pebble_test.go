@@ -49,7 +49,7 @@ func listen(t *testing.T) (net.Listener, int) {
 	return l, l.Addr().(*net.TCPAddr).Port
 }
 
-// A cluster is a leader with one node, whose router Pebble validates.
+// A cluster is a leader with one node. Pebble validates challenges against the node's router.
 type cluster struct {
 	*leadertest.World
 	router  *router.Server
@@ -58,8 +58,8 @@ type cluster struct {
 	server  acmeclient.Server
 }
 
-// start starts a cluster that requests a certificate for host. Another web server takes the place
-// of each port that is not open.
+// start starts a cluster that requests a certificate for host. If httpOpen or tlsOpen is false,
+// Pebble reaches an unrelated web server on that port instead of the router.
 func start(t *testing.T, httpOpen, tlsOpen bool) *cluster {
 	c := &cluster{World: leadertest.New(t, "n1"), router: router.New(router.Config{}), roots: x509.NewCertPool()}
 	t.Cleanup(func() { c.router.Close() })
@@ -108,7 +108,7 @@ func start(t *testing.T, httpOpen, tlsOpen bool) *cluster {
 
 var certificateKey = state.Key{Kind: object.KindTLSCertificate, Name: host}
 
-// configureRouter does the work of the node's agent.
+// configureRouter applies the certificate and challenge to the router, as the node's agent would.
 func (c *cluster) configureRouter() error {
 	cert := leadertest.Decode[ingress.TLSCertificate](c.World, leadertest.MustGet(c.World, certificateKey))
 	update := &router.Update{Reset: true, Hosts: map[string]*router.Host{host: {Certificate: cert.Status.Secret}}}
@@ -140,7 +140,7 @@ func (c *cluster) await(serial string) *ingress.TLSCertificate {
 		select {
 		case <-watch.C():
 		case <-time.After(time.Minute):
-			c.T.Fatal("the order makes no progress")
+			c.T.Fatal("the order made no progress for a minute")
 		}
 	}
 }
@@ -167,18 +167,18 @@ func TestPebble(t *testing.T) {
 			c := start(t, httpOpen, !httpOpen)
 			cert := c.await("")
 			if cert.Status.Error != "" || cert.Status.ChallengeType != challenge {
-				t.Fatalf("status = %+v", cert.Status)
+				t.Fatalf("status = %+v, want no error and this subtest's challenge type", cert.Status)
 			}
 			first := c.handshake()
 			start, end, err := acmeclient.Client{}.RenewalWindow(t.Context(), c.server, first)
 			if err != nil || !start.After(first.NotBefore) || !end.Before(first.NotAfter) {
-				t.Errorf("renewal window = %v to %v, %v", start, end, err)
+				t.Errorf("RenewalWindow() = %v to %v, %v; want a window within the certificate's validity", start, end, err)
 			}
 
 			cert.Annotations = map[string]string{ingress.AnnotationRenew: "now"}
 			c.Put(cert)
 			if cert = c.await(cert.Status.Serial); cert.Status.Error != "" || c.handshake().Equal(first) {
-				t.Errorf("not renewed: %+v", cert.Status)
+				t.Errorf("the certificate was not renewed: %+v", cert.Status)
 			}
 		})
 	}
@@ -187,7 +187,7 @@ func TestPebble(t *testing.T) {
 		got := start(t, false, false).await("").Status.Error
 		for _, want := range []string{"http-01 validation failed", "404", "tls-alpn-01 validation failed"} {
 			if !strings.Contains(got, want) {
-				t.Errorf("error = %q, want %q in it", got, want)
+				t.Errorf("error = %q, want it to contain %q", got, want)
 			}
 		}
 	})

@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/agent/lab/pebble"
 )
 
-// certificates measures how long a new site takes to answer with a certificate from Pebble. The
-// first run also starts the routers and creates the account.
+// certificates measures how long a new site takes to respond with a certificate from Pebble. The
+// first run also starts the routers and creates the ACME account.
 func certificates(ctx context.Context, b *bench) error {
 	return b.withLab(ctx, 3, func(l *lab) error {
 		if err := l.awaitNodes(3); err != nil {

@@ -79,5 +79,5 @@ func (b *bench) restarts(l *lab) error {
 	return nil
 }
 
-// settle is how long a cluster must be left alone to count as idle.
+// settle is how long a cluster must go without requests to count as idle.
 const settle = 2 * time.Minute

@@ -127,7 +127,7 @@ func schedules(ctx context.Context, b *bench) error {
 			name: fmt.Sprintf("%d CronJobs due at once: until all Jobs complete", n), unit: "s", goal: "same as plain Jobs", values: []float64{seconds(took)},
 			baseline: fmt.Sprintf("plain Jobs: %s s", number(float64(n)/capacity)),
 		})
-		b.report(figure{name: "the same: leader CPU (it runs a third of the Pods)", unit: "%", goal: "50 % of a core", values: []float64{100 * seconds(after-before) / seconds(took)}})
+		b.report(figure{name: "  leader CPU (its node runs a third of the Pods)", unit: "%", goal: "50 % of a core", values: []float64{100 * seconds(after-before) / seconds(took)}})
 		return err
 	})
 }

@@ -15,14 +15,14 @@ type database struct {
 	name     string
 	image    string // built by "make images"
 	manifest string
-	client   []string // replies to each line with one line, except for lists
+	client   []string // command that replies to each line with one line, except for lists
 
 	prepare  string
-	server   string                                    // returns a unique ID for each server start
-	payment  func(n int64, from, to, cents int) string // returns n once the payment is durable
-	payments string                                    // lists the payment numbers
-	sum      string                                    // returns the total of all accounts
-	rewrite  string                                    // forces the periodic rewrite of the database's files
+	server   string                                    // query for an ID that changes with each server start
+	payment  func(n int64, from, to, cents int) string // query that returns n once the payment is durable
+	payments string                                    // query that lists the payment numbers
+	sum      string                                    // query for the total of all accounts
+	rewrite  string                                    // command that forces the periodic rewrite of the database's files
 }
 
 // accounts is the number of accounts in a database.
@@ -52,7 +52,7 @@ spec:
 `
 
 // postgreSQL returns a database with an additional table of the given size. Each payment modifies
-// one page of it.
+// one page of that table.
 func postgreSQL(megabytes int) *database {
 	rows := megabytes << 10
 	return &database{
@@ -175,11 +175,11 @@ func (b *bench) measureDurability(l *lab, db *database) error {
 	frozen := figure{name: db.name + ": freeze for replication under load", unit: "ms", goal: "p99 1000 ms"}
 	cut := figure{name: "power loss and restart: payments lost", unit: "lost", goal: "0"}
 	drained := figure{name: "drain: payments lost", unit: "lost", goal: "0"}
-	downtime := figure{name: "the same: downtime", unit: "s"}
+	downtime := figure{name: "drain: downtime", unit: "s"}
 	restarted := figure{name: "restart: downtime", unit: "s"}
 	early := figure{name: "failover: payments lost before the reported time", unit: "lost", goal: "0"}
-	late := figure{name: "the same: reported time to first lost payment", unit: "s", goal: "about 1 s (rounding)"}
-	inconsistent := figure{name: "after each: wrong totals and split-brain payments", unit: "wrong", goal: "0"}
+	late := figure{name: "failover: reported time to first lost payment", unit: "s", goal: "about 1 s (rounding)"}
+	inconsistent := figure{name: "all disruptions: wrong totals and split-brain payments", unit: "wrong", goal: "0"}
 	defer func() { // report partial results on failure
 		for _, f := range []figure{frozen, cut, drained, downtime, restarted, early, late, inconsistent} {
 			b.report(f)

@@ -20,13 +20,13 @@ spec:
 `
 )
 
-// drainRate is low enough to leave CPU for starting Pods on the two cores that the lab's nodes
-// share. 1,000 requests per second take a whole core and stall some Pods for seconds, even without
-// a drain.
+// drainRate is the number of requests per second. It is low enough to leave CPU for starting Pods
+// on the two cores that the lab's nodes share. 1,000 requests per second take a whole core and
+// stall some Pods for seconds, even without a drain.
 const drainRate = 200
 
-// drains drains a node that runs all Pods of a Service under load. Then the leader hands over as it
-// would before a shutdown.
+// drains drains a node that runs all Pods of a Service under load. Then the leader transfers
+// leadership, as it would before a shutdown.
 func drains(ctx context.Context, b *bench) error {
 	drained := figure{name: "drain of a node with 50 Pods under load", unit: "s"}
 	handover := figure{name: "leader handover under load", unit: "s"}
@@ -75,8 +75,8 @@ func drains(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// loadOneNode puts all Pods of a Service on n3, with a budget that allows no disruption, and starts
-// sending requests to them.
+// loadOneNode puts all Pods of a Service on n3 and starts sending requests to them. Their
+// disruption budget allows no disruption.
 func (l *lab) loadOneNode() (*load, error) {
 	if err := l.awaitNodes(3); err != nil {
 		return nil, err

@@ -14,7 +14,7 @@ type figure struct {
 	goal           string
 	values         []float64
 	higherIsBetter bool   // the goal is a minimum
-	baseline       string // the baseline and its result
+	baseline       string // result to compare with, as text
 }
 
 const layout = "%-58s %5s %10s %21s %10s  %-26s %s\n"

@@ -23,7 +23,7 @@ const (
 // logs follows many Pods that write numbered lines continuously, and counts the missing lines.
 func logs(ctx context.Context, b *bench) error {
 	lost := figure{name: fmt.Sprintf("logs -f, %d Pods at %d lines/s: lost or duplicate lines", writers, lineRate), goal: "0"}
-	late := figure{name: "the same: delay of the last line", unit: "s"}
+	late := figure{name: "logs -f: delay of the last line", unit: "s"}
 	for range min(b.runs, 3) {
 		err := b.withLab(ctx, 3, func(l *lab) error {
 			bad, delay, err := l.followAll()
@@ -40,8 +40,8 @@ func logs(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// followAll returns the number of missing or out-of-order lines, and how long after the writers'
-// expected end the last line arrived.
+// followAll returns the number of missing or out-of-order lines, and the delay between the time at
+// which the writers should finish and the arrival of the last line.
 func (l *lab) followAll() (bad int, delay time.Duration, err error) {
 	lines := int(lineTime.Seconds()) * lineRate
 	var manifest strings.Builder
@@ -106,7 +106,7 @@ func execs(ctx context.Context, b *bench) error {
 			return err
 		}
 		near := figure{name: "skein exec true, including the CLI: on the leader", unit: "ms"}
-		far := figure{name: "the same: on another node", unit: "ms"}
+		far := figure{name: "skein exec true, including the CLI: on another node", unit: "ms"}
 		for range b.runs {
 			for _, p := range pods {
 				took, err := timed(func() error {

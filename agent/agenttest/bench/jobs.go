@@ -27,7 +27,7 @@ func jobThroughput(ctx context.Context, b *bench) error {
 	if b.runs < 4 {
 		n = atOnce
 	}
-	f := figure{name: fmt.Sprintf("%d trivial Jobs on three nodes", n), unit: "/s", goal: "0.6 of raw runc"}
+	f := figure{name: fmt.Sprintf("%d trivial Jobs on three nodes", n), unit: "/s", goal: "0.6 x plain runc"}
 	var raw []float64
 	for range max(b.runs/4, 1) {
 		err := b.withLab(ctx, 3, func(l *lab) error {
@@ -58,7 +58,7 @@ func jobThroughput(ctx context.Context, b *bench) error {
 			return err
 		}
 	}
-	f.baseline = fmt.Sprintf("raw runc, same spec: %s /s, ratio %s", number(median(raw)), number(median(f.values)/median(raw)))
+	f.baseline = fmt.Sprintf("plain runc with the same spec: %s/s; skein reaches %s times that rate", number(median(raw)), number(median(f.values)/median(raw)))
 	b.report(f)
 	return nil
 }
@@ -79,8 +79,8 @@ func (l *lab) jobs(n int) (rate float64, err error) {
 	return float64(n) / time.Since(start).Seconds(), err
 }
 
-// untilComplete waits until n Jobs are complete. It polls rarely while many remain, because listing
-// them costs as much as running several.
+// untilComplete waits until n Jobs are complete. It polls less often while many remain, because
+// listing the Jobs costs as much CPU time as running several of them.
 func (l *lab) untilComplete(n int) error {
 	const fastest = 40 // Jobs per second
 	for start := time.Now(); ; {

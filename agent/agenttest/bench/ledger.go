@@ -44,12 +44,12 @@ type outcome struct {
 
 const (
 	payers          = 4
-	paymentTimeout  = time.Second // then reconnect to find the database's new node
+	paymentTimeout  = time.Second // after a timeout, reconnect to find the database's new node
 	rewriteInterval = 400 * time.Millisecond
 )
 
-// during runs payments while do disrupts the database's node, and then checks that all of them
-// exist.
+// during sends payments while do disrupts the database's node, and then checks that all
+// acknowledged payments exist.
 func (k *ledger) during(do func(node string) error) (*outcome, error) {
 	node, err := k.lab.owner()
 	if err != nil {
@@ -91,8 +91,8 @@ func (k *ledger) during(do func(node string) error) (*outcome, error) {
 	return out, nil
 }
 
-// missing returns the acknowledgment times of the payments that the database has lost, and forgets
-// those payments.
+// missing returns the acknowledgment times of the payments that the database has lost, and removes
+// those payments from the ledger.
 func (k *ledger) missing() (lost []time.Time, err error) {
 	all, err := k.query(k.db.payments)
 	if err != nil {

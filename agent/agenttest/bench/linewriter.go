@@ -31,7 +31,7 @@ type ackedLine struct {
 
 const (
 	lineInterval = 5 * time.Millisecond
-	lineTimeout  = 250 * time.Millisecond // then reconnect to find the program's new node
+	lineTimeout  = 250 * time.Millisecond // after a timeout, reconnect to find the program's new node
 )
 
 // writeLines starts writing lines from a node.
@@ -109,8 +109,8 @@ func (s *lineWriter) last() time.Time {
 	return s.lines[len(s.lines)-1].ackedAt
 }
 
-// lost returns the number of acknowledged lines that were lost, which shows as a reused line
-// number. If before is not zero, only lines acknowledged before it count.
+// lost returns the number of acknowledged lines that were lost. A reused line number reveals a
+// loss. If before is not zero, only lines that were acknowledged before that time count.
 func (s *lineWriter) lost(before time.Time) (n int) {
 	for i := 1; i < len(s.lines); i++ {
 		now := s.lines[i].number

@@ -12,8 +12,8 @@ import (
 const replicas = 6
 
 // power measures the time from a power loss until a user sees all Pods ready on other nodes. It
-// does so for the follower with the most Pods and for the leader. Each run uses a new lab, because
-// a node that was recently lost gets fewer Pods for a while.
+// measures the loss of the follower with the most Pods and the loss of the leader. Each run uses a
+// new lab, because a node that was recently lost gets fewer Pods for a while.
 func power(ctx context.Context, b *bench) error {
 	err := b.losses(ctx, figure{
 		name: "node power loss: Pods ready on other nodes", unit: "s", goal: "p50 1 s, 3 s",
@@ -236,7 +236,7 @@ func busy(ctx context.Context, b *bench) error {
 			delete(same, p)
 		}
 		b.report(figure{
-			name: "Pods moved: 10 nodes, 4 spinners on all cores for 60 s", unit: "Pods", goal: "0",
+			name: "Pods rescheduled: 10 nodes, 4 busy threads for 60 s", unit: "Pods", goal: "0",
 			values: []float64{float64(len(same))},
 		})
 		return nil

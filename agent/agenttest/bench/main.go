@@ -1,9 +1,9 @@
-// Command bench measures skein on this host. It runs clusters of real agents in the lab through the
-// CLI, and collects the results of the packages' benchmarks. Each figure is printed on one line
+// Command bench measures skein on this host. It uses the CLI to run clusters of real agents in the
+// lab, and it collects the results of the packages' benchmarks. Each figure is printed on one line
 // with the number of runs, the median, the spread, the goal and, where available, a baseline
 // measured in the same run. The goals are documented in docs/reference/performance.md.
 //
-// It needs root and the binaries that "make" builds. It cleans up after itself.
+// The command needs root and the binaries that "make" builds. It cleans up after itself.
 package main
 
 import (
@@ -60,7 +60,7 @@ func run(ctx context.Context) error {
 	runs := flag.Int("n", 20, "number of runs for figures measured on a cluster, at least 1")
 	port := flag.Int("port", 7395, "host port for the lab's API")
 	machines := flag.Int("machines", 1000, "number of simulated agents, 1 to 60000")
-	otherBuild := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both")
+	otherBuild := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both builds")
 	flag.Parse()
 	want, err := regexp.Compile(*only)
 	if err != nil {

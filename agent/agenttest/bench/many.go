@@ -24,14 +24,14 @@ type burst struct {
 
 // many submits many containers to three nodes at once and measures the time until all are running.
 // Before and after each burst, it starts containers from the same spec with plain runc at its best
-// parallelism. A burst is compared with the mean of those two, because the speed of a shared host
-// changes within minutes.
+// parallelism. A burst is compared with the mean of those two baselines, because the speed of a
+// shared host changes within minutes.
 func many(ctx context.Context, b *bench) error {
 	bursts := []*burst{{replicas: 100}, {replicas: atOnce}}
 	for _, m := range bursts {
 		m.rate = figure{name: fmt.Sprintf("%d containers over three nodes, submitted at once", m.replicas), unit: "/s"}
-		m.ratio = figure{name: "the same, relative to raw runc", higherIsBetter: true}
-		m.agent = figure{name: "the same: CPU time of all agents per container", unit: "ms", goal: "25 ms"}
+		m.ratio = figure{name: "  relative to plain runc", higherIsBetter: true}
+		m.agent = figure{name: "  CPU time of all agents per container", unit: "ms", goal: "25 ms"}
 	}
 	var raws []float64
 	for range max(b.runs/4, 1) {
@@ -39,8 +39,8 @@ func many(ctx context.Context, b *bench) error {
 			if err := l.awaitNodes(3); err != nil {
 				return err
 			}
-			// Run one Pod per node to unpack the image, because plain runc also has its root
-			// unpacked.
+			// Run one Pod per node to unpack the image, because plain runc also starts from an
+			// unpacked root file system.
 			if _, err := l.skein("run", "spec", "--image", "skein/demo:v1", "--replicas", "3", "--port", "8080"); err != nil {
 				return err
 			}
@@ -65,7 +65,7 @@ func many(ctx context.Context, b *bench) error {
 					return err
 				}
 				rate := m.rate.values[len(m.rate.values)-1]
-				fmt.Fprintf(os.Stderr, "bench: %d at %s /s; raw runc %s /s before, %s /s after\n", m.replicas, number(rate), number(before), number(after))
+				fmt.Fprintf(os.Stderr, "bench: started %d containers at %s/s; plain runc started %s/s before and %s/s after\n", m.replicas, number(rate), number(before), number(after))
 				m.ratio.values = append(m.ratio.values, 2*rate/(before+after))
 				raws, before = append(raws, after), after
 			}
@@ -76,7 +76,7 @@ func many(ctx context.Context, b *bench) error {
 		}
 	}
 	for _, m := range bursts {
-		m.rate.baseline = fmt.Sprintf("raw runc, same spec: %s /s", number(median(raws)))
+		m.rate.baseline = fmt.Sprintf("plain runc with the same spec: %s/s", number(median(raws)))
 		b.report(m.rate)
 		b.report(m.ratio)
 		b.report(m.agent)
@@ -84,9 +84,9 @@ func many(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// burst submits containers and measures the time until a watch shows all of them ready, which is
-// comparable to runc. The agents' CPU time is counted until the Deployment is available, a second
-// later.
+// burst submits containers and measures the time until a watch shows all of them ready. That time
+// is comparable to the time that runc takes. The agents' CPU time is counted until the Deployment
+// is available, a second later.
 func (l *lab) burst(m *burst) error {
 	w, err := l.followPods("n1")
 	if err != nil {
@@ -133,7 +133,7 @@ func (l *lab) agentTime() (sum time.Duration, err error) {
 // parallelism. The spec is that of a lab container, but with new namespaces.
 func (b *bench) rawBest(ctx context.Context, bundle map[string]any, n int) (best float64, err error) {
 	// Start one container first to create the mount points in the shared root. Concurrent starts
-	// would fail at that.
+	// would race to create them and fail.
 	if _, err := b.raw(ctx, bundle, 1, 1); err != nil {
 		return 0, err
 	}
@@ -176,8 +176,8 @@ func (b *bench) bundle() (map[string]any, error) {
 	return spec, err
 }
 
-// root creates a root file system with the demo binary. The root of a lab container is mounted only
-// in its own namespace.
+// root creates a root file system with the demo binary. The root of a lab container cannot be
+// reused, because it is mounted only in the container's mount namespace.
 func (b *bench) root() (string, error) {
 	program, err := os.ReadFile("bin/payload/demo")
 	if err != nil {

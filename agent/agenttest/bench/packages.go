@@ -30,19 +30,19 @@ var packageBenches = []packageBench{
 	},
 	{
 		pkg: "./agent/scheduling", bench: "BenchmarkChooseWithRules/nodes=5000/present=100000/all$", time: "3x", count: 20,
-		metric: "Pods/s", figure: figure{name: "the same with affinity, taints and spread", unit: "Pods/s", goal: "100,000 Pods/s"},
+		metric: "Pods/s", figure: figure{name: "  with affinity, taints and topology spread", unit: "Pods/s", goal: "100,000 Pods/s"},
 	},
 	{
 		pkg: "./agent/leader/scheduler", bench: "BenchmarkBound/nodes=1000/at-once", time: "1x", count: 20,
-		metric: "Pods/s", figure: figure{name: "bound through 3 voters, synced, 1,000 nodes", unit: "Pods/s", goal: "2,000 Pods/s"},
+		metric: "Pods/s", figure: figure{name: "Pods bound with 3 voters and fsync, 1,000 nodes", unit: "Pods/s", goal: "2,000 Pods/s"},
 	},
 	{
 		pkg: "./agent/leader/scheduler", bench: "BenchmarkBound/nodes=1000/one-by-one", time: "200x", count: 5,
-		metric: "p50-ms", figure: figure{name: "create to bound, the same, p50 of 200", unit: "ms", goal: "5 ms"},
+		metric: "p50-ms", figure: figure{name: "  time from creation to binding, p50 of 200", unit: "ms", goal: "5 ms"},
 	},
 	{
 		pkg: "./agent/leader/scheduler", bench: "BenchmarkBound/nodes=1000/one-by-one", time: "200x", count: 5,
-		metric: "p99-ms", figure: figure{name: "create to bound, the same, p99 of 200", unit: "ms", goal: "15 ms"},
+		metric: "p99-ms", figure: figure{name: "  time from creation to binding, p99 of 200", unit: "ms", goal: "15 ms"},
 	},
 	{
 		pkg: "./runtime/runc", bench: "BenchmarkStart", time: "50x", count: 4,

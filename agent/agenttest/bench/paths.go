@@ -281,7 +281,8 @@ func requests(ctx context.Context, from place.Place, addrs []string, keepAlive b
 }
 
 // roundTrip sends one HTTP request and reads the response, which arrives in one piece. Without
-// keep-alive the server closes the connection, because the client would otherwise run out of ports.
+// keep-alive, the server must be the side that closes the connection. Otherwise the client would
+// run out of ports.
 func roundTrip(conn net.Conn, buf []byte, keepAlive bool) error {
 	_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
 	head := "GET /healthz HTTP/1.1\r\nHost: web\r\n"

@@ -36,7 +36,7 @@ func (p proxy) target(secure bool) (url, address string) {
 	return "http://bench.test/", fmt.Sprint("127.0.0.1:", p.port)
 }
 
-// The router does not connect to loopback addresses, so the backend gets another one.
+// The router does not connect to loopback addresses, so the backend uses a different address.
 const backendAddress = "192.0.2.1:8080"
 
 const nginxCommon = `daemon off; user root; pid DIR/NAME.pid; events { worker_connections 4096; }
@@ -45,7 +45,8 @@ http {
 	client_body_temp_path DIR; proxy_temp_path DIR; fastcgi_temp_path DIR; scgi_temp_path DIR; uwsgi_temp_path DIR;
 `
 
-// proxyFiles configures each proxy to keep enough idle connections to the backend, and not to log.
+// proxyFiles configures each proxy to keep enough idle connections to the backend and to disable
+// access logs.
 var proxyFiles = map[string]string{
 	"backend": "worker_processes 1;" + nginxCommon + `
 	server { listen BACKEND; root DIR; sendfile on; location = / { return 200 "BODY"; } }
@@ -150,7 +151,7 @@ func (s *proxySet) start(ctx context.Context, bin string) error {
 				break
 			}
 			if time.Now().After(deadline) || !sleep(ctx, 100*time.Millisecond) {
-				text, _ := os.ReadFile(log.Name()) // only adds detail
+				text, _ := os.ReadFile(log.Name()) // the log only adds detail to the error
 				return fmt.Errorf("%s did not start: %w\n%s%s", p.name, err, text, s.router.Status().Error)
 			}
 		}
@@ -167,7 +168,7 @@ func (s *proxySet) startRouter(ctx context.Context, bin string) error {
 		return err
 	}
 	s.router = process.NewSupervisor(process.Config{Dir: process.Dir(s.dir), Program: program})
-	go func() { _ = s.router.Run(ctx) }() // a failure shows as a router that does not respond
+	go func() { _ = s.router.Run(ctx) }() // after a failure, start reports that the router does not respond
 	_, plain := proxies[0].target(false)
 	_, secure := proxies[0].target(true)
 	s.router.SetListeners([]process.Listener{{Addr: netip.MustParseAddrPort(plain)}, {Addr: netip.MustParseAddrPort(secure), TLS: true}})
@@ -193,7 +194,8 @@ func (s *proxySet) stop() {
 	}
 }
 
-// download requests a path through p, with HTTP/1.1 or with HTTP/2 and TLS, and checks its size.
+// download requests a path through p, either with HTTP/1.1 or with HTTP/2 and TLS, and checks the
+// size of the response.
 func download(ctx context.Context, p proxy, secure bool, path string, size int64) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()

@@ -30,7 +30,7 @@ const pulledImage = "postgres"
 func pulls(ctx context.Context, b *bench) error {
 	for _, tool := range []string{"docker-registry", "skopeo", "umoci", "containerd", "ctr"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			return fmt.Errorf("%w: make deps PACKAGES='docker-registry skopeo umoci containerd'", err)
+			return fmt.Errorf("%w; install it with: make deps PACKAGES='docker-registry skopeo umoci containerd'", err)
 		}
 	}
 	addr, end, err := b.registry(ctx)
@@ -38,8 +38,8 @@ func pulls(ctx context.Context, b *bench) error {
 		return err
 	}
 	defer end()
-	ours := figure{name: "pull and unpack a 158 MB image (427 MB unpacked)", unit: "s", goal: "0.8 of the fastest's rate"}
-	memory := figure{name: "the same: peak memory", unit: "MB", goal: "120 MB"}
+	ours := figure{name: "pull and unpack a 158 MB image (427 MB unpacked)", unit: "s", goal: "0.8 x the fastest tool"}
+	memory := figure{name: "  peak memory", unit: "MB", goal: "120 MB"}
 	var theirs, ctr []float64
 	for range max(b.runs/4, 1) {
 		took, peak, err := b.pullOurs(ctx, addr)
@@ -57,7 +57,7 @@ func pulls(ctx context.Context, b *bench) error {
 		ctr = append(ctr, seconds(took))
 	}
 	fastest := min(median(theirs), median(ctr))
-	ours.baseline = fmt.Sprintf("skopeo+umoci %s s, ctr %s s: %s of the fastest's rate",
+	ours.baseline = fmt.Sprintf("skopeo+umoci %s s, ctr %s s; skein reaches %s times the faster rate",
 		number(median(theirs)), number(median(ctr)), number(fastest/median(ours.values)))
 	b.report(ours)
 	b.report(memory)
@@ -106,7 +106,7 @@ func (b *bench) upload(ctx context.Context, addr string) error {
 	}
 	img, err := tarball.ImageFromPath(filepath.Join(".cache", "images", pulledImage+".tar"), nil)
 	if err != nil {
-		return fmt.Errorf("%w: make images", err)
+		return fmt.Errorf("%w; build the image with: make images", err)
 	}
 	ref, err := refs.ParseReference(addr+"/"+pulledImage+":1", refs.Insecure)
 	if err != nil {
@@ -115,8 +115,8 @@ func (b *bench) upload(ctx context.Context, addr string) error {
 	return remote.Write(ref, img, remote.WithContext(ctx))
 }
 
-// pullOurs pulls the image in a child process. The memory that it returns is the peak RSS of that
-// process plus the largest peak RSS of its children.
+// pullOurs pulls the image with skein's image store, in a child process. The returned memory is the
+// peak RSS of that process plus the largest peak RSS among its children.
 func (b *bench) pullOurs(ctx context.Context, addr string) (time.Duration, float64, error) {
 	self, err := os.Executable()
 	if err != nil {

@@ -48,7 +48,8 @@ func routerChild(ctx context.Context, bin, runs, round string) error {
 	if err := set.start(ctx, bin); err != nil {
 		return err
 	}
-	// This comes first, because the router keeps memory for a while after the load tests.
+	// Measure memory first, because the router's memory stays high for a while after the load
+	// tests.
 	if err := b.streamMemory(ctx, set); err != nil {
 		return err
 	}
@@ -58,7 +59,7 @@ func routerChild(ctx context.Context, bin, runs, round string) error {
 	return b.requestRates(ctx, "HTTP/2 with TLS", d, true, "--clients=8", "--max-concurrent-streams=8")
 }
 
-// requestRates measures the proxies by turns, and compares them within each round.
+// requestRates measures each proxy once per round, and compares the proxies within each round.
 func (b *bench) requestRates(ctx context.Context, protocol string, round time.Duration, secure bool, flags ...string) error {
 	rates := make([][]float64, len(proxies))
 	for run := range b.runs {
@@ -75,7 +76,7 @@ func (b *bench) requestRates(ctx context.Context, protocol string, round time.Du
 	for i, p := range proxies[1:] {
 		f := figure{
 			name: "  relative to " + p.name, unit: "x", goal: p.goal, higherIsBetter: true,
-			baseline: p.name + ", by turns: " + number(median(slices.Clone(rates[i+1]))) + " /s",
+			baseline: p.name + ", interleaved: " + number(median(slices.Clone(rates[i+1]))) + " /s",
 		}
 		for run, rate := range rates[i+1] {
 			f.values = append(f.values, rates[0][run]/rate)
@@ -87,7 +88,7 @@ func (b *bench) requestRates(ctx context.Context, protocol string, round time.Du
 
 var h2loadStatuses = regexp.MustCompile(`(?s) 0 failed, 0 errored, 0 timeout.*status codes: ([1-9]\d*) 2xx, 0 3xx, 0 4xx, 0 5xx`)
 
-// h2load returns the requests per second. It fails if any request does.
+// h2load runs h2load and returns the requests per second. It returns an error if any request fails.
 func h2load(ctx context.Context, p proxy, round time.Duration, secure bool, flags []string) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*round+time.Minute)
 	defer cancel()
@@ -111,7 +112,7 @@ func (b *bench) streamMemory(ctx context.Context, set *proxySet) error {
 		return err
 	}
 	resident := figure{name: "router streaming 1 GB, peak resident memory", unit: "MB", goal: "30 MB"}
-	anonymous := figure{name: "  without the pages of the binary", unit: "MB"}
+	anonymous := figure{name: "  excluding the pages of the binary", unit: "MB"}
 	resident.baseline, anonymous.baseline = "idle: "+number(before["Rss"])+" MB", "idle: "+number(before["Anonymous"])+" MB"
 	for run := range min(b.runs, 4) {
 		done := make(chan error, 1)

@@ -17,8 +17,8 @@ const (
 )
 
 // scrapes measures the agent's cost of serving the metrics of a node with many Pods. It measures
-// first without traffic and then with a Service in use, for which the kernel has to list open
-// connections.
+// first without traffic and then with traffic to a Service, because the kernel then has to list the
+// open connections.
 func scrapes(ctx context.Context, b *bench) error {
 	return b.withLab(ctx, 1, func(l *lab) error {
 		if _, err := l.skein("run", "many", "--image", "skein/demo:v1", "--replicas", fmt.Sprint(scrapedPods), "--timeout", "4m"); err != nil {

@@ -28,7 +28,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// Parameters of the distributed image, which has random layers and one binary.
+// Parameters of the image that is pulled. It has layers of random data and one binary.
 const (
 	spreadNodes     = 5
 	spreadLayers    = 6
@@ -40,8 +40,8 @@ const (
 // how the image is distributed.
 const spreadBandwidth = 50_000_000
 
-// spread measures pulling a large image to one node, and another of the same size to five nodes at
-// once. It also counts the bytes that the registry serves.
+// spread measures pulling a large image to one node, and pulling another image of the same size to
+// five nodes at once. It also counts the bytes that the registry serves.
 func spread(ctx context.Context, b *bench) error {
 	if err := b.spread(ctx, "300 MB image at 50 MB/s", spreadBandwidth); err != nil {
 		return err
@@ -52,7 +52,7 @@ func spread(ctx context.Context, b *bench) error {
 func (b *bench) spread(ctx context.Context, desc string, bandwidth int64) error {
 	one := figure{name: desc + ": one node ready", unit: "s"}
 	last := figure{name: "5 nodes at once: last node ready", unit: "s", goal: "2 x one node"}
-	times := figure{name: "the same, relative to one node", unit: "times", goal: "2"}
+	times := figure{name: "  relative to one node", unit: "times", goal: "2"}
 	served := figure{name: "bytes served by the registry, relative to the image", unit: "times", goal: "1.1"}
 	for range b.runs {
 		err := b.withLab(ctx, spreadNodes, func(l *lab) error {
@@ -120,14 +120,14 @@ func (l *lab) pull(r *meteredRegistry, name string, replicas int) (pullStats, er
 		}
 	}
 	if len(nodes) != replicas {
-		return pullStats{}, fmt.Errorf("%d Pods run on %d nodes", replicas, len(nodes))
+		return pullStats{}, fmt.Errorf("%d Pods run on %d nodes, want one Pod per node", replicas, len(nodes))
 	}
 	_, err = l.skein("delete", "deploy/"+name)
 	return pullStats{took: took, sent: sent, size: size}, err
 }
 
-// A meteredRegistry is a registry on the host's loopback interface that limits and counts the bytes
-// that it serves. The lab reaches it through its outbound route.
+// A meteredRegistry is a registry on the host's loopback interface. It limits its bandwidth and
+// counts the bytes that it serves. The nodes reach it through the lab's outbound route.
 type meteredRegistry struct {
 	*httptest.Server
 	addr      string

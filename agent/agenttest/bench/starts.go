@@ -10,8 +10,8 @@ import (
 // for a second after its Pods are ready.
 const startInterval = 1500 * time.Millisecond
 
-// alone measures the time from "skein run" with one replica until a watch shows it ready, in an
-// empty cluster and in a full one.
+// alone measures the time from "skein run" with one replica until a watch shows the Pod ready, in
+// an empty cluster and in a full one.
 func alone(ctx context.Context, b *bench) error {
 	return b.withLab(ctx, 3, func(l *lab) error {
 		if err := l.awaitNodes(3); err != nil {
@@ -32,7 +32,7 @@ func alone(ctx context.Context, b *bench) error {
 					return err
 				}
 			}
-			f := figure{name: fmt.Sprintf("skein run until a watch shows it ready, %d other Pods", others), unit: "ms", goal: "p50 100 ms"}
+			f := figure{name: fmt.Sprintf("skein run until the Pod is ready, %d other Pods", others), unit: "ms", goal: "p50 100 ms"}
 			for i := range b.runs {
 				took, err := l.runOne(w, fmt.Sprintf("one%dof%d", i, others))
 				if err != nil {

@@ -102,8 +102,8 @@ func (ld *load) count() int {
 	return ld.total
 }
 
-// steady deletes, scales, drains and restarts Pods under load for 100,000 requests, and counts the
-// failures.
+// steady deletes, scales, drains and restarts Pods until it has sent them 100,000 requests, and
+// counts the failed requests.
 func steady(ctx context.Context, b *bench) error {
 	return b.withLab(ctx, 3, func(l *lab) error {
 		if err := l.awaitNodes(3); err != nil {
@@ -141,7 +141,7 @@ func steady(ctx context.Context, b *bench) error {
 	})
 }
 
-// lost returns a figure with the failed requests since its last call.
+// lost returns a figure with the requests that have failed since the last call to lost.
 func (ld *load) lost(name string) figure {
 	ld.mu.Lock()
 	defer ld.mu.Unlock()
@@ -155,8 +155,8 @@ func (ld *load) lost(name string) figure {
 
 // cut powers off a node under load and measures when the last failed request started.
 func cut(ctx context.Context, b *bench) error {
-	f := figure{name: "power loss at 1,000 requests/s: last failure starts", unit: "s", goal: "0.7 s"}
-	n := figure{name: "the same: failed requests", unit: "requests"}
+	f := figure{name: "power loss at 1,000 requests/s: time to the last failure", unit: "s", goal: "0.7 s"}
+	n := figure{name: "  failed requests", unit: "requests"}
 	total := 0
 	for range min(b.runs, 10) {
 		err := b.withLab(ctx, 3, func(l *lab) error {
@@ -203,7 +203,7 @@ func cut(ctx context.Context, b *bench) error {
 	return nil
 }
 
-// propagation measures the time from a Pod's status update until it is in every node's Service
+// propagation measures the time from a Pod's status update until the Pod is in every node's Service
 // table.
 func propagation(ctx context.Context, b *bench) error {
 	return b.withLab(ctx, 3, func(l *lab) error {
@@ -230,7 +230,7 @@ func propagation(ctx context.Context, b *bench) error {
 }
 
 // propagationDelays adds a Pod. For each node, it returns the time from when a watch shows the Pod
-// ready until the node's table routes to it.
+// ready until the node's table routes to the Pod.
 func (l *lab) propagationDelays() ([]float64, error) {
 	ctx, cancel := context.WithTimeout(l.ctx, 30*time.Second)
 	defer cancel()
@@ -387,7 +387,7 @@ func names(ctx context.Context, b *bench) error {
 			})
 			if err == nil {
 				lostRuns++
-			} else if !errors.Is(err, errTimeout) { // a node that was lost before gets more time
+			} else if !errors.Is(err, errTimeout) { // a node that was lost before takes longer to be declared lost
 				return err
 			}
 			if _, err := l.skein("scale", "deploy/web", "--replicas", fmt.Sprint(4+i%3)); err != nil {

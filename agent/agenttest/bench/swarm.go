@@ -59,7 +59,7 @@ func swarm(ctx context.Context, b *bench) error {
 		joined := s.ready()
 		b.report(figure{name: fmt.Sprintf("%d simulated agents join, sync and report", joined), unit: "s", goal: "20 s for 1,000", values: []float64{seconds(time.Since(start))}})
 		if joined < b.machines {
-			s.pause() // stop further joins, and measure those that succeeded
+			s.pause() // stop further joins, and measure with the agents that have joined
 		}
 		if !sleep(ctx, 30*time.Second) {
 			return ctx.Err()

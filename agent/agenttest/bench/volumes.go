@@ -124,7 +124,7 @@ func (b *bench) measureMoves(l *lab) error {
 // measureFailover permanently powers off the volume's node, in a new lab for each run.
 func (b *bench) measureFailover(ctx context.Context) error {
 	failover := figure{name: "failover of 1 GB: request to first write", unit: "s", goal: "2 s"}
-	early := figure{name: "the same: lines lost before the reported time", unit: "lines", goal: "0"}
+	early := figure{name: "failover: lines lost before the reported time", unit: "lines", goal: "0"}
 	defer func() {
 		b.report(failover)
 		b.report(early)
@@ -167,7 +167,7 @@ func otherNode(nodes ...string) string {
 	return "n3"
 }
 
-// writeFiles makes the program rewrite one in every so many files.
+// writeFiles makes the program rewrite some of its files: all if every is 1, half if it is 2, etc.
 func (l *lab) writeFiles(every int) error {
 	node, err := l.owner()
 	if err != nil {
@@ -237,7 +237,7 @@ func (l *lab) copyWhileChanging() (float64, error) {
 	return ms, errors.Join(err, <-done)
 }
 
-// downtime writes lines while a command runs and returns the longest gap between them.
+// downtime writes lines while a command runs, and returns the longest gap between two lines.
 func (l *lab) downtime(command ...string) (time.Duration, error) {
 	node, err := l.owner()
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// A podWatch follows "skein get pods -w". Polling would take a core away from the measurement and
-// add the latency of a command to it.
+// A podWatch follows "skein get pods -w". Polling would use a core that the measured code needs,
+// and would add the latency of a command to the result.
 type podWatch struct {
 	stop    func()
 	changed notify.Signal
@@ -66,7 +66,7 @@ func (w *podWatch) update(row []string) {
 	w.changed.Notify()
 }
 
-// await waits until enough accepts the number of ready Pods that match.
+// await counts the ready Pods that match, and waits until enough returns true for the count.
 func (w *podWatch) await(timeout time.Duration, match func(pod) bool, enough func(n int) bool) error {
 	deadline := time.After(timeout)
 	for {

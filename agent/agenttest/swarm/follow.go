@@ -112,8 +112,8 @@ func (m *machine) listen(ctx context.Context, leader string, onSync func()) {
 	}
 }
 
-// applyRow processes a changed row. Node addresses are shared by all machines, so only the first to
-// see one records it.
+// applyRow processes a changed row. Node addresses are shared by all machines, so only the first
+// machine that sees an address records it.
 func (m *machine) applyRow(row *state.Row) {
 	switch row.Key.Kind {
 	case object.KindNode:

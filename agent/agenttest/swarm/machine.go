@@ -172,7 +172,7 @@ func (s *swarm) isReal(name string) bool {
 	return ok && slices.Contains(s.seeds, addr.String())
 }
 
-// addToRing adds a machine to the ring once the real nodes know it.
+// addToRing adds a machine to the ring once the real nodes know about the machine.
 func (s *swarm) addToRing(name string, g *gossip.Gossip) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,7 +184,7 @@ func (s *swarm) addToRing(name string, g *gossip.Gossip) {
 // gossip delay of a real cluster.
 const ringInterval = 200 * time.Millisecond
 
-// runRing rebuilds the ring, which all machines share, whenever it changes.
+// runRing rebuilds the shared ring whenever its members change.
 func (s *swarm) runRing(ctx context.Context) {
 	for sleep(ctx, ringInterval) {
 		s.mu.Lock()

@@ -1,11 +1,12 @@
 // Command swarm simulates a thousand nodes to put load on the leader of a real cluster in
 // benchmarks. Each simulated agent has its own address and uses the real protocols to join, gossip,
-// send heartbeats, monitor peers, follow the leader and report status. It only pretends to run its
-// Pods. The lab and package agenttest test complete agents, with a runtime and a Raft log.
+// send heartbeats, monitor peers, follow the leader and report status. The agents only pretend to
+// run their Pods. To test complete agents, with a runtime and a Raft log, use the lab or package
+// agenttest.
 //
-// It needs a network namespace that can reach the cluster and in which every address of -base is
-// local ("ip route add local 10.214.0.0/16 dev lo"). It prints a JSON line whenever its progress
-// changes, until it is killed. SIGUSR1 stops further joins.
+// The command needs a network namespace that can reach the cluster and in which every address of
+// -base is local ("ip route add local 10.214.0.0/16 dev lo"). It prints a JSON line whenever its
+// progress changes, until it is killed. SIGUSR1 stops further joins.
 package main
 
 import (
@@ -56,8 +57,8 @@ func run(ctx context.Context) error {
 	return s.run(ctx, first.Next(), *nodes)
 }
 
-// A swarm holds the state that its machines share. They all have the same view of the cluster, so
-// it is stored once.
+// A swarm holds the state that its machines share. All machines have the same view of the cluster,
+// so the view is stored once.
 type swarm struct {
 	seeds []string
 	token string

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# make.sh RELEASE regenerates the fixture in the directory of that name from its manifests.yaml.
-# It needs root. See README.md.
+# make.sh RELEASE regenerates the fixture in the directory RELEASE from that directory's
+# manifests.yaml. It needs root. See README.md.
 set -euo pipefail
 release=${1:?usage: make.sh RELEASE}
 here=$(cd "$(dirname "$0")" && pwd)/$release
