@@ -72,7 +72,8 @@ func (l *Lab) addContext(ctx context.Context) error {
 	return errors.Join(writeConfig(path, config), l.save())
 }
 
-// removeContext removes the lab's CLI context, switches back to the previous one, and reports that.
+// removeContext removes the lab's CLI context, switches back to the previous context, and prints
+// which context is now selected.
 func (l *Lab) removeContext(context.Context) error {
 	if l.Context == "" {
 		return nil
@@ -98,7 +99,7 @@ func (l *Lab) removeContext(context.Context) error {
 		if err := os.Remove(l.ConfigPath); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("remove the last context: %w", err)
 		}
-		// The default directory is skein's own. One that SKEIN_CONFIG names belongs to the user.
+		// The default directory belongs to skein. A directory in SKEIN_CONFIG belongs to the user.
 		if own, err := defaultConfigPath(); err == nil && own == l.ConfigPath {
 			_ = os.Remove(filepath.Dir(own)) // fails unless it is empty
 		}

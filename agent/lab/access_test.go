@@ -11,7 +11,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// After taking a lab down, the user must learn which cluster the next command will reach.
+// After taking a lab down, the user must be told which cluster the next command will reach.
 func TestRemoveContextReportsCurrentContext(t *testing.T) {
 	for name, tt := range map[string]struct {
 		current, previous string
@@ -35,7 +35,7 @@ func TestRemoveContextReportsCurrentContext(t *testing.T) {
 			}
 			config, err := readConfig(path)
 			if err != nil || config.GetCurrent() != tt.selected || len(config.GetContexts()) != 1 {
-				t.Errorf("got config %v, error %v", config, err)
+				t.Errorf("readConfig() = %v, %v; want one context and the expected selection", config, err)
 			}
 			if !strings.Contains(out.String(), tt.output) || (out.Len() == 0) != (tt.output == "") {
 				t.Errorf("got output %q, want %q", &out, tt.output)
@@ -57,7 +57,7 @@ func TestRemoveContextDeletesOnlyDefaultDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := os.Stat(dir); (err == nil) != wantKept {
-			t.Errorf("%s: got %v, want kept = %v", dir, err, wantKept)
+			t.Errorf("stat %s: got error %v, want kept = %v", dir, err, wantKept)
 		}
 	}
 }

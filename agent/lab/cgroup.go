@@ -116,7 +116,7 @@ func cgroupTree(dir string) ([]string, error) {
 }
 
 // cgroupProcesses returns the processes in a cgroup and its descendants. It thaws frozen cgroups,
-// in which SIGKILL would have no effect.
+// because SIGKILL has no effect on a frozen process.
 func cgroupProcesses(path string) ([]process, error) {
 	dirs, err := cgroupDirs(path)
 	if err != nil {
@@ -151,8 +151,8 @@ func cgroupProcesses(path string) ([]process, error) {
 }
 
 // thawAndList returns a function that thaws the cgroup at path and lists the processes in the given
-// network namespaces. Thawing is needed because the frozen init process of a container that has not
-// started yet is still in its node's namespace, and its shim dies with the node.
+// network namespaces. A container that has not started yet has a frozen init process in its node's
+// namespace. The shim dies with the node, so nothing else would thaw that process.
 func thawAndList(path string, netns ...string) func() ([]process, error) {
 	return func() ([]process, error) {
 		dirs, err := cgroupDirs(path)
@@ -176,14 +176,14 @@ func thawAndList(path string, netns ...string) func() ([]process, error) {
 func thaw(dir string) {
 	for file, value := range map[string]string{"freezer.state": "THAWED", "cgroup.freeze": "0"} {
 		if f, err := os.OpenFile(filepath.Join(dir, file), os.O_WRONLY, 0); err == nil {
-			_, _ = f.WriteString(value) // on failure, the wait for the processes reports them
+			_, _ = f.WriteString(value) // after a failure, killAll times out and reports the processes
 			_ = f.Close()
 		}
 	}
 }
 
-// removeCgroup removes an empty cgroup and its descendants from every hierarchy. It may fail
-// briefly with EBUSY after the last process exits.
+// removeCgroup removes an empty cgroup and its descendants from every hierarchy. It may fail with
+// EBUSY for a short time after the last process exits.
 func removeCgroup(path string) error {
 	dirs, err := cgroupDirs(path)
 	if err != nil {

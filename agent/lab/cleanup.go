@@ -72,7 +72,7 @@ func Clean(ctx context.Context, inst Installation, out io.Writer) error {
 	if err := os.Remove(inst.Socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	_ = os.Remove(filepath.Dir(inst.Socket)) // fails if it contains labs
+	_ = os.Remove(filepath.Dir(inst.Socket)) // fails if the directory contains labs
 	if err := logfiles.Remove(data); err != nil {
 		return fmt.Errorf("remove log files for collectors: %w", err)
 	}
@@ -82,8 +82,8 @@ func Clean(ctx context.Context, inst Installation, out io.Writer) error {
 	return removeData(configured, data, printf)
 }
 
-// removeData deletes the data directory. If it is a mount point or is reached through a symlink,
-// the user set it up, so only its contents are deleted.
+// removeData deletes the data directory. A directory that is a mount point or is reached through a
+// symlink was set up by the user, so only its contents are deleted.
 func removeData(configured, data string, printf func(string, ...any)) error {
 	all, err := mounts()
 	if err != nil {
@@ -143,7 +143,7 @@ func clearUsers(data string) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	_ = os.Remove(filepath.Dir(dir)) // fails if other agents use it
+	_ = os.Remove(filepath.Dir(dir)) // fails if other agents use the directory
 	return nil
 }
 
@@ -151,7 +151,7 @@ func clearUsers(data string) error {
 // directory's lock is free, because a surviving shim would start a new agent with empty state.
 func stopAgent(ctx context.Context, dir string, printf func(string, ...any)) error {
 	if p, ok := readPID(filepath.Join(dir, "keeper.pid"), ""); ok && isShim(p.PID, dir) {
-		if unit := systemdUnit(ctx, p.PID); unit != "" { // systemd would restart it
+		if unit := systemdUnit(ctx, p.PID); unit != "" { // systemd would restart the shim
 			if out, err := exec.CommandContext(ctx, "systemctl", "stop", unit).CombinedOutput(); err != nil { //nolint:gosec // the unit name comes from the kernel
 				return fmt.Errorf("stop %s: %w: %s", unit, err, bytes.TrimSpace(out))
 			}
@@ -187,7 +187,7 @@ func stopAgent(ctx context.Context, dir string, printf func(string, ...any)) err
 }
 
 // isShim reports whether pid is the shim for dir. It checks the command line, because the shim is
-// executed from memory and its process name is a number.
+// executed from memory and its process name is therefore just a number.
 func isShim(pid int, dir string) bool {
 	args := commandLine(pid)
 	if len(args) < 2 || args[0] != "skeeper" {

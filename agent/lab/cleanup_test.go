@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// runIdleShim imitates a shim for the cleanup tests. It holds the lock of dir, and like the real
-// shim it has a process name in /proc that does not identify it.
+// runIdleShim imitates a shim for the cleanup tests. It holds the lock of dir. As with the real
+// shim, its process name in /proc does not identify it.
 func runIdleShim(dir string) int {
 	lock, err := os.Create(filepath.Join(dir, "lock"))
 	if err == nil {
@@ -33,7 +33,7 @@ func runIdleShim(dir string) int {
 
 func TestCleanupKillsShimRegardlessOfName(t *testing.T) {
 	dir := t.TempDir()
-	other := exec.Command("/proc/self/exe", "container") // stands for a process that reused an agent's PID
+	other := exec.Command("/proc/self/exe", "container") // represents a process that has reused an agent's PID
 	if err := other.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -105,6 +105,6 @@ func checkRemoveData(t *testing.T, data string, kept bool) {
 		t.Error("the key was not deleted")
 	}
 	if _, err := os.Stat(data); (err == nil) != kept {
-		t.Errorf("stat data directory: %v", err)
+		t.Errorf("stat data directory: got error %v, want kept = %t", err, kept)
 	}
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// callTimeout limits one call to an agent, including the time it takes to find the leader.
+// callTimeout limits one call to an agent, including the time that the agent takes to find the
+// leader.
 const callTimeout = 5 * time.Second
 
 // call calls the agent of n over its Unix socket.
@@ -29,7 +30,7 @@ func call[T any](ctx context.Context, l *Lab, n *node, do func(context.Context, 
 	return do(ctx, client)
 }
 
-// client returns a client for the Unix socket of n's agent, and a function that closes it.
+// client returns a client for the Unix socket of n's agent, and a function that closes the client.
 func (l *Lab) client(n *node) (client skeinv1connect.ClusterServiceClient, closeClient func()) {
 	transport := &http.Transport{
 		DisableKeepAlives: true,
@@ -41,7 +42,7 @@ func (l *Lab) client(n *node) (client skeinv1connect.ClusterServiceClient, close
 		connecthttp.NewTransport(&http.Client{Transport: transport}, "http://"+n.Name))), transport.CloseIdleConnections
 }
 
-// responds reports whether the agent of n responds, even if it has no leader.
+// responds reports whether the agent of n responds. The agent does not need a leader for that.
 func (l *Lab) responds(ctx context.Context, n *node) bool {
 	_, err := call(ctx, l, n, func(ctx context.Context, c skeinv1connect.ClusterServiceClient) (*skeinv1.VersionResponse, error) {
 		return c.Version(ctx, &skeinv1.VersionRequest{})
@@ -99,7 +100,8 @@ func errorMessage(err error) string {
 	return err.Error()
 }
 
-// readyNodes returns a map from the name of each ready node to whether it is a voter.
+// readyNodes returns a map with an entry for each ready node. The value is true if the node is a
+// voter.
 func (l *Lab) readyNodes(ctx context.Context) (voters map[string]bool, err error) {
 	req := &skeinv1.GetRequest{Kind: "nodes", Format: skeinv1.Format_FORMAT_JSON}
 	var errs []error
@@ -151,17 +153,19 @@ func parseReady(doc []byte) (map[string]bool, error) {
 const (
 	wantVoters    = 3 // the fewest voters that can survive the loss of one
 	votersTimeout = 15 * time.Second
-	// largeLabPoll slows the polling of a large lab, whose list of nodes is costly for the leader.
+	// largeLabPoll is the polling interval for a large lab, where listing the nodes is costly for
+	// the leader.
 	largeLabPoll = 200 * time.Millisecond
 )
 
-// settle waits until every node is ready, and then for a limited time until there are three voters.
+// settle waits until every node is ready. It then waits a limited time for the cluster to have
+// three voters.
 func (l *Lab) settle(ctx context.Context) error {
 	if err := l.awaitReady(ctx, l.Nodes); err != nil {
 		return err
 	}
 	return l.awaitVoters(ctx, func() (voters int) {
-		ready, _ := l.readyNodes(ctx) // After an error there are no voters, and the caller retries.
+		ready, _ := l.readyNodes(ctx) // after an error, the count is 0 and the caller retries
 		for _, votes := range ready {
 			if votes {
 				voters++
@@ -171,7 +175,8 @@ func (l *Lab) settle(ctx context.Context) error {
 	})
 }
 
-// awaitReady waits until the cluster reports each of nodes as ready, unless it was removed.
+// awaitReady waits until the cluster reports the given nodes as ready. It ignores nodes that were
+// removed.
 func (l *Lab) awaitReady(ctx context.Context, nodes []*node) error {
 	var missing []string
 	var lastErr error
@@ -218,7 +223,7 @@ func (l *Lab) awaitVoters(ctx context.Context, count func() int) error {
 		return voters >= wantVoters
 	})
 	if voters < wantVoters && ctx.Err() == nil {
-		l.printf("only %d of the nodes are voters", voters)
+		l.printf("the cluster cannot survive the loss of a voter yet: it has %d of %d voters", voters, wantVoters)
 	}
 	return ctx.Err()
 }

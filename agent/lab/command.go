@@ -117,13 +117,13 @@ func upCommand() *cli.Command {
 				return err
 			}
 			if mode := c.String("pod-network"); mode != "" {
-				o.Agent = append(o.Agent, "--pod-network", mode)
+				o.AgentFlags = append(o.AgentFlags, "--pod-network", mode)
 			}
 			if c.Bool("encrypt-pods") {
-				o.Agent = append(o.Agent, "--encrypt-pods")
+				o.AgentFlags = append(o.AgentFlags, "--encrypt-pods")
 			}
 			if c.IsSet("max-pods") {
-				o.Agent = append(o.Agent, "--max-pods", c.String("max-pods"))
+				o.AgentFlags = append(o.AgentFlags, "--max-pods", c.String("max-pods"))
 			}
 			if err := Up(c.Context, o); err != nil {
 				return err

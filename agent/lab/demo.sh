@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `make demo` runs this script. It deploys an artifact server, a build server and a web server on
-# three nodes, and takes them through crashes, power failures, updates and a drain. Each step checks
+# three nodes, and subjects them to crashes, power failures, updates and a drain. Each step checks
 # its own result. The script removes the lab when it exits, and exits 0 only if all checks passed.
 set -euo pipefail
 export LC_ALL=C
@@ -10,7 +10,7 @@ limit=30  # timeout of each wait, in seconds
 rate=200  # requests per second during steps that must not drop any
 port=${PORT:-7391}
 demo=$PWD/bin/payload/demo # the program in the demo images, which is also an HTTP client
-web=https://web.localhost  # on each node, this name leads to that node's router
+web=https://web.localhost  # on each node, this name resolves to that node's router
 config=$(mktemp -d)
 export SKEIN_CONFIG=$config/config.json # do not touch the user's contexts
 
@@ -42,7 +42,7 @@ trap 'exit 130' INT TERM
 
 # --- cluster queries -----------------------------------------------------------
 
-# pods prints "name node" for each ready Pod, or only for those of the app $1.
+# pods prints "name node" for each ready Pod. If $1 is given, it prints only the Pods of that app.
 pods() {
 	skein get pods ${1:+-l "app=$1"} --no-headers -o wide 2>/dev/null |
 		awk '{ split($2, r, "/") } r[1] == r[2] && $3 == "Running" { print $1, $(NF-1) }' || true
@@ -84,7 +84,7 @@ await() {
 # from runs the demo program in the network namespace of node $1.
 from() { skeind lab exec "$1" --name demo -- "$demo" "${@:2}"; }
 
-# build_artifact requests, from node $1, a build of the source $3 under the name $2.
+# build_artifact sends a request from node $1 to build the source $3 under the name $2.
 build_artifact() {
 	local start answer
 	start=$(now)
@@ -93,8 +93,8 @@ build_artifact() {
 	note "$(jq -r '"Build \(.name) completed on \(.by)"' <<<"$answer") in $(elapsed "$start")."
 }
 
-# start_load sends requests, without retries, through the router to the web server, and directly
-# to the artifact server. stop_load ends the load and fails if any request failed.
+# start_load sends requests without retries: to the web server through the router, and to the
+# artifact server directly. stop_load ends the load and fails if any request failed.
 start_load() {
 	bin/skeind lab exec "$1" --name demo -- "$demo" ask --rate "$rate" "$web/" "http://$artifacts/artifacts/$digest" >"$config/results" &
 	client_pid=$!
@@ -259,7 +259,7 @@ what_happened() {
 	show skein describe deploy/artifacts
 	explains deploy/artifacts "was rolled back"
 	explains "pod/$(pods build | awk '{ print $1 }')" "moved here from"
-	# Ask from a node, because another lab or program may have the host's port 443.
+	# Run the command on a node, because another lab or program may be using port 443 on the host.
 	SKEIN_SOCKET=/run/skein/lab/demo/$(leader)/skein.sock explains "$web" "responded with 200" skeind lab exec "$(leader)" --name demo --
 }
 

@@ -20,8 +20,8 @@ import (
 )
 
 // Files of a node's virtual disk, in the node's directory. The image is a regular file on the host.
-// The device is the same file served by a FUSE process that injects faults. A loop device on top of
-// that holds the file system of the data directory.
+// The device is the same file, served by a FUSE process that injects faults. A loop device on top
+// of the FUSE file holds the file system of the data directory.
 const (
 	diskImage   = "disk.img"
 	diskDevice  = "disk"
@@ -35,7 +35,7 @@ const (
 
 func (l *Lab) diskFile(n *node, name string) string { return filepath.Join(l.nodeDir(n), name) }
 
-// attach mounts n's virtual disk, if the lab uses disks and it is not mounted yet.
+// attach mounts n's virtual disk, if the lab uses disks and this disk is not mounted yet.
 func (l *Lab) attach(ctx context.Context, n *node) error {
 	if l.Disk == 0 || isMount(l.dataDir(n)) {
 		return nil
@@ -63,9 +63,9 @@ func (l *Lab) attach(ctx context.Context, n *node) error {
 	if err := unix.Mount(loop.Name(), l.dataDir(n), "ext4", unix.MS_NOATIME, "errors=remount-ro,noinit_itable"); err != nil {
 		return fmt.Errorf("mount disk of node %s: %w", n.Name, err)
 	}
-	// The disk was only unmounted if the node lost power, which destroys all runtime state. The
-	// kernel has not rebooted, so leftover state would make the agent think its containers had
-	// crashed.
+	// A disk is unmounted only when its node loses power, and a power loss destroys all runtime
+	// state. The kernel has not really rebooted, so the agent would conclude from leftover state
+	// that its containers had crashed.
 	if err := os.RemoveAll(filepath.Join(l.dataDir(n), "run")); err != nil {
 		return fmt.Errorf("clear runtime state of node %s: %w", n.Name, err)
 	}
@@ -143,9 +143,9 @@ func (l *Lab) serveDisk(ctx context.Context, n *node, image, device string) erro
 	return nil
 }
 
-// stopDisks waits for the FUSE servers of unmounted disks to exit, on the nodes that match the glob
-// pattern nodes. It kills any server that stays alive because another program has a copy of the
-// mount in its own mount namespace. That program then gets I/O errors.
+// stopDisks waits for the FUSE servers of unmounted disks to exit. nodes is a glob pattern for node
+// names. A server stays alive if another program has a copy of the mount in a separate mount
+// namespace. stopDisks kills such a server, and the other program then gets I/O errors.
 func (l *Lab) stopDisks(ctx context.Context, nodes string) error {
 	remaining := func() (out []process, _ error) {
 		paths, err := filepath.Glob(filepath.Join(l.dir, nodes, diskPID))
@@ -191,9 +191,9 @@ func readFault(mode string) diskFault {
 	return f
 }
 
-// diskHangs reports whether n's disk hangs, in which case its data directory must not be accessed.
-// Even a path lookup may wait for a write, and a timeout does not help: a process cannot exit while
-// one of its threads is blocked on disk I/O.
+// diskHangs reports whether n's disk hangs. If it does, the node's data directory must not be
+// accessed. Even a path lookup may wait for a write, and a timeout does not help: a process cannot
+// exit while one of its threads is blocked on disk I/O.
 func (l *Lab) diskHangs(n *node) bool { return readFault(l.diskFile(n, diskMode)).Hang }
 
 // attachLoop attaches a loop device to the file at path.
@@ -301,7 +301,8 @@ func (l *Lab) clearFault(n *node) error {
 	return nil
 }
 
-// powerOff kills a node whose file system is read-only until the next boot.
+// powerOff kills a node whose file system has become read-only. Only a reboot makes it writable
+// again.
 func (l *Lab) powerOff(ctx context.Context, n *node) error {
 	l.printf("rebooting %s: its file system is read-only", n.Name)
 	l.unblockDisks(n)
@@ -379,7 +380,8 @@ func (l *Lab) readOnly(n *node) bool {
 }
 
 // cutDisk simulates a power loss on n's disk: unsynced writes are lost, although they are still in
-// the host's page cache. It also ends a hang, since processes blocked on the disk cannot be killed.
+// the host's page cache. It also clears a hang, because processes that are blocked on the disk
+// cannot be killed.
 func (l *Lab) cutDisk(n *node) error {
 	if l.Disk == 0 {
 		return nil

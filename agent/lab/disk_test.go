@@ -35,7 +35,7 @@ func TestDiskReattachesDespiteLeakedMount(t *testing.T) {
 		t.Fatalf("heal: %v", err)
 	}
 	if n := l.Nodes[0]; !isMount(l.dataDir(n)) || !l.responds(t.Context(), n) {
-		t.Error("the node has no disk or does not respond")
+		t.Error("after Heal, the node has no disk or does not respond")
 	}
 }
 

@@ -61,7 +61,7 @@ func (l *Lab) destroyNodes(ctx context.Context) error {
 	}
 	if dirs, err := cgroupDirs(cgroups); err == nil {
 		for _, dir := range dirs {
-			_ = os.Remove(dir) // fails if other labs use it
+			_ = os.Remove(dir) // fails if other labs use the cgroup
 		}
 	}
 	dataDirs, err := filepath.Glob(l.dataDir(&node{Name: "*"}))
@@ -84,7 +84,7 @@ func (l *Lab) destroyNodes(ctx context.Context) error {
 			return err
 		}
 	}
-	_ = os.Remove(netnsDir) // fails if it contains other namespaces
+	_ = os.Remove(netnsDir) // fails if the directory contains other namespaces
 	return nil
 }
 

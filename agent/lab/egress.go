@@ -19,9 +19,9 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// Lab nodes have no access to the host's network. To pull images, agents use an egress proxy: a
-// Unix socket in the lab's directory on which the forwarder handles CONNECT requests (RFC 9110,
-// section 9.3.6) by dialing from the host. Containers cannot reach the socket.
+// Lab nodes have no access to the host's network, so agents pull images through an egress proxy.
+// The proxy is a Unix socket in the lab's directory. The forwarder handles CONNECT requests (RFC
+// 9110, section 9.3.6) on the socket by dialing from the host. Containers cannot reach the socket.
 
 const (
 	egressSocket = "egress.sock"
@@ -150,8 +150,8 @@ func (e *egressProxy) dial(ctx context.Context, req *http.Request) (net.Conn, er
 }
 
 // resolveAllowed resolves host once and returns the addresses that may be dialed. Loopback
-// addresses are allowed only if host is an IP literal or "localhost", as in localhost:5000/web, and
-// not for other names that resolve to them.
+// addresses are allowed only if host is an IP literal or "localhost", as in localhost:5000/web.
+// They are not allowed for any other name that resolves to loopback.
 func resolveAllowed(ctx context.Context, host string) ([]netip.Addr, error) {
 	all, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {

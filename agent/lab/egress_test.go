@@ -72,7 +72,7 @@ func TestEgressConnects(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, _ := io.ReadAll(r); !strings.HasSuffix(string(got), "hello /there") {
-			t.Errorf("got %q", got)
+			t.Errorf("got response %q through the tunnel, want the server's greeting", got)
 		}
 		_ = c.Close()
 	}
@@ -89,7 +89,8 @@ func TestEgressRefuses(t *testing.T) {
 	}
 }
 
-// loopbackAlias returns the address of s under a name that resolves to loopback but is not allowed.
+// loopbackAlias returns the address of s, using a host name that resolves to loopback but is not
+// allowed.
 func loopbackAlias(s *httptest.Server) string {
 	return fmt.Sprint("LOCALHOST:", s.Listener.Addr().(*net.TCPAddr).Port)
 }
@@ -117,12 +118,12 @@ func TestDialThroughEgress(t *testing.T) {
 		got, err := io.ReadAll(res.Body)
 		_ = res.Body.Close()
 		if string(got) != "there and back" || err != nil {
-			t.Errorf("got %q, %v", got, err)
+			t.Errorf("POST through the proxy: got %q, %v; want the request body echoed", got, err)
 		}
 	}
 	c.CloseIdleConnections()
 	if _, err := dial(t.Context(), "tcp", loopbackAlias(s)); err == nil || !strings.Contains(err.Error(), "has no allowed address") {
-		t.Errorf("got %v, want the proxy's error message", err)
+		t.Errorf("dial a forbidden name: got %v, want the proxy's error message", err)
 	}
 	if _, err := Egress(filepath.Join(t.TempDir(), "none"))(t.Context(), "tcp", "127.0.0.1:1"); err == nil {
 		t.Error("dial through a missing socket succeeded")

@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// Limits of an MTU or a black hole, in bytes of an IP packet.
+// Limits for an MTU or a black hole's threshold, as IP packet sizes in bytes.
 const (
 	minMTU     = 576
 	defaultMTU = 1500
@@ -22,11 +22,11 @@ const defaultGSOSegments = 65535
 
 // An Environment describes how a node's host and network differ from a plain LAN.
 type Environment struct {
-	// Filter makes the switch drop IP packets from or to the node's port that do not have the
-	// node's address, as a cloud subnet does.
+	// Filter makes the switch drop IP packets on the node's port unless they are from or to the
+	// node's own address, as a cloud subnet does.
 	Filter    bool      `json:"filter,omitempty"`
 	Firewalls Firewalls `json:"firewalls,omitzero"`
-	// MTU is that of the node's interface; 0 means defaultMTU.
+	// MTU is the MTU of the node's interface; 0 means defaultMTU.
 	MTU       int       `json:"mtu,omitempty"`
 	BlackHole BlackHole `json:"blackHole,omitzero"`
 }
@@ -35,8 +35,9 @@ type Environment struct {
 type BlackHole struct {
 	// Above is the size of the largest IP packet that passes; 0 means no limit.
 	Above int `json:"above,omitempty"`
-	// Agents includes the agents' TCP connections. Otherwise they pass, as they would behind a
-	// router that clamps the MSS, and the cluster stays available to report the problem.
+	// Agents applies the limit to the agents' TCP connections too. If it is false, those
+	// connections work as they would behind a router that clamps the MSS, so the cluster stays
+	// available and can report the problem.
 	Agents bool `json:"agents,omitempty"`
 }
 
@@ -95,8 +96,8 @@ func (l *Lab) SetEnvironment(ctx context.Context, names []string, edit func(*Env
 	return l.apply()
 }
 
-// setHost applies the parts of env that are inside the node, and records env. The caller must call
-// apply for the parts that are in the switch.
+// setHost records env and applies the settings that take effect inside the node. The caller must
+// call apply for the settings that take effect in the switch.
 func (l *Lab) setHost(ctx context.Context, n *node, env Environment) error {
 	if env.Firewalls != n.Env.Firewalls {
 		if err := env.Firewalls.checkPrograms(); err != nil {
@@ -121,8 +122,9 @@ func (l *Lab) setHost(ctx context.Context, n *node, env Environment) error {
 	return nil
 }
 
-// setOffload turns segmentation offload off on all nodes while there is a black hole. A veth pair
-// otherwise passes many TCP segments as one packet, whose size says nothing about theirs.
+// setOffload turns segmentation offload off on all nodes while there is a black hole. With offload,
+// a veth pair passes many TCP segments as one large packet, so the switch cannot see the size of
+// each segment.
 func (l *Lab) setOffload() error {
 	off := slices.ContainsFunc(l.Nodes, func(n *node) bool { return n.Env.BlackHole.Above > 0 })
 	segments := defaultGSOSegments

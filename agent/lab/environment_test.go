@@ -150,7 +150,7 @@ func TestFirewalls(t *testing.T) {
 	}
 }
 
-// transfer sends 256 KiB over TCP from n1 to n2, and reports whether it arrived in time.
+// transfer sends 256 KiB over TCP from n1 to n2, and reports whether the data arrived in time.
 func transfer(t *testing.T, l *Lab, timeout time.Duration) bool {
 	t.Helper()
 	var ln net.Listener
@@ -229,7 +229,7 @@ func TestNAT(t *testing.T) {
 	private.dst = l.Nodes[1].addr()
 	private.expect(t, "private address", false)
 
-	// Failure detection depends on ICMP errors, whose payload must be translated too.
+	// Failure detection depends on ICMP errors, so NAT must translate their payload too.
 	must(t, inNamespace(public.from, func() error {
 		c, err := net.DialUDP("udp4", nil, &net.UDPAddr{IP: public.dst.AsSlice(), Port: 9001})
 		if err != nil {

@@ -82,7 +82,7 @@ func TestUpReportsAgentStartError(t *testing.T) {
 	err := Up(t.Context(), Options{Name: name, Out: t.Output()})
 	var e *Error
 	if !errors.As(err, &e) || !strings.Contains(e.Error(), "node n1 exited during startup: skeind: no cluster") || !strings.Contains(e.Hint(), "n1/agent.log") {
-		t.Errorf("got %v", err)
+		t.Errorf("Up() = %v, want the agent's error and a hint that names its log", err)
 	}
 }
 
@@ -95,7 +95,7 @@ func TestUpHonorsContext(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	if err := Up(ctx, Options{Name: name, Out: t.Output()}); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v, want context.DeadlineExceeded", err)
+		t.Errorf("Up() = %v, want context.DeadlineExceeded", err)
 	}
 }
 
@@ -124,8 +124,8 @@ func TestDownNeedsNoState(t *testing.T) {
 	}
 }
 
-// corruptState corrupts the state file. It first removes the CLI context, which only that file
-// records.
+// corruptState corrupts the state file. It first removes the CLI context, because Down can find the
+// context only through that file.
 func corruptState(t *testing.T, l *Lab) error {
 	t.Helper()
 	if err := l.removeContext(t.Context()); err != nil {
@@ -144,7 +144,7 @@ func TestLockSerializesCommands(t *testing.T) {
 	defer cancel()
 	var e *Error
 	if _, err := Open(ctx, name, t.Output()); !errors.As(err, &e) || !strings.Contains(e.Error(), "another command") {
-		t.Errorf("a second command on a locked lab: %v", err)
+		t.Errorf("Open() on a locked lab = %v, want an error about another command", err)
 	}
 	waiting := make(chan error, 1)
 	go func() {

@@ -186,8 +186,8 @@ func fakeAgent(args []string) error {
 	return (&http.Server{Handler: mux, ReadHeaderTimeout: time.Second}).Serve(l)
 }
 
-// container creates what a real container would: a mount, and a process with its own cgroup and
-// network namespace.
+// container creates the same resources as a real container: a mount, and a process with its own
+// cgroup and network namespace.
 func (s *fakeNode) container() error {
 	if text, err := os.ReadFile(s.path("container.pid")); err == nil {
 		pid, _ := strconv.Atoi(string(text))

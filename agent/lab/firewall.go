@@ -13,8 +13,8 @@ import (
 
 // Firewalls is a set of host firewalls that the lab imitates on a node.
 //
-// The rules are loaded with iptables-restore and nft, the programs that the originals use, so that
-// the node's rule set has the same form as a real host's and the usual commands can edit it.
+// The rules are loaded with iptables-restore and nft, as the real firewalls do. The node's rule set
+// therefore has the same form as on a real host, and the usual commands can edit it.
 type Firewalls struct {
 	UFW       bool `json:"ufw,omitempty"`
 	Firewalld bool `json:"firewalld,omitempty"`
@@ -75,8 +75,8 @@ type ruleLoader struct {
 	rules string
 }
 
-// loadersFrom returns the commands that replace old with f. A table whose firewalls do not change
-// is left alone, so it keeps the rules that the user added.
+// loadersFrom returns the commands that replace old with f. If a table's firewalls do not change,
+// the table is not reloaded, so it keeps any rules that the user added.
 func (f Firewalls) loadersFrom(old Firewalls) []ruleLoader {
 	var loaders []ruleLoader
 	if f.UFW != old.UFW || f.Docker != old.Docker {

@@ -48,7 +48,8 @@ func setAckTimeout(_, _ string, c syscall.RawConn) error {
 	return errors.Join(cerr, err)
 }
 
-// forwarder identifies the forwarder process, which writes this record before it starts listening.
+// forwarder identifies the forwarder process. The process writes this record before it starts
+// listening.
 type forwarder struct {
 	process
 	Port int `json:"port"`
@@ -77,8 +78,8 @@ func (l *Lab) checkPort(port int) error {
 
 func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
 
-// ensureForward starts the process that exposes the API on the host's loopback interface, unless it
-// is already running on the right port.
+// ensureForward starts the forwarder, unless it is already running on the right port. The forwarder
+// exposes the API on the host's loopback interface.
 func (l *Lab) ensureForward(ctx context.Context) error {
 	if f, ok := l.forwarder(); ok {
 		if f.Port == l.Port {
@@ -121,7 +122,7 @@ func isListening(port int) bool {
 	if err != nil {
 		return false
 	}
-	_ = c.Close() // only a probe
+	_ = c.Close() // the connection was only a probe
 	return true
 }
 
@@ -231,8 +232,8 @@ func (p *proxy) handle(ctx context.Context, client net.Conn) {
 	monitors.Wait()
 }
 
-// pipe copies from one connection to the other and propagates EOF. On an error it closes both,
-// which also stops the opposite direction.
+// pipe copies from one connection to the other and propagates EOF. On an error it closes both
+// connections, so the copy in the opposite direction stops too.
 func pipe(dst, src net.Conn) {
 	_, err := io.Copy(dst, src)
 	half, ok := dst.(interface{ CloseWrite() error })
@@ -244,8 +245,8 @@ func pipe(dst, src net.Conn) {
 }
 
 // dial connects to the first node that responds. It prefers nodes that can reach the most other
-// nodes, and among those the one used last. If no agent is healthy, it dials the first unresponsive
-// one.
+// nodes, and among those it prefers the node used last. If no agent is healthy, it dials the first
+// unresponsive agent.
 func (p *proxy) dial(ctx context.Context, l *Lab) (net.Conn, *node, error) {
 	p.mu.Lock()
 	last := p.last

@@ -25,7 +25,7 @@ func (l *Lab) join(ctx context.Context, nodes []*node, token string) error {
 	if err := atomicfile.WriteUnsynced(file, []byte(token+"\n")); err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(file) }() // a secret that is no longer needed
+	defer func() { _ = os.Remove(file) }() // the token is a secret and is no longer needed
 	for batch := range slices.Chunk(nodes, joinBatch) {
 		args := []string{"--token-file", file}
 		members, _ := l.split()
@@ -53,7 +53,7 @@ func (l *Lab) joinTogether(ctx context.Context, nodes []*node, args []string) er
 	for i, n := range nodes {
 		l.printf("joining %s", n.Name)
 		w := &launch{node: n, done: make(chan struct{})}
-		if _, running := l.shim(n); !running { // It runs if an earlier "up" was interrupted.
+		if _, running := l.shim(n); !running { // already running if an earlier "up" was interrupted
 			if w, errs[i] = l.start(n, args...); errs[i] != nil {
 				continue
 			}

@@ -40,7 +40,7 @@ const (
 	lockTimeout  = time.Minute
 	killTimeout  = 10 * time.Second
 	startTimeout = 30 * time.Second
-	joinTimeout  = 2 * time.Minute // the agent retries meanwhile
+	joinTimeout  = 2 * time.Minute // the agent keeps retrying during this time
 	readyTimeout = time.Minute
 	pollInterval = 20 * time.Millisecond
 )
@@ -241,7 +241,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // poll calls cond until it returns true, the timeout expires or ctx is done. It returns the last
-// result.
+// result of cond.
 func poll(ctx context.Context, timeout time.Duration, cond func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -73,7 +73,7 @@ func freePort(t *testing.T) int {
 	return l.Addr().(*net.TCPAddr).Port
 }
 
-// listResources lists a lab's resources, and the host resources that it could affect.
+// listResources lists a lab's resources, and the host resources that the lab could affect.
 func listResources(t *testing.T, lab string) []string {
 	t.Helper()
 	var out []string
@@ -174,8 +174,8 @@ func ping(t *testing.T, l *Lab, from, to int, wait time.Duration) string {
 	return "silent"
 }
 
-// expectLinks pings between all pairs of nodes. Every node must reply, except for the pairs in
-// want, such as "n1>n2": "silent".
+// expectLinks pings between all pairs of nodes. Every node must reply, except for the pairs listed
+// in want, as in "n1>n2": "silent".
 func expectLinks(t *testing.T, when string, l *Lab, want map[string]string) {
 	t.Helper()
 	got := map[string]string{}
@@ -369,7 +369,8 @@ func TestSlowDropsPackets(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		// The agent replies in order: after its reply to another socket, the burst is done.
+		// The agent replies in order, so once it has replied to another socket, it has handled the
+		// whole burst.
 		if !poll(t.Context(), replyTimeout, func() bool { return ping(t, l, 1, 2, 10*time.Millisecond) == "n2" }) {
 			t.Fatal("n2 does not reply")
 		}
@@ -384,14 +385,14 @@ func TestSlowDropsPackets(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if replies < 350 || replies > 600 { // 0.7 each way: 490
+	if replies < 350 || replies > 600 { // 70% delivered in each direction: 490
 		t.Errorf("got %d replies to %d requests at 30%% loss each way, want about 490", replies, requests)
 	}
 	expect(t, "slow", states(l), "running up; running up, loses 30%")
 	onLab(t, name, func(l *Lab) error {
 		var e *Error
 		if err := l.Slow("n2", 0, 50*time.Millisecond); err != nil && (!errors.As(err, &e) || !strings.Contains(e.Hint(), "--loss")) {
-			t.Errorf("delay without netem: %v", err)
+			t.Errorf("Slow() with a delay = %v, want success or a hint to use --loss", err)
 		}
 		return l.Heal(t.Context())
 	})
@@ -420,18 +421,18 @@ func TestForwarderFindsLiveAgent(t *testing.T) {
 	onLab(t, name, func(l *Lab) error { return l.Kill(t.Context(), first) })
 	second := connectedNode()
 	if second == "" || second == first {
-		t.Errorf("after killing %s, connected to %q", first, second)
+		t.Errorf("after killing %s, connected to %q, want another node", first, second)
 	}
 	onLab(t, name, func(l *Lab) error { return l.Stop(t.Context(), second) })
 	third := connectedNode()
 	if third == "" || third == first || third == second {
-		t.Errorf("after also stopping %s, connected to %q", second, third)
+		t.Errorf("after also stopping %s, connected to %q, want the remaining node", second, third)
 	}
 	onLab(t, name, func(l *Lab) error {
 		return errors.Join(l.Heal(t.Context()), l.Start(t.Context(), second), l.Partition([][]string{{third}, {first, second}}))
 	})
 	if got := connectedNode(); got == third || got == "" {
-		t.Errorf("connected to %q, which has no quorum", got)
+		t.Errorf("connected to %q, want a node on the side of the partition that has a quorum", got)
 	}
 }
 
@@ -481,6 +482,6 @@ func TestExecRunsInNodeNamespace(t *testing.T) {
 		t.Errorf("got %v, want exit status 7", err)
 	}
 	if got, err := run("status", "--name", name); err != nil || !strings.HasPrefix(got, "NODE  STATE    PID") {
-		t.Errorf("status: %v, %q", err, got)
+		t.Errorf("lab status: got error %v and output %q, want a table of nodes", err, got)
 	}
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Partition silently drops all traffic between groups of nodes, in both directions. Nodes that are
-// in no group can still reach every node. It replaces any earlier partition.
+// in no group can still reach every node. The new partition replaces any earlier one.
 func (l *Lab) Partition(groups [][]string) error {
 	if len(groups) < 2 {
 		return usageError("for example \"skeind lab partition n1,n2 n3\"", "a partition needs at least two groups")
@@ -29,7 +29,7 @@ func (l *Lab) Partition(groups [][]string) error {
 			seen = append(seen, name)
 		}
 	}
-	l.Cuts = groups
+	l.Partitions = groups
 	return l.apply()
 }
 
@@ -67,7 +67,7 @@ func (l *Lab) Heal(ctx context.Context) error {
 		return err
 	}
 	var killed []*node
-	l.Cuts = nil
+	l.Partitions = nil
 	for _, n := range l.Nodes {
 		slow := n.Delay > 0
 		n.Loss, n.Delay = 0, 0
@@ -112,10 +112,10 @@ func (l *Lab) linkStatus(n *node) string {
 		return "down"
 	}
 	out := []string{"up"}
-	group := slices.IndexFunc(l.Cuts, func(g []string) bool { return slices.Contains(g, n.Name) })
+	group := slices.IndexFunc(l.Partitions, func(g []string) bool { return slices.Contains(g, n.Name) })
 	if group >= 0 {
 		var cut []string
-		for i, g := range l.Cuts {
+		for i, g := range l.Partitions {
 			if i != group {
 				cut = append(cut, g...)
 			}
@@ -140,10 +140,10 @@ func (l *Lab) reachable(n *node) int {
 	if n.Killed || l.removed(n) {
 		return 0
 	}
-	group := slices.IndexFunc(l.Cuts, func(g []string) bool { return slices.Contains(g, n.Name) })
+	group := slices.IndexFunc(l.Partitions, func(g []string) bool { return slices.Contains(g, n.Name) })
 	count := 0
 	for _, other := range l.Nodes {
-		otherGroup := slices.IndexFunc(l.Cuts, func(g []string) bool { return slices.Contains(g, other.Name) })
+		otherGroup := slices.IndexFunc(l.Partitions, func(g []string) bool { return slices.Contains(g, other.Name) })
 		if !other.Killed && !l.removed(other) && (group < 0 || otherGroup < 0 || group == otherGroup) {
 			count++
 		}

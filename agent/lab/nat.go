@@ -15,10 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// In a lab with NAT the switch is a router. Each node keeps its private address on its interface,
-// but other nodes reach it only at its public address, which the switch translates one to one.
+// In a lab with NAT, the switch is a router. Each node keeps its private address on its interface,
+// but other nodes reach the node only at its public address. The switch translates between the two
+// addresses.
 
-// public returns the address at which other nodes reach n. With NAT it is in TEST-NET-3.
+// public returns the address at which other nodes reach n. With NAT, the address is in TEST-NET-3.
 func (l *Lab) public(n *node) netip.Addr {
 	if !l.NAT {
 		return n.addr()
@@ -36,14 +37,14 @@ func (l *Lab) enableRouting() error {
 	err := inNamespace(l.switchName(), func() error {
 		for _, s := range []struct {
 			key, value string
-			optional   bool // exists only while its module is loaded
+			optional   bool // the setting exists only while its kernel module is loaded
 		}{
 			{key: "ipv4/ip_forward", value: "1"},
 			{key: "ipv4/conf/all/send_redirects", value: "0"},
 			{key: "ipv4/conf/" + bridge + "/send_redirects", value: "0"},
 			// br_netfilter would bridge translated packets instead of routing them.
 			{key: "bridge/bridge-nf-call-iptables", value: "0", optional: true},
-			// A real 1:1 NAT is stateless, and translates segments outside the window too.
+			// A real 1:1 NAT is stateless, so it also translates segments outside the TCP window.
 			{key: "netfilter/nf_conntrack_tcp_be_liberal", value: "1", optional: true},
 		} {
 			err := os.WriteFile("/proc/sys/net/"+s.key, []byte(s.value), 0)

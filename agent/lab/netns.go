@@ -13,8 +13,8 @@ import (
 
 func netnsPath(name string) string { return filepath.Join(netnsDir, name) }
 
-// inNamespace calls do on a thread in the named network namespace. Processes and sockets that do
-// creates stay in that namespace. do must not hand work to other goroutines.
+// inNamespace calls do on a thread in the named network namespace. Any processes and sockets
+// created by do stay in that namespace. do must not pass work to other goroutines.
 func inNamespace(name string, do func() error) error {
 	ns, err := unix.Open(netnsPath(name), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -29,8 +29,9 @@ func inNamespace(name string, do func() error) error {
 	})
 }
 
-// onLockedThread calls do on a dedicated thread, which may change its network namespace. Afterwards
-// the thread returns to the host's namespace; if that fails, it exits with its goroutine.
+// onLockedThread calls do on a dedicated thread, so that do may change the thread's network
+// namespace. Afterward, the thread returns to the host's namespace. If that fails, the thread exits
+// with its goroutine.
 func onLockedThread(do func() error) error {
 	done := make(chan error, 1)
 	go func() {
@@ -50,7 +51,8 @@ func onLockedThread(do func() error) error {
 	return <-done
 }
 
-// pinNamespace creates a persistent network namespace that "ip netns" can find, unless it exists.
+// pinNamespace creates a persistent network namespace that "ip netns" can find. It does nothing if
+// the namespace exists.
 func pinNamespace(name string) error {
 	path := netnsPath(name)
 	if isNamespace(path) {
@@ -80,8 +82,8 @@ func isNamespace(path string) bool {
 	return unix.Statfs(path, &fs) == nil && int64(fs.Type) == unix.NSFS_MAGIC //nolint:unconvert // 32 bits wide on some systems
 }
 
-// unpinNamespace releases a namespace. The kernel deletes it and its links once no process or
-// socket uses it.
+// unpinNamespace releases a namespace. The kernel deletes the namespace and its links once no
+// process or socket uses it.
 func unpinNamespace(name string) error {
 	path := netnsPath(name)
 	for range 8 { // the directory may have been mounted over several times
@@ -103,8 +105,8 @@ func unpinNamespace(name string) error {
 }
 
 // uncoverNetnsDir undoes the effect of the first "ip netns add" on a host. That command recursively
-// bind-mounts netnsDir onto itself, which duplicates the pinned namespaces and hides the original
-// mounts. Namespaces that were pinned since then are pinned again.
+// bind-mounts netnsDir onto itself. The bind mount duplicates the pinned namespaces and hides the
+// original mounts. Namespaces that were pinned after the bind mount are pinned again.
 func uncoverNetnsDir() error {
 	dir, err := os.Open(netnsDir)
 	if err != nil {
@@ -154,7 +156,7 @@ func (l *Lab) namespaces() ([]string, error) {
 	var out []string
 	for _, path := range paths {
 		name := filepath.Base(path)
-		if namespaceSuffix.MatchString(name[len(prefix):]) { // skip labs whose name has ours as a prefix
+		if namespaceSuffix.MatchString(name[len(prefix):]) { // skip labs whose name starts with this lab's name
 			out = append(out, name)
 		}
 	}

@@ -15,8 +15,8 @@ const (
 	uplink = "eth0" // a node's end of its veth pair; the bridge's end is named after the node
 )
 
-// gateway is the bridge's address. It routes nowhere: the default route exists only so that a node
-// selects source addresses as a real host does.
+// gateway is the bridge's address. The bridge does not route packets to other networks. The default
+// route exists only so that a node selects source addresses as a real host does.
 var gateway = net.IPv4(10, 213, 0, 254)
 
 func mask() net.IPMask { return net.CIDRMask(24, 32) }
@@ -147,8 +147,8 @@ func configureAddress(h *netlink.Handle, n *node) error {
 	return nil
 }
 
-// unplug brings n's veth pair down, starting with the switch's end so that nothing more that the
-// node sends is delivered.
+// unplug brings n's veth pair down. It starts with the switch's end, so that no further packet from
+// the node is delivered.
 func (l *Lab) unplug(n *node) error {
 	for _, end := range []struct{ ns, link string }{{l.switchName(), n.Name}, {l.namespace(n), uplink}} {
 		err := withNetlink(end.ns, func(h *netlink.Handle, _ netns.NsHandle) error {

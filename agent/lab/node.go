@@ -22,8 +22,8 @@ type launch struct {
 	done chan struct{} // closed when the process exits
 }
 
-// start starts n's shim, and thus its agent, in n's namespace. The shim outlives this process.
-// bootstrapArgs are the flags that tell a node without data to create or join a cluster.
+// start starts n's shim in n's namespace, and the shim starts the agent. The shim outlives this
+// process. bootstrapArgs are the flags that make a node without data create or join a cluster.
 func (l *Lab) start(n *node, bootstrapArgs ...string) (*launch, error) {
 	if err := l.attach(context.Background(), n); err != nil { //nolint:contextcheck // has its own timeouts, and must not be interrupted
 		return nil, err
@@ -44,7 +44,7 @@ func (l *Lab) start(n *node, bootstrapArgs ...string) (*launch, error) {
 		"--listen", fmt.Sprintf("0.0.0.0:%d", apiPort), "--advertise", l.advertise(n),
 		"--cgroup-parent", l.cgroup(n), "--demo-images", "--way-out", l.egress(),
 	}
-	cmd := exec.Command(l.exe, slices.Concat(args, l.Agent, bootstrapArgs)...) //nolint:gosec // runs this executable
+	cmd := exec.Command(l.exe, slices.Concat(args, l.AgentFlags, bootstrapArgs)...) //nolint:gosec // runs this executable
 	cmd.Dir = "/"
 	cmd.Env = childEnv()
 	cmd.Stdout, cmd.Stderr = log, log
@@ -102,8 +102,8 @@ func (l *Lab) removed(n *node) bool {
 	return l.hasMarker(n, filepath.Join(l.dataDir(n), "removed"))
 }
 
-// awaitAPI waits until an agent responds on its socket, or exits because its node was removed from
-// the cluster.
+// awaitAPI waits until an agent responds on its socket, or until the agent exits because its node
+// was removed from the cluster.
 func (l *Lab) awaitAPI(ctx context.Context, w *launch) error {
 	return l.awaitAPIFor(ctx, w, startTimeout)
 }
@@ -119,7 +119,8 @@ func (l *Lab) awaitAPIFor(ctx context.Context, w *launch, timeout time.Duration)
 	return l.startError(ctx, w)
 }
 
-// startError returns an error for an agent that did not start, including the end of its log.
+// startError returns an error for an agent that did not start. The error includes the end of the
+// agent's log.
 func (l *Lab) startError(ctx context.Context, w *launch) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -135,15 +136,15 @@ func (l *Lab) startError(ctx context.Context, w *launch) error {
 	return hintError("see "+l.agentLog(w.node)+`, then delete the lab with "skeind lab down`+l.nameFlag()+"\"", "the agent of node %s %s: %s", w.node.Name, problem, logTail)
 }
 
-// lastLine returns the last line of a log, shortened. If the program exited with an error that has a
-// hint, it returns both instead.
+// lastLine returns the last line of a log, truncated to 300 bytes. If the program exited with an
+// error that has a hint, lastLine returns the error and the hint instead.
 func lastLine(path string) string {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return ""
 	}
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
-	// The shim logs three lines after an agent that it does not restart.
+	// The shim logs three more lines after an agent exits and is not restarted.
 	for i := len(lines) - 1; i > 0 && i >= len(lines)-4; i-- {
 		if strings.HasPrefix(lines[i], "hint: ") {
 			return lines[i-1] + " (" + lines[i] + ")"
@@ -230,8 +231,8 @@ func (l *Lab) Stop(ctx context.Context, name string) error {
 	return nil
 }
 
-// Start restarts a node's agent and waits until it responds. A node that was removed from the
-// cluster is wiped and joins again.
+// Start restarts a node's agent and waits until the agent responds. If the node was removed from
+// the cluster, Start erases its data and joins it again.
 func (l *Lab) Start(ctx context.Context, name string) error {
 	if n, err := l.node(name); err == nil && !n.Killed && l.removed(n) {
 		return l.rejoin(ctx, n)

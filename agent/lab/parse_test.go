@@ -34,10 +34,10 @@ func FuzzParseFirewalls(f *testing.F) {
 			return
 		}
 		if (got == Firewalls{}) != (text == "none") {
-			t.Errorf("parseFirewalls(%q) = %v", text, got)
+			t.Errorf("parseFirewalls(%q) = %v, want an empty set only for \"none\"", text, got)
 		}
 		if again, err := parseFirewalls(got.String()); err != nil || again != got {
-			t.Errorf("parseFirewalls(%q) = %v, %v", got, again, err)
+			t.Errorf("parseFirewalls(%q) = %v, %v; want the same set", got, again, err)
 		}
 	})
 }

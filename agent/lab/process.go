@@ -121,8 +121,8 @@ func netnsProcesses(netns ...string) ([]process, error) {
 	return out, nil
 }
 
-// killAll kills the processes that find returns until it returns none. One pass is not enough,
-// because a shim may start an agent just before it dies.
+// killAll calls find and kills the processes that it returns, until none are left. One pass is not
+// enough, because a shim may start an agent just before the shim dies.
 func killAll(ctx context.Context, find func() ([]process, error)) error {
 	var remaining []process
 	var lastErr error

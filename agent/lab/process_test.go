@@ -9,7 +9,7 @@ import (
 func TestProcessDetectsPIDReuse(t *testing.T) {
 	self, ok := findProcess(os.Getpid())
 	if !ok || !self.alive() {
-		t.Fatalf("findProcess(self) = %+v, %v", self, ok)
+		t.Fatalf("findProcess(self) = %+v, %v; want a live process", self, ok)
 	}
 	earlier := process{PID: self.PID, Start: self.Start - 1}
 	if earlier.alive() {
@@ -31,7 +31,7 @@ func TestLastLinePrefersErrorWithHint(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := lastLine(path); got != want {
-			t.Errorf("%q: got %q, want %q", log, got, want)
+			t.Errorf("lastLine() of %q = %q, want %q", log, got, want)
 		}
 	}
 }

@@ -27,10 +27,10 @@ import (
 )
 
 // The forwarder exposes Services on the host's loopback interface: their node ports, published
-// ports and load balancer ports. While an Ingress exists, it also exposes the router's ports. One
-// watch tracks all Services, and another all Ingresses.
+// ports and load balancer ports. While an Ingress exists, the forwarder also exposes the router's
+// ports. One watch tracks all Services, and another tracks all Ingresses.
 const (
-	publishInterval = time.Second // retries ports that are in use and agents that are down
+	publishInterval = time.Second // retry interval for ports that are in use and agents that are down
 	publishFile     = "published.json"
 )
 
@@ -38,7 +38,7 @@ const (
 type portForward struct {
 	Port    int32  `json:"port"`
 	Service string `json:"service"`           // namespace/name; empty for the router
-	Error   string `json:"trouble,omitempty"` // why the port is not forwarded; empty if it is
+	Error   string `json:"trouble,omitempty"` // why the port is not forwarded; empty on success
 
 	addr     string // the Service's address as seen from a node; if empty, nodePort is used
 	nodePort int32  // port to dial on the node's own address
@@ -99,7 +99,7 @@ func (p *publisher) run(ctx context.Context) error {
 // until the watch fails.
 type watchFunc func(l *Lab, ctx context.Context, n *node, updates chan<- []portForward) error
 
-// follow runs watch until ctx is done, moving to the next node whenever it fails.
+// follow runs watch until ctx is done, and moves to the next node whenever the watch fails.
 func (p *publisher) follow(ctx context.Context, watch watchFunc, updates chan<- []portForward) {
 	for ; ctx.Err() == nil; sleep(ctx, publishInterval) {
 		l, err := Load(p.name)
@@ -230,8 +230,8 @@ func (p *publisher) serve(ctx context.Context, ln net.Listener, o portForward) {
 	}()
 }
 
-// close returns when the port is free. It closes the listener directly, because only the first
-// Close call waits for that, and cancel would make that call on another goroutine.
+// close returns when the port is free. Only the first call to the listener's Close waits for that.
+// cancel would make the first call on another goroutine, so close calls Close before cancel.
 func (o *openForward) close() {
 	_ = o.listener.Close()
 	o.cancel()
@@ -239,8 +239,8 @@ func (o *openForward) close() {
 }
 
 // portForwards returns the forwards for services, sorted by port. If several Services claim a port,
-// node ports win because the cluster assigned them, then published ports (oldest Service first),
-// then load balancers. The losers are returned with an error.
+// node ports take precedence because the cluster assigned them, then published ports (oldest
+// Service first), then load balancers. The other forwards for that port are returned with an error.
 func portForwards(services []corev1.Service) []portForward {
 	slices.SortFunc(services, func(a, b corev1.Service) int {
 		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(serviceKey(&a), serviceKey(&b)))
@@ -257,7 +257,7 @@ func portForwards(services []corev1.Service) []portForward {
 		s := &services[i]
 		ports, err := networking.Published(s)
 		if err != nil || s.Spec.ClusterIP == "" {
-			continue // it passed validation, and will get an address later
+			continue // the Service passed validation and will get an address later
 		}
 		for _, p := range ports {
 			out = append(out, portForward{Port: p.Host, Service: serviceKey(s), addr: net.JoinHostPort(s.Spec.ClusterIP, fmt.Sprint(p.Port.Port))})
@@ -296,7 +296,7 @@ func (l *Lab) routerForwards(ingresses []networkingv1.Ingress) []portForward {
 }
 
 // assignPorts gives each port to the first forward that claims it, and sets an error on the others.
-// It sorts out by port.
+// It sorts the slice by port.
 func assignPorts(out []portForward) []portForward {
 	owners := map[int32]string{}
 	for i := range out {

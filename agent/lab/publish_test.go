@@ -53,7 +53,7 @@ func TestPortForwards(t *testing.T) {
 		{Port: 30080, Service: "shop/late", addr: "10.96.0.8:90", Error: "port is used by service default/web"},
 	}
 	if diff := cmp.Diff(want, got, cmp.AllowUnexported(portForward{})); diff != "" {
-		t.Errorf("(-want +got):\n%s", diff)
+		t.Errorf("portForwards() (-want +got):\n%s", diff)
 	}
 }
 

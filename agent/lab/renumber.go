@@ -18,9 +18,9 @@ import (
 // number of nodes that can be renumbered.
 const renumberOffset = 100
 
-// Renumber power cycles all nodes at once and gives each a different address, as a power outage can
-// in a DHCP network. Each node is restarted with only the new address of one peer, which is what an
-// operator would provide.
+// Renumber power cycles all nodes at once and gives each a different address, as can happen after a
+// power outage in a DHCP network. Each node is restarted with the new address of only one peer, as
+// an operator would do it.
 func (l *Lab) Renumber(ctx context.Context) error {
 	if len(l.Nodes) < 2 || len(l.Nodes) > renumberOffset {
 		return usageError("", "lab %q has %d nodes; renumbering needs 2 to %d", l.Name, len(l.Nodes), renumberOffset)
@@ -67,12 +67,12 @@ func (l *Lab) Renumber(ctx context.Context) error {
 	return g.Wait()
 }
 
-// shimExited reports whether the lock of n's shim is free. A killed multithreaded process looks
-// dead shortly before its last thread releases the lock.
+// shimExited reports whether the lock of n's shim is free. Checking the process is not enough: a
+// killed multithreaded process looks dead shortly before its last thread releases the lock.
 func (l *Lab) shimExited(n *node) bool {
 	f, err := os.Open(filepath.Join(l.shimDir(n), "lock"))
 	if err != nil {
-		return true // it never ran
+		return true // the shim never ran
 	}
 	defer f.Close()
 	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ruleTable names the lab's tables in the switch's namespace. The sender of a frame that is dropped
-// there gets no error.
+// ruleTable is the name of the lab's tables in the switch's namespace. A sender gets no error if
+// the switch drops its frame.
 const ruleTable = "skein_lab"
 
 // Offsets in the IPv4 and TCP headers.
@@ -43,7 +43,7 @@ func filterChain(name string, hook *nftables.ChainHook) chain {
 
 func (c *chain) add(parts ...[]expr.Any) { c.rules = append(c.rules, slices.Concat(parts...)) }
 
-// setRules replaces the switch's rules with those for the lab's state, in one transaction.
+// setRules replaces the switch's rules with rules that match the lab's state, in one transaction.
 func (l *Lab) setRules() error {
 	ns, err := netns.GetFromPath(netnsPath(l.switchName()))
 	if err != nil {
@@ -62,8 +62,8 @@ func (l *Lab) setRules() error {
 	return nil
 }
 
-// largeBuffers makes room for the transaction of a lab with maxNodes nodes, and for the kernel's
-// reply to each of its rules.
+// largeBuffers enlarges the socket's buffers to fit the transaction for a lab with maxNodes nodes,
+// and the kernel's reply to each rule in it.
 func largeBuffers(c *netlink.Conn) error {
 	const size = 32 << 20
 	return errors.Join(c.SetReadBuffer(size), c.SetWriteBuffer(size))
@@ -85,8 +85,8 @@ func replaceTable(c *nftables.Conn, family nftables.TableFamily, chains []chain)
 	}
 }
 
-// bridgeChains drop frames. Those that the switch routes, as it does with NAT, pass only through
-// ingress and egress.
+// bridgeChains returns the chains that drop frames. With NAT, the switch routes frames instead of
+// bridging them, so they pass only through the ingress and egress chains.
 func (l *Lab) bridgeChains() []chain {
 	ingress := filterChain("from_node", nftables.ChainHookPrerouting)
 	forward := filterChain("forward", nftables.ChainHookForward)
@@ -115,14 +115,14 @@ func (l *Lab) bridgeChains() []chain {
 // separated reports whether a and b are on different sides of the partition.
 func (l *Lab) separated(a, b *node) bool {
 	side := func(n *node) int {
-		return slices.IndexFunc(l.Cuts, func(g []string) bool { return slices.Contains(g, n.Name) })
+		return slices.IndexFunc(l.Partitions, func(g []string) bool { return slices.Contains(g, n.Name) })
 	}
 	i, j := side(a), side(b)
 	return i >= 0 && j >= 0 && i != j
 }
 
-// addPortRules adds the rules for one direction of n's port. ownAddr is the offset of the IP
-// header's field that has n's address in that direction.
+// addPortRules adds the rules for one direction of n's port. ownAddr is the offset of the IP header
+// field that holds n's address in that direction.
 func (l *Lab) addPortRules(c *chain, n *node, port []expr.Any, ownAddr uint32) {
 	if n.Loss > 0 {
 		c.add(port, matchRandom(n.Loss), drop())

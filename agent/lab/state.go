@@ -19,20 +19,20 @@ const stateFile = "lab.json"
 
 // state is the part of a lab's configuration that cannot be read from the kernel.
 type state struct {
-	Name  string     `json:"name"`
-	Port  int        `json:"port"`            // API port on the host's loopback interface
-	Disk  int64      `json:"disk,omitempty"`  // size of each node's virtual disk in bytes; 0 for none
-	Agent []string   `json:"agent,omitempty"` // extra flags for every agent
-	Nodes []*node    `json:"nodes"`
-	Cuts  [][]string `json:"cuts,omitempty"` // groups that cannot reach each other
+	Name       string     `json:"name"`
+	Port       int        `json:"port"`            // API port on the host's loopback interface
+	Disk       int64      `json:"disk,omitempty"`  // size of each node's virtual disk in bytes; 0 for none
+	AgentFlags []string   `json:"agent,omitempty"` // extra flags for every agent
+	Nodes      []*node    `json:"nodes"`
+	Partitions [][]string `json:"cuts,omitempty"` // groups of nodes that cannot reach each other
 
 	NAT      bool        `json:"nat,omitempty"`     // every node is behind 1:1 NAT
 	Baseline Environment `json:"baseline,omitzero"` // set by Up, restored by Heal
 
-	// What Down needs to restore the user's CLI configuration.
+	// Down uses these fields to restore the user's CLI configuration.
 	ConfigPath string `json:"configPath,omitempty"`
 	Context    string `json:"context,omitempty"`
-	Previous   string `json:"previous,omitempty"` // the context that was current before
+	Previous   string `json:"previous,omitempty"` // the context that was current before Up
 }
 
 // node is one node of a lab.

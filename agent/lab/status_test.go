@@ -29,10 +29,10 @@ func TestStatusWithHangingDisk(t *testing.T) {
 	select {
 	case err := <-done:
 		if err != nil || !strings.Contains(text.String(), "disk-hangs") {
-			t.Errorf("got %v and\n%s\nwant the state disk-hangs", err, &text)
+			t.Errorf("show() = %v with output\n%s\nwant the state disk-hangs", err, &text)
 		}
 	case <-time.After(30 * time.Second):
-		t.Fatal("status blocked")
+		t.Fatal("show() blocked on the hanging disk")
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 func TestStoryManifestsAreValid(t *testing.T) {
 	files, err := filepath.Glob("story/*.yaml")
 	if err != nil || len(files) < 3 {
-		t.Fatalf("found %q, %v", files, err)
+		t.Fatalf("Glob() = %q, %v; want at least three manifests", files, err)
 	}
 	for _, name := range files {
 		data, err := os.ReadFile(name)
@@ -19,7 +19,7 @@ func TestStoryManifestsAreValid(t *testing.T) {
 			t.Fatal(err)
 		}
 		if list, err := manifest.Parse(name, data, "default"); err != nil || len(list) == 0 {
-			t.Errorf("%s: %d objects, %v", name, len(list), err)
+			t.Errorf("Parse(%s) = %d objects, %v; want at least one object", name, len(list), err)
 		}
 	}
 }

@@ -23,20 +23,20 @@ const (
 // Options configures Up. A zero field keeps the lab's current value, or selects the default for a
 // new lab.
 type Options struct {
-	Name  string
-	Nodes int
-	Port  int
-	Disk  int64     // size of each node's virtual disk in bytes; default none
-	Agent []string  // extra flags for every agent
-	Out   io.Writer // receives progress messages
+	Name       string
+	Nodes      int
+	Port       int
+	Disk       int64     // size of each node's virtual disk in bytes; default none
+	AgentFlags []string  // extra flags for every agent
+	Out        io.Writer // receives progress messages
 
 	NodePrefix  string             // prefix of node names in a new lab; empty for n1, n2, …
 	NAT         bool               // put the nodes of a new lab behind 1:1 NAT
 	Environment func(*Environment) // edits the environment of all nodes; may be nil
 }
 
-// Up creates a lab or repairs an existing one. It leaves running agents alone, starts the others
-// with their existing data, and heals the network. It returns when every node is ready.
+// Up creates a lab or repairs an existing one. It leaves running agents alone, starts the other
+// agents with their existing data, and heals the network. It returns when every node is ready.
 func Up(ctx context.Context, o Options) error {
 	if o.Nodes < 0 || o.Nodes > maxNodes {
 		return usageError("", "invalid --nodes %d: must be 1 to %d", o.Nodes, maxNodes)
@@ -97,11 +97,11 @@ func (l *Lab) configure(o Options) error {
 		return usageError(`delete it first with "skeind lab down`+l.nameFlag()+"\"", "lab %q already exists with different disks", l.Name)
 	}
 	l.Disk = max(l.Disk, o.Disk)
-	if len(o.Agent) > 0 && len(l.Nodes) > 0 && !slices.Equal(o.Agent, l.Agent) {
-		return usageError(`delete it first with "skeind lab down`+l.nameFlag()+"\"", "lab %q already exists with different Pod network settings", l.Name)
+	if len(o.AgentFlags) > 0 && len(l.Nodes) > 0 && !slices.Equal(o.AgentFlags, l.AgentFlags) {
+		return usageError(`delete it first with "skeind lab down`+l.nameFlag()+"\"", "lab %q already exists with different settings for --pod-network, --encrypt-pods or --max-pods", l.Name)
 	}
-	if len(o.Agent) > 0 {
-		l.Agent = o.Agent
+	if len(o.AgentFlags) > 0 {
+		l.AgentFlags = o.AgentFlags
 	}
 	if o.NAT && !l.NAT && len(l.Nodes) > 0 {
 		return usageError(`delete it first with "skeind lab down`+l.nameFlag()+"\"", "lab %q already exists without NAT", l.Name)
@@ -132,21 +132,21 @@ func (l *Lab) configure(o Options) error {
 // launch starts the agents that are not running. The first node creates the cluster, and the others
 // join it.
 func (l *Lab) launch(ctx context.Context) error {
-	old, fresh := l.split()
-	if err := l.resume(ctx, old); err != nil {
+	joined, unjoined := l.split()
+	if err := l.resume(ctx, joined); err != nil {
 		return err
 	}
-	if len(fresh) == 0 {
+	if len(unjoined) == 0 {
 		return nil
 	}
 	var first []*launch
-	if len(old) == 0 {
-		l.printf("creating a cluster on %s", fresh[0].Name)
-		w, err := l.start(fresh[0], "--init")
+	if len(joined) == 0 {
+		l.printf("creating a cluster on %s", unjoined[0].Name)
+		w, err := l.start(unjoined[0], "--init")
 		if err != nil {
 			return err
 		}
-		first, fresh = []*launch{w}, fresh[1:]
+		first, unjoined = []*launch{w}, unjoined[1:]
 	}
 	token, err := l.createToken(ctx, "", first...)
 	if err != nil {
@@ -158,22 +158,22 @@ func (l *Lab) launch(ctx context.Context) error {
 	if err := l.save(); err != nil {
 		return err
 	}
-	return l.join(ctx, fresh, token.GetToken())
+	return l.join(ctx, unjoined, token.GetToken())
 }
 
 // split returns the nodes that have joined the cluster and those that have not. It omits removed
 // nodes.
-func (l *Lab) split() (old, fresh []*node) {
+func (l *Lab) split() (joined, unjoined []*node) {
 	for _, n := range l.Nodes {
 		switch {
 		case l.removed(n):
 		case n.Joined:
-			old = append(old, n)
+			joined = append(joined, n)
 		default:
-			fresh = append(fresh, n)
+			unjoined = append(unjoined, n)
 		}
 	}
-	return old, fresh
+	return joined, unjoined
 }
 
 // resume starts the agents that are not running. It starts them concurrently, because they may need

@@ -37,7 +37,7 @@ skeind lab down` + flag + `
 func TestSummaryExcludesRemovedNodes(t *testing.T) {
 	l := &Lab{dir: t.TempDir(), state: state{Name: "demo", Nodes: []*node{newNode(1), newNode(2), newNode(3)}}}
 	if got := l.Summary(); !strings.Contains(got, "is up: 3 nodes, ") {
-		t.Errorf("with all nodes: %s", got)
+		t.Errorf("Summary() = %s; want 3 nodes", got)
 	}
 	if err := os.MkdirAll(l.dataDir(l.Nodes[2]), 0o700); err != nil {
 		t.Fatal(err)
@@ -46,6 +46,6 @@ func TestSummaryExcludesRemovedNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := l.Summary(); !strings.Contains(got, "is up: 2 of 3 nodes (n3 removed from the cluster") {
-		t.Errorf("after n3 was removed: %s", got)
+		t.Errorf("after n3 was removed: Summary() = %s; want 2 of 3 nodes", got)
 	}
 }

@@ -36,7 +36,8 @@ func (l *lab) token(flags ...string) (created token) {
 	return created
 }
 
-// join starts an extra agent in n1's network namespace and tries to join it with token.
+// join starts an extra agent in n1's network namespace, and the agent tries to join the cluster
+// with token.
 func (l *lab) join(token string) result {
 	l.Helper()
 	dir := l.TempDir()

@@ -118,7 +118,7 @@ func (zeroes) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 func TestMissingCommandIsReportedInPodStatus(t *testing.T) {
 	l := startLab(t, 1)
 	l.apply(strings.Replace(onePod("lost", "Always"), "args: []", "command: [/no/such]", 1), "--no-wait")
-	l.await(15*time.Second, "the reason on the Pod", func() string {
+	l.await(15*time.Second, "the Pod's status to report the reason", func() string {
 		for _, c := range l.pod("lost").Status.ContainerStatuses {
 			for _, text := range []string{messageIf(c.State.Waiting != nil, func() string { return c.State.Waiting.Message }), messageIf(c.LastTerminationState.Terminated != nil, func() string { return c.LastTerminationState.Terminated.Message })} {
 				if strings.Contains(text, "/no/such") {
@@ -126,7 +126,7 @@ func TestMissingCommandIsReportedInPodStatus(t *testing.T) {
 				}
 			}
 		}
-		return "no status mentions the program"
+		return "no container status mentions the missing program"
 	})
 	contains(l, "describe", l.skein("describe", "pod", "lost"), "/no/such")
 }
@@ -143,7 +143,7 @@ func messageIf(present bool, text func() string) string {
 func (l *lab) handshake(protocols ...string) (received string, err error) {
 	l.Helper()
 	c, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", fmt.Sprintf("127.0.0.1:%d", l.port),
-		&tls.Config{InsecureSkipVerify: true, NextProtos: protocols, MinVersion: tls.VersionTLS13}) //nolint:gosec // the test plays an unauthenticated client
+		&tls.Config{InsecureSkipVerify: true, NextProtos: protocols, MinVersion: tls.VersionTLS13}) //nolint:gosec // the test acts as an unauthenticated client
 	if err != nil {
 		return "", err
 	}
@@ -185,7 +185,7 @@ func TestUnauthenticatedClientGetsNoData(t *testing.T) {
 	l.skein("get", "nodes")
 	for name, n := range l.nodes() {
 		if readiness(n) != "True AgentReady" {
-			t.Errorf("node %s is %s", name, readiness(n))
+			t.Errorf("node %s is %s, want it to stay ready", name, readiness(n))
 		}
 	}
 }
@@ -204,7 +204,7 @@ func TestSecretsDoNotLeak(t *testing.T) {
 		}
 		canaries[file] = strings.TrimSpace(string(text))
 	}
-	l.join(canaries["token"] + "x") // an almost valid token, whose rejection is logged
+	l.join(canaries["token"] + "x") // an almost valid token, so that the agent logs a rejection
 	l.apply(onePod("web", "Always", "sleep"))
 	output := l.agentLog("n1")
 	for _, args := range [][]string{
@@ -254,7 +254,7 @@ func TestAgentFilesAreRootOnly(t *testing.T) {
 			continue
 		}
 		if path != "data/images" && info.Mode().Perm()&0o077 != 0 {
-			t.Errorf("%s has mode %v", path, info.Mode())
+			t.Errorf("%s has mode %v, want no access for group and others", path, info.Mode())
 		}
 	}
 }

@@ -42,7 +42,7 @@ func findAgent(t *testing.T, node string) int {
 }
 
 // resourceCounts counts an agent's file descriptors by type, and the lab's mounts and cgroups. It
-// ignores other mounts, which unrelated programs may create at any time.
+// ignores other mounts, because unrelated programs may create them at any time.
 func resourceCounts(t *testing.T, node string) map[string]int {
 	t.Helper()
 	pid := findAgent(t, node)
@@ -94,7 +94,7 @@ func (l *lab) abandon(pod string) {
 	calls.Wait()
 }
 
-// crash kills a node's agent and waits until its shim has started another.
+// crash kills a node's agent and waits until the shim has started a new agent.
 func (l *lab) crash(node string) {
 	l.Helper()
 	agent := l.agentPID(node)
@@ -134,7 +134,7 @@ func TestNoResourceLeaksAfterChurn(t *testing.T) {
 	churn(25, 1)
 	l.crash("n1")
 	churn(2, 1) // warm up the new agent
-	l.await(30*time.Second, "descriptors, mounts and cgroups", func() string {
+	l.await(30*time.Second, "descriptors, mounts and cgroups to return to their earlier counts", func() string {
 		after := resourceCounts(t, "n1")
 		delete(after, "socket") // client connections vary; checked below
 		want := map[string]int{}
@@ -147,7 +147,7 @@ func TestNoResourceLeaksAfterChurn(t *testing.T) {
 	})
 	l.await(30*time.Second, "sockets", func() string {
 		if got := resourceCounts(t, "n1")["socket"]; got > before["socket"]+8 {
-			return fmt.Sprintf("%d are open after 40 abandoned calls and 50 Pods, %d before", got, before["socket"])
+			return fmt.Sprintf("%d sockets are open after 40 abandoned calls and 50 Pods, compared with %d before", got, before["socket"])
 		}
 		return ""
 	})

@@ -10,8 +10,9 @@ import (
 	"testing"
 )
 
-// threeApps are a database with two claims and two replicas that must not share a node, an
-// application with a Secret, and one with a pushed image.
+// threeApps defines three applications: a database, an application with a Secret, and an
+// application with a pushed image. The database has two claims per Pod, and two Pods that must not
+// share a node.
 const threeApps = `
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
 ---
@@ -76,7 +77,7 @@ func TestTotalLossIsRestoredWithOneCommand(t *testing.T) {
 	files := map[file]string{}
 	var imageIDs []string
 
-	if !t.Run("backup", func(t *testing.T) { // its cleanup takes the lab down
+	if !t.Run("backup", func(t *testing.T) { // the subtest's cleanup deletes the lab
 		l := startLab(t, 3)
 		l.skein("image", "import", visitor(t))
 		l.apply(threeApps)
@@ -92,7 +93,7 @@ func TestTotalLossIsRestoredWithOneCommand(t *testing.T) {
 		contains(l, "verify with the key", l.skein("backup", "verify", backups, "--passphrase-file", passphrase),
 			"image visitor:1: ok", "data of shop/data-db-0, shop/wal-db-0: ok")
 		if leaks := findInFiles(t, backups, "correct-horse-battery", "data-db-0"); len(leaks) > 0 {
-			t.Errorf("not encrypted: %v", leaks)
+			t.Errorf("these backup files contain plain text: %v", leaks)
 		}
 	}) {
 		return
@@ -105,13 +106,13 @@ func TestTotalLossIsRestoredWithOneCommand(t *testing.T) {
 		out := filepath.Join(t.TempDir(), "out")
 		l.skein("cp", "-n", "shop", f.pod+":"+f.path, out)
 		if got, err := os.ReadFile(out); err != nil || string(got) != want {
-			t.Errorf("%v has wrong contents (%d bytes): %v", f, len(got), err)
+			t.Errorf("%v was not restored with its original contents: read %d bytes, error %v", f, len(got), err)
 		}
 	}
 	out := filepath.Join(dir, "password")
 	l.skein("cp", l.pods("app=api")[0].Name+":/login/..data/password", out)
 	if got, err := os.ReadFile(out); err != nil || string(got) != "correct-horse-battery" {
-		t.Errorf("the Secret's value is %q: %v", got, err)
+		t.Errorf("read the restored Secret: got %q, %v; want the original password", got, err)
 	}
 	if got, _ := l.imageIDs("pushed"); len(got) != 1 || got[0] != imageIDs[0] {
 		t.Errorf("the pushed image is %v, want %v", got, imageIDs)

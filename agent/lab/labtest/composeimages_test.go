@@ -18,8 +18,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// uncompressedLayer keeps go-containerregistry from compressing a layer, which would take most of
-// the time of an import.
+// uncompressedLayer keeps go-containerregistry from compressing a layer. Compression would take
+// most of the time of an import.
 type uncompressedLayer struct {
 	v1.Layer
 	size int64
@@ -73,8 +73,8 @@ func (l *lab) withFile(spec imageSpec, file entry) imageSpec {
 	return spec
 }
 
-// databaseImage returns a variant like the usual images of databases: it has a VOLUME, and an
-// entrypoint that starts as root.
+// databaseImage returns a variant of spec that resembles a typical database image: it has a VOLUME,
+// and an entrypoint that starts as root.
 func (l *lab) databaseImage(spec imageSpec, entrypoint, volume string) imageSpec {
 	l.Helper()
 	script, err := os.ReadFile(filepath.Join("testdata/compose", entrypoint))
@@ -85,7 +85,7 @@ func (l *lab) databaseImage(spec imageSpec, entrypoint, volume string) imageSpec
 	return spec
 }
 
-// importServerImages imports the images of the Compose projects that never change.
+// importServerImages imports the images that stay the same throughout TestComposeProjects.
 func (l *lab) importServerImages() {
 	l.Helper()
 	redis := l.debianImage("redis")
@@ -103,14 +103,14 @@ func (l *lab) importServerImages() {
 	})
 }
 
-// importAppImages imports Python, with and without psql, under the tag "latest". The images have
-// the release in /etc/release, and run the code that a project mounts at /code.
+// importAppImages imports two Python images, with and without psql, under the tag "latest". The
+// images store release in /etc/release, and run the code that a project mounts at /code.
 func (l *lab) importAppImages(release string) {
 	l.Helper()
 	app, postgres := l.debianImage("python"), l.debianImage("postgres")
 	app.config.Config = v1.Config{Cmd: []string{"python3", "main.py"}, WorkingDir: "/code", Env: postgres.config.Config.Env}
 	psql := app
-	psql.layers = slices.Concat(postgres.layers, app.layers[1:]) // the first layer is common
+	psql.layers = slices.Concat(postgres.layers, app.layers[1:]) // both images have the same first layer
 	file := entry{"etc/release", 0o644, []byte(release)}
 	l.importImages(map[string]imageSpec{"app:latest": l.withFile(app, file), "app-psql:latest": l.withFile(psql, file)})
 }

@@ -35,30 +35,30 @@ const (
 // A composeProject describes a directory of testdata/compose. Each project runs main.py as the
 // service "app", and has a variable with the value "hello".
 type composeProject struct {
-	name      string
-	port      int
-	services  string // the running containers, one name for each replica
-	rename    string // the service to rename
-	store     string // the service that writes the data; it is crashed, and receives the dump
-	load      string // the command that reads a dump from its input: psql, redis-cli or tar
-	extraSees string // a file that the added service shares with the others
-	uploads   bool   // the proxy serves each record as a file, and the project includes one
-	greets    bool   // the proxy's configuration file also contains the variable's value
-	migration bool   // a migration adds a record for each release
-	anonymous bool   // the data is in an anonymous volume, which does not outlive "down"
+	name             string
+	port             int
+	services         string // the running containers, one name for each replica
+	rename           string // the service to rename
+	store            string // the service that writes the data; the test crashes it and loads a dump into it
+	load             string // the command that reads a dump from its input: psql, redis-cli or tar
+	sharedFile       string // a file that the added service shares with the others
+	uploads          bool   // the proxy serves each record as a file, and the project starts with one record
+	proxyHasGreeting bool   // the proxy's configuration file also contains the variable's value
+	migration        bool   // a migration adds a record for each release
+	anonymous        bool   // the data is in an anonymous volume, so it is lost after "down"
 }
 
 var composeProjects = []composeProject{
 	{name: "blog", port: 8101, services: "proxy app db", rename: "db", store: "db", load: "psql -U postgres"},
 	{name: "wiki", port: 8102, services: "proxy app db", rename: "app", store: "db", load: "psql -U postgres", migration: true},
-	{name: "reports", port: 8103, services: "app worker queue", rename: "worker", store: "worker", load: "tar -xC /results", extraSees: "/backup/results/up"},
-	{name: "ledger", port: 8104, services: "app db", rename: "db", store: "db", load: "psql -U postgres", extraSees: "/wal/archive_status"},
-	{name: "gallery", port: 8105, services: "proxy app cache", rename: "proxy", store: "app", load: "tar -xC /uploads", extraSees: "/srv/uploads/up", uploads: true, greets: true},
-	{name: "cms", port: 8106, services: "proxy app", rename: "app", store: "app", load: "tar -xC /data/uploads", extraSees: "/project/data/uploads/up", uploads: true},
+	{name: "reports", port: 8103, services: "app worker queue", rename: "worker", store: "worker", load: "tar -xC /results", sharedFile: "/backup/results/up"},
+	{name: "ledger", port: 8104, services: "app db", rename: "db", store: "db", load: "psql -U postgres", sharedFile: "/wal/archive_status"},
+	{name: "gallery", port: 8105, services: "proxy app cache", rename: "proxy", store: "app", load: "tar -xC /uploads", sharedFile: "/srv/uploads/up", uploads: true, proxyHasGreeting: true},
+	{name: "cms", port: 8106, services: "proxy app", rename: "app", store: "app", load: "tar -xC /data/uploads", sharedFile: "/project/data/uploads/up", uploads: true},
 	{name: "shop", port: 8107, services: "proxy app worker queue db", rename: "queue", store: "db", load: "psql -U postgres"},
-	{name: "sessions", port: 8108, services: "proxy app app app store", rename: "store", store: "store", load: "redis-cli", extraSees: "/state/appendonlydir"},
-	{name: "notes", port: 8109, services: "app store", rename: "app", store: "store", load: "redis-cli", extraSees: "/data/appendonlydir", anonymous: true},
-	{name: "forum", port: 8110, services: "proxy app cache db", rename: "db", store: "db", load: "psql -U postgres", extraSees: "/volumes/postgres/PG_VERSION", greets: true},
+	{name: "sessions", port: 8108, services: "proxy app app app store", rename: "store", store: "store", load: "redis-cli", sharedFile: "/state/appendonlydir"},
+	{name: "notes", port: 8109, services: "app store", rename: "app", store: "store", load: "redis-cli", sharedFile: "/data/appendonlydir", anonymous: true},
+	{name: "forum", port: 8110, services: "proxy app cache db", rename: "db", store: "db", load: "psql -U postgres", sharedFile: "/volumes/postgres/PG_VERSION", proxyHasGreeting: true},
 }
 
 // TestComposeProjects runs ten projects with real programs through their lifecycle and a node
@@ -114,8 +114,8 @@ func TestComposeProjects(t *testing.T) {
 	step("add", func(p *runningProject) {
 		p.extra = true
 		p.up()
-		if p.extraSees != "" {
-			p.compose("", "exec", "-T", "extra", "ls", p.extraSees)
+		if p.sharedFile != "" {
+			p.compose("", "exec", "-T", "extra", "ls", p.sharedFile)
 		}
 	})
 	step("rename", func(p *runningProject) {
@@ -173,7 +173,8 @@ func (l *lab) nodeWithMostClaims() string {
 	return most
 }
 
-// A runningProject is a copy of a project in a lab, and the state that it should have.
+// A runningProject is a copy of a project that runs in a lab, together with the project's expected
+// state.
 type runningProject struct {
 	composeProject
 	*lab      // reports to the current subtest
@@ -208,7 +209,7 @@ func (p *runningProject) compose(input string, args ...string) {
 	}
 }
 
-// up writes the files that the current state changes, and applies the project.
+// up updates the project's files to match the expected state, and applies the project.
 func (p *runningProject) up(flags ...string) {
 	p.Helper()
 	write := func(name, text string) {
@@ -221,7 +222,7 @@ func (p *runningProject) up(flags ...string) {
 	code, err := os.ReadFile("testdata/compose/main.py")
 	p.check(err)
 	write("code/main.py", string(code))
-	// A service is referred to by a whole word that is not the name of an image or part of a path.
+	// A reference to the service is a whole word that is not an image name or part of a path.
 	reference := regexp.MustCompile(`(?m)image: \S+|(^|[ \["=]|//)` + p.rename + `([:,}\]]|$)`)
 	template := os.DirFS(filepath.Join("testdata/compose", p.name))
 	p.check(fs.WalkDir(template, ".", func(name string, d fs.DirEntry, err error) error {
@@ -267,7 +268,8 @@ func (p *runningProject) containers() (running []projectContainer) {
 	return running
 }
 
-// restartBackend restarts the application. The proxy must find it again without a restart.
+// restartBackend restarts the application. The proxy must reach the application again without being
+// restarted itself.
 func (p *runningProject) restartBackend() {
 	before := map[string]bool{}
 	for _, c := range p.containers() {
@@ -288,7 +290,7 @@ func (p *runningProject) crash() {
 	for cgroup, pids := range processes(p.T, victim.node) {
 		if strings.HasPrefix(cgroup, victim.podUID+"/"+victim.Name+".") {
 			for _, pid := range pids {
-				_ = syscall.Kill(pid, syscall.SIGKILL) // it may have exited with its parent
+				_ = syscall.Kill(pid, syscall.SIGKILL) // the process may have exited with its parent
 			}
 		}
 	}
@@ -298,7 +300,7 @@ func (p *runningProject) crash() {
 				return ""
 			}
 		}
-		return "its restart count has not changed"
+		return "the container's restart count has not changed"
 	})
 }
 
@@ -391,7 +393,7 @@ func (p *runningProject) verify() {
 	for _, address := range p.addresses {
 		expect("configuration at "+address, map[string]string{"greeting": p.greeting, "release": p.release}, p.getMap(address, "/info"))
 	}
-	if p.greets {
+	if p.proxyHasGreeting {
 		expect("the proxy's configuration", p.greeting, p.mustRequest(p.addresses[0], http.MethodGet, "/greeting", ""))
 	}
 	expect("records", p.records, p.getMap(p.addresses[0], "/records"))

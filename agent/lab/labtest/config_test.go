@@ -64,7 +64,7 @@ func TestConfigMapAndSecretChangesRollOut(t *testing.T) {
 	l.apply(secret(secondCanary))
 	l.await(20*time.Second, "both Pods to get the new password", func() string { return l.checkConfig("two second") })
 	if got := l.try("get", "pod", before.Name); got.code == 0 {
-		t.Errorf("pod %s still exists", before.Name)
+		t.Errorf("Pod %s still exists after the rollout", before.Name)
 	}
 
 	l.skein("delete", "configmap", "app")
@@ -84,7 +84,7 @@ func TestConfigMapAndSecretChangesRollOut(t *testing.T) {
 
 	got := l.try("restart", "deploy/keep", "--timeout", "2s")
 	if got.code != 3 || !strings.Contains(got.err, `ConfigMap "app" is missing`) {
-		t.Errorf("a restart without the ConfigMap: exit code %d, %s", got.code, got.err)
+		t.Errorf("a restart without the ConfigMap: got exit code %d, want 3 and an error about the ConfigMap: %s", got.code, got.err)
 	}
 	l.apply(conf("three"))
 	l.await(20*time.Second, "both Pods to read the third ConfigMap", func() string { return l.checkConfig("three second") })

@@ -56,14 +56,14 @@ func TestSharedPIDNamespaceAndUlimits(t *testing.T) {
 	}
 	for _, c := range []string{"a", "b"} {
 		if got := limits(c); got != "512:512" {
-			t.Errorf("open file limit of %s: %s", c, got)
+			t.Errorf("open file limit of container %s = %s, want 512:512", c, got)
 		}
 		if got := cat(c, "/proc/1/cmdline"); !strings.HasPrefix(got, "/hold") {
-			t.Errorf("PID 1 in %s is %q", c, got)
+			t.Errorf("PID 1 in container %s is %q, want the namespace holder", c, got)
 		}
 	}
 	if got := strings.TrimSpace(cat("a", "/etc/hostname")); got != "crew" {
-		t.Errorf("/etc/hostname in a volume: %q", got)
+		t.Errorf("/etc/hostname with a volume at /etc = %q, want crew", got)
 	}
 	holder := l.holderPID("n1")
 	l.killAgent("n1")
@@ -119,8 +119,7 @@ func (l *lab) holderPID(node string) int {
 	return 0
 }
 
-// Security settings that a Namespace or node does not allow are reported with a message that says
-// what to do.
+// If a Namespace or node does not allow a security setting, the error message says what to do.
 func TestDisallowedSecurityContextIsExplained(t *testing.T) {
 	l := startLab(t, 1)
 	pod := func(name, spec string) string {
@@ -132,19 +131,19 @@ func TestDisallowedSecurityContextIsExplained(t *testing.T) {
 		"securityContext: {seccompProfile: {type: Localhost, localhostProfile: ../x}}": "must be a relative path inside",
 	} {
 		if got := l.tryApply(pod("no", spec)); got.code == 0 || !strings.Contains(got.err, want) {
-			t.Errorf("%s: exit code %d, %s", spec, got.code, got.err)
+			t.Errorf("apply with %s: got exit code %d, want an error that explains the fix: %s", spec, got.code, got.err)
 		}
 	}
 	l.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: default, annotations: {skein.dev/capabilities: \"SYS_TIME\"}}\n---\n"+
 		pod("clock", "securityContext: {capabilities: {add: [SYS_TIME], drop: [ALL]}}")+"---\n"+
 		pod("later", "securityContext: {seccompProfile: {type: Localhost, localhostProfile: labtest/missing.json}}"), "--no-wait")
-	l.await(20*time.Second, "clock to run and later to report its error", func() string {
+	l.await(20*time.Second, "Pod clock to run and Pod later to report its error", func() string {
 		if p := l.pod("clock"); p == nil || !isReady(p) {
-			return "clock is not running"
+			return "Pod clock is not running"
 		}
 		p := l.pod("later")
 		if p == nil || len(p.Status.ContainerStatuses) == 0 || p.Status.ContainerStatuses[0].State.Waiting == nil {
-			return "later has no waiting reason"
+			return "Pod later has no waiting reason"
 		}
 		w := p.Status.ContainerStatuses[0].State.Waiting
 		if w.Reason != "StartError" || !strings.Contains(w.Message, "labtest/missing.json") || !strings.Contains(w.Message, "/etc/skein/seccomp") {
@@ -154,6 +153,6 @@ func TestDisallowedSecurityContextIsExplained(t *testing.T) {
 	})
 	status := l.skein("exec", "clock", "--", "/bin/demo", "cat", "/proc/self/status")
 	if !strings.Contains(status, "CapBnd:\t0000000002000000") {
-		t.Errorf("unexpected capabilities:\n%s", status)
+		t.Errorf("got these capabilities, want only SYS_TIME:\n%s", status)
 	}
 }

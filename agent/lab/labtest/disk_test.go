@@ -115,7 +115,8 @@ func condition(n corev1.Node, t corev1.NodeConditionType) string {
 	return ""
 }
 
-// getNodeVia reads a Node through the socket of the node via. On failure it returns the error text.
+// getNodeVia reads a Node through the socket of another node, via. On failure it returns the error
+// text.
 func (l *lab) getNodeVia(via, node string) (n corev1.Node, problem string) {
 	got := l.tryOn(via, "get", "node", node, "-o", "json")
 	if err := json.Unmarshal([]byte(got.out), &n); got.code != 0 || err != nil {
@@ -170,8 +171,8 @@ func (l *lab) injectDiskFault(w *writers, victim, other string, fault int) {
 	l.tryOn(other, "delete", "deploy", app)
 }
 
-// healDisk clears a disk fault, which may reboot the node, and waits until the node accepts Pods
-// again.
+// healDisk clears a disk fault and waits until the node accepts Pods again. Clearing the fault may
+// reboot the node.
 func (l *lab) healDisk(victim, state string) {
 	l.Helper()
 	l.lab("disk", victim, "heal")
@@ -243,7 +244,7 @@ func TestSingleNodeSurvivesDiskFaults(t *testing.T) {
 			return ""
 		})
 		l.lab("disk", "n1", f.state)
-		l.Logf("%s since %s, %d writes before", f.state, time.Now().Format(time.TimeOnly), w.count())
+		l.Logf("injected disk fault %s at %s, after %d writes", f.state, time.Now().Format(time.TimeOnly), w.count())
 		took := l.await(20*time.Second, "status to report the disk fault", func() string {
 			if got := l.tryOn("n1", "status"); !strings.Contains(got.out, f.message) {
 				return got.out + got.err
@@ -254,10 +255,10 @@ func TestSingleNodeSurvivesDiskFaults(t *testing.T) {
 		before := w.count()
 		start := time.Now()
 		if got := l.tryOn("n1", "get", "pods"); got.code != 0 || strings.Contains(got.err, "this data is") {
-			t.Errorf("a read: exit code %d\n%s", got.code, got.err)
+			t.Errorf("get pods: got exit code %d, want 0 and no warning about stale data\n%s", got.code, got.err)
 		}
 		if took := time.Since(start); took > 2*time.Second {
-			t.Errorf("a read took %v with disk fault %s", took, f.state)
+			t.Errorf("get pods took %v with disk fault %s, want at most 2s", took, f.state)
 		}
 		l.await(20*time.Second, "writes to continue, if the fault allows it", func() string {
 			if f.writes && w.count() < before+3 {

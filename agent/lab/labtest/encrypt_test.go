@@ -18,26 +18,26 @@ import (
 // sniffer captures all frames in a network namespace.
 type sniffer struct{ fd int }
 
-func newSniffer(t *testing.T, p place.Place) (e sniffer) {
+func newSniffer(t *testing.T, p place.Place) (s sniffer) {
 	t.Helper()
 	err := p.Do(func() (err error) {
 		const all = unix.ETH_P_ALL<<8&0xff00 | unix.ETH_P_ALL>>8
-		e.fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, all)
+		s.fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, all)
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = unix.Close(e.fd) })
-	return e
+	t.Cleanup(func() { _ = unix.Close(s.fd) })
+	return s
 }
 
 // count returns the number of frames captured since the last call, and how many of them contain
 // word.
-func (e sniffer) count(word string) (frames, matches int) {
+func (s sniffer) count(word string) (frames, matches int) {
 	b := make([]byte, 1<<16)
 	for {
-		n, _, err := unix.Recvfrom(e.fd, b, 0)
+		n, _, err := unix.Recvfrom(s.fd, b, 0)
 		if err != nil {
 			return frames, matches
 		}
@@ -101,7 +101,7 @@ func TestPodTrafficIsEncrypted(t *testing.T) {
 	}
 	for _, p := range l.pods("app=shop") {
 		if got, err := getPodName(l.inPod(from), p.Status.PodIP+":8080"); err != nil || got != p.Name {
-			t.Errorf("%s responded as %q, %v", p.Name, got, err)
+			t.Errorf("request to Pod %s: got name %q, error %v", p.Name, got, err)
 		}
 	}
 	l.lab("stop", "n2")

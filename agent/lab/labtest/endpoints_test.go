@@ -18,8 +18,8 @@ const (
 	manualEndpoints     = `{apiVersion: v1, kind: Endpoints, metadata: {name: db}, subsets: [{addresses: [{ip: 10.213.0.240}, {ip: 10.213.0.241}], ports: [{name: http, port: 5432}]}]}`
 )
 
-// serveExternal starts an HTTP server on addr outside the cluster. It responds with its address in
-// the field in which a demo Pod reports its name.
+// serveExternal starts an HTTP server on addr outside the cluster. The server responds like a demo
+// Pod, but with addr in place of the Pod's name.
 func (l *lab) serveExternal(ns place.Place, addr string) {
 	l.Helper()
 	listener, err := ns.Listen(addr + ":5432")
@@ -47,7 +47,7 @@ func TestServiceWithoutSelectorReachesExternalHosts(t *testing.T) {
 	contains(l, "status", l.skein("status"), "service default/db: it has no selector and no endpoints yet")
 	for addr, wantErr := range map[string]string{"10.213.0.2": "node n", "127.0.0.1": "is a loopback address", "10.96.0.1": "is in the Service range"} {
 		if r := l.tryApply(strings.Replace(manualEndpoints, "10.213.0.240", addr, 1)); r.code == 0 || !strings.Contains(r.err, wantErr) {
-			t.Errorf("%s: %+v", addr, r)
+			t.Errorf("apply Endpoints with address %s: got %+v, want an error with %q", addr, r, wantErr)
 		}
 	}
 	l.apply(manualEndpoints)

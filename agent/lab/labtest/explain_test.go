@@ -25,7 +25,7 @@ spec:
 `
 
 // awaitExplain waits until the output of "skein explain" for target contains all of words, and
-// returns it.
+// returns the output.
 func (l *lab) awaitExplain(target string, words ...string) string {
 	l.Helper()
 	var text string

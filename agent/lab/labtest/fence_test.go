@@ -30,9 +30,9 @@ spec:
       - {name: c, image: "skein/demo:v1"}
 `
 
-// fenceTimeout is how long an exclusive Pod may take to be replaced: 11 s after its last lease
-// renewal, which is up to a second old, plus its startup time. Each newly elected leader restarts
-// the wait, and a busy host may see several elections.
+// fenceTimeout is how long an exclusive Pod may take to be replaced. The leader waits until 11 s
+// after the last lease renewal, which is up to a second old, and then the new Pod has to start.
+// Each newly elected leader restarts the wait, and a busy host may see several elections.
 const fenceTimeout = 60 * time.Second
 
 // containerMonitor checks every 20 ms which nodes run container processes.
@@ -115,7 +115,7 @@ func (l *lab) awaitWriterOn(nodes ...string) string {
 				return ""
 			}
 		}
-		return "it is on " + node + "."
+		return "the Pod is on " + node + "."
 	})
 	return node
 }
@@ -183,7 +183,7 @@ func TestExclusivePodNeverRunsTwice(t *testing.T) {
 			_, last := m.times(isolated)
 			t.Logf("after the partition: killed at %.2f s, started on %s at %.2f s", last.Sub(cut).Seconds(), node, since.Sub(cut).Seconds())
 			if last.Sub(cut) < 7*time.Second || since.Sub(last) < 100*time.Millisecond {
-				t.Errorf("killed after %v, started %v later", last.Sub(cut), since.Sub(last))
+				t.Errorf("the Pod was killed after %v and its replacement started %v later, want at least 7s and 100ms", last.Sub(cut), since.Sub(last))
 			}
 			if test.after != nil {
 				test.after(l, isolated)
@@ -219,8 +219,8 @@ func TestFencedPodReportsLeaseLost(t *testing.T) {
 		t.Fatalf("%d Pods, want 1", len(pods))
 	}
 	before := processes(t, "n1")
-	// A paused agent does not renew its lease. When it resumes, it finds the Pod killed and
-	// restarts it under a new lease.
+	// A paused agent does not renew the Pod's lease. When the agent resumes, it finds that the Pod
+	// was killed and restarts the Pod under a new lease.
 	if err := syscall.Kill(l.agentPID("n1"), syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}

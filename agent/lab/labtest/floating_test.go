@@ -22,7 +22,7 @@ import (
 func (l *lab) client(addr string) place.Place {
 	l.Helper()
 	ns, switchNS := "skein-"+name+"-client", "skein-"+name+"-switch"
-	l.Cleanup(func() { _ = exec.Command("ip", "netns", "del", ns).Run() }) // also deletes its link
+	l.Cleanup(func() { _ = exec.Command("ip", "netns", "del", ns).Run() }) // also deletes the namespace's link
 	script := `ip netns add NS
 ip -n MIDDLE link add client type veth peer name eth0 netns NS
 ip -n MIDDLE link set client master br0 up
@@ -66,7 +66,7 @@ func TestLoadBalancerIsReachableOnEveryNode(t *testing.T) {
 		for range 40 {
 			conn, err := out.Dial(t.Context(), "tcp", addr+":80")
 			if err != nil {
-				t.Fatalf("at %s: %v", addr, err)
+				t.Fatalf("dial %s: %v", addr, err)
 			}
 			open = append(open, conn)
 		}
@@ -75,7 +75,7 @@ func TestLoadBalancerIsReachableOnEveryNode(t *testing.T) {
 			sum += n
 		}
 		if len(seen) != 4 || sum != len(open) {
-			t.Errorf("made %d connections to %s, but the Pods see these from the client's address: %v", len(open), addr, seen)
+			t.Errorf("made %d connections to %s, but the Pods count these from the client's address: %v", len(open), addr, seen)
 		}
 		for _, conn := range open {
 			_ = conn.Close()
@@ -87,7 +87,8 @@ func TestLoadBalancerIsReachableOnEveryNode(t *testing.T) {
 
 const pool = `{apiVersion: skein.dev/v1, kind: AddressPool, metadata: {name: public}, spec: {addresses: [10.213.0.230-231]}}`
 
-// The test measures the gap between the holder's power loss and the next successful connection.
+// The test measures the time from the power loss of the node that holds the address to the next
+// successful connection.
 func TestFloatingAddressFailsOver(t *testing.T) {
 	l := startLab(t, 3)
 	l.apply(shop)
@@ -110,7 +111,7 @@ func TestFloatingAddressFailsOver(t *testing.T) {
 		took := <-gap
 		t.Logf("round %d: %s lost power, %s took over the address; unavailable for %v", round, node, l.holder(addr), took)
 		if took > 5*time.Second {
-			t.Errorf("the address was unavailable for %v", took)
+			t.Errorf("the address was unavailable for %v, want at most 5s", took)
 		}
 		l.lab("heal")
 		l.awaitNode(30*time.Second, node, "True AgentReady")
@@ -175,7 +176,7 @@ func dialBriefly(from place.Place, addr string) (net.Conn, error) {
 	return from.Dial(ctx, "tcp", addr)
 }
 
-// connectionsByPod counts each Pod's connections from client, which is an address in the format of
+// connectionsByPod counts each Pod's connections from client. client is an address in the format of
 // /proc/net/tcp6.
 func (l *lab) connectionsByPod(client string) map[string]int {
 	l.Helper()

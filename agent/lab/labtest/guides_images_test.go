@@ -29,8 +29,9 @@ type guideImageSet map[string]string
 // builtImage is the image that the fake docker returns for every build.
 const builtImage = "web:v1"
 
-// guideImages builds the stand-ins, so that the guides run without a registry. They share one layer
-// with the demo server, the host's shell and a few utilities, and fake PostgreSQL clients.
+// guideImages builds the stand-in images, so that the guides run without a registry. The images
+// share one layer, which contains the demo server, the host's shell, a few utilities and fake
+// PostgreSQL clients.
 func guideImages(t *testing.T) guideImageSet {
 	t.Helper()
 	files := map[string]string{

@@ -54,9 +54,10 @@ const (
 	labGuide = "start/lab"
 )
 
-// guideSequences lists every guide. The pages of a sequence run in order on one lab: the first in
-// the namespace default, and the others in namespaces of their own. Sequences run in parallel.
-// With more than one lab for each processor, starved agents lose their leader.
+// guideSequences lists every guide. The pages of a sequence run in order on one lab. The first page
+// uses the namespace "default", and each other page has its own namespace. Sequences run in
+// parallel. With more than one lab per processor, the agents are starved of CPU and lose their
+// leader.
 var guideSequences = [][]string{
 	{"start/install", "start/first-application", "start/concepts", "start/coming-from", "deploy/compose", "deploy/ci", "deploy/examples", "operate/monitoring"},
 	{"operate/backup", "operate/access", "operate/production", "operate/logs", "deploy/https", "operate/troubleshooting", "deploy/jobs"},
@@ -83,7 +84,8 @@ func TestFirstApplicationWithPostgreSQL(t *testing.T) {
 }
 
 var (
-	// guideCommand matches a command line up to the end of its own arguments.
+	// guideCommand matches a skein or skeind command and its arguments, up to the next shell
+	// operator.
 	guideCommand = regexp.MustCompile(`(?m)(?:^|[\s(])(skeind?)((?: [a-z][a-z-]*\b){1,3})([^|;&)#\n]*)`)
 	guideFlag    = regexp.MustCompile(` (--?[a-zA-Z][a-z-]*)`)
 	guideSpan    = regexp.MustCompile("`([^`]+)`")
@@ -153,7 +155,7 @@ func containsWord(text, word string) bool {
 	return regexp.MustCompile(`[^\w-]` + regexp.QuoteMeta(word) + `[^\w-]`).MatchString(text)
 }
 
-// A guideStep is a code block, or a directive that acts on its own.
+// A guideStep is a code block, or a directive that does not apply to a block.
 type guideStep struct {
 	line    int
 	kind    string // the block's language, or "new-cluster"
@@ -225,7 +227,7 @@ func parseGuide(t *testing.T, page string) []guideStep {
 // A guideLab is the lab and the workstation that a sequence of guides shares.
 type guideLab struct {
 	name      string
-	port      int // of the API, on the host
+	port      int // API port on the host
 	published int // the host port that the lab guide publishes
 	dir       string
 	images    guideImageSet
@@ -233,7 +235,7 @@ type guideLab struct {
 
 	workstation string // path of its network namespace
 	stop        func() // removes the workstation; nil while the lab is down
-	token       string // an administrator's
+	token       string // admin token
 	imported    map[string]bool
 }
 
@@ -269,7 +271,7 @@ func runGuides(t *testing.T, id string, images guideImageSet, pages []string) {
 		name: "guides-" + name + id, port: guidePort(t), published: guidePort(t), dir: t.TempDir(), images: images,
 		bucket: gofakes3.New(objects, gofakes3.WithLogger(gofakes3.DiscardLog())).Server(),
 	}
-	g.down(t) // an interrupted run may have left it
+	g.down(t) // an interrupted run may have left the lab behind
 	t.Cleanup(func() { g.down(t) })
 	for i, page := range pages {
 		namespace := path.Base(page)
@@ -277,7 +279,7 @@ func runGuides(t *testing.T, id string, images guideImageSet, pages []string) {
 			namespace = "default"
 		}
 		if !t.Run(path.Base(page), func(t *testing.T) { g.runPage(t, page, namespace) }) {
-			return // later pages may depend on its state
+			return // later pages may depend on this page's state
 		}
 	}
 }
@@ -289,7 +291,7 @@ func (g *guideLab) env(t *testing.T, config string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The commands in testdata/guides/bin stand in for those of a real workstation.
+	// The commands in testdata/guides/bin stand in for the commands of a real workstation.
 	wrappers := filepath.Join(repo, "agent/lab/labtest/testdata/guides/bin")
 	return []string{
 		"PATH=" + wrappers + ":" + bin + ":" + os.Getenv("PATH"), "HOME=" + g.dir, "SKEIN_CONFIG=" + config, "REPO=" + repo,
@@ -298,7 +300,7 @@ func (g *guideLab) env(t *testing.T, config string) []string {
 	}
 }
 
-// host runs a set-up script in the host's network namespace, and returns its standard output.
+// host runs a setup script in the host's network namespace, and returns its standard output.
 func (g *guideLab) host(t *testing.T, script string) string {
 	t.Helper()
 	var stderr strings.Builder
@@ -327,7 +329,7 @@ func (g *guideLab) up(t *testing.T) {
 	g.stop = func() {
 		s3.Close()
 		input.Close()
-		_ = holder.Wait() // only reaps it
+		_ = holder.Wait() // only reaps the process
 	}
 	g.workstation, g.imported = fmt.Sprintf("/proc/%d/ns/net", holder.Process.Pid), map[string]bool{}
 	g.token = g.host(t, fmt.Sprintf(`skeind lab up >&2
@@ -350,8 +352,8 @@ func (g *guideLab) down(t *testing.T) {
 	g.host(t, "skeind lab down")
 }
 
-// prepare starts the lab if necessary, imports the stand-ins for the public images that the page
-// needs, and returns a script that selects a context for the page.
+// prepare starts the lab if necessary and imports the stand-ins for the public images that the page
+// needs. It returns a script that selects a context for the page.
 func (g *guideLab) prepare(t *testing.T, page, namespace string) string {
 	t.Helper()
 	if g.stop == nil {
@@ -359,7 +361,7 @@ func (g *guideLab) prepare(t *testing.T, page, namespace string) string {
 	}
 	text := readGuide(t, page)
 	if page == "deploy/examples" {
-		text += "postgres:18" // named by the manifest that it applies
+		text += "postgres:18" // used by a manifest that the page applies
 	}
 	for ref, archive := range g.images {
 		if ref != builtImage && !g.imported[ref] && strings.Contains(text, ref) {
@@ -368,7 +370,7 @@ func (g *guideLab) prepare(t *testing.T, page, namespace string) string {
 		}
 	}
 	if page == "start/install" {
-		return "" // it creates the context itself
+		return "" // the page creates the context itself
 	}
 	script := "skein ctx add prod --server https://192.0.2.1:7373 --token " + g.token + "\n"
 	if namespace != "default" {
@@ -434,7 +436,8 @@ type guideShell struct {
 	env     []string
 }
 
-// runStep runs a block, retrying if it is marked so, and returns its last output.
+// runStep runs a block and returns its last output. It retries the block if it has the retry
+// directive.
 func (s *guideShell) runStep(t *testing.T, step guideStep) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), guideTimeout)
@@ -450,7 +453,8 @@ func (s *guideShell) runStep(t *testing.T, step guideStep) (string, error) {
 				err = errors.Join(err, fmt.Errorf("the output does not contain %q", want))
 			}
 		}
-		// Stop early enough that the reported output is not that of a killed attempt.
+		// Stop retrying early enough that the timeout does not kill the last attempt and truncate
+		// its output.
 		if deadline, _ := ctx.Deadline(); err == nil || !step.retry || time.Until(deadline) < guideTimeout/2 {
 			return out, err
 		}
@@ -458,7 +462,7 @@ func (s *guideShell) runStep(t *testing.T, step guideStep) (string, error) {
 	}
 }
 
-// run runs a script once. Its background processes keep running until the page ends.
+// run runs a script once. The script's background processes keep running until the page ends.
 func (s *guideShell) run(ctx context.Context, t *testing.T, script string) (output string, code int) {
 	t.Helper()
 	// With a pipe instead of a file, Wait would block until background processes exit.
@@ -481,7 +485,7 @@ func (s *guideShell) run(ctx context.Context, t *testing.T, script string) (outp
 		t.Fatal(err)
 	}
 	if syscall.Kill(-cmd.Process.Pid, 0) == nil {
-		t.Cleanup(func() { _ = cmd.Cancel() }) // fails if the group has exited meanwhile
+		t.Cleanup(func() { _ = cmd.Cancel() }) // fails if the process group has already exited
 	}
 	if env, err := os.ReadFile(envFile); err == nil {
 		s.env = strings.Split(strings.TrimSuffix(string(env), "\x00"), "\x00")

@@ -24,7 +24,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// name is the name of every lab that this suite starts. Only one exists at a time.
+// name is the name of every lab that this suite starts. Only one lab exists at a time.
 var name = cmpOr(os.Getenv("SKEIN_LAB_NAME"), "acc")
 
 func cmpOr(a, b string) string {
@@ -106,7 +106,7 @@ func freePort(t *testing.T) int {
 	return ln.Addr().(*net.TCPAddr).Port
 }
 
-// logDiagnostics logs the Pods, nodes, events and agent logs, which explain most failures.
+// logDiagnostics logs the Pods, nodes, events and agent logs. They explain most failures.
 func (l *lab) logDiagnostics() {
 	for _, args := range [][]string{{"get", "pods", "-A", "-o", "wide"}, {"get", "nodes"}, {"events"}} {
 		got := l.try(args...)
@@ -276,7 +276,7 @@ func spread(pods []corev1.Pod) map[string]int {
 }
 
 // watch signals l.changed whenever a Pod or node changes, so that await does not have to poll
-// quickly. It runs until the test ends.
+// frequently. The watches run until the test ends.
 func (l *lab) watch() {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(l.Context()))
 	var watches sync.WaitGroup
@@ -299,11 +299,11 @@ func (l *lab) watch() {
 
 type changeNotifier struct{ l *lab }
 
-func (b changeNotifier) Write(p []byte) (int, error) {
-	b.l.mu.Lock()
-	defer b.l.mu.Unlock()
-	close(b.l.changed)
-	b.l.changed = make(chan struct{})
+func (n changeNotifier) Write(p []byte) (int, error) {
+	n.l.mu.Lock()
+	defer n.l.mu.Unlock()
+	close(n.l.changed)
+	n.l.changed = make(chan struct{})
 	return len(p), nil
 }
 
@@ -361,7 +361,7 @@ func contains(l *lab, what, text string, words ...string) {
 	l.Helper()
 	for _, w := range words {
 		if !strings.Contains(text, w) {
-			l.Errorf("%s: got\n%s\nwant %q in it", what, text, w)
+			l.Errorf("%s: got\n%s\nwant it to contain %q", what, text, w)
 		}
 	}
 }

@@ -49,7 +49,7 @@ type testSite struct {
 	roots *x509.CertPool
 }
 
-// startSite deploys shop behind an Ingress, and waits until it answers on every node.
+// startSite deploys shop behind an Ingress, and waits until the site responds on every node.
 func (l *lab) startSite() *testSite {
 	l.Helper()
 	l.apply(shop)
@@ -59,7 +59,7 @@ func (l *lab) startSite() *testSite {
 		var list struct{ Items []ingress.TLSCertificate }
 		l.object(&list, "tlscertificates")
 		if !slices.ContainsFunc(list.Items, func(c ingress.TLSCertificate) bool { return s.roots.AppendCertsFromPEM([]byte(c.Status.CA)) }) {
-			return "none has a CA"
+			return "no certificate has a CA"
 		}
 		return ""
 	})
@@ -70,7 +70,7 @@ func (l *lab) startSite() *testSite {
 	return s
 }
 
-// client returns a client on one node that sends every request to the router on another.
+// client returns a client on the node from that sends every request to the router on the node to.
 func (s *testSite) client(from, to string) *http.Client {
 	return s.clientAt(s.onHost(from), s.addrs[to])
 }
@@ -162,7 +162,7 @@ func TestIngressAnswersFromEveryNode(t *testing.T) {
 	}
 	awaitCondition(corev1.ConditionTrue)
 
-	// Another lab or program on the host may have the port.
+	// Another lab or program on the host may be using port 443.
 	if status := l.do(l.command("skeind", "lab", "status", "--name", name)).out; strings.Contains(status, ":443 forwards to the router") {
 		if _, err := getBody(s.clientAt(place.Place{Path: "/proc/self/ns/net"}, "127.0.0.1"), "https://shop.test/"); err != nil {
 			t.Errorf("from the host: %v", err)
@@ -176,13 +176,13 @@ func TestIngressAnswersFromEveryNode(t *testing.T) {
 	l.await(30*time.Second, "port 80 to close", func() string {
 		if conn, err := l.onHost("n1").Dial(t.Context(), "tcp", s.addrs["n2"]+":80"); err == nil {
 			conn.Close()
-			return "it is open"
+			return "the port is open"
 		}
 		return ""
 	})
 }
 
-// Half of the requests are POSTs, which the router must not repeat.
+// Half of the requests are POSTs. The router must not retry those.
 func TestNoIngressRequestsFailDuringRollouts(t *testing.T) {
 	l := startLab(t, 3)
 	s := l.startSite()
@@ -192,7 +192,7 @@ func TestNoIngressRequestsFailDuringRollouts(t *testing.T) {
 		gets := sendAtRate(100, func() (*http.Response, error) { return get.Get("https://shop.test/") })
 		posts := sendAtRate(100, func() (*http.Response, error) {
 			res, err := post.Post("http://shop.test/", "text/plain", strings.NewReader("order"))
-			if err == nil && res.StatusCode == http.StatusMethodNotAllowed { // the demo program's answer
+			if err == nil && res.StatusCode == http.StatusMethodNotAllowed { // the demo program's response to a POST
 				res.StatusCode = http.StatusOK
 			}
 			return res, err

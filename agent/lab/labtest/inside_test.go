@@ -91,7 +91,8 @@ func TestExecCtrlCInterrupts(t *testing.T) {
 	}
 }
 
-// resize runs a program on a terminal in a Pod and checks that it sees size changes.
+// resize runs a program on a terminal in a Pod and checks that the program sees changes to the
+// terminal's size.
 func (l *lab) resize(pod string) {
 	l.Helper()
 	master, slave, err := openPTY()

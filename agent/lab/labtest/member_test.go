@@ -17,8 +17,9 @@ import (
 	"github.com/skein-dev/skein/agent/identity"
 )
 
-// dialAsNode opens a node-to-node protocol on the lab's forwarded port with node's certificate. It
-// returns the error that ended the connection, or os.ErrDeadlineExceeded if it stayed open.
+// dialAsNode uses node's certificate to open a node-to-node protocol on the lab's forwarded port.
+// It returns the error that ended the connection, or os.ErrDeadlineExceeded if the connection
+// stayed open.
 func (l *lab) dialAsNode(node, proto string) error {
 	l.Helper()
 	id, err := identity.Load(filepath.Join(l.dir, node, "data", "identity"))

@@ -58,7 +58,7 @@ func (s scraper) get(address, path string) (code int, text string) {
 var workingSet = regexp.MustCompile(`(?m)^container_memory_working_set_bytes\{.*pod="([^"]+)"\} (\S+)$`)
 
 // A metrics token can discover and scrape four nodes, including a non-voter, but grants nothing
-// else. "skein top" shows the same values.
+// else. "skein top" shows the same values as the metrics.
 func TestPrometheusScrapesEveryNode(t *testing.T) {
 	l := startLab(t, 4)
 	l.skein("run", "web", "--image", "skein/demo:v1", "--replicas", "8", "--port", "8080")
@@ -69,7 +69,7 @@ func TestPrometheusScrapesEveryNode(t *testing.T) {
 		Labels  map[string]string
 	}
 	if err := json.Unmarshal([]byte(text), &groups); err != nil || code != http.StatusOK {
-		t.Fatalf("targets: %d %s, %v", code, text, err)
+		t.Fatalf("GET /metrics/targets: got status %d, body %s, error %v; want 200 and valid JSON", code, text, err)
 	}
 	memory, seen := map[string]int64{}, map[string]bool{}
 	for _, g := range groups {
@@ -79,7 +79,7 @@ func TestPrometheusScrapesEveryNode(t *testing.T) {
 		}
 		code, text := s.get(g.Targets[0], path)
 		if code != http.StatusOK {
-			t.Errorf("%v: %d %s", g, code, text)
+			t.Errorf("scrape %v: got status %d, want 200: %s", g, code, text)
 		}
 		seen[g.Labels["instance"]] = true
 		if g.Labels["instance"] == "cluster" {
@@ -118,7 +118,7 @@ func TestPrometheusScrapesEveryNode(t *testing.T) {
 			t.Errorf("profile of %s with a metrics token: got %d, want %d", address, code, http.StatusForbidden)
 		}
 		if code, text := admin.get(address, "/debug/pprof/heap"); code != http.StatusOK || text == "" {
-			t.Errorf("profile of %s with an admin token: got %d", address, code)
+			t.Errorf("profile of %s with an admin token: got %d, want 200 and a profile", address, code)
 		}
 	}
 }

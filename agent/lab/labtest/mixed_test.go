@@ -63,8 +63,8 @@ func (l *lab) reload(node, program, version string) {
 	})
 }
 
-// keepWriting creates objects until stop is called. stop returns the names of the acknowledged
-// ones.
+// keepWriting creates objects until stop is called. stop returns the names of the objects whose
+// creation was acknowledged.
 func (l *lab) keepWriting() (stop func() []string) {
 	done := make(chan struct{})
 	var names []string
@@ -97,7 +97,7 @@ func (l *lab) checkWrites(names []string) {
 	}
 	l.Logf("%d writes were acknowledged", len(names))
 	if len(names) < 20 {
-		l.Errorf("only %d writes were acknowledged", len(names))
+		l.Errorf("only %d writes were acknowledged, want at least 20", len(names))
 	}
 }
 
@@ -121,7 +121,7 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	l.reload("n1", next, "next")
 	l.reload("n2", next, "next")
 	contains(l, "get nodes", l.skein("get", "nodes", "-o", "wide"), "next", version)
-	l.reload("n2", old, version) // downgrades work while any node is old
+	l.reload("n2", old, version) // a downgrade works as long as any node runs the old build
 	l.reload("n1", old, version)
 	if got := l.raisedFormats(); strings.Contains(got, " "+strconv.Itoa(nextFormat)) {
 		t.Errorf("the format was raised with an old build in the cluster: %s", got)
@@ -135,7 +135,7 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	agent := l.agentPID("n2")
 	got := l.tryReload("n2", old)
 	if got.code == 0 || !strings.Contains(got.err, fmt.Sprintf("has format %d, but this build supports only up to format %d", nextFormat, nextFormat-1)) {
-		t.Errorf("the old build: exit code %d, want a refusal\n%s%s", got.code, got.out, got.err)
+		t.Errorf("reload with the old build: got exit code %d, want an error about the format\n%s%s", got.code, got.out, got.err)
 	}
 	t.Log(strings.TrimSpace(got.err))
 	if now := l.agentPID("n2"); now != agent {

@@ -53,7 +53,7 @@ func TestPodNetworkSurvivesAgentCrashes(t *testing.T) {
 			}
 			seen[p.Status.PodIP] = p.Name
 			if got, err := getPodName(l.onHost("n1"), p.Status.PodIP+":8080"); err != nil || got != p.Name {
-				return fmt.Sprintf("%s responded as %q, %v", p.Name, got, err)
+				return fmt.Sprintf("request to Pod %s: got name %q, error %v", p.Name, got, err)
 			}
 			if p.Spec.NodeName == "n2" {
 				localPods++

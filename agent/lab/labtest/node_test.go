@@ -92,8 +92,8 @@ func (l *lab) awaitReplaced(node string, want int) {
 	})
 }
 
-// awaitRemoved waits until a removed node has shut down, and checks that it left no containers and
-// does not start again.
+// awaitRemoved waits until a removed node has shut down, and checks that the node left no
+// containers and does not start again.
 func (l *lab) awaitRemoved(node string) {
 	l.Helper()
 	l.await(recoveryTimeout, "the node and its Pods to stop", func() string {

@@ -9,9 +9,8 @@ import (
 	"time"
 )
 
-// Pushing a new image under the same tag does not change a running revision, and a rollback
-// restores the first image although no registry has it. Once the image is unused, one node keeps
-// it.
+// Pushing a new image under the same tag does not change a running revision. A rollback restores
+// the first image although no registry has it. Once the image is unused, only one node keeps it.
 func TestRevisionPinsPushedImage(t *testing.T) {
 	l := startLab(t, 3)
 	l.skein("image", "import", visitor(t))

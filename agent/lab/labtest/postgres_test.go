@@ -128,7 +128,7 @@ func TestPostgreSQL(t *testing.T) {
 		committed, file := l.awaitLoad(), filepath.Join(t.TempDir(), "db.tar.zst")
 		l.skein("volume", "backup", "data-db-0", file)
 		l.awaitLoad()
-		l.skein("exec", "db-0", "-c", "postgres", "--", "psql", "-h", "localhost", "-c", "create table after_backup ()") // fails if a restore kept it
+		l.skein("exec", "db-0", "-c", "postgres", "--", "psql", "-h", "localhost", "-c", "create table after_backup ()") // fails if the previous restore kept the table
 		pod := l.pod("db-0")
 		l.skein("volume", "restore", "data-db-0", file, "--replace")
 		l.awaitPostgres(string(pod.UID))

@@ -154,7 +154,7 @@ func TestClusterSurvivesTotalPowerLoss(t *testing.T) {
 	}
 	contains(l, "labels", l.skein("get", "deploy", "web", "-o", "yaml"), "kept: \"yes\"")
 	for _, p := range l.pods("app=web") {
-		l.await(10*time.Second, "logs of "+p.Name, func() string { // it may not have logged anything yet
+		l.await(10*time.Second, "logs of "+p.Name, func() string { // the Pod may not have logged anything yet
 			if text := l.skein("logs", p.Name); !strings.Contains(text, "listening on") {
 				return "got " + strconv.Quote(text)
 			}
@@ -183,9 +183,9 @@ func TestTwoNodeClusterFailures(t *testing.T) {
 
 	l.lab("kill", voter)
 	l.expectError(7, "the leader, node "+voter+", is not responding", "scale", "deploy/web", "--replicas", "1", "--timeout", "3s")
-	l.expectError(7, "cannot verify your token", "get", "pods") // but root on the local socket needs no token
-	contains(l, "get pods by the socket", l.tryOn(other, "get", "pods").out, "web-")
+	l.expectError(7, "cannot verify your token", "get", "pods") // root on the local socket, below, needs no token
+	contains(l, "get pods through the local socket", l.tryOn(other, "get", "pods").out, "web-")
 	if diff := cmp.Diff(before, processes(t, other)); diff != "" || len(before) != 2 {
-		t.Errorf("containers on the survivor (-before +after), want the original two, %v:\n%s", before, diff)
+		t.Errorf("got containers %v on the survivor, want the original two (-before +after):\n%s", before, diff)
 	}
 }

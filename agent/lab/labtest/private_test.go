@@ -36,8 +36,8 @@ func (c *testRegistry) login(t *testing.T, name, user, password string) string {
 		name, base64.StdEncoding.EncodeToString(config))
 }
 
-// A Pod can pull from a private registry once its image pull Secret is correct, and the password
-// appears in no output.
+// A Pod can pull from a private registry once its image pull Secret is correct. The password never
+// appears in the output.
 func TestPrivateRegistryUsesPullSecret(t *testing.T) {
 	r := countingRegistry(t)
 	ref, _ := r.sleeper(t, "private:1", 1, 2)

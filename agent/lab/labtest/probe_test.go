@@ -70,9 +70,9 @@ func TestReadinessProbe(t *testing.T) {
 	l.awaitReady(4*time.Second, pod, false)
 	l.awaitEvents("Unhealthy", "500 Internal Server Error: unhealthy")
 	took := l.awaitReady(6*time.Second, pod, true)
-	t.Logf("it was ready again %.2f s later", took.Seconds())
+	t.Logf("the Pod was ready again %.2f s later", took.Seconds())
 	if s := firstStatus(l.pod(pod)); s.RestartCount != 0 {
-		t.Errorf("a failed readiness probe restarted it %d times", s.RestartCount)
+		t.Errorf("a failed readiness probe restarted the container %d times, want 0", s.RestartCount)
 	}
 }
 

@@ -47,10 +47,10 @@ func TestQuorumLoss(t *testing.T) {
 	}
 	got := l.tryOn(survivor, "scale", "deploy/web", "--replicas", "9", "--timeout", "3s")
 	if got.code != 7 || !strings.Contains(got.err, "hint:") {
-		t.Errorf("a write: exit code %d, want 7 and a hint\n%s", got.code, got.err)
+		t.Errorf("scale without a quorum: got exit code %d, want 7 and a hint\n%s", got.code, got.err)
 	}
 	l.lab("heal")
-	l.await(30*time.Second, "a write is accepted", func() string {
+	l.await(30*time.Second, "a write to be accepted", func() string {
 		if got := l.try("label", "deploy/web", "seen=after"); got.code != 0 {
 			return got.err + "."
 		}
@@ -58,7 +58,8 @@ func TestQuorumLoss(t *testing.T) {
 	})
 }
 
-// checkContainerRestarts kills a container's process on node and waits until it is restarted.
+// checkContainerRestarts kills a container's process on node and waits until the container is
+// restarted.
 func (l *lab) checkContainerRestarts(node string) {
 	l.Helper()
 	before := processes(l.T, node)

@@ -19,8 +19,8 @@ import (
 	"github.com/skein-dev/skein/runtime/runc"
 )
 
-// programs are the images that "make images" builds from Debian packages. Each runs its package's
-// usual command as its usual user.
+// programs are the images that "make images" builds from Debian packages. Each image runs its
+// package's default command as the package's default user.
 var programs = []struct {
 	image, manifest string
 	command         []string // command to run in the container

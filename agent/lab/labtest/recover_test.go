@@ -39,7 +39,7 @@ func TestRecoverFromSingleSurvivor(t *testing.T) {
 
 	dryRun := l.inNode("n1", "recover", "--data-dir", l.dataDir("n1"))
 	contains(l, "recover without --yes", dryRun.out, "last entry", "voters       n1, n2, n3", "may be lost", "only on n2 and n3", "Nothing was changed")
-	l.await(recoveryTimeout, "writes to be refused again", func() string { // the agent restarts after its state was read
+	l.await(recoveryTimeout, "writes to be refused again", func() string { // the dry run restarted the agent
 		if got := l.try("label", "deploy/web", "in=between"); got.code != exitNoLeader {
 			return got.out + got.err + "."
 		}

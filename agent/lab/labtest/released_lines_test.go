@@ -20,8 +20,8 @@ import (
 )
 
 // testdata/released has a directory for each release. commands.txt has the command lines that the
-// release added to its manual. codes.txt and paths.txt have the exit codes and JSON fields that
-// the release produced for them. To record the last two:
+// release added to its manual. codes.txt and paths.txt have the exit codes and JSON fields that the
+// release produced for those lines. To record codes.txt and paths.txt, run:
 //
 //	go test -tags lab ./agent/lab/labtest -run ReleasedCommandLines/COMMIT -write-released -timeout 30m
 var writeReleased = flag.Bool("write-released", false, "run the released build and record its results")
@@ -89,8 +89,8 @@ var (
 	trailingComment = regexp.MustCompile(` {2,}.*| +#.*`)
 )
 
-// checkPage checks that every command line in the release's manual is listed for it or for an
-// earlier release.
+// checkPage checks that every command line in the release's manual is in the commands.txt of that
+// release or an earlier one.
 func checkPage(t *testing.T, release string) {
 	t.Helper()
 	page, err := exec.CommandContext(t.Context(), "git", "show", release+":docs/cli.md").Output()
@@ -168,7 +168,7 @@ func (l *lab) tokenID() string {
 	l.Helper()
 	var token struct{ ID string }
 	if err := json.Unmarshal([]byte(l.skein("token", "create", "-o", "json")), &token); err != nil || token.ID == "" {
-		l.Fatalf("create a token: %+v, %v", token, err)
+		l.Fatalf("create a token: got %+v, %v; want an ID", token, err)
 	}
 	return token.ID
 }
@@ -204,8 +204,8 @@ func (l *lab) readOutcome(lines []string, dir string) (out outcome) {
 	return out
 }
 
-// walkJSON records the path of every leaf value in found. Keys chosen by users or nodes appear as
-// "*".
+// walkJSON records the path of every leaf value in the map found. Keys that users or nodes choose
+// appear as "*".
 func walkJSON(value any, path string, found map[string]bool) {
 	switch v := value.(type) {
 	case map[string]any:

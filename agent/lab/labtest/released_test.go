@@ -111,7 +111,8 @@ func upgradeFrom(t *testing.T, release string) {
 	}
 	l.checkWrites(stop())
 
-	// The new agents also control the containers that the release started, and start new ones.
+	// The new agents must be able to control the containers that the release started, and to start
+	// new ones.
 	l.skein("exec", "deploy/web", "--", "/bin/demo", "exit")
 	l.skein("restart", "deploy/web")
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func TestClusterSurvivesRenumbering(t *testing.T) {
-	l := startLab(t, 4) // one is a non-voter
+	l := startLab(t, 4) // one node is a non-voter
 	runWeb(l, "4")
 	l.skein("label", "deploy/web", "kept=yes")
 	l.lab("renumber")

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// listResources lists the kernel resources and files of the suite's labs, and the host's network
-// interfaces, where a lab could leak links.
+// listResources lists the kernel resources and files of the suite's labs. It also lists the host's
+// network interfaces, in case a lab leaks a link.
 func listResources(t *testing.T) []string {
 	t.Helper()
 	var out []string

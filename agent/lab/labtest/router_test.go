@@ -107,7 +107,7 @@ func TestWebSocketsSurviveChangesCrashAndUpgrade(t *testing.T) {
 				err = websocket.Message.Receive(ws, &got)
 			}
 			if got != step {
-				t.Fatalf("WebSocket %d after %s: got %q, %v", i, step, got, err)
+				t.Fatalf("WebSocket %d after %s: got %q, %v; want the message echoed", i, step, got, err)
 			}
 		}
 	}
@@ -148,7 +148,7 @@ func TestWebSocketsSurviveChangesCrashAndUpgrade(t *testing.T) {
 		t.Errorf("routers after the crashes = %v, want %v", got, first)
 	}
 
-	// A copy is a different binary. Only root can run this one.
+	// A copy of skeind counts as a different binary. Only root can execute this copy.
 	program, err := os.ReadFile(filepath.Join(bin, "skeind"))
 	upgrade := filepath.Join(t.TempDir(), "skeind")
 	if err == nil {

@@ -34,7 +34,7 @@ func statusAt(from place.Place, addr string) int {
 	return res.StatusCode
 }
 
-// awaitStatusAt waits until all addresses respond with a status.
+// awaitStatusAt waits until all addresses respond with the status want.
 func (l *lab) awaitStatusAt(from place.Place, want int, addrs ...string) {
 	l.Helper()
 	l.await(routerWait, fmt.Sprint("status ", want), func() string {
@@ -47,7 +47,7 @@ func (l *lab) awaitStatusAt(from place.Place, want int, addrs ...string) {
 	})
 }
 
-// awaitOutput waits until a command prints a text, and returns the rest of that line.
+// awaitOutput waits until a command prints want, and returns the rest of that line.
 func (l *lab) awaitOutput(want string, args ...string) (rest string) {
 	l.Helper()
 	l.await(routerWait, fmt.Sprintf("%q from skein %s", want, args[0]), func() string {
@@ -62,7 +62,8 @@ func (l *lab) awaitOutput(want string, args ...string) (rest string) {
 	return rest
 }
 
-// awaitRouterAt waits until the router, which answers plain HTTP on port 443 with 400, serves there.
+// awaitRouterAt waits until the router serves port 443 at each address. It recognizes the router by
+// its 400 response to plain HTTP.
 func (l *lab) awaitRouterAt(from place.Place, addrs ...string) {
 	l.Helper()
 	for _, addr := range addrs {
@@ -91,7 +92,7 @@ func TestRouterSharesPortsWithEarlierOwners(t *testing.T) {
 		t.Errorf("a new hostPort: got %+v, want it rejected", got)
 	}
 
-	// The program restarts together with its agent.
+	// The program that owns port 443 restarts at the same time as the node's agent.
 	l.lab("stop", "n2")
 	program.Close()
 	l.lab("start", "n2")
@@ -127,7 +128,7 @@ func TestRouterYieldsToMovingHostPort(t *testing.T) {
   containers: [{name: c, image: skein/demo:v1, ports: [{containerPort: 8080, hostPort: 80}]}]}}}}`
 	}
 	l.apply(onNode("n1"))
-	l.apply(shopIngress, "--no-wait") // its Service is missing, so the router responds with 503
+	l.apply(shopIngress, "--no-wait") // the Ingress's Service is missing, so the router responds with 503
 	l.awaitStatusAt(out, http.StatusServiceUnavailable, labAddresses[1])
 	l.awaitStatusAt(out, http.StatusOK, labAddresses[0])
 	l.apply(onNode("n2"))

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// selfTestDeadline is the time in which a network fault, or its repair, must show in status.
+// selfTestDeadline is how soon status must reflect a network fault or its repair.
 const selfTestDeadline = 30 * time.Second
 
 // networkProblems returns the problems in "skein status" that come from the network self-test.
@@ -110,23 +110,24 @@ func TestFilteringSwitchCausesFallbackToVXLAN(t *testing.T) {
 	l.checkConnectivity(1450)
 	l.awaitEvents("FellBackToVXLAN")
 
-	// With direct routing repaired, only the stored decision can keep a node in the tunnel.
+	// Once direct routing works again, only the stored decision can make a node keep using the
+	// tunnel.
 	l.lab("filter", "off")
-	note, _, _ := strings.Cut(strings.TrimPrefix(l.skein("doctor", "net"), "note: "), " has fallen back")
-	pid := l.agentPID(note)
+	node, _, _ := strings.Cut(strings.TrimPrefix(l.skein("doctor", "net"), "note: "), " has fallen back")
+	pid := l.agentPID(node)
 	if pid == 0 {
-		t.Fatalf("doctor net names no node that has fallen back: %s", note)
+		t.Fatalf("doctor net names no node that has fallen back: %s", node)
 	}
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	l.await(recoveryTimeout, "the agent to restart", func() string {
-		if now := l.agentPID(note); now == 0 || now == pid || l.try("doctor", "net").code != 0 {
+		if now := l.agentPID(node); now == 0 || now == pid || l.try("doctor", "net").code != 0 {
 			return "not yet"
 		}
 		return ""
 	})
-	contains(l, "doctor net", l.skein("doctor", "net"), note+" has fallen back")
+	contains(l, "doctor net", l.skein("doctor", "net"), node+" has fallen back")
 }
 
 func TestExplicitDirectModeIsReportedAndKept(t *testing.T) {

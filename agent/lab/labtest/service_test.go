@@ -97,15 +97,15 @@ func TestServiceIsReachableFromNodesAndPods(t *testing.T) {
 	} {
 		got, err := in.Resolver().LookupHost(t.Context(), tt.name)
 		if err != nil || len(got) != 1 || got[0] != tt.want {
-			t.Errorf("%s is %v, %v; want %s", tt.name, got, err, tt.want)
+			t.Errorf("LookupHost(%s) = %v, %v; want %s", tt.name, got, err, tt.want)
 		}
 	}
 	if _, srv, err := in.Resolver().LookupSRV(t.Context(), "http", "tcp", "shop.default.svc.cluster.local"); err != nil || len(srv) != 1 || srv[0].Port != 80 {
-		t.Errorf("SRV record: %v, %v", srv, err)
+		t.Errorf("LookupSRV() = %v, %v; want one record with port 80", srv, err)
 	}
 	for i := range pods { // by Pod IP, across nodes
 		if got, err := getPodName(in, pods[i].Status.PodIP+":8080"); err != nil || got != pods[i].Name {
-			t.Errorf("%s responded as %q, %v", pods[i].Name, got, err)
+			t.Errorf("request to Pod %s: got name %q, error %v", pods[i].Name, got, err)
 		}
 	}
 }
@@ -246,7 +246,7 @@ func TestServiceSurvivesPowerLoss(t *testing.T) {
 	}
 	// A request in flight to the dead node may take its full 5 s timeout.
 	if load.failed > 0 && load.lastFailure.Sub(killed) > 7*time.Second {
-		t.Errorf("requests failed up to %v after the power was cut", load.lastFailure.Sub(killed))
+		t.Errorf("requests failed up to %v after the power was cut, want at most 7s", load.lastFailure.Sub(killed))
 	}
 }
 

@@ -148,7 +148,7 @@ func TestCopyFilesToAndFromContainer(t *testing.T) {
 	if err := os.Symlink("a", filepath.Join(dir, "tree/link")); err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range l.pods("app=web") { // one on the node that serves the request, one on another
+	for _, p := range l.pods("app=web") { // one Pod is on the node that serves the request, and one is on another node
 		l.skein("cp", filepath.Join(dir, "tree"), p.Name+":/dev/shm/tree")
 		back := filepath.Join(dir, "back-"+p.Name)
 		l.skein("cp", p.Name+":/dev/shm/tree", back)
@@ -157,7 +157,7 @@ func TestCopyFilesToAndFromContainer(t *testing.T) {
 		}
 		info, err := os.Stat(filepath.Join(back, "a"))
 		if err != nil || info.Mode() != 0o640 {
-			t.Errorf("%s: %v, %v", p.Name, info, err)
+			t.Errorf("stat the file copied from %s: got %v, %v; want mode 0640", p.Name, info, err)
 		}
 		l.expectError(1, "permission denied", "cp", filepath.Join(dir, "tree/a"), p.Name+":/etc/a")
 		l.expectError(1, "does not exist in the container", "cp", p.Name+":/no/such", back+"2")
@@ -198,7 +198,7 @@ func TestPortForwardLargeTransfer(t *testing.T) {
 			}
 		} else {
 			if n, err := conn.Read(make([]byte, 1)); n > 0 || err == nil {
-				t.Errorf("read from a closed port: %d bytes, %v", n, err)
+				t.Errorf("read from a closed port: got %d bytes, error %v; want no data and an error", n, err)
 			}
 			_ = conn.Close()
 		}
@@ -212,8 +212,8 @@ func TestPortForwardLargeTransfer(t *testing.T) {
 	}
 }
 
-// checkEcho sends size bytes and closes its side. It expects the same bytes back, followed by the
-// server's trailer.
+// checkEcho sends size bytes and closes its side of the connection. It expects the same bytes back,
+// followed by the server's trailer.
 func checkEcho(t *testing.T, addr string, size int) {
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -229,7 +229,7 @@ func checkEcho(t *testing.T, addr string, size int) {
 	}()
 	got, err := io.ReadAll(conn)
 	if want := string(data) + fmt.Sprintf("%d bytes came", size); err != nil || string(got) != want {
-		t.Errorf("sent %d bytes, received %d, %v", size, len(got), err)
+		t.Errorf("sent %d bytes, received %d with error %v; want the same bytes and a trailer", size, len(got), err)
 	}
 }
 
@@ -305,14 +305,14 @@ spec:
 	got := l.try("logs", "-f", "long")
 	line, end, _ := strings.Cut(got.out, "\n")
 	if len(line) != 100<<20 || strings.Count(line, "0123456789abcdef") != len(line)/16 || end != "the end\n" {
-		t.Errorf("followed %d bytes, then %.40q; want %d", len(line), end, 100<<20)
+		t.Errorf("logs -f printed a line of %d bytes, then %.40q; want %d bytes and the last line", len(line), end, 100<<20)
 	}
 	stored := l.skein("logs", "long")
 	if len(stored) > 11<<20 || !strings.HasSuffix(stored, "the end\n") {
-		t.Errorf("the log has %d bytes; includes the last line: %v", len(stored), strings.HasSuffix(stored, "the end\n"))
+		t.Errorf("the stored log has %d bytes and includes the last line: %v; want at most 11 MiB and true", len(stored), strings.HasSuffix(stored, "the end\n"))
 	}
 	if last := l.skein("logs", "long", "--tail", "1"); last != "the end\n" {
-		t.Errorf("the last line is %.40q", last)
+		t.Errorf("logs --tail 1 = %.40q, want the last line", last)
 	}
 }
 
@@ -321,11 +321,11 @@ func TestRunAttachesAndRemovesPod(t *testing.T) {
 	cmd := l.command("skein", "run", "once", "-i", "--rm", "--image", "skein/demo:v1", "--", "echo")
 	cmd.Stdin = strings.NewReader("one\ntwo\n")
 	if got := l.do(cmd); got.code != 5 || got.out != "got one\ngot two\n" {
-		t.Errorf("exit code %d, %q\n%s", got.code, got.out, got.err)
+		t.Errorf("run --rm: got exit code %d and output %q, want those of the program\n%s", got.code, got.out, got.err)
 	}
 	// The Pod exits before the CLI can attach; its output and exit code must still be reported.
 	if got := l.try("run", "short", "--rm", "--image", "skein/demo:v1", "--", "print", "gone"); got.code != 0 || got.out != "gone\n" {
-		t.Errorf("exit code %d, %q\n%s", got.code, got.out, got.err)
+		t.Errorf("run --rm: got exit code %d and output %q, want those of the program\n%s", got.code, got.out, got.err)
 	}
 	l.await(recoveryTimeout, "both Pods to be deleted", func() string { return strings.TrimSpace(l.skein("get", "pods", "-o", "name")) })
 }

@@ -19,8 +19,8 @@ import (
 // soakFor limits the duration of the soak test. A round that has started runs to completion.
 var soakFor = flag.Duration("soak.for", 15*time.Minute, "do not start another soak round after this long")
 
-// warmUp is the number of initial rounds that fill caches and open long-lived connections. Their
-// measurements are ignored.
+// warmUp is the number of initial rounds that fill caches and open long-lived connections. The
+// measurements of these rounds are ignored.
 const warmUp = 3
 
 // allowance is how much each measurement may grow: a fraction of its baseline, plus a fixed amount
@@ -30,7 +30,7 @@ var allowance = map[string]struct {
 	amount   int
 }{
 	"agent KiB":       {fraction: 0.15, amount: 12 << 10}, // 10 MB of recent changes are kept for watches
-	"shim KiB":        {fraction: 0.10, amount: 4 << 10},  // its first garbage collection is at 4 MB
+	"shim KiB":        {fraction: 0.10, amount: 4 << 10},  // the shim's first garbage collection is at 4 MB
 	"descriptors":     {amount: 8},                        // connections between nodes
 	"threads":         {amount: 6},
 	"raft KiB":        {fraction: 1, amount: 16 << 10}, // Events live for an hour; the log is compacted in steps
@@ -58,7 +58,7 @@ func TestSoakNoResourceGrowth(t *testing.T) {
 		_, metric, _ := strings.Cut(key, " ")
 		a := allowance[metric]
 		if limit := first + int(a.fraction*float64(first)) + a.amount; last > limit {
-			t.Errorf("%s grows with the rounds: %d in the first half, %d in the second, at most %d expected", key, first, last, limit)
+			t.Errorf("%s grows with the rounds: %d in the first half, %d in the second, want at most %d", key, first, last, limit)
 		}
 	}
 }
@@ -176,7 +176,7 @@ func (l *lab) measure() map[string]int {
 		add("routes", strings.Count(l.runOnHost(node, "ip", "route", "show", "table", "all"), "\n"))
 		add("nftables rules", strings.Count(l.runOnHost(node, "nft", "list", "ruleset"), "\n"))
 		flows, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/stat/nf_conntrack", agent))
-		if err == nil { // entries is the first column, in hexadecimal, the same in each row
+		if err == nil { // the first column of every row is the number of entries, in hexadecimal
 			if rows := strings.Split(string(flows), "\n"); len(rows) > 1 {
 				n, err := strconv.ParseInt(strings.Fields(rows[1])[0], 16, 64)
 				if err != nil {

@@ -59,8 +59,8 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 	return c.ResponseWriter.Write(p)
 }
 
-// sleeper pushes an image that contains a program that sleeps and the given number of random
-// layers, each of the given size. It returns the image's reference and total size.
+// sleeper pushes an image with a program that sleeps, plus the given number of random layers of the
+// given size. It returns the image's reference and total size.
 func (c *testRegistry) sleeper(t *testing.T, image string, layers, megabytes int) (ref string, size int64) {
 	t.Helper()
 	program := filepath.Join(t.TempDir(), "sleeper")
@@ -118,7 +118,7 @@ func TestImageIsPulledFromRegistryOnce(t *testing.T) {
 	l := startLab(t, 5)
 	l.skein("run", "big", "--image", ref, "--replicas", "5", "--timeout", "2m")
 	if sent := r.sent.Load(); sent > size*11/10 || sent < size {
-		t.Errorf("the registry served %d bytes to five nodes for an image of %d bytes", sent, size)
+		t.Errorf("the registry served %d bytes to five nodes, want about the image's size of %d bytes", sent, size)
 	}
 	if got := l.skein("image", "ls"); !strings.Contains(got, "/big:1") {
 		t.Errorf("image ls does not list the image:\n%s", got)
@@ -228,11 +228,11 @@ func TestPullSurvivesPowerLoss(t *testing.T) {
 		return ""
 	})
 	if sent := r.sent.Load(); sent > size*22/10 {
-		t.Errorf("the registry served %d bytes for an image of %d bytes", sent, size)
+		t.Errorf("the registry served %d bytes, want at most 2.2 times the image's size of %d bytes", sent, size)
 	}
 }
 
-// derived pushes an image that adds a small layer to the image from.
+// derived pushes an image that adds a small layer to the base image from.
 func (c *testRegistry) derived(t *testing.T, from, image string) (ref string) {
 	t.Helper()
 	old, err := refs.ParseReference(from, refs.Insecure)
@@ -258,8 +258,8 @@ func (c *testRegistry) derived(t *testing.T, from, image string) (ref string) {
 	return full.String()
 }
 
-// A layer that a node has as part of another image is fetched from that node, even after all agents
-// have restarted and lost their in-memory state.
+// If a node has a layer as part of another image, other nodes fetch the layer from that node. This
+// holds even after all agents have restarted and lost their in-memory state.
 func TestSharedLayerIsFetchedFromPeer(t *testing.T) {
 	r := countingRegistry(t)
 	ref, size := r.sleeper(t, "base:1", 2, 10)

@@ -27,8 +27,8 @@ func (l *lab) imageIDs(app string) (ids []string, restarts int32) {
 }
 
 // Moving a tag in the registry does not affect running Pods. A new Deployment with the policy
-// Always gets the new image. While the registry is down, Pods use the last known image and an event
-// reports it.
+// Always gets the new image. While the registry is down, Pods use the last known image, and an
+// Event reports that the registry is unreachable.
 func TestMovedTag(t *testing.T) {
 	r := countingRegistry(t)
 	ref, _ := r.sleeper(t, "tag:1", 1, 1)

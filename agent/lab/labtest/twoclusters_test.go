@@ -29,12 +29,12 @@ const (
 	refusal          = "bad certificate" // logged by a node that rejects a peer from another cluster
 )
 
-// agent returns the command that runs the other cluster's agent in n1's network namespace, with its
-// own data directory.
-func (n *otherCluster) agent(ctx context.Context, flags ...string) *exec.Cmd {
+// agent returns the command that runs the other cluster's agent in n1's network namespace, with a
+// separate data directory.
+func (other *otherCluster) agent(ctx context.Context, flags ...string) *exec.Cmd {
 	args := append([]string{
 		"--net=/run/netns/skein-" + name + "-n1", filepath.Join(bin, "skeind"), "agent",
-		"--name", "m1", "--data-dir", filepath.Join(n.dir, "data"), "--socket", filepath.Join(n.dir, "s"),
+		"--name", "m1", "--data-dir", filepath.Join(other.dir, "data"), "--socket", filepath.Join(other.dir, "s"),
 		"--cgroup-parent", "/skein-lab/" + name + "/m1", "--listen", "0.0.0.0:7999", "--advertise", otherClusterAddr, "--log-level", "debug",
 	}, flags...)
 	cmd := exec.CommandContext(ctx, "nsenter", args...)
@@ -44,32 +44,32 @@ func (n *otherCluster) agent(ctx context.Context, flags ...string) *exec.Cmd {
 }
 
 // run starts the agent and waits until it responds.
-func (n *otherCluster) run(flags ...string) {
-	n.lab.Helper()
-	n.output.Reset()
-	ctx, cancel := context.WithCancel(context.WithoutCancel(n.lab.Context()))
-	cmd := n.agent(ctx, flags...)
-	cmd.Stdout, cmd.Stderr = &n.output, &n.output
+func (other *otherCluster) run(flags ...string) {
+	other.lab.Helper()
+	other.output.Reset()
+	ctx, cancel := context.WithCancel(context.WithoutCancel(other.lab.Context()))
+	cmd := other.agent(ctx, flags...)
+	cmd.Stdout, cmd.Stderr = &other.output, &other.output
 	if err := cmd.Start(); err != nil {
-		n.lab.Fatal(err)
+		other.lab.Fatal(err)
 	}
 	stopped := false
-	n.stop = func() {
+	other.stop = func() {
 		if !stopped {
 			stopped = true
 			cancel()
 			_ = cmd.Wait() // canceled, so an error is expected
 		}
 	}
-	n.lab.Cleanup(func() {
-		n.stop()
-		n.unmount()
-		if n.lab.Failed() {
-			n.lab.Logf("the other cluster's agent\n%s", n.output.String())
+	other.lab.Cleanup(func() {
+		other.stop()
+		other.unmount()
+		if other.lab.Failed() {
+			other.lab.Logf("the other cluster's agent\n%s", other.output.String())
 		}
 	})
-	n.lab.await(20*time.Second, "the other cluster", func() string {
-		got := n.skein("get", "nodes")
+	other.lab.await(20*time.Second, "the other cluster", func() string {
+		got := other.skein("get", "nodes")
 		if got.code != 0 {
 			return got.err
 		}
@@ -78,52 +78,52 @@ func (n *otherCluster) run(flags ...string) {
 }
 
 // unmount unmounts everything that the agent mounted under its directory.
-func (n *otherCluster) unmount() {
+func (other *otherCluster) unmount() {
 	mounts, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
-		n.lab.Error(err)
+		other.lab.Error(err)
 	}
 	for line := range strings.Lines(string(mounts)) {
-		if f := strings.Fields(line); len(f) > 4 && strings.HasPrefix(f[4], n.dir+"/") {
+		if f := strings.Fields(line); len(f) > 4 && strings.HasPrefix(f[4], other.dir+"/") {
 			if err := unix.Unmount(f[4], unix.MNT_DETACH); err != nil {
-				n.lab.Errorf("unmount %s: %v", f[4], err)
+				other.lab.Errorf("unmount %s: %v", f[4], err)
 			}
 		}
 	}
 }
 
 // skein runs skein against the other cluster's Unix socket.
-func (n *otherCluster) skein(args ...string) result {
-	n.lab.Helper()
-	return n.lab.do(n.lab.command("skein", append([]string{"--server", "unix://" + filepath.Join(n.dir, "s")}, args...)...))
+func (other *otherCluster) skein(args ...string) result {
+	other.lab.Helper()
+	return other.lab.do(other.lab.command("skein", append([]string{"--server", "unix://" + filepath.Join(other.dir, "s")}, args...)...))
 }
 
 // checkSeparate checks that each cluster still has only its own node.
-func (n *otherCluster) checkSeparate(when string) {
-	n.lab.Helper()
-	if got := n.skein("get", "nodes", "-o", "name"); got.code != 0 || strings.Count(got.out, "\n") != 1 || !strings.Contains(got.out, "m1") {
-		n.lab.Errorf("%s the other cluster has these nodes:\n%s%s", when, got.out, got.err)
+func (other *otherCluster) checkSeparate(when string) {
+	other.lab.Helper()
+	if got := other.skein("get", "nodes", "-o", "name"); got.code != 0 || strings.Count(got.out, "\n") != 1 || !strings.Contains(got.out, "m1") {
+		other.lab.Errorf("%s the other cluster has these nodes:\n%s%s", when, got.out, got.err)
 	}
-	if nodes := n.lab.nodes(); len(nodes) != 1 || readiness(nodes["n1"]) != "True AgentReady" {
-		n.lab.Errorf("%s the lab has %d nodes, and n1 is %s", when, len(nodes), readiness(nodes["n1"]))
+	if nodes := other.lab.nodes(); len(nodes) != 1 || readiness(nodes["n1"]) != "True AgentReady" {
+		other.lab.Errorf("%s the lab has %d nodes, and n1 is %s", when, len(nodes), readiness(nodes["n1"]))
 	}
 }
 
 func TestClustersOnOneNetworkStaySeparate(t *testing.T) {
 	l := startLab(t, 1)
-	n := &otherCluster{lab: l, dir: t.TempDir()}
-	n.run("--init")
-	n.checkSeparate("at first")
+	other := &otherCluster{lab: l, dir: t.TempDir()}
+	other.run("--init")
+	other.checkSeparate("at first")
 	token := l.token().Token
-	n.stop()
+	other.stop()
 
 	// A node that already belongs to a cluster ignores --join.
-	n.run("--join", "10.213.0.1:7373", "--token", token)
-	n.checkSeparate("after --join,")
-	n.stop()
+	other.run("--join", "10.213.0.1:7373", "--token", token)
+	other.checkSeparate("after --join,")
+	other.stop()
 
-	// Point its stored peer list at the lab's node.
-	path := filepath.Join(n.dir, "data", "identity", "identity.json")
+	// Point the other cluster's stored peer list at the lab's node.
+	path := filepath.Join(other.dir, "data", "identity", "identity.json")
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -139,16 +139,16 @@ func TestClustersOnOneNetworkStaySeparate(t *testing.T) {
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n.run()
+	other.run()
 	l.await(20*time.Second, "the lab's node to reject the peer", func() string {
 		if !strings.Contains(l.agentLog("n1"), refusal) {
-			return "no rejection in its log"
+			return "the agent's log has no rejection"
 		}
 		return ""
 	})
-	n.checkSeparate("with the wrong peer address,")
-	n.stop()
-	contains(l, "the other cluster's agent", n.output.String(), "certificate signed by unknown authority")
+	other.checkSeparate("with the wrong peer address,")
+	other.stop()
+	contains(l, "the other cluster's agent", other.output.String(), "certificate signed by unknown authority")
 	for line := range strings.Lines(l.agentLog("n1")) {
 		if strings.Contains(line, refusal) {
 			t.Logf("the lab's node: %s", strings.TrimSpace(line))
@@ -157,8 +157,8 @@ func TestClustersOnOneNetworkStaySeparate(t *testing.T) {
 	}
 
 	// A new node presents one cluster's token to the other cluster.
-	n.run()
-	defer n.stop()
+	other.run()
+	defer other.stop()
 	dir := t.TempDir()
 	got := l.do(l.command("skeind", "lab", "exec", "--name", name, "n1", "--", filepath.Join(bin, "skeind"), "agent",
 		"--name", "stranger", "--data-dir", dir, "--socket", filepath.Join(dir, "s"), "--cgroup-parent", "/skein-lab/"+name+"/stranger",
@@ -167,5 +167,5 @@ func TestClustersOnOneNetworkStaySeparate(t *testing.T) {
 		t.Errorf("join with another cluster's token: exit code %d, want a one-line error\n%s", got.code, got.err)
 	}
 	t.Logf("join with another cluster's token: %s", strings.TrimSpace(got.err))
-	n.checkSeparate("after the rejected join,")
+	other.checkSeparate("after the rejected join,")
 }

@@ -174,7 +174,7 @@ func (l *lab) awaitPodOn(node string) string {
 				return ""
 			}
 		}
-		return "there is none"
+		return "no such Pod is ready"
 	})
 	return name
 }
@@ -221,7 +221,7 @@ func TestVolumesTrackConfigChanges(t *testing.T) {
 	contains(l, "labels", l.readFile(pod, "/down/labels"), `app="keep"`)
 	for path, writable := range map[string]bool{"/scratch/f": true, "/mine/f": true, "/quick/f": false, "/conf/f": false, "/secret/f": false} {
 		if got := l.copyIn(pod, path, 2<<20); (got.code == 0) != writable {
-			t.Errorf("copy 2 MiB to %s: exit code %d, %s", path, got.code, got.err)
+			t.Errorf("copy 2 MiB to %s: got exit code %d, want success only for the emptyDir on disk: %s", path, got.code, got.err)
 		}
 	}
 
@@ -239,7 +239,7 @@ func TestVolumesTrackConfigChanges(t *testing.T) {
 	})
 	l.awaitFiles(pod, map[string]string{"/conf/mode": "three", "/all/mode": "three"})
 	if s := firstStatus(l.pod(pod)); s.RestartCount != 0 {
-		t.Errorf("the container restarted %d times", s.RestartCount)
+		t.Errorf("the container restarted %d times, want 0", s.RestartCount)
 	}
 	if diff := cmp.Diff(node, l.secretHolders()); diff != "" {
 		t.Errorf("nodes that hold the secret in plain text (-want +got):\n%s", diff)
@@ -318,12 +318,12 @@ spec:
 `
 	l.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: ops}\n")
 	if got := l.tryApply(pod); got.code == 0 || !strings.Contains(got.err, "skein.dev/host-path") {
-		t.Errorf("without the policy: exit code %d, %s", got.code, got.err)
+		t.Errorf("apply without the policy: got exit code %d, want an error that names the annotation: %s", got.code, got.err)
 	}
 	l.apply("apiVersion: v1\nkind: Namespace\nmetadata: {name: ops, annotations: {skein.dev/host-path: allow}}\n")
 	l.apply(pod)
 	if got := l.try("exec", "-n", "ops", "host", "--", "/bin/demo", "cat", "/host/f"); got.out != "from the host" {
-		t.Errorf("read %q, %s", got.out, got.err)
+		t.Errorf("cat /host/f = %q, want the host's file: %s", got.out, got.err)
 	}
 	l.skein("delete", "pod", "-n", "ops", "host")
 	if _, err := os.Stat(filepath.Join(dir, "f")); err != nil {

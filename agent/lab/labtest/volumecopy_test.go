@@ -94,7 +94,7 @@ func TestVolumeIsReplicated(t *testing.T) {
 
 	l.lab("kill", replicaNode)
 	if r := l.try("volume", "copy", "data"); r.code != 1 || !strings.Contains(r.err, "cannot replicate to "+replicaNode) {
-		t.Errorf("while the replica's node is down: exit code %d, %s", r.code, r.err)
+		t.Errorf("volume copy while the replica's node is down: got exit code %d, want 1 and an error that names the node: %s", r.code, r.err)
 	}
 	l.lab("heal")
 	l.awaitNode(recoveryTimeout, replicaNode, "True AgentReady")

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// writer appends lines that contain its Pod's name and the time, and logs each line once it is
-// synced to disk.
+// writer is a Deployment that appends lines with its Pod's name and the time. It logs each line
+// once the line is synced to disk.
 const writer = `
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -95,7 +95,7 @@ func (l *lab) writerOn(exclude string) (pod, node string) {
 				return ""
 			}
 		}
-		return "there is none"
+		return "no such Pod is ready"
 	})
 	return pod, node
 }
@@ -105,7 +105,7 @@ func (l *lab) writerOn(exclude string) (pod, node string) {
 func (l *lab) missingLines(pod string, synced []string) []string {
 	l.Helper()
 	if len(synced) < 20 {
-		l.Fatalf("the writer logged only %d lines", len(synced))
+		l.Fatalf("the writer logged only %d lines, want at least 20", len(synced))
 	}
 	stored := strings.Split(strings.TrimSpace(l.skein("exec", pod, "--", "cat", "/data/lines")), "\n")
 	timestamp := func(line string) string { return line[strings.LastIndexByte(line, ' ')+1:] }

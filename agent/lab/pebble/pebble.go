@@ -37,7 +37,7 @@ const (
 
 // A CA is a running Pebble with its DNS server.
 type CA struct {
-	// Router is the manifest of a Router that orders from the CA.
+	// Router is the manifest of a Router that orders certificates from the CA.
 	Router string
 
 	place place.Place
@@ -45,8 +45,8 @@ type CA struct {
 	stops []func()
 }
 
-// Start builds Pebble in dir and starts it in a lab's switch. All names resolve to target. The
-// working directory must be inside this module. The caller must call Stop.
+// Start builds Pebble in dir and starts it in the namespace of a lab's switch. All names resolve to
+// target. The working directory must be inside this module. The caller must call Stop.
 func Start(ctx context.Context, lab, dir string, target netip.Addr) (*CA, error) {
 	c := &CA{place: place.Node(lab, "switch"), roots: x509.NewCertPool()}
 	if err := c.start(ctx, dir, target); err != nil {
@@ -90,7 +90,7 @@ func (c *CA) start(ctx context.Context, dir string, target netip.Addr) error {
 	if err := c.place.Do(cmd.Start); err != nil {
 		return err
 	}
-	c.stops = append(c.stops, func() { _, _ = cmd.Process.Kill(), cmd.Wait() }) // it has no orderly shutdown
+	c.stops = append(c.stops, func() { _, _ = cmd.Process.Kill(), cmd.Wait() }) // Pebble has no graceful shutdown
 	c.Router = fmt.Sprintf("{apiVersion: skein.dev/v1, kind: Router, metadata: {name: default}, spec: {acme: {directory: %q, caBundle: %q}}}",
 		"https://"+acmeAddr+"/dir", cert)
 	c.roots.AppendCertsFromPEM(cert)
@@ -103,8 +103,9 @@ func (c *CA) start(ctx context.Context, dir string, target netip.Addr) error {
 	}
 }
 
-// serveDNS must run in the switch's namespace. Pebble queries over TCP. The agents query the name
-// servers in the host's resolv.conf through the switch, so the switch takes those addresses.
+// serveDNS starts the DNS servers. It must run in the switch's namespace. Pebble sends its queries
+// over TCP. The agents send theirs through the switch to the name servers in the host's
+// resolv.conf, so serveDNS assigns those addresses to the switch.
 func (c *CA) serveDNS(target netip.Addr) error {
 	l, err := net.Listen("tcp4", switchIP+":53")
 	if err != nil {
@@ -124,7 +125,7 @@ func (c *CA) serveDNS(target netip.Addr) error {
 	for _, server := range config.Servers {
 		ip := net.ParseIP(server).To4()
 		if ip == nil || ip.IsLoopback() {
-			continue // a node's queries fail without leaving it
+			continue // queries to such an address never leave the node
 		}
 		if err := netlink.AddrReplace(bridge, &netlink.Addr{IPNet: netlink.NewIPNet(ip)}); err != nil {
 			return err

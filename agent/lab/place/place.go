@@ -1,5 +1,5 @@
-// Package place lets tests and benchmarks that run outside a lab use the network namespaces of its
-// nodes and Pods.
+// Package place lets tests and benchmarks that run outside a lab use the network namespaces of the
+// lab's nodes and Pods.
 package place
 
 import (
@@ -34,8 +34,8 @@ func (p Place) Do(f func() error) error {
 	enter = func() {
 		runtime.LockOSThread() // left locked, so the thread exits with the goroutine
 		if unix.Gettid() == unix.Getpid() {
-			// Avoid the main thread: it cannot exit, and the lab would treat a process whose main
-			// thread is in its namespace as one of its own.
+			// Avoid the main thread, because it cannot exit. If it stayed in the namespace, the lab
+			// would treat this process as part of the lab.
 			defer runtime.UnlockOSThread()
 			finished := make(chan struct{})
 			go func() { defer close(finished); enter() }()

@@ -42,7 +42,7 @@ type line struct {
 	text string
 }
 
-// run runs a program and returns the lines of its combined output, which it also prints.
+// run runs a program, and prints and returns the lines of its combined output.
 func run(args []string) ([]line, error) {
 	cmd := exec.CommandContext(context.Background(), args[0], args[1:]...)
 	output, err := cmd.StdoutPipe()

@@ -169,7 +169,8 @@ same_processes() {
 }
 
 # untouched LABEL checks that the containers are unchanged and that the agent has adopted them all.
-# It retries, because a process that the dead agent was starting in a container may linger briefly.
+# It retries, because the dead agent may have been starting a process in a container, and that
+# process may linger briefly.
 untouched() {
 	check "$1: the same processes run in the containers" soon 30 same_processes
 	check "$1: both Pods are ready" soon 60 ready 2
@@ -344,9 +345,10 @@ lab() {
 	check "lab: no cgroup is left" test ! -e /sys/fs/cgroup/skein-lab
 }
 
-# counter prints a claim and a Pod that writes an increasing number to file a and then to file z. No
-# write truncates a file, so each always holds a complete number. A large file m changes in between,
-# so a reader that copies all three without freezing the Pod finds z far ahead of a.
+# counter prints a claim and a Pod. The Pod writes an increasing number to file a and then to file
+# z. No write truncates a file, so each file always holds a complete number. The Pod also changes a
+# large file m, which a reader copies between a and z. If the Pod is not frozen during the copy, z
+# ends up far ahead of a.
 counter() {
 	cat <<-END
 		apiVersion: v1

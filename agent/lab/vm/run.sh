@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make vm-test` runs this script. It boots Debian with cgroup v2 and systemd under software
-# emulation, and runs guest.sh in it. It prints one line per check, and exits 0 only if all checks
-# ran and passed.
+# emulation, and runs guest.sh in the VM. It prints one line per check, and exits 0 only if all
+# checks ran and passed.
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "$0")/../../.."
@@ -63,14 +63,14 @@ truncate -s 512M "$work/in.img"
 mke2fs -q -t ext4 -d "$in" "$work/in.img"
 rm -rf "$in"
 
-# The lab stores its data in /run, which gets a tenth of the memory. The VM has one CPU, because
+# The lab stores its data in /run, whose size is a tenth of the memory. The VM has one CPU, because
 # emulated CPUs that wait for each other stall on a busy host. Writes go to an overlay, so the
 # cached image does not change.
 qemu-img create -q -f qcow2 -F raw -b "$PWD/$cache/$key/root.img" "$work/root.qcow2"
 mkfifo "$work/results"
 
-# boot runs the VM until it shuts down or reboots. Each boot uses a new process, because emulation
-# is many times slower in memory that has held code before.
+# boot runs the VM until it shuts down or reboots. Each boot uses a new QEMU process, because
+# emulation is many times slower in memory that has held code before.
 boot() {
 	exec timeout "$((limit - SECONDS))" qemu-system-x86_64 -nodefaults -no-user-config -no-reboot -display none \
 		-machine "q35,accel=${VM_ACCEL:-tcg}" -cpu max -smp "${VM_CPUS:-1}" -m 4096 -nic none \

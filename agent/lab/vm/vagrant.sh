@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make vagrant-test` runs this script. It uses the Vagrantfile as docs/start/install.md describes,
-# with NODES software-emulated VMs (default 1). Vagrant, libvirt and the VMs run in their own
-# namespaces and are destroyed with them.
+# with NODES software-emulated VMs (default 1). Vagrant, libvirt and the VMs run in separate
+# namespaces, and are destroyed together with those namespaces.
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "$0")/../../.."
@@ -92,14 +92,15 @@ await "libvirt to respond" answers
 cd "$work/skein"
 export NODES=${NODES:-1} VM_BOX=$box VM_CPUS=1 SKEIN_CONFIG=.vagrant/skein.json
 
-# The status may also report a slow disk after "Ready", which is normal under emulation.
+# The status column may also report a slow disk after "Ready". A slow disk is normal under
+# emulation.
 ready() { [[ $(bin/skein get nodes --no-headers 2>/dev/null | awk '$2 ~ /^Ready/' | wc -l) == "$NODES" ]]; }
 serves() { [[ $(bin/skein get deploy web -o json 2>/dev/null | jq .status.readyReplicas) == 3 ]]; }
 await_healthy() {
 	await "all nodes to be ready" ready
 	await "web to have three ready Pods" serves
 }
-# runs prints each container with its start time, which changes on a restart.
+# runs prints each container with its start time. A restart changes the start time.
 runs() { bin/skein get pods -o json | jq -r '.items[] | .metadata.name + " " + .status.containerStatuses[0].state.running.startedAt' | sort; }
 
 type vagrant up

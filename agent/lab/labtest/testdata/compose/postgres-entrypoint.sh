@@ -1,5 +1,6 @@
 #!/bin/sh
-# Starts as root, initializes an empty data directory, and runs PostgreSQL as its own user.
+# This entrypoint starts as root, initializes an empty data directory, and runs PostgreSQL as the
+# user postgres.
 set -eu
 if [ "$(id -u)" = 0 ]; then
 	[ -z "${POSTGRES_PASSWORD_FILE:-}" ] || POSTGRES_PASSWORD=$(cat "$POSTGRES_PASSWORD_FILE")

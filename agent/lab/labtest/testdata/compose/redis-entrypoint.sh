@@ -1,5 +1,5 @@
 #!/bin/sh
-# Starts as root, takes over /data, and runs Redis as its own user.
+# This entrypoint starts as root, changes the owner of /data, and runs Redis as the user redis.
 set -eu
 chown redis /data
 exec setpriv --reuid redis --regid redis --init-groups redis-server --protected-mode no "$@"
