@@ -54,7 +54,7 @@ var messageSearches = map[string]string{
 	"(*agent/api/connect.ClusterHandler).toApply": "strips the note about the whole request",
 	"(*agent/store.rejections).err":               "strips the note about the whole request",
 	"cli/internal/wait.verdict":                   "adds the object's name unless an older node has already included it",
-	"cli/cmd/run.givenUp":                         "strips the note that the Job is kept, which nodes add for every awaited object",
+	"cli/cmd/run.removedJobError":                 "strips the note that the Job is kept, which nodes add for every awaited object",
 	"(*cli/internal/output.Progress).print":       "adds the object's name unless the line names another object",
 	"(*agent/object/kind.Run).How":                "shortens the message to one line",
 

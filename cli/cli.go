@@ -121,8 +121,8 @@ func execute(ctx context.Context, s *cmdutil.Session, args []string) error {
 	return s.App.RunContext(ctx, inv.Argv())
 }
 
-// newApp builds the command tree. Each run needs a new tree, because urfave/cli stores parsed
-// values in its flags.
+// newApp builds the command tree. Each run needs a new tree, because urfave/cli stores the parsed
+// values in the tree's flag objects.
 func newApp(s *cmdutil.Session) *cli.App {
 	app := &cli.App{
 		Name:                      "skein",

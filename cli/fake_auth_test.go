@@ -7,7 +7,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// ReviewAccess answers for a user with the edit role.
+// ReviewAccess responds as if the caller had the edit role.
 func (f *fake) ReviewAccess(_ context.Context, req *skeinv1.ReviewAccessRequest) (*skeinv1.ReviewAccessResponse, error) {
 	resp := &skeinv1.ReviewAccessResponse{Name: "token 7f3k9q", Person: "anna", Role: "edit"}
 	if req.GetVerb() != "" {

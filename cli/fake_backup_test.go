@@ -59,7 +59,7 @@ func (f *fake) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBa
 		}
 		body = append(body, msg.GetChunk()...)
 	}
-	switch f.currentMode() { // these modes block until canceled
+	switch f.currentMode() { // "restored" and "restores" block until canceled
 	case "restored":
 		f.mu.Lock()
 		f.restored = "pvc-restored"
@@ -85,7 +85,7 @@ func (f *fake) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBa
 // heldClaim is the name of a claim that already has data.
 const heldClaim = "diary"
 
-// heldClaimVolume returns the volume of heldClaim, which changes after a restore.
+// heldClaimVolume returns the name of the volume that heldClaim is bound to. A restore changes it.
 func (f *fake) heldClaimVolume() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -15,7 +15,7 @@ type fakeClusterBackups struct {
 	fake *fake
 }
 
-// ExportCluster sends only objects. In "cut" mode the stream ends early.
+// ExportCluster sends a backup that has only objects. In "truncated" mode the stream ends early.
 func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportClusterRequest, stream skeinv1connect.ClusterBackupServiceExportClusterServerStream) error {
 	objects := []byte(`{"items":[]}`)
 	sum := sha256.Sum256(objects)
@@ -27,7 +27,7 @@ func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportCl
 		{Message: &skeinv1.ExportClusterResponse_Warning{Warning: "the hostPath volume /srv is not in the backup"}},
 		{Message: &skeinv1.ExportClusterResponse_Done{Done: true}},
 	}
-	if f.fake.currentMode() == "cut" {
+	if f.fake.currentMode() == "truncated" {
 		messages = messages[:4]
 	}
 	for _, m := range messages {
@@ -38,7 +38,8 @@ func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportCl
 	return nil
 }
 
-// RestoreCluster restores one Deployment. In "pinned" mode it is pinned to a missing node.
+// RestoreCluster restores one Deployment. In "pinned" mode the Deployment is pinned to a missing
+// node.
 func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1connect.ClusterBackupServiceRestoreClusterServerStream) (*skeinv1.RestoreClusterResponse, error) {
 	first, err := stream.Receive()
 	for err == nil {

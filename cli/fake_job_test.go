@@ -23,7 +23,7 @@ func jobPods(selector string) string {
 	return fmt.Sprintf(`{"kind":"List","items":[{"kind":"Pod","metadata":{"name":"%s-1"},"status":{"containerStatuses":[{"name":"%s","state":{"running":{}}}]}}]}`, name, name)
 }
 
-// watchJob reports a Job as running and then as finished. The name determines the outcome.
+// watchJob reports a Job as running and then as finished. The Job's name determines the outcome.
 func (f *fake) watchJob(ctx context.Context, name string, stream skeinv1connect.ClusterServiceWatchServerStream) error {
 	end := `{"type":"Complete","status":"True"}`
 	record := `{"lastPod":"` + name + `-1"}`

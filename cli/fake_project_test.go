@@ -20,10 +20,10 @@ func (f *fake) recordProject(manifest string) {
 	}
 }
 
-// projectObjects returns the JSON list of a project's objects of a kind, or "" if the mode does not
-// define one. In "stopped" mode the services are scaled to 0. In "elsewhere" mode the file was
-// applied as project blog. In "former" mode the file has changed: service old was removed, and web
-// no longer mounts anything.
+// projectObjects returns the JSON list of a project's objects of a kind, or "" if the current mode
+// defines no such list. In "stopped" mode the services are scaled to 0. In "elsewhere" mode the
+// Compose file was applied as project "blog". In "former" mode the file has changed since it was
+// applied: service "old" was removed, and service "web" no longer mounts anything.
 func (f *fake) projectObjects(kind string) string {
 	var object map[string]any
 	switch mode := f.currentMode(); {

@@ -10,7 +10,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// siteObjects holds the objects of the namespace "sites" and the cluster-scoped ones of the router.
+// siteObjects holds the objects in the namespace "sites", and the router's cluster-scoped objects.
 var siteObjects = map[string]string{
 	"deployment/web":   documents["deployment"],
 	"deployment/many":  documents["many"],
@@ -29,7 +29,7 @@ func (f *fake) getSiteObject(kind string, req *skeinv1.GetRequest) (*skeinv1.Get
 		return nil, false, nil
 	}
 	document, ok := siteObjects[kind+"/"+req.GetName()]
-	if req.GetName() == "renewed.test" { // its serial changes with every read
+	if req.GetName() == "renewed.test" { // the certificate's serial changes on every read
 		document, ok = `{"status":{"notAfter":"2030-01-02T00:00:00Z","serial":"1`+strings.Repeat("0", f.count("serial"))+`"}}`, true
 	}
 	if !ok || f.currentMode() == "no-router" {
@@ -38,8 +38,8 @@ func (f *fake) getSiteObject(kind string, req *skeinv1.GetRequest) (*skeinv1.Get
 	return &skeinv1.GetResponse{Document: []byte(document)}, true, nil
 }
 
-// CheckSites reports that every host works, except taken.localhost. Without hosts it reports a
-// wildcard, to which the CLI sends no request.
+// CheckSites reports that every host works, except taken.localhost. If the request lists no hosts,
+// it reports a wildcard host, because the CLI does not probe wildcards.
 func (f *fake) CheckSites(_ context.Context, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
 	if f.currentMode() == "released" {
 		return nil, connect.Errorf(connect.CodeUnimplemented, "unknown procedure")

@@ -87,7 +87,8 @@ func (f *fake) Drain(ctx context.Context, req *skeinv1.DrainRequest, stream skei
 	return nil
 }
 
-// Watch fails once with a retryable error, and finally with an error that stops the watch.
+// Watch sends a few updates. The first table watch then fails with a retryable error, and other
+// watches fail with an error that the CLI does not retry.
 func (f *fake) Watch(ctx context.Context, req *skeinv1.GetRequest, stream skeinv1connect.ClusterServiceWatchServerStream) error {
 	if resource.LookupKind(req.GetKind()).Name == "Job" {
 		return f.watchJob(ctx, req.GetName(), stream)
@@ -156,7 +157,7 @@ func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1c
 	reconnected := req.GetFollow() && f.count("logs") > 0
 	switch {
 	case len(req.GetObjects()) == 1 && slices.Contains([]string{"pulling", "unschedulable"}, req.GetObjects()[0].GetName()):
-		return nil // like the real server for a container that has not started
+		return nil // as the real server does for a container that has not started
 	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "starting":
 		if f.count("starting") == 0 {
 			return nil

@@ -20,7 +20,7 @@ func TestHelpFits80Columns(t *testing.T) {
 	check = func(path, children []*cli.Command) {
 		out.Reset()
 		if err := cmdline.PrintHelp(s, path); err != nil || out.Len() == 0 {
-			t.Errorf("%s: no help: %v", cmdline.CommandName(path), err)
+			t.Errorf("PrintHelp(%s) = %v, want help text and no error", cmdline.CommandName(path), err)
 		}
 		for line := range strings.SplitSeq(out.String(), "\n") {
 			if textwrap.Width(line) > 80 {

@@ -93,7 +93,7 @@ func reference() string {
 	for _, f := range cmdutil.GlobalFlags() {
 		left, usage, _ := cmdline.DescribeFlag(f)
 		variable := ""
-		for _, name := range f.(cli.DocGenerationFlag).GetEnvVars() { //nolint:forcetypeassert // all are
+		for _, name := range f.(cli.DocGenerationFlag).GetEnvVars() { //nolint:forcetypeassert // every global flag has this type
 			variable = "`" + name + "`"
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", strings.TrimSpace(left), variable, usage)
@@ -172,7 +172,7 @@ with ~hint: ~.
 // commonFlags returns the table rows of flags that at least four commands define identically. If a
 // flag has several definitions, the most frequent one is used.
 func commonFlags(app *cli.App) []string {
-	uses := make(map[string]int) // by row
+	uses := make(map[string]int) // number of commands that have each row
 	rows := make(map[string]string)
 	var order []string
 	cmdutil.WalkCommands(app.Commands, func(c *cli.Command) {

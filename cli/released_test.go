@@ -12,14 +12,16 @@ import (
 	"github.com/skein-dev/skein/internal/commandtree"
 )
 
-// testdata/released has a directory for each release, with the commands and flags that it accepts.
-// To add a release, run this in a checkout of its commit and copy the new directory:
+// testdata/released has a directory for each release, which lists the commands and flags that the
+// release accepts. To add a release, check out its commit, run this command and copy the new
+// directory here:
 //
 //	go test ./cli -run Released -write-release COMMIT
 var writeRelease = flag.String("write-release", "", "record this build's command line as that of the given release")
 
-// releasedLines returns the lines of the named file of every release, by release. With
-// -write-release it first records current() as that release's file.
+// releasedLines reads the named file from the directory of every release and returns its lines,
+// keyed by release. With -write-release it first writes the result of current to the file of that
+// release.
 func releasedLines(t *testing.T, name string, current func() []string) map[string][]string {
 	t.Helper()
 	if *writeRelease != "" {
@@ -33,7 +35,7 @@ func releasedLines(t *testing.T, name string, current func() []string) map[strin
 	}
 	releases, err := os.ReadDir("testdata/released")
 	if err != nil || len(releases) == 0 {
-		t.Fatalf("found %d releases: %v", len(releases), err)
+		t.Fatalf("testdata/released has %d entries (error %v), want at least one release", len(releases), err)
 	}
 	lines := map[string][]string{}
 	for _, release := range releases {

@@ -80,7 +80,7 @@ func openTerminal(t *testing.T) (master, slave *os.File) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	modes.Lflag |= unix.NOFLSH // otherwise Ctrl-C discards unread output, including the response to it
+	modes.Lflag |= unix.NOFLSH // otherwise Ctrl-C discards unread output, including the CLI's reply
 	if err := unix.IoctlSetTermios(fd, unix.TCSETS, modes); err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +126,7 @@ func (c *console) press(keys string) {
 
 var whitespace = regexp.MustCompile(`\s+`)
 
-// shows reports whether terminal output contains text, however it was wrapped and indented.
+// shows reports whether terminal output contains text, ignoring line wrapping and indentation.
 func shows(output, text string) bool {
 	return strings.Contains(whitespace.ReplaceAllString(output, " "), whitespace.ReplaceAllString(text, " "))
 }
@@ -187,14 +187,14 @@ func TestExecRestoresTerminal(t *testing.T) {
 	c := onTerminal(t, newFake(), "exec -it web-1 -- fail")
 	c.waitForExit(42)
 	if after := c.modes(); after != c.before {
-		t.Errorf("terminal modes = %v, want %v", after, c.before)
+		t.Errorf("terminal modes after exit = %v, want the initial modes %v", after, c.before)
 	}
 }
 
 func TestProgressRedraws(t *testing.T) {
 	shown := onTerminal(t, newFake(), "scale deploy/web --replicas 1").waitForExit(0)
 	if !shows(shown, "\x1b[2K") {
-		t.Errorf("nothing was redrawn: %q", shown)
+		t.Errorf("got output %q, want an escape sequence that redraws the progress line", shown)
 	}
 	want := "deployment/web scaled to 1\npod/web-1 is ready on n1\ndeployment/web: 1 of 1 ready\n"
 	if got := clitest.Screen(strings.ReplaceAll(shown, "\r\n", "\n")); got != want {
@@ -275,7 +275,7 @@ func TestAttachDetachKeys(t *testing.T) {
 	c.waitForText("detached; the container is still running")
 	c.waitForExit(0)
 	if after := c.modes(); after != c.before {
-		t.Errorf("terminal modes = %v, want %v", after, c.before)
+		t.Errorf("terminal modes after exit = %v, want the initial modes %v", after, c.before)
 	}
 }
 
@@ -298,7 +298,7 @@ func TestPortForwardClosesConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := io.ReadAll(conn); err != nil || string(got) != "HELLO bye" {
-		t.Errorf("read %q, %v", got, err)
+		t.Errorf("read from the forwarded port = %q, %v; want the Pod's reply and no error", got, err)
 	}
 	refused, err := net.Dial("tcp", addrs[1])
 	if err == nil { // otherwise the reset arrived before Dial returned
@@ -341,7 +341,7 @@ func TestPortForwardToService(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := io.ReadAll(conn); err != nil || string(got) != "bye" {
-			t.Errorf("read %q, %v", got, err)
+			t.Errorf("read from the forwarded port = %q, %v; want the Pod's reply and no error", got, err)
 		}
 		_ = conn.Close()
 	}

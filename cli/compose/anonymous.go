@@ -9,7 +9,8 @@ import (
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// imageMounts returns an anonymous volume for each VOLUME of a service's image that needs one.
+// imageMounts returns an anonymous volume for each VOLUME in a service's image that no other mount
+// replaces.
 func (c *converter) imageMounts(s types.ServiceConfig, mounts []volumeMount) []volumeMount {
 	image := c.image(s)
 	if image == nil || c.runsOnce(s) && !c.isVolumesFromSource(s) { // a Job's container is not restarted
@@ -33,10 +34,11 @@ func (c *converter) imageMounts(s types.ServiceConfig, mounts []volumeMount) []v
 	return out
 }
 
-// replacesVolume reports whether a mount takes the place of an image's VOLUME. Docker nests an
-// anonymous volume inside any mount of a parent directory. skein does so only inside a local
-// directory, as for node_modules in a source tree. Inside other mounts, and inside claims from
-// older converters, the nested volume would hide existing data.
+// replacesVolume reports whether m takes the place of the image's VOLUME at target. If a parent
+// directory of the VOLUME is mounted, Docker always nests an anonymous volume inside that mount.
+// skein does so only if the mount is a local directory, such as a source tree that contains
+// node_modules. In other mounts, and in claims created by older releases, a nested volume would
+// hide existing data.
 func (c *converter) replacesVolume(m volumeMount, target string) bool {
 	switch {
 	case m.Target == target:
@@ -59,8 +61,9 @@ func (c *converter) isVolumesFromSource(s types.ServiceConfig) bool {
 	})
 }
 
-// anonymousVolume adds the volume of an anonymous mount to the Pod, and returns its name. A service
-// with volumes_from gets the volume of the owner's first replica.
+// anonymousVolume adds the volume for an anonymous mount to the Pod and returns the volume's name.
+// A service that inherits the mount through volumes_from shares the volume of the first replica of
+// the service that declares it.
 func (p *pod) anonymousVolume(m volumeMount) string {
 	source := anonymousSource(m.owner.Name, m.Target)
 	options := volumeOptions(m)
@@ -85,7 +88,8 @@ func (p *pod) anonymousVolume(m volumeMount) string {
 	return p.claimVolume(claim, m, options)
 }
 
-// InspectedImages reports whether a Pod's images were inspected for VOLUMEs when it was converted.
+// InspectedImages reports whether the converter inspected a Pod's images for VOLUMEs, given the
+// Pod's annotations.
 func InspectedImages(annotations map[string]string) bool {
 	return annotations[imageDigestsAnnotation] != ""
 }
@@ -98,7 +102,8 @@ func ephemeralVolume() object {
 	}}}
 }
 
-// RenewAnonymousVolumes gives a one-off Pod new anonymous volumes in place of those of its service.
+// RenewAnonymousVolumes replaces the anonymous volumes in the spec of a one-off Pod with new ones,
+// so that the Pod does not share them with its service.
 func RenewAnonymousVolumes(spec, annotations map[string]any) {
 	text, _ := annotations[mountopts.Annotation].(string)
 	options, _ := mountopts.Parse(text) // the node reports errors

@@ -59,7 +59,7 @@ func refusalText(t *testing.T, file string) string {
 	if err == nil {
 		return ""
 	}
-	refused, ok := err.(Refusals) //nolint:errorlint // Convert does not wrap it
+	refused, ok := err.(Refusals) //nolint:errorlint // Convert does not wrap Refusals
 	if !ok {
 		t.Fatal(err)
 	}

@@ -24,7 +24,7 @@ type Build struct {
 	Dockerfile string   // the text of dockerfile_inline, or ""
 	Flags      []string // build command flags, except --platform and an inline Dockerfile
 	Env        []string // KEY=VALUE for the secrets referenced in Flags
-	After      []*Build // builds that must run first: possible base images
+	After      []*Build // builds that must run first because they may produce a base image
 
 	platform  string   // the service's platform key
 	platforms []string // build.platforms
@@ -47,7 +47,7 @@ func (c *converter) planBuilds() {
 		}
 		builders[image] = s
 		if s.Image == "" || build.Always {
-			// Never pull this image: one with the same name in a registry would be unrelated.
+			// Never pull this image: an image with the same name in a registry would be unrelated.
 			s.Image, s.PullPolicy = image, types.PullPolicyNever
 			c.project.Services[name] = s
 		} else {
@@ -59,7 +59,8 @@ func (c *converter) planBuilds() {
 	}
 }
 
-// planBuild returns the build of a service, which may be in an inactive profile, or nil.
+// planBuild returns the build of a service, or nil if it has none. The service may be in an
+// inactive profile.
 func (c *converter) planBuild(service string) *Build {
 	s, active := c.project.Services[service]
 	if !active {
@@ -109,7 +110,7 @@ func (b *Build) addFlags(config *types.BuildConfig) {
 	b.flag("tag", b.Tags...)
 	file := config.Dockerfile
 	if file != "" && !filepath.IsAbs(file) && filepath.IsAbs(b.Context) {
-		file = filepath.Join(b.Context, file) // the flag is relative to the working directory
+		file = filepath.Join(b.Context, file) // --file is relative to the working directory
 	}
 	b.flag("file", file)
 	b.flag("target", config.Target)
@@ -156,7 +157,7 @@ func (c *converter) addBuildSecret(b *Build, ref types.ServiceSecretConfig) {
 		b.flag("secret", id+",src="+secret.File)
 	case secret.Environment != "":
 		b.flag("secret", id+",env="+secret.Environment)
-		if value, set := c.project.Environment[secret.Environment]; set { // it may come from .env
+		if value, set := c.project.Environment[secret.Environment]; set { // the value may come from .env
 			b.Env = append(b.Env, secret.Environment+"="+value)
 		}
 	default:
@@ -168,14 +169,14 @@ func (c *converter) addBuildSecret(b *Build, ref types.ServiceSecretConfig) {
 func (p *pod) serviceBuild(s types.ServiceConfig) *Build {
 	b := p.c.builds[s.Name]
 	if b != nil {
-		b.selector = p.selector // placement fills it later
+		b.selector = p.selector // pod.placement fills the map later
 	}
 	return b
 }
 
-// Platform returns the platform to build for, given the labels of each node: the service's platform
-// if set, otherwise the platform of the nodes that can run the service. It returns "" if no node
-// reports an architecture.
+// Platform returns the platform to build for, given the labels of each node. This is the service's
+// platform if set, and otherwise the platform of the nodes that can run the service. It returns ""
+// if no node reports an architecture.
 func (b *Build) Platform(nodes []map[string]any) (string, error) {
 	if arch, _ := architectureOf(b.platform); arch != "" {
 		if parts := strings.Split(b.platform, "/"); len(parts) == 3 {
@@ -202,7 +203,7 @@ func (b *Build) Platform(nodes []map[string]any) (string, error) {
 	case len(archs) > 1:
 		return "", Refusals{{
 			At: b.At, Text: b.Service + " can be built for only one architecture, but its nodes have " + strings.Join(archs, " and "),
-			Hint: "add \"platform: linux/" + archs[0] + "\" to the service; it then runs on those nodes only",
+			Hint: "add \"platform: linux/" + archs[0] + `" to the service; the service then runs only on nodes with that architecture`,
 		}}
 	case len(b.platforms) == 0:
 		return "linux/" + archs[0], nil

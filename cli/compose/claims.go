@@ -14,16 +14,16 @@ import (
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// SourceAnnotation records which volume of the Compose file a claim stores. Existing claims are
-// looked up by this annotation, never by name. Its value is one of the prefixes below followed by
-// an identifier.
+// SourceAnnotation records the source of a claim: the volume or local path in the Compose file
+// whose data the claim stores. Existing claims are looked up by this annotation, never by name. Its
+// value is one of the prefixes below followed by an identifier.
 const SourceAnnotation = "compose.skein.dev/source"
 
 const (
 	sourceVolume    = "volume:"    // a named volume of this project, by its key
 	sourceNamed     = "name:"      // a volume with "name:", by that name
 	sourceDirectory = "dir:"       // a local directory, by its path relative to the project or to ~
-	sourceFile      = "file:"      // a local file, likewise
+	sourceFile      = "file:"      // a local file, by its path relative to the project or to ~
 	sourceAnonymous = "anonymous:" // an anonymous volume, as SERVICE:TARGET
 	sourceNone      = "none"       // the user has detached the claim from the project's files
 )
@@ -36,12 +36,12 @@ func IsLocal(source string) bool {
 	return strings.HasPrefix(source, sourceDirectory) || strings.HasPrefix(source, sourceFile)
 }
 
-// GlobalName returns the name in a value of SourceAnnotation under which Docker would share the
-// volume between projects.
+// GlobalName returns the explicit "name:" of a volume, given its SourceAnnotation value. Docker
+// shares a volume with such a name between projects. ok is false for other sources.
 func GlobalName(source string) (name string, ok bool) { return strings.CutPrefix(source, sourceNamed) }
 
-// IsVolumeOf reports whether name is Docker's name for the volume source of the project in
-// namespace.
+// IsVolumeOf reports whether name is Docker's default name, PROJECT_KEY, for the named volume that
+// source identifies in the project with the given namespace.
 func IsVolumeOf(source, namespace, name string) bool {
 	key, ok := strings.CutPrefix(source, sourceVolume)
 	project, found := strings.CutSuffix(name, "_"+key)
@@ -52,19 +52,20 @@ func IsVolumeOf(source, namespace, name string) bool {
 const claimSize = "10Gi"
 
 // smallReservation is the disk space reserved for an anonymous volume or a single file. It is small
-// because a project can have many of these that the user never asked for.
+// because a project can have many such claims without declaring any.
 const smallReservation = "64Mi"
 
-// defaultSizeAnnotation marks a claim that requests claimSize by default. The scheduler reserves
-// only part of that size. A claim with an explicit size has the value "none", which distinguishes
-// it from a default-sized claim of an older converter.
+// defaultSizeAnnotation marks a claim that requests claimSize because the file specifies no size.
+// The scheduler reserves only part of that size. On a claim with an explicit size, the annotation
+// has the value "none". That distinguishes the claim from one that an older release created with
+// the default size and no annotation.
 const defaultSizeAnnotation = "compose.skein.dev/default-size"
 
-// Stored is the storage that a project already has in the cluster.
+// Stored describes the claims and scaled services that a project already has in the cluster.
 type Stored struct {
 	Claims []StoredClaim
 	Uses   []ClaimUse // needed only if a claim lacks SourceAnnotation
-	Scaled []string   // Deployments with several replicas that have distinct host names
+	Scaled []string   // Deployments that are scaled up and give each replica its own host name
 }
 
 // A StoredClaim is a claim in the project's namespace.
@@ -84,18 +85,19 @@ type ClaimUse struct {
 // A StoredFunc returns the existing claims and scaled services of a namespace.
 type StoredFunc func(ctx context.Context, namespace string) (*Stored, error)
 
-// A Claim is a PersistentVolumeClaim of the manifest.
+// A Claim is a PersistentVolumeClaim in the manifest.
 type Claim struct {
 	Name, Source, At string
-	legacyName       string // name used by converters that did not record sources
+	legacyName       string // name given by older releases, which did not record sources
 
-	// For an image's VOLUME: the workload and container that mount it, and the mount path.
+	// App, Container and Target are set for an image's VOLUME. They identify the workload and
+	// container that mount the claim, and the mount path.
 	App, Container, Target string
 }
 
 // claimSet maps the sources of a project to claims.
 type claimSet struct {
-	connected bool // the caller has a cluster, so it can copy local files into volumes
+	connected bool // a cluster is available, so local files can be copied into volumes
 	stored    Stored
 	names     map[string]string // claim names by source
 	remote    map[string]bool   // names of NFS claims, which do not tie Pods to a node
@@ -118,7 +120,7 @@ func (c *converter) planClaims() {
 			continue
 		}
 		if other, ok := c.claims.names[source]; ok {
-			c.refuse("", "detach the one you do not need: "+c.annotateCommand(claim.Name, sourceNone), "the claims %s and %s both store %s", other, claim.Name, source)
+			c.refuse("", "detach the claim that you do not need: "+c.annotateCommand(claim.Name, sourceNone), "the claims %s and %s both store %s", other, claim.Name, source)
 		}
 		c.claims.names[source] = claim.Name
 	}
@@ -148,7 +150,7 @@ func anonymousSource(service, target string) string { return sourceAnonymous + s
 // maxName is the length to which objectName truncates a name.
 const maxName = 50
 
-// uniqueName returns an object name that is readable and differs for each identity.
+// uniqueName returns an object name that consists of readable and a hash of identity.
 func uniqueName(readable, identity string) string {
 	name := objectName(readable)
 	name = strings.TrimRight(name[:min(len(name), maxName-9)], "-")
@@ -156,8 +158,8 @@ func uniqueName(readable, identity string) string {
 	return strings.TrimLeft(fmt.Sprintf("%s-%x", name, sum[:4]), "-")
 }
 
-// preferredName returns the name of a new claim for a source. Names can collide only between two
-// top-level volumes.
+// preferredName returns the name that a new claim for source gets unless that name is taken. Two
+// sources have the same preferred name only if both are top-level volumes.
 func preferredName(source string) string {
 	kind, id, _ := strings.Cut(source, ":")
 	switch kind + ":" {
@@ -176,8 +178,8 @@ func preferredName(source string) string {
 	return uniqueName(kind+"-"+id, source)
 }
 
-// claimName returns the name of the claim that stores a source. A new claim never takes the name of
-// an existing one, or a name that another volume of the file would get.
+// claimName returns the name of the claim that stores source. A new claim never gets the name of an
+// existing claim, or the preferred name of another volume in the file.
 func (c *converter) claimName(source string) string {
 	if name, ok := c.claims.names[source]; ok {
 		return name
@@ -190,20 +192,20 @@ func (c *converter) claimName(source string) string {
 	if contested || c.claims.find(name) != nil {
 		name = uniqueName(name, source)
 	}
-	for c.claims.find(name) != nil { // the user has detached a claim of this source
+	for c.claims.find(name) != nil { // the user has detached an earlier claim for this source
 		name = uniqueName(preferredName(source), name)
 	}
 	c.claims.names[source] = name
 	return name
 }
 
-// externalClaim returns the claim of an external volume, which the user creates.
+// externalClaim returns the name of the claim for an external volume. The user creates that claim.
 func (c *converter) externalClaim(key string) string {
 	source := c.volumeSource(key)
 	name, recorded := c.claims.names[source]
 	if !recorded {
 		name = objectName(source[strings.IndexByte(source, ':')+1:])
-		// Older converters ignored "name:".
+		// Older releases ignored "name:" and used the volume's key.
 		old := c.claims.find(objectName(key))
 		if old != nil && old.Annotations[SourceAnnotation] == "" && (c.claims.find(name) == nil || len(c.claims.usesOf(old.Name)) > 0) {
 			name = old.Name
@@ -211,7 +213,7 @@ func (c *converter) externalClaim(key string) string {
 	}
 	at := c.sources.at("volumes", key)
 	if claim := c.claims.find(name); claim != nil && !recorded && !slices.Contains([]string{"", sourceNone}, claim.Annotations[SourceAnnotation]) {
-		c.refuse(at, "to use it for this volume: "+c.annotateCommand(name, source), "the volume %s is external, and the claim %s stores %s", key, name, claim.Annotations[SourceAnnotation])
+		c.refuse(at, "to use that claim for this volume: "+c.annotateCommand(name, source), "the volume %s is external, but the claim %s already stores %s", key, name, claim.Annotations[SourceAnnotation])
 	}
 	c.external(at, "persistentvolumeclaim", name, "volume "+key, "skein create pvc "+name)
 	return name
@@ -225,7 +227,8 @@ type claimSpec struct {
 	spec        object // nil for a local volume
 }
 
-// addClaim adds the claim of a source to the manifest at its first use, and returns its name.
+// addClaim adds the claim for a source to the manifest, unless it was already added, and returns
+// the claim's name.
 func (c *converter) addClaim(want claimSpec) (name string, added bool) {
 	want.Name = c.claimName(want.Source)
 	if slices.ContainsFunc(c.out.Claims, func(existing Claim) bool { return existing.Name == want.Name }) {
@@ -288,8 +291,8 @@ func (m *Manifest) Volumes() []string {
 	return names
 }
 
-// HasVolumesIn reports whether claims, the claim names of another project, include all of
-// m.Volumes.
+// HasVolumesIn reports whether claims includes every claim that m.Volumes returns. claims holds the
+// claim names of another project.
 func (m *Manifest) HasVolumesIn(claims []string) bool {
 	return !slices.ContainsFunc(m.Claims, func(c Claim) bool {
 		return c.holdsUserData() && !slices.Contains(claims, c.Name) && !slices.Contains(claims, c.legacyName)

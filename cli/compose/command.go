@@ -16,7 +16,8 @@ func (p *pod) command(s types.ServiceConfig, container object) {
 		put(container, "args", literals(s.Command))
 		return
 	}
-	// The file clears the entrypoint. Kubernetes cannot, so the command takes its place.
+	// The file clears the entrypoint. A Kubernetes container cannot have an empty entrypoint, so
+	// use the service's command as the entrypoint.
 	command, image := []string(s.Command), p.c.image(s)
 	if len(command) == 0 && !blank && image != nil {
 		command = image.Command

@@ -1,8 +1,9 @@
 // Package compose converts Compose files to Kubernetes manifests.
 //
-// Each key of a Compose file is either implemented, ignored with a warning because neither the
-// program nor its user depends on it, or refused. The package reads the local files that a project
-// references. The caller inspects images, applies the objects and copies directories into volumes.
+// Each key of a Compose file is implemented, ignored with a warning, or refused. A key is ignored
+// only if neither the service's program nor its user depends on it. The package reads the local
+// files that a project references. The caller inspects images, applies the objects and copies
+// directories into volumes.
 package compose
 
 import (
@@ -28,8 +29,8 @@ type Options struct {
 	Environ  []string          // KEY=VALUE; takes precedence over env files
 	EnvFiles []string          // env files to read instead of .env
 	Root     string            // root of the local file system, used to look up the time zone
-	Inspect  Inspector         // inspects the services' images; if nil, they stay unknown
-	Service  string            // for "run": activate its profiles, and inspect only the images that it needs
+	Inspect  Inspector         // inspects the services' images; nil skips the inspection
+	Service  string            // service for "run"; activates its profiles and limits the images to inspect
 	Scale    map[string]int    // replicas by service name; overrides the files
 	Stored   StoredFunc        // returns the existing claims; nil if there is no cluster
 }
@@ -49,7 +50,7 @@ func (n Note) String() string {
 	return text
 }
 
-// Refusals is an error that lists every line that prevents conversion.
+// Refusals is an error that lists every problem that prevents conversion.
 type Refusals []Note
 
 func (r Refusals) Error() string {
@@ -67,7 +68,7 @@ type Manifest struct {
 	Warnings      []Note
 	LocalCopies   []LocalCopy // copied into volumes before any service starts
 	NodePaths     []Note      // lines that mount a host path without selecting a node
-	Builds        []Note      // images that can be built but may already exist, with a hint for building them
+	Builds        []Note      // images that can be built but may already exist; the hint explains how to build
 	Claims        []Claim
 	Files         []string                // names of the Secrets that hold mounted files
 	Source        string                  // absolute path of the first file
@@ -83,7 +84,7 @@ type Manifest struct {
 
 // External is an object that the Compose file declares as external, so it must already exist.
 type External struct {
-	Note              // the hint is the command that creates it
+	Note              // Hint is the command that creates the object
 	Kind, Name string // in the form that the CLI accepts
 }
 
@@ -109,8 +110,8 @@ func IsComposeFileName(path string) bool {
 	return strings.Contains(base, "compose") && defaultFiles[base] != nil || strings.HasPrefix(base, "docker-compose")
 }
 
-// withOverride appends the override file from the same directory if files is a single file with a
-// default name.
+// withOverride appends the matching override file, such as compose.override.yaml, if files has a
+// single entry with a default name and the override file exists in the same directory.
 func withOverride(files []string) []string {
 	if len(files) != 1 {
 		return files
@@ -194,8 +195,8 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 	return c.out, nil
 }
 
-// loadUnresolved loads the project without resolving paths. The paths as written distinguish a
-// local directory from a host path on a node.
+// loadUnresolved loads the project without resolving paths. The converter needs the paths as
+// written to distinguish a local directory from a host path on a node.
 func loadUnresolved(ctx context.Context, settings *project.ProjectOptions) (*types.Project, error) {
 	return loadWith(ctx, settings,
 		project.WithResolvedPaths(false), project.WithoutEnvironmentResolution, project.WithoutLabelsResolution,

@@ -22,10 +22,10 @@ type converter struct {
 	builds     map[string]*Build // by service name
 	out        *Manifest
 	refused    []Note
-	images     map[string]*Image // by service name; see image
+	images     map[string]*Image // by service name; use converter.image
 	oldCluster bool              // some nodes support only stored format 11 or older
 	claims     claimSet
-	mounted    map[string]string // maps KIND/NAME to the path of the mounted file that the object holds
+	mounted    map[string]string // path of the mounted file that each object holds, by KIND/NAME
 	objects    map[string]bool   // other objects already added, as KIND/NAME
 	bindings   []binding         // published ports
 	routed     map[string][]int  // the ports that Ingresses use, by workload
@@ -209,7 +209,7 @@ func (c *converter) workload(group []types.ServiceConfig) {
 	if first.Deploy == nil || first.Deploy.Mode != "global" {
 		kind = "Deployment"
 		if first.Scale != nil || first.Deploy != nil && first.Deploy.Replicas != nil {
-			spec["replicas"] = first.GetScale() // if unset, it starts at 1 and "skein scale" is preserved
+			spec["replicas"] = first.GetScale() // otherwise omit it, so that apply preserves "skein scale"
 		}
 		put(spec, "strategy", p.updateStrategy(first))
 	}
@@ -222,12 +222,13 @@ func (c *converter) workload(group []types.ServiceConfig) {
 // same key for this.
 const FileAnnotation = "com.docker.compose.project.config_files"
 
-// NodeAnnotation records on the Namespace which node has the host paths that the file mounts.
+// NodeAnnotation records on the Namespace which node has the host paths that the Compose file
+// mounts.
 const NodeAnnotation = "compose.skein.dev/node"
 
-// Component is the label that marks two special kinds of project objects. Once marks the Jobs of
-// services that run once; only their latest version is kept. Data marks claims, which are deleted
-// only at the user's explicit request.
+// Component is the key of a label that marks two special kinds of project objects. The value Once
+// marks the Jobs of services that run once; only the latest Job of each service is kept. The value
+// Data marks claims, which are deleted only at the user's explicit request.
 const (
 	Component = "app.kubernetes.io/component"
 	Once      = "once"

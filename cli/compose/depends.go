@@ -11,7 +11,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// A Condition is the state that a service waits for in another one.
+// A Condition is the state that a dependency must reach before the dependent service starts.
 type Condition string
 
 // The conditions of depends_on.
@@ -21,16 +21,17 @@ const (
 	Completed Condition = types.ServiceConditionCompletedSuccessfully
 )
 
-// A Dependency is an entry of depends_on, or one that links, volumes_from or network_mode implies.
+// A Dependency is an entry of depends_on. It is either written in the file or implied by links,
+// volumes_from or network_mode.
 type Dependency struct {
 	Service     string // as named in the file
 	Container   string // the container of Service
-	Workload    string // the service whose Pod has that container, as in Document.Service
+	Workload    string // the service whose Pod runs Container, as in Document.Service
 	Condition   Condition
 	Optional    bool          // required: false
 	Restart     bool          // restart: true
 	Timeout     time.Duration // maximum time for the health check to report a result
-	FromSidecar bool          // declared by a service of the Pod other than the first
+	FromSidecar bool          // the dependent service is not the first service of its Pod
 }
 
 // Dependencies returns the dependencies of a service's Pod on other Pods.
@@ -38,10 +39,11 @@ func (m *Manifest) Dependencies(service string) []Dependency { return m.dependen
 
 const (
 	// DependsOnAnnotation lists the dependencies of a workload, so that down and restart can order
-	// services without the file. The value is like "cache,db:restart".
+	// services without reading the Compose file. An example value is "cache,db:restart".
 	DependsOnAnnotation = "compose.skein.dev/depends-on"
-	// restartWithAnnotation holds a hash of the dependencies that have restart: true. A change to
-	// one of them thus changes the Pod template of the dependent service.
+	// restartWithAnnotation holds a hash of the Pod templates of the dependencies that have
+	// "restart: true". A change to such a dependency thus also changes the Pod template of the
+	// dependent service and restarts it.
 	restartWithAnnotation = "compose.skein.dev/restart-with"
 )
 

@@ -8,7 +8,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// resources returns the limits and requests of a container. As in Docker, a limit reserves nothing.
+// resources returns the limits and requests of a container. As in Docker, setting a limit does not
+// reserve any resources.
 func (p *pod) resources(s types.ServiceConfig) object {
 	limits, requests := object{}, object{}
 	cpu, memory, reserved := float64(s.CPUS), s.MemLimit, s.MemReservation
@@ -52,10 +53,10 @@ func (p *pod) resources(s types.ServiceConfig) object {
 	return out
 }
 
-// cpuWeight returns the CPU request, in cores, that corresponds to cpu_shares. Nodes share CPU time
-// in proportion to requests; the requests are kept small so that they barely affect scheduling.
-// Shares are relative, so once one service sets them, the other long-running services need Docker's
-// default.
+// cpuWeight returns the CPU request, in cores, that corresponds to cpu_shares. A node divides CPU
+// time among containers in proportion to their requests. The requests are kept small so that they
+// barely affect scheduling. Shares are relative, so if one service sets cpu_shares, the other
+// long-running services get Docker's default of 1024.
 func (p *pod) cpuWeight(s types.ServiceConfig) float64 {
 	const defaultShares, sharesPerCore = 1024, 32_000
 	if s.CPUShares > 0 {

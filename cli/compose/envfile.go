@@ -20,11 +20,11 @@ import (
 // registerRawFormat registers "format: raw" with compose-go, which does not implement it.
 var registerRawFormat = sync.OnceFunc(func() { dotenv.RegisterFormat("raw", parseRaw) })
 
-// parseRaw reads an env_file as "docker run --env-file" does: a value is the rest of its line,
-// quotes and dollar signs included, and a name without a value is inherited.
+// parseRaw reads an env_file as "docker run --env-file" does. A value is the rest of its line,
+// including quotes and dollar signs. A name without a value takes its value from lookup.
 func parseRaw(r io.Reader, filename string, vars map[string]string, lookup func(string) (string, bool)) error {
 	scanner := bufio.NewScanner(r)
-	scanner.Buffer(nil, maxSource)
+	scanner.Buffer(nil, maxSourceBytes)
 	for number := 1; scanner.Scan(); number++ {
 		line := strings.TrimLeft(scanner.Text(), "\ufeff \t")
 		if line == "" || line[0] == '#' {
@@ -100,7 +100,7 @@ func (s *sources) checkEnvFiles(p *types.Project) []Note {
 	return sorted(notes)
 }
 
-// loadProject loads the project. Errors name the file and the line that cause them.
+// loadProject loads the project. Each error includes the file and line that caused it.
 func (s *sources) loadProject(ctx context.Context, settings *project.ProjectOptions) (*types.Project, error) {
 	loaded, loadErr := settings.LoadProject(ctx)
 	checked := loaded
@@ -132,11 +132,13 @@ func (p *pod) checkEnvironment(s types.ServiceConfig) {
 	}
 }
 
-// unsetEnvAnnotation, followed by a container's name, lists the variables that the container does not
-// inherit from its image, separated by spaces.
+// unsetEnvAnnotation is the prefix of an annotation key that ends with a container's name. The
+// value is a space-separated list of the variables that the container must not inherit from its
+// image.
 const unsetEnvAnnotation = "compose.skein.dev/unset-env."
 
-// unsetEnvironment removes the variables that have a value neither in the file nor in the shell.
+// unsetEnvironment annotates the Pod to unset the variables that the file lists without a value and
+// that the shell does not set.
 func (p *pod) unsetEnvironment(s types.ServiceConfig) {
 	var names []string
 	for _, name := range sortedKeys(s.Environment) {

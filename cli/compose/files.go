@@ -17,7 +17,8 @@ import (
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// maxConfig is the capacity of a ConfigMap or Secret in bytes, minus room for the key names.
+// maxConfig is the capacity of a ConfigMap or Secret in bytes, minus an allowance for the key
+// names.
 const maxConfig = 1<<20 - 16<<10
 
 // maxConfigFiles is the maximum number of files in a directory that is stored as a Secret.
@@ -33,7 +34,7 @@ func (c *converter) relative(source string) string {
 	return strings.Trim(filepath.ToSlash(rel), "./")
 }
 
-// file mounts a single file from an object of the given kind.
+// file mounts a single local file by storing it in a Secret or ConfigMap, as kind specifies.
 func (p *pod) file(source, at string, mount object, kind fileKind) object {
 	file, err := readFile(source)
 	if err != nil {
@@ -81,8 +82,8 @@ func readFile(name string) (file configFile, err error) {
 }
 
 // fileMode returns the mode that a file gets in a container. World-readable modes are normalized so
-// that they do not depend on the umask of the checkout; otherwise a colleague's "apply" would
-// restart the service.
+// that they do not depend on the umask of the checkout. Otherwise, applying the same files from
+// another checkout would restart the service.
 func fileMode(mode fs.FileMode) int {
 	switch {
 	case mode&0o004 == 0:
@@ -125,8 +126,8 @@ func fileKey(name string) string {
 	}, name)
 }
 
-// smallFiles reads a directory, except for the nested paths. It reports whether the files fit in a
-// Secret and there is anything to mount.
+// smallFiles reads the files in dir, skipping the paths in nested. ok is true if the files fit in a
+// Secret and there is at least one file or nested path to mount.
 func smallFiles(dir string, nested []Nested) (files []configFile, ok bool) {
 	size := 0
 	dir = resolveLinks(dir)
@@ -187,7 +188,7 @@ func hasFiles(dir string) bool {
 // the same path is reused.
 //
 // Bind-mounted files always go in a Secret: any of them may contain a key or password, and no rule
-// based on names or contents would catch them all.
+// based on names or contents would detect every such file.
 func (c *converter) files(path, at string, files []configFile, kind fileKind) string {
 	name := cmp.Or(objectName(c.relative(path)), "files")
 	other, taken := c.mounted[kind.kind+"/"+name]
@@ -221,8 +222,8 @@ func looksLikeFile(source, target string) bool {
 	return extension != "" && extension != ".d" && extension == strings.ToLower(path.Ext(target)) || strings.HasSuffix(base, "file")
 }
 
-// suggestFile returns a hint for a missing path, such as a similar name in the same directory, or
-// "" if it has none.
+// suggestFile returns a hint for a missing path, such as a similar name in the same directory. It
+// returns "" if it has nothing to suggest.
 func suggestFile(missing string) string {
 	list, err := os.ReadDir(filepath.Dir(missing))
 	if err != nil {
@@ -330,7 +331,7 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 	}
 	file := configFile{key: key, mode: 0o444}
 	if info, err := os.Stat(defined.File); err == nil && info.Mode()&0o004 != 0 {
-		file.mode = fileMode(info.Mode()) // Compose bind-mounts the file
+		file.mode = fileMode(info.Mode()) // Docker Compose bind-mounts the file, which keeps its mode
 	}
 	if ref.Mode != nil {
 		file.mode = int(*ref.Mode)
@@ -343,7 +344,7 @@ func (p *pod) fileObject(s types.ServiceConfig, ref types.FileReferenceConfig, d
 	}
 	volume := objectName(kind.volume + "-" + name)
 	explicit := ref.UID+ref.GID != "" && uidOK && gidOK && !p.c.oldCluster
-	if explicit { // each owner needs its own copy
+	if explicit { // a volume has one owner, so use a separate volume for each
 		volume = uniqueName(volume, fmt.Sprint(name, ":", file.uid, ":", file.gid))
 	}
 	volume = p.volume(volume, kind.source(name, object{"defaultMode": file.mode}))
@@ -404,7 +405,7 @@ func (c *converter) contents(name string, defined types.FileObjectConfig, at str
 	case defined.Environment != "" && defined.Content == "":
 		value, set := c.project.Environment[defined.Environment]
 		if !set {
-			c.refuse(at, "", "variable %s is not set, but %s takes its value from it", defined.Environment, name)
+			c.refuse(at, "", "variable %s is not set, but it provides the value of %s", defined.Environment, name)
 			return nil, false
 		}
 		text = []byte(value)

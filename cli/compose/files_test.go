@@ -64,7 +64,8 @@ configs: {app.conf: {content: x}}
 	}
 }
 
-// skein's resolver has the same address as Docker's, so the address must not be rewritten.
+// skein's DNS resolver has the same address as Docker's, so mounted files and commands that contain
+// the address must not be rewritten.
 func TestResolverAddressNotRewritten(t *testing.T) {
 	const text = "resolver 127.0.0.11 valid=2s; allow 127.0.0.110;"
 	objects := convertObjects(t, map[string]string{

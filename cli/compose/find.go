@@ -25,8 +25,9 @@ func (o Options) Find() []string {
 	return nil
 }
 
-// filesFromEnv returns the files listed in COMPOSE_FILE. The process environment applies only to
-// the current directory; otherwise the value comes from the directory's env files.
+// filesFromEnv returns the files listed in COMPOSE_FILE. The variable is read from the process
+// environment only if o.Dir is the working directory. Otherwise, or if it is unset, it is read from
+// the env files of o.Dir.
 func (o Options) filesFromEnv() []string {
 	if o.Dir == "" {
 		return nil
@@ -95,8 +96,9 @@ func (o Options) envFiles(dir string) []string {
 	return []string{file}
 }
 
-// projectEnvFiles returns the env files of a project whose Compose files are in dir. If
-// COMPOSE_FILE pointed there from another directory, that directory's variables take precedence.
+// projectEnvFiles returns the env files of a project whose Compose files are in dir. If o.Dir is a
+// different directory whose COMPOSE_FILE points to dir, the env files of o.Dir are also read and
+// take precedence.
 func (o Options) projectEnvFiles(dir string) []string {
 	files := o.envFiles(dir)
 	if len(o.filesFromEnv()) == 0 || filepath.Clean(dir) == filepath.Clean(o.Dir) {

@@ -57,13 +57,13 @@ func FuzzConvert(f *testing.F) {
 				} `yaml:"metadata"`
 			}
 			if err := yaml.Unmarshal(document.Text, &object); err != nil || object.Kind == "" || object.Metadata.Name == "" {
-				t.Fatalf("%v in:\n%s", err, document.Text)
+				t.Fatalf("got a document that is invalid or lacks a kind or name (error %v):\n%s", err, document.Text)
 			}
 		}
 	})
 }
 
-// FuzzUnset checks that each reported variable appears on the reported line.
+// FuzzUnset checks that each variable that findUnset returns appears on the reported line.
 func FuzzUnset(f *testing.F) {
 	f.Add("A=$b\nC='$d'\n# $e\nF=\"x$$y ${z} ${u:-1}\"\n", true)
 	f.Add("image: a:${TAG}\n", false)
@@ -71,7 +71,7 @@ func FuzzUnset(f *testing.F) {
 		lines := strings.Split(text, "\n")
 		for _, u := range findUnset(text, isEnvFile, func(string) bool { return false }) {
 			if u.line < 1 || u.line > len(lines) || !strings.Contains(lines[u.line-1], u.text) || !strings.Contains(u.text, u.name) {
-				t.Fatalf("%+v is not in line %d of %q", u, u.line, text)
+				t.Fatalf("findUnset returned %+v, which does not appear on line %d of %q", u, u.line, text)
 			}
 		}
 	})

@@ -10,12 +10,13 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// healthAnnotation, followed by a container's name, holds the start period and the start interval
-// of its health check. The node then also reports when the container is unhealthy.
+// healthAnnotation is the prefix of an annotation key that ends with a container's name. The value
+// is the start period and the start interval of the container's health check. The annotation also
+// makes the node report when the container is unhealthy.
 const healthAnnotation = "compose.skein.dev/healthcheck."
 
-// healthcheck returns the health check of a service, or nil. As in Docker, each field that the file
-// leaves unset comes from the image, and then from the defaults.
+// healthcheck returns the health check of a service, or nil. As in Docker, a field that the file
+// leaves unset takes the image's value or, failing that, the default.
 func (c *converter) healthcheck(s types.ServiceConfig) *Healthcheck {
 	var h Healthcheck
 	if image := c.image(s); image != nil && image.Healthcheck != nil {
@@ -87,7 +88,7 @@ func (c *converter) checkHealthy(s types.ServiceConfig) {
 		switch {
 		case !active || d.Condition != types.ServiceConditionHealthy || c.healthcheck(other) != nil:
 		case c.image(other) == nil:
-			c.warn(at, "%s waits until %s is healthy, but the file has no healthcheck for it and its image was not inspected", s.Name, name)
+			c.warn(at, "%s waits until %s is healthy, but the file has no healthcheck for that service and its image was not inspected", s.Name, name)
 		case d.Required:
 			c.refuse(at, "add a healthcheck to "+name+", or use condition: service_started", "%s waits until %s is healthy, but neither the file nor its image has a health check", s.Name, name)
 		default:
@@ -96,19 +97,19 @@ func (c *converter) checkHealthy(s types.ServiceConfig) {
 	}
 }
 
-// addIfInit adds a container as an init container if another service of the same Pod waits for it
-// to become healthy or to complete, and reports whether it did. For example, a program whose
-// traffic goes through a VPN must not start before the VPN is up.
+// addIfInit adds container as an init container if another service in the same Pod waits for s to
+// become healthy or to complete. For example, a program whose traffic goes through a VPN must not
+// start before the VPN is up. It reports whether the container was added.
 func (p *pod) addIfInit(s types.ServiceConfig, container object) bool {
 	for _, other := range p.group {
 		probe, probed := container["readinessProbe"].(object)
 		switch condition := other.DependsOn[s.Name].Condition; {
 		case condition == types.ServiceConditionHealthy && probed:
 			startup := maps.Clone(probe)
-			startup["failureThreshold"] = 1_000_000 // a slow start must not restart it
+			startup["failureThreshold"] = 1_000_000 // never restart the container for starting slowly
 			container["startupProbe"], container["restartPolicy"] = startup, "Always"
 		case condition == types.ServiceConditionHealthy && p.c.oldCluster:
-			p.c.refuse(p.at(other, "depends_on", s.Name), "add its healthcheck to the file", "%s waits until %s is healthy, but that service has no healthcheck", other.Name, s.Name)
+			p.c.refuse(p.at(other, "depends_on", s.Name), "add a healthcheck for that service to the file", "%s waits until %s is healthy, but that service has no healthcheck", other.Name, s.Name)
 			return false
 		case condition == types.ServiceConditionCompletedSuccessfully && s.Name != p.group[0].Name:
 			delete(container, "readinessProbe")

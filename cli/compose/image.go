@@ -17,13 +17,13 @@ type Image struct {
 	Command      []string
 	User         string
 	WorkingDir   string
-	ExposedPorts []string // sorted: "8080/tcp"
+	ExposedPorts []string // sorted, in the form "8080/tcp"
 	Volumes      []string // absolute and clean, sorted
 	StopSignal   string
 	Healthcheck  *Healthcheck // nil if the image has none
 }
 
-// A Healthcheck is the HEALTHCHECK of an image. Zero values are unset.
+// A Healthcheck is the HEALTHCHECK of an image. A zero field means that the image does not set it.
 type Healthcheck struct {
 	Test          []string // starts with NONE, CMD or CMD-SHELL
 	Interval      time.Duration
@@ -45,11 +45,11 @@ type ImageRequest struct {
 	Build        *Build        // nil unless the service has build
 }
 
-// An Inspector returns the images of a project by service name. It must return all of them or an
-// error.
+// An Inspector returns the images of a project by service name. It must return an image for every
+// request, or an error.
 type Inspector func(ctx context.Context, requests []ImageRequest) (map[string]*Image, error)
 
-// InspectError wraps an error from an Inspector or a StoredFunc when Convert returns it.
+// InspectError is the error that Convert returns if an Inspector or a StoredFunc fails.
 type InspectError struct{ Err error }
 
 func (e *InspectError) Error() string { return e.Err.Error() }
@@ -60,12 +60,13 @@ func (e *InspectError) Unwrap() error { return e.Err }
 // The project is then converted to objects that those nodes support.
 var ErrOldCluster = errors.New("the cluster cannot inspect images")
 
-// image returns the image of a service, or nil if it is unknown: there is no cluster, the cluster
-// is too old, or this is the first pass of Convert. Never refuse a line because of a nil image.
+// image returns the image of a service. It returns nil if the image is unknown because there is no
+// cluster, the cluster is too old, or this is the first pass of Convert. Callers must not refuse a
+// file just because an image is unknown.
 func (c *converter) image(s types.ServiceConfig) *Image { return c.images[s.Name] }
 
-// withImages inspects the images of a project that has no refusals, and converts it again.
-// newConverter returns a new converter for the project.
+// withImages inspects the images of a project that was converted without refusals, and converts the
+// project again with the results. newConverter returns a new converter for the project.
 func (c *converter) withImages(ctx context.Context, options Options, newConverter func() *converter) (*converter, error) {
 	requests := c.out.Images
 	if options.Service != "" {
@@ -87,11 +88,12 @@ func (c *converter) withImages(ctx context.Context, options Options, newConverte
 	return next, nil
 }
 
-// imageDigestsAnnotation pins the images of a Pod. Restarts and rescheduling then keep the digest,
-// and a new digest changes the Pod template.
+// imageDigestsAnnotation pins the images of a Pod to digests. The Pod keeps these digests when it
+// is restarted or rescheduled, and a new digest changes the Pod template.
 const imageDigestsAnnotation = "compose.skein.dev/image-digests"
 
-// pinImage requests the image of a service and, once it is known, pins its digest.
+// pinImage records an ImageRequest for a service. If the image has already been inspected, it also
+// pins the Pod to the image's digest.
 func (p *pod) pinImage(s types.ServiceConfig, container object) {
 	policy, maxAge, err := s.GetPullPolicy()
 	if err != nil {
@@ -110,7 +112,8 @@ func (p *pod) pinImage(s types.ServiceConfig, container object) {
 	image := p.c.image(s)
 	switch {
 	case image != nil:
-		// The policy was applied when the tag was resolved. A node that lacks the digest fetches it.
+		// The pull policy was already applied when the tag was resolved to a digest. A node pulls
+		// the image only if it does not have that digest.
 		container["imagePullPolicy"] = "IfNotPresent"
 		digests := map[string]string{}
 		for _, member := range p.group[:slices.IndexFunc(p.group, func(m types.ServiceConfig) bool { return m.Name == s.Name })+1] {

@@ -10,8 +10,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// The labels that route host names to a service. Labels with the same suffix, such as
-// skein.dev/host.admin and skein.dev/port.admin, define a further route.
+// The labels that route host names to a service. A group of labels with the same suffix, such as
+// skein.dev/host.admin and skein.dev/port.admin, defines an additional route.
 const (
 	hostLabel = "skein.dev/host"
 	portLabel = "skein.dev/port"
@@ -22,10 +22,11 @@ const (
 	nginxPrefix = "nginx.ingress.kubernetes.io/"
 )
 
-// routerSuffix is the suffix of the NetworkPolicy that admits the router to a service.
+// routerSuffix is the name suffix of the NetworkPolicy that allows traffic from the router to a
+// service.
 const routerSuffix = "-router"
 
-// A route becomes one Ingress.
+// A route holds the settings of one Ingress.
 type route struct {
 	name        string // distinguishes the routes of a service; may be empty
 	at          string
@@ -36,13 +37,14 @@ type route struct {
 	annotations object
 }
 
-// A match selects requests. An empty path stands for all paths.
+// A match selects requests by host and path. An empty path matches all paths.
 type match struct {
 	host, path string
 	exact      bool
 }
 
-// splitRouteLabel returns the base of one of the route labels and its suffix.
+// splitRouteLabel splits a key such as skein.dev/host.admin into its base label and the route's
+// name. ok is false if key is not a route label.
 func splitRouteLabel(key string) (base, name string, ok bool) {
 	for _, base := range []string{hostLabel, portLabel, pathLabel, tlsLabel} {
 		if name, ok := strings.CutPrefix(key, base+"."); ok || key == base {
@@ -70,7 +72,8 @@ func allLabels(s types.ServiceConfig) map[string]string {
 	return labels
 }
 
-// labelLine returns the line of a label, or of the service's labels if it has no line of its own.
+// labelLine returns the file and line of a label. If the label has no line of its own, it returns
+// the line of the enclosing key.
 func (c *converter) labelLine(s types.ServiceConfig, key string) string {
 	if _, ok := s.Labels[key]; !ok {
 		return c.sources.at("services", s.Name, "deploy", "labels", key)
@@ -182,7 +185,7 @@ func (c *converter) ingress(owner, s types.ServiceConfig, r route) {
 	} else {
 		annotations[tlsLabel] = r.tls
 	}
-	name := strings.TrimSuffix(objectName(s.Name)+"."+r.name, ".") // no service has a dot in its object name
+	name := strings.TrimSuffix(objectName(s.Name)+"."+r.name, ".") // unique, because service names have no dots
 	fields := c.put(r.at, "networking.k8s.io/v1", "Ingress", name, c.labels(app), object{"spec": spec})
 	put(nestedObject(fields, "metadata"), "annotations", annotations)
 }
@@ -210,11 +213,11 @@ func (c *converter) routePort(s types.ServiceConfig, r route) int {
 	case len(ports) == 1:
 		return ports[0]
 	case image == nil:
-		c.warn(r.at, "the HTTP port of %s is unknown without its image, so 80 is used; %s", s.Name, hint)
+		c.warn(r.at, "the HTTP port of %s is unknown because its image was not inspected, so port 80 is used; %s", s.Name, hint)
 	case len(ports) == 0:
 		c.refuse(r.at, hint, "%s has a host name, but neither the file nor its image declares a port", s.Name)
 	default:
-		c.refuse(r.at, hint, "%s has a host name and several ports, such as %d and %d", s.Name, ports[0], ports[1])
+		c.refuse(r.at, hint, "the HTTP port of %s is ambiguous: it has several ports, such as %d and %d", s.Name, ports[0], ports[1])
 	}
 	return 80
 }
@@ -231,7 +234,8 @@ func tcpPorts(entries []string) []int {
 	return slices.Compact(ports)
 }
 
-// routerPolicy admits the router to the routed ports of a service that the networks isolate.
+// routerPolicy adds a NetworkPolicy that allows traffic from the router to the routed ports of s.
+// It is called only if the project's networks isolate its services.
 func (c *converter) routerPolicy(s types.ServiceConfig) {
 	app := objectName(s.Name)
 	var ports []any

@@ -11,7 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// routesOf converts a file. It returns one line for each Ingress rule and policy, and the notes.
+// routesOf converts a Compose file. It returns one line for each Ingress rule and each router
+// NetworkPolicy, and the text of any warnings or refusals.
 func routesOf(t *testing.T, text string) (routes []string, notes string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "compose.yaml")
@@ -28,12 +29,12 @@ func routesOf(t *testing.T, text string) (routes []string, notes string) {
 		kind, _, _ := strings.Cut(o.ref(), "/")
 		if kind != "ingress" && !strings.HasSuffix(o.Name(), routerSuffix) {
 			if strings.Contains(fmt.Sprint(o.Fields), hostLabel+":") {
-				t.Errorf("%s has the label %s", o.ref(), hostLabel)
+				t.Errorf("%s has the label %s, want route labels to be omitted", o.ref(), hostLabel)
 			}
 			continue
 		}
 		if !m.BelongsToService(kind, o.Name()) {
-			t.Errorf("%s would not be deleted with its label", o.ref())
+			t.Errorf("BelongsToService(%s) = false, want true so that the object is deleted when its label is removed", o.ref())
 		}
 		if kind != "ingress" {
 			routes = append(routes, o.ref())
@@ -174,11 +175,11 @@ func FuzzParseTraefikRule(f *testing.F) {
 	f.Fuzz(func(t *testing.T, rule string) {
 		matches, ok := parseTraefikRule(rule)
 		if ok != (len(matches) > 0) || len(matches) > maxMatches {
-			t.Fatalf("got %d matches and %t", len(matches), ok)
+			t.Fatalf("parseTraefikRule(%q) = %d matches, %t; want 1 to %d matches and true, or none and false", rule, len(matches), ok, maxMatches)
 		}
 		for _, m := range matches {
 			if !isHost(m.host) || !strings.Contains(strings.ToLower(rule), m.host) || !strings.Contains(rule, m.path) {
-				t.Errorf("%q matches %+v", rule, m)
+				t.Errorf("parseTraefikRule(%q) returned %+v, want a valid host and a path from the rule", rule, m)
 			}
 		}
 	})

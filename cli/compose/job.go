@@ -8,9 +8,10 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// job adds the Job of a service that runs once per version. The version is part of the Job's name.
-// It is computed from the file and the image rather than from the Pod template, so that a change to
-// the converter does not run a migration again.
+// job adds the Job for a service that runs to completion, such as a migration. The Job's name ends
+// with its version: a hash of the service's image, command, environment, user, working directory
+// and mounts. The service runs again only if that version changes. The version is not computed from
+// the Pod template, so that a change to the converter does not rerun a migration.
 func (c *converter) job(group []types.ServiceConfig, app string, template object) {
 	s := group[0]
 	nestedObject(template, "spec")["restartPolicy"] = "Never"
@@ -70,8 +71,8 @@ func (o Object) program() string {
 	return hash(parts...)
 }
 
-// WithSpecOf returns the object with the name and spec of an existing Job, whose template is
-// immutable. Applying the result leaves that Job unchanged.
+// WithSpecOf returns a copy of the Job o with the name and spec of the Job existing. A Job's
+// template is immutable, and applying the copy leaves the existing Job unchanged.
 func (o Object) WithSpecOf(existing Object) Object {
 	// The cluster adds these labels, and the selector, when it creates a Job.
 	generated := []string{"job-name", "controller-uid", "batch.kubernetes.io/job-name", "batch.kubernetes.io/controller-uid"}
@@ -94,8 +95,9 @@ func (o Object) WithSpecOf(existing Object) Object {
 	return o
 }
 
-// Retry returns the Job under the alternate name for its version. Attempts alternate between the
-// two names, because the template of a failed Job is immutable and may be outdated.
+// Retry returns a copy of the Job with a second name, which is derived from the first. A failed Job
+// cannot be reused, because its template is immutable and may be outdated, so successive attempts
+// alternate between the two names.
 func (o Object) Retry() Object {
 	metadata := maps.Clone(nestedObject(o.Fields, "metadata"))
 	metadata["name"] = o.App() + "-" + hash(o.Name())

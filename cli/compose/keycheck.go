@@ -16,7 +16,7 @@ const (
 	keyHonored verdict = iota // implemented; unsupported values are reported individually
 	keyUnused                 // also has no effect under "docker compose up -d" on Linux
 	keyWarned                 // ignored with a warning
-	keyRefused                // refused: it restricts the service, or the service needs it
+	keyRefused                // refused, because it restricts the service or the service needs it
 )
 
 // decision assigns a verdict to each of keys under each of parents.
@@ -26,9 +26,9 @@ type decision struct {
 	keys    []string
 	text    string // the reason for a warning, the hint for a refusal, or a note for the manual
 
-	// These match a scalar by its value, and an entry of a map by KEY or KEY=VALUE.
+	// Entries in these lists match a scalar by its value, and a map entry by KEY or KEY=VALUE.
 	accepted []string // values that match skein's behavior, so they are not reported
-	refused  []string // values that are refused even though the key only gets a warning
+	refused  []string // values that are refused, although other values only cause a warning
 }
 
 func decide(v verdict, parents, keys, text string) decision {
@@ -101,12 +101,13 @@ func keyFields(t reflect.Type) map[string]reflect.StructField {
 }
 
 // checkKeys reports every key that the project sets and the converter does not honor. Like Compose,
-// it skips the services of inactive profiles and the resources that no service uses.
+// it skips services in inactive profiles and top-level resources that no service uses.
 func (c *converter) checkKeys() {
 	c.checkValue(reflect.ValueOf(c.project.WithoutUnnecessaryResources()), "", nil)
 }
 
-// checkValue checks the keys below v. pattern is v's key in decisions, and path its place in the file.
+// checkValue checks the keys nested in v. pattern is the key of v as written in decisions, and path
+// is the location of v in the file.
 func (c *converter) checkValue(v reflect.Value, pattern string, path []string) {
 	switch v = reflect.Indirect(v); v.Kind() {
 	case reflect.Slice:
@@ -146,7 +147,7 @@ func (c *converter) isSet(v reflect.Value, path []string) bool {
 	switch {
 	case v.Kind() == reflect.Map, v.Kind() == reflect.Slice:
 		return v.Len() > 0
-	case len(path) == 3 && path[2] == "name": // the loader names every top-level resource
+	case len(path) == 3 && path[2] == "name": // the loader sets a default name on every top-level resource
 		return v.String() != path[1] && v.String() != c.project.Name+"_"+path[1]
 	}
 	return !v.IsZero()
@@ -179,7 +180,8 @@ func (c *converter) report(d decision, v reflect.Value, key string, path []strin
 	}
 }
 
-// shortKey returns a key as messages show it: without the service and without user-chosen names.
+// shortKey returns a key in the form used in messages, without the "services" prefix and without
+// user-chosen names.
 func shortKey(pattern string) string {
 	return strings.ReplaceAll(strings.TrimPrefix(pattern, svc+"."), ".*", "")
 }

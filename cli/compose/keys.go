@@ -1,13 +1,15 @@
 package compose
 
 // decisions has one decision for every key of the Compose specification. It drives the warnings and
-// refusals of checkKeys, and docs/reference/compose-keys.md is generated from it:
+// refusals of checkKeys.
 //
-//		go test ./cli/compose -run Reference -update
+// A key is a path from the top of the file. "*" stands for a name that the user chooses, and list
+// indexes are omitted. Each child of an honored key needs its own decision. Any other decision also
+// covers the key's children.
 //
-//	 A key is a path from the top of the file. "*" stands for a name that the user chooses, and list
-//	 indexes are left out. The children of an honored key need decisions of their own; every other
-//	 decision covers the children too.
+// docs/reference/compose-keys.md is generated from this list:
+//
+//	go test ./cli/compose -run Reference -update
 var decisions = []decision{
 	// The file.
 	honor("", "name include services networks volumes secrets configs"),
@@ -21,20 +23,22 @@ var decisions = []decision{
 	honor(svc, "profiles extends annotations label_file stop_signal stop_grace_period"),
 	honor(svc+".env_file", "path required format"),
 	honor(svc+".extends", "file service"),
-	honor(svc, "labels").withNote("Pod labels, or annotations where Kubernetes rejects the label. `skein.dev/host` creates an Ingress. Labels for Traefik and similar programs get a warning"),
+	honor(svc, "labels").withNote("converted to Pod labels, or to annotations if Kubernetes does not allow them as labels. " +
+		"`skein.dev/host` creates an Ingress. Labels for Traefik and similar programs cause a warning"),
 	honor(svc, "platform").withNote("selects nodes of that architecture; Linux only"),
 	honor(svc, "pull_policy"),
 	warn(svc, "pull_refresh_after", "use pull_policy: every_DURATION"),
 	honor(svc, "post_start pre_stop").withNote("one command each"),
 	honor(svc+".post_start "+svc+".pre_stop", "command"),
-	refuse(svc+".post_start "+svc+".pre_stop", "user privileged working_dir environment", "a hook runs with the container's settings; change them in its command"),
-	refuse(svc, "pre_start", "move it to its own service and depend on that with condition: service_completed_successfully"),
+	refuse(svc+".post_start "+svc+".pre_stop", "user privileged working_dir environment", "a hook runs with the container's settings; change the user, directory or environment in the hook's command"),
+	refuse(svc, "pre_start", "move the command to a separate service, and depend on that service with condition: "+
+		"service_completed_successfully"),
 	refuse(svc, "provider", "run the dependency as a regular service"),
 	refuse(svc, "models", "run the model as a service, and pass its address in a variable"),
 	unused(svc, "attach develop"),
 	honor(svc, "logging"),
 	warn(svc+".logging", "driver", `logs are stored on the node; read them with "skein logs"`).except("json-file local"),
-	warn(svc+".logging", "options", "logs are stored unmodified, up to max-size times max-file").except("max-size max-file compress"),
+	warn(svc+".logging", "options", "logs are stored unmodified, up to a total size of max-size times max-file").except("max-size max-file compress"),
 
 	// Start order, health and restarts.
 	honor(svc, "restart depends_on healthcheck"),
@@ -60,11 +64,11 @@ var decisions = []decision{
 	// Resources.
 	honor(svc, "cpus cpu_count cpu_period cpu_quota mem_limit mem_reservation shm_size ulimits"),
 	honor(svc+".ulimits.*", "single soft hard"),
-	honor(svc, "cpu_shares").withNote("a CPU request of 1m for each 32 shares; the project's other services count as 1024"),
+	honor(svc, "cpu_shares").withNote("a CPU request of 1m for each 32 shares; other services in the project then default to 1024 shares"),
 	honor(svc, "cpuset umask"),
 	honor(svc, "pids_limit").withNote("4096 if unset or -1; a higher limit needs `apply --allow`"),
 	honor(svc, "oom_score_adj").withNote("at least -997; a negative value needs `apply --allow`"),
-	honor(svc, "memswap_limit").withNote("a container with a memory limit gets no swap, so a value above that limit gets a warning"),
+	honor(svc, "memswap_limit").withNote("a container with a memory limit gets no swap, so a value above the memory limit causes a warning"),
 	warn(svc, "mem_swappiness", "the node's setting applies"),
 	warn(svc, "oom_kill_disable", "a container that exceeds its memory limit is killed"),
 	warn(svc, "cpu_rt_period cpu_rt_runtime", "no real-time CPU budget is reserved"),
@@ -81,7 +85,7 @@ var decisions = []decision{
 	honor(svc+".deploy", "replicas labels resources placement update_config"),
 	warn(svc+".deploy", "mode", `the service is replicated; set restart: "no" to run it once`).except("replicated global"),
 	warn(svc+".deploy", "endpoint_mode", "it applies to Swarm only").except("vip"),
-	warn(svc+".deploy", "rollback_config", "a rollback follows update_config"),
+	warn(svc+".deploy", "rollback_config", "a rollback uses the settings in update_config"),
 	honor(svc+".deploy.update_config", "parallelism order"),
 	warn(svc+".deploy.update_config", "delay monitor max_failure_ratio", "an update continues as soon as the new replicas are healthy"),
 	warn(svc+".deploy.update_config", "failure_action", "a failed update is rolled back").except("rollback"),
@@ -96,11 +100,13 @@ var decisions = []decision{
 
 	// Security.
 	honor(svc, "cap_add cap_drop group_add privileged read_only"),
-	honor(svc, "sysctls").withNote("Kubernetes' safe set, `net.core.somaxconn`, and forwarding and redirects; others are refused"),
-	honor(svc, "security_opt").withNote("`no-new-privileges`, `seccomp:unconfined`, `apparmor:unconfined` and `label:disable`; profiles and labels are refused"),
+	honor(svc, "sysctls").withNote("the sysctls that Kubernetes considers safe, `net.core.somaxconn`, and the settings for IP " +
+		"forwarding and redirects; others are rejected"),
+	honor(svc, "security_opt").withNote("`no-new-privileges`, `seccomp:unconfined`, `apparmor:unconfined` and `label:disable`; " +
+		"custom profiles and labels are rejected"),
 	honor(svc, "pid").withNote("`host` only"),
 	honor(svc, "ipc").withNote("`service:NAME` only together with `network_mode: service:NAME`"),
-	warn(svc, "cgroup", "a container has its own cgroup namespace on cgroup v2, and the node's on v1").except("private"),
+	warn(svc, "cgroup", "a container has its own cgroup namespace on cgroup v2, and shares the node's cgroup namespace on v1").except("private"),
 	refuse(svc, "userns_mode", "remove it, and set user").except("host"),
 	refuse(svc, "uts", "remove it: a container has its own host name"),
 	refuse(svc, "runtime", "remove it: containers run under runc").except("runc"),
@@ -139,7 +145,7 @@ var decisions = []decision{
 	refuse(svc+".volumes", "image", "copy the files into the service's image"),
 	honor(svc+".volumes.bind", "create_host_path"),
 	unused(svc+".volumes.bind", "selinux"),
-	warn(svc+".volumes.bind", "propagation", "later mounts below the path do not propagate").except("private rprivate"),
+	warn(svc+".volumes.bind", "propagation", "file systems that are mounted below the path later do not propagate").except("private rprivate"),
 	refuse(svc+".volumes.bind", "recursive", "remove it, and mount the subdirectories that the service needs").except("enabled"),
 	honor(svc+".volumes.volume", "nocopy subpath"),
 	honor(svc+".volumes.tmpfs", "size mode"),

@@ -142,7 +142,7 @@ func TestUnsupportedKeysReportedWithLine(t *testing.T) {
 		want := fmt.Sprintf(`(?m)^%s: stdin:%d: .*%s.*(\n  hint: )?.*%s`, kind, line, last, regexp.QuoteMeta(text))
 		if reported := regexp.MustCompile(want).MatchString(got); reported != (text != "") {
 			notes, _, _ := strings.Cut(got, "--- #")
-			t.Errorf("%s: %s: unexpected match result for %s: %v in:\n%s", key, value, want, reported, notes)
+			t.Errorf("%s: %s: match of %s = %v, want the opposite; output:\n%s", key, value, want, reported, notes)
 		}
 	}
 	for _, d := range decisions {

@@ -10,8 +10,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// labelReaders are programs that read their configuration from container labels through the Docker
-// API, by the prefix of those labels.
+// labelReaders maps label prefixes to the programs that read their configuration from such labels
+// through the Docker API.
 var labelReaders = map[string]string{
 	"traefik.": "Traefik", "caddy": "Caddy", "swag": "SWAG", "tsdproxy.": "TSDProxy", "sablier.": "Sablier",
 	"com.centurylinklabs.watchtower.": "Watchtower", "diun.": "Diun", "wud.": "WUD", "io.containers.autoupdate": "Podman",
@@ -21,11 +21,12 @@ var labelReaders = map[string]string{
 	"com.github.nginx-proxy.": "nginx-proxy", "com.github.jrcs.": "acme-companion",
 }
 
-// labelReader returns the program that a label configures, or "" if it only describes the service.
+// labelReader returns the name of the program that a label configures, or "" if the label only
+// describes the service.
 func labelReader(key, value string) string {
 	program, isSwitch := strings.CutSuffix(strings.TrimSuffix(key, "d"), ".enable")
 	if isSwitch && value == "false" {
-		return "" // the label opts out of the program, so nothing is lost
+		return "" // the label disables the program, so no warning is needed
 	}
 	for prefix, name := range labelReaders {
 		if strings.HasPrefix(key, prefix) {
@@ -55,14 +56,16 @@ func isMetadataKey(key string) bool {
 		!strings.HasSuffix("."+domain, ".skein.dev")
 }
 
-// isSelectorLabel reports whether the project's objects or the cluster's controllers select by key.
+// isSelectorLabel reports whether key is used in the selectors of the project's objects or of the
+// cluster's controllers.
 func isSelectorLabel(key string) bool {
 	return slices.Contains([]string{"app", PartOf, Component, "pod-template-hash", "controller-revision-hash", "job-name", "controller-uid"}, key) ||
 		strings.HasPrefix(key, networkLabel("")) || strings.HasPrefix(key, "batch.kubernetes.io/")
 }
 
-// applyLabels puts the labels of each service on its Pod template, and deploy.labels on its
-// workload. For a Job, both go on the Job itself, because changing its template would run it again.
+// applyLabels adds the labels of each service to its Pod template, and its deploy.labels to its
+// workload. For a Job, both sets of labels are added to the Job object, because a change to the
+// template would run the Job again.
 func (c *converter) applyLabels() {
 	for _, group := range c.groups() {
 		i := slices.IndexFunc(c.out.Objects, func(o Object) bool { return o.Service == group[0].Name })
@@ -85,13 +88,13 @@ func (c *converter) applyLabels() {
 	}
 }
 
-// addLabels adds each label to meta, as an annotation if it cannot be a Kubernetes label. It returns
-// the keys that can be neither.
+// addLabels adds each Compose label to meta as a Kubernetes label or, if that is not possible, as
+// an annotation. It returns the keys that are valid as neither.
 func addLabels(meta object, from types.Labels) (dropped []string) {
 	labels, annotations := object{}, object{}
 	for _, key := range sortedKeys(from) {
 		switch value := from[key]; {
-		case isRouteLabel(key): // on the Pod, a new host would restart the service
+		case isRouteLabel(key): // omit it, or changing a host would restart the Pod
 		case !isMetadataKey(key):
 			dropped = append(dropped, key)
 		case !isSelectorLabel(key) && (value == "" || labelName().MatchString(value)):
@@ -132,7 +135,7 @@ func (c *converter) warnLabels(s types.ServiceConfig, deployLabels types.Labels,
 	if len(readers) > 0 {
 		advice := ""
 		if readers["Traefik"] && len(traefikRouters(s)) > 0 {
-			advice = `; to serve their Host() rules with skein's router, add "x-skein: {traefik: true}" at the top of the file`
+			advice = `; to serve the Host() rules in these labels with skein's router, add "x-skein: {traefik: true}" at the top of the file`
 		} else if readers["Traefik"] || readers["Caddy"] {
 			advice = "; to route a host name to the service, add the label " + hostLabel
 		}

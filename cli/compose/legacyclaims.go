@@ -9,18 +9,19 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// Older converters did not record the source of a claim. They named it after the volume's key or
-// the directory's path, and appended "-folder" if an earlier service had taken that name. This file
-// matches those claims to sources.
+// Older releases did not record the source of a claim (see SourceAnnotation). They named the claim
+// after the volume's key or the directory's path, and appended "-folder" if an earlier service had
+// taken that name. This file matches those legacy claims to sources.
 
-// A candidate is a mount in the file whose data may be in a claim without a recorded source.
+// A candidate is a mount in the Compose file whose data may be in a legacy claim.
 type candidate struct {
 	volumeMount
 	source, legacyName string
 	directory          bool
 }
 
-// candidates returns the mounts whose sources have no claim yet, including those of other profiles.
+// candidates returns the mounts whose sources have no claim yet, including the mounts of services
+// in inactive profiles.
 func (c *converter) candidates() []candidate {
 	var out []candidate
 	for _, s := range c.allServices() {
@@ -52,10 +53,11 @@ func (s *claimSet) usesOf(claim string) []ClaimUse {
 	return slices.DeleteFunc(slices.Clone(s.stored.Uses), func(u ClaimUse) bool { return u.Claim != claim })
 }
 
-// mayStore reports whether a claim's name and contents are consistent with a mount.
+// mayStore reports whether claim could hold the data of m, judging by the claim's name, annotations
+// and current mounts.
 func (c *converter) mayStore(claim StoredClaim, m candidate) bool {
 	if preferred := preferredName(m.source); claim.Name == uniqueName(preferred, m.source) || claim.Name == preferred && preferred != m.legacyName {
-		return true // restored from a backup, or deleted with its data retained
+		return true // the claim was restored from a backup, or deleted with its data kept
 	} else if preferred != m.legacyName && c.claims.find(preferred) != nil {
 		return false
 	}
@@ -67,18 +69,19 @@ func (c *converter) mayStore(claim StoredClaim, m candidate) bool {
 		return claim.Annotations[ChecksumAnnotation] == ""
 	}
 	if _, small := smallFiles(m.Source, nil); small && m.ReadOnly && !slices.ContainsFunc(uses, m.matches) {
-		return false // it was mounted from a Secret
+		return false // the older release mounted this directory from a Secret
 	}
 	return !slices.ContainsFunc(uses, func(u ClaimUse) bool { return u.FromImage })
 }
 
-// matches reports whether u is the same mount in a stored workload.
+// matches reports whether u, a mount in a stored workload, has the same container and target as m.
 func (m candidate) matches(u ClaimUse) bool {
 	return u.Container == objectName(m.owner.Name) && filepath.ToSlash(filepath.Clean(u.Target)) == m.Target
 }
 
-// adoptLegacyClaims assigns sources to the claims that have none. It matches by the mounts of
-// stored workloads first, then by name alone. It refuses the file if a match is ambiguous.
+// adoptLegacyClaims assigns a source to each claim that has none. It first matches claims by how
+// the stored workloads mount them, and then by name alone. It refuses the file if a match is
+// ambiguous.
 func (c *converter) adoptLegacyClaims() {
 	unassigned := slices.DeleteFunc(slices.Clone(c.claims.stored.Claims), func(claim StoredClaim) bool {
 		return claim.Annotations[SourceAnnotation] != "" || c.isExternal(claim.Name)
@@ -104,10 +107,10 @@ func (c *converter) adoptLegacyClaims() {
 			case len(found) == 0:
 				rest = append(rest, claim)
 			case len(found) > 1:
-				c.refuse(found[0].at, "record which one it stores, for example: "+c.assignCommand(claim, found[0].source),
+				c.refuse(found[0].at, "record which of the two the claim stores, for example: "+c.assignCommand(claim, found[0].source),
 					"the claim %s is from an older release, and may store %s or %s (%s)", claim.Name, found[0].source, found[1].source, found[1].at)
 			case c.claims.names[found[0].source] != "":
-				c.refuse(found[0].at, "record which one to use, for example: "+c.assignCommand(claim, found[0].source),
+				c.refuse(found[0].at, "record which claim to use, for example: "+c.assignCommand(claim, found[0].source),
 					"the claims %s and %s are from an older release, and either may store %s", c.claims.names[found[0].source], claim.Name, found[0].source)
 			default:
 				c.claims.names[found[0].source], adopted = claim.Name, append(adopted, found[0])
@@ -122,7 +125,7 @@ func (c *converter) adoptLegacyClaims() {
 	}
 }
 
-// isExternal reports whether an external volume of the file has the name of a claim.
+// isExternal reports whether the file declares an external volume with the same name as claim.
 func (c *converter) isExternal(claim string) bool {
 	return slices.ContainsFunc(sortedKeys(c.project.Volumes), func(key string) bool {
 		v := c.project.Volumes[key]
@@ -138,12 +141,12 @@ func (c *converter) assignCommand(claim StoredClaim, source string) string {
 	return command
 }
 
-// checkSeparateCopy refuses a directory that older converters stored twice: in its own claim, and
-// in the claim of a parent directory. Services may have written to both.
+// checkSeparateCopy refuses a directory that an older release stored twice: in its own claim, and
+// in the claim of a parent directory. Services may have written to both copies.
 func (c *converter) checkSeparateCopy(m candidate) {
 	claim := c.claims.find(c.claims.names[m.source])
 	if claim.Name == preferredName(m.source) {
-		return // not from an older converter
+		return // not a legacy claim
 	}
 	for _, source := range sortedKeys(c.claims.names) {
 		parent, ok := c.localRootOf(source)
@@ -156,7 +159,7 @@ func (c *converter) checkSeparateCopy(m candidate) {
 			delete(c.claims.names, m.source)
 			return
 		}
-		c.refuse(m.at, "merge them with \"skein cp\", then keep the first copy with \""+c.assignCommand(*claim, m.source)+"\", or the second with the value "+sourceNone,
+		c.refuse(m.at, `merge the copies with "skein cp", then keep the first copy with "`+c.assignCommand(*claim, m.source)+`"; to keep the second copy instead, set the annotation to `+sourceNone,
 			"an older release stored %s twice, and the copies may differ: in the claim %s, and inside the claim %s", c.displayPath(m.Source), claim.Name, c.claims.names[source])
 		return
 	}

@@ -61,7 +61,7 @@ func (s *sources) loadErrors(ctx context.Context, settings *project.ProjectOptio
 		}
 	}
 	top["services"] = services
-	if s.load(ctx, settings, top) != nil { // otherwise every attribute would be blamed for this error
+	if s.load(ctx, settings, top) != nil { // the error is outside the services, so every attribute would fail too
 		return s.explain(first)
 	}
 	for _, fileServices := range files {

@@ -15,20 +15,26 @@ import (
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// A local path is a bind mount whose files are on the user's computer. Small read-only paths are
-// sent as Secrets. All others are stored in claims, and every path is stored in exactly one place:
-// the claim of the deepest root that contains it. A path below a root is mounted as a subPath. If a
-// root is below a mounted directory, because it got its claim first, it is mounted on top.
+// A local path is the source of a bind mount whose files are on the user's computer. Small
+// read-only paths are sent as Secrets. All other paths are stored in claims.
+//
+// A root is a local path that has its own claim. Every path is stored in exactly one place: the
+// claim of the deepest root that contains it. A path below a root is mounted as a subPath of the
+// root's claim. A root can also be below a mounted directory, if it got its claim before that
+// directory was mounted. The root's claim is then mounted on top of the directory.
 
-// ChecksumAnnotation holds, on a claim, the checksum of its local directory at the last apply.
+// ChecksumAnnotation is a claim annotation that holds the checksum of the claim's local directory
+// as of the last apply.
 const ChecksumAnnotation = "compose.skein.dev/folder"
 
-// rootAnnotation holds, on a claim, the owner and mode with which its volume was created. Without
-// it, later changes to the local directory would change the Pod templates.
+// rootAnnotation is a claim annotation that holds the owner and mode with which the claim's volume
+// was created. If they were read from the local directory each time, a later change to that
+// directory would change the Pod templates.
 const rootAnnotation = "compose.skein.dev/root"
 
-// filesAnnotation holds, on a Pod template, a checksum of the single files that are mounted from
-// claims. A container keeps seeing a file that was replaced, so an edit must restart it.
+// filesAnnotation is a Pod template annotation that holds a checksum of the single files that are
+// mounted from claims. A container still sees the old contents after such a file is replaced, so an
+// edit must restart the container.
 const filesAnnotation = "compose.skein.dev/files"
 
 // LocalCopy is a local directory or file that is copied into a claim.
@@ -39,7 +45,7 @@ type LocalCopy struct {
 	Mounted         []string // paths below Path that services mount separately
 
 	App, Image string // from the first service that mounts it
-	Target     string // where that service mounts the whole path read-write, or ""
+	Target     string // mount path in that service, if it mounts all of Path read-write
 }
 
 // Nested is a file or directory below a LocalCopy, as a slash-separated relative path.
@@ -54,8 +60,8 @@ type localRoot struct {
 	file         bool
 }
 
-// contains returns the path of name relative to the root, and whether it is inside the root. A path
-// that leaves the root through a symbolic link is not inside it.
+// contains returns the path of name relative to the root, and whether name is inside the root. A
+// path that leaves the root through a symbolic link counts as outside.
 func (r localRoot) contains(name string) (rel string, ok bool) {
 	rel, err := filepath.Rel(r.path, name)
 	if err != nil || !filepath.IsLocal(rel) || r.file && rel != "." {
@@ -90,7 +96,7 @@ func (c *converter) isLocal(m volumeMount) bool {
 	return m.relative || err == nil && filepath.IsLocal(inside)
 }
 
-// localSource returns the source of a local path.
+// localSource returns the SourceAnnotation value for a local path. kind is its prefix.
 func (c *converter) localSource(kind, name string) string {
 	rel, err := filepath.Rel(c.project.WorkingDir, name)
 	if err != nil {
@@ -113,15 +119,15 @@ func (c *converter) displayPath(name string) string {
 	return text
 }
 
-// writtenWithHome reports whether the file writes a path with ~. Such a path stays the same when
-// the project's directory is moved.
+// writtenWithHome reports whether the Compose file specifies the path name with a leading ~. Such a
+// path stays the same when the project's directory is moved.
 func (c *converter) writtenWithHome(name string) bool {
 	return slices.ContainsFunc(c.allServices(), func(s types.ServiceConfig) bool {
 		return slices.ContainsFunc(c.ownMounts(s), func(m volumeMount) bool { return m.inHome && m.Source == name })
 	})
 }
 
-// localRootOf is the inverse of localSource. It returns false for other sources.
+// localRootOf is the inverse of localSource. It returns false if source is not a local path.
 func (c *converter) localRootOf(source string) (localRoot, bool) {
 	kind, name, _ := strings.Cut(source, ":")
 	if kind+":" != sourceDirectory && kind+":" != sourceFile {
@@ -129,7 +135,7 @@ func (c *converter) localRootOf(source string) (localRoot, bool) {
 	}
 	base := c.project.WorkingDir
 	if rest, ok := strings.CutPrefix(name, "~/"); ok {
-		base, _ = os.UserHomeDir() // the source was recorded relative to it
+		base, _ = os.UserHomeDir() // the source is relative to the home directory
 		name = rest
 	}
 	if name = filepath.FromSlash(name); !filepath.IsAbs(name) {
@@ -138,7 +144,8 @@ func (c *converter) localRootOf(source string) (localRoot, bool) {
 	return localRoot{source: source, path: name, file: kind+":" == sourceFile}, true
 }
 
-// planLocalRoots lists the paths that have claims, and adds those that need one.
+// planLocalRoots fills c.claims.local with the local paths that already have a claim and those that
+// need a new one.
 func (c *converter) planLocalRoots() {
 	for _, source := range sortedKeys(c.claims.names) {
 		if root, ok := c.localRootOf(source); ok {
@@ -148,8 +155,8 @@ func (c *converter) planLocalRoots() {
 		}
 	}
 	mounts := c.localMounts()
-	// Writable mounts go first, since a read-only directory around them may then fit in a Secret.
-	// Parents go before their children.
+	// Handle writable mounts first: once they have their own claims, the rest of an enclosing
+	// read-only directory may fit in a Secret. Handle parents before their children.
 	rank := map[bool]int{true: 1}
 	slices.SortStableFunc(mounts, func(a, b volumeMount) int {
 		return cmp.Or(rank[a.ReadOnly]-rank[b.ReadOnly], len(a.Source)-len(b.Source))
@@ -211,7 +218,8 @@ func (c *converter) nestedIn(dir string) []Nested {
 	return nested
 }
 
-// localMount returns the volume mounts for a local path: its own, then those of nested roots.
+// localMount returns the volume mounts for a local path: first the mount of the path itself, then
+// the mounts of the roots below it.
 func (p *pod) localMount(m volumeMount) []object {
 	if p.c.refuseIfFetched(m.Source, m.at) {
 		return nil
@@ -251,7 +259,8 @@ func (p *pod) mountSecret(m volumeMount) object {
 		volume := p.volume(name, secretKind.source(name, source))
 		mount["name"] = volume
 		p.recordOwner(volume, files...)
-		// A DaemonSet is not restarted for a changed Secret, so it needs the links that updates swap.
+		// A DaemonSet is not restarted when a Secret changes. It needs the usual layout with
+		// symbolic links, through which the node updates the files in place.
 		p.setOptions(volume, mountopts.Options{Plain: !isGlobal(p.group[0])})
 		return mount
 	case !m.ReadOnly && isGlobal(m.owner):
@@ -294,8 +303,9 @@ func (p *pod) mountRoot(root localRoot, m volumeMount) object {
 	return mount
 }
 
-// claimedData returns the encoded contents of the small files and read-only directories that services
-// mount from claims. They count for a Job's version just as if they were in Secrets.
+// claimedData returns the encoded contents of the small files and read-only directories that
+// services mount from claims. A Job's version includes these contents, just as it would if they
+// were stored in Secrets.
 func (c *converter) claimedData(services []types.ServiceConfig) []string {
 	var out []string
 	for _, s := range services {
@@ -324,9 +334,9 @@ func (c *converter) hasWriter(dir string) bool {
 	})
 }
 
-// initialRoot returns, as mount options, the owner and mode of a directory that has no files to
-// copy. Docker creates a missing directory owned by root. Only Docker on Linux enforces local
-// owners.
+// initialRoot returns the owner and mode, as mount options, for the volume of a directory that has
+// no files to copy. If the directory does not exist, the volume is owned by root, as in Docker.
+// Local owners are used only on Linux, because Docker does not enforce them on other systems.
 func (c *converter) initialRoot(root localRoot) string {
 	if claim := c.claims.find(c.claimName(root.source)); claim != nil {
 		return claim.Annotations[rootAnnotation]
@@ -348,8 +358,9 @@ func (c *converter) initialRoot(root localRoot) string {
 	return options.String()
 }
 
-// addLocalCopy asks the caller to copy a root into its claim. A root without files is copied only
-// to create the mount points of nested roots, which cannot be created in a read-only mount.
+// addLocalCopy adds a LocalCopy to the manifest, so that the caller of Convert copies root into its
+// claim. A root without files is copied only if it contains nested roots. The copy creates their
+// mount points, which could not be created later in a read-only mount.
 func (p *pod) addLocalCopy(root localRoot, claim string, m volumeMount) {
 	local := LocalCopy{Claim: claim, Path: root.path, At: m.at, IsFile: root.file, Nested: p.c.nestedIn(root.path), App: p.app, Image: m.owner.Image}
 	if !isFile(root.path) && !hasFiles(root.path) && len(local.Nested) == 0 || p.c.refuseIfFetched(root.path, m.at) {

@@ -10,7 +10,7 @@ import (
 type projectFiles struct {
 	files   []source
 	dir     string // base directory for relative paths
-	fetched bool   // came from a URL, so the user may not have reviewed it
+	fetched bool   // a file came from a URL, so the user may not have reviewed it
 	tempDir string // holds files from stdin or URLs; "" if there are none
 }
 
@@ -81,7 +81,8 @@ func (p *projectFiles) paths() []string {
 	return out
 }
 
-// source returns the first file as the project records it: its absolute path, if it is on disk.
+// source returns the name of the first Compose file for FileAnnotation. For a file on disk, this is
+// the absolute path.
 func (o Options) source() string {
 	absolute, err := filepath.Abs(o.Files[0])
 	if _, inMemory := o.Texts[o.Files[0]]; inMemory || err != nil {
@@ -90,9 +91,10 @@ func (o Options) source() string {
 	return absolute
 }
 
-// refuseIfFetched refuses to send a local file to the cluster on behalf of a Compose file from a
-// URL, and reports whether it did. The user may be running the command in a directory that contains
-// keys. The .env file is exempt because its variables are meant for the Compose file.
+// refuseIfFetched refuses the local path if the Compose file came from a URL, and reports whether
+// it did. Such a file must not send local files to the cluster, because the user may be running the
+// command in a directory that contains keys. The .env file is exempt because its variables are
+// meant for the Compose file.
 func (c *converter) refuseIfFetched(path, at string) bool {
 	if !c.fetched || path == filepath.Join(c.project.WorkingDir, ".env") {
 		return false

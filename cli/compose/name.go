@@ -18,8 +18,8 @@ import (
 // Namespace returns the namespace for a project name.
 func Namespace(project string) string { return objectName(project) }
 
-// ProjectName returns the namespace of a project. It reads only the name from the files, because
-// the rest may be invalid or may have changed since they were applied.
+// ProjectName returns the namespace of a project. It reads only the project name from the files,
+// because their other keys may be invalid or may have changed since the last apply.
 func ProjectName(options Options) (string, error) {
 	input, err := options.locate()
 	if err != nil {

@@ -43,7 +43,7 @@ func TestProjectNameIgnoresInvalidServices(t *testing.T) {
 			dir := writeProject(t, test.files)
 			got, err := ProjectName(Options{Files: []string{filepath.Join(dir, "compose.yaml")}, Environ: test.environ})
 			if err != nil || got != test.want {
-				t.Errorf("got %q, %v, want %q", got, err, test.want)
+				t.Errorf("ProjectName() = %q, %v; want %q", got, err, test.want)
 			}
 		})
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// Annotations that give a service its Docker names. See docs/reference/fields.md.
+// Annotations that give a service the DNS names that it would have in Docker. See
+// docs/reference/fields.md.
 const (
 	allPortsAnnotation         = "skein.dev/all-ports"
 	extraNamesAnnotation       = "skein.dev/names"
@@ -24,7 +25,8 @@ const (
 	domainnameAnnotation       = "compose.skein.dev/domainname"
 )
 
-// dockerHost resolves to a Pod's node without an entry in extra_hosts.
+// dockerHost is the name that always resolves to a Pod's node, even without an entry in
+// extra_hosts.
 const dockerHost = "host.docker.internal"
 
 // hostAliasName matches the names that Kubernetes accepts in hostAliases.
@@ -32,8 +34,9 @@ var hostAliasName = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
 })
 
-// serviceName returns the name of a Service of the workload app. It must start with a letter, and
-// must not be the name of another service.
+// serviceName returns the name of the Service with the given suffix for the workload app. The name
+// is adjusted so that it starts with a letter and differs from the names of the other Compose
+// services.
 func (c *converter) serviceName(app, suffix string) string {
 	name := app + suffix
 	if app != "" && app[0] <= '9' {
@@ -76,7 +79,8 @@ func (c *converter) putService(at, suffix string, p *pod, annotations, spec obje
 	}
 }
 
-// expose adds the Services of a Pod: one for its names, and those for its published ports.
+// expose adds the Services for a Pod: one that provides its DNS names, and others for its published
+// ports.
 func (c *converter) expose(p *pod) {
 	s := p.group[0]
 	if s.NetworkMode == "host" || s.NetworkMode == "none" {
@@ -97,7 +101,8 @@ func (c *converter) expose(p *pod) {
 	c.publish(p)
 }
 
-// annotateNames sets the annotations for a stable address and the names on each network.
+// annotateNames sets the annotations that give a service a stable address and its DNS names on each
+// network.
 func (c *converter) annotateNames(s types.ServiceConfig, annotations object) {
 	var names, addresses []string
 	for _, key := range attachedNetworks(s) {
@@ -117,7 +122,7 @@ func (c *converter) annotateNames(s types.ServiceConfig, annotations object) {
 	}
 }
 
-// namesOn returns the names of a service on one network, starting with the service's own.
+// namesOn returns the DNS names of a service on one network, starting with the service name.
 func namesOn(s types.ServiceConfig, network string) []string {
 	others := []string{objectName(s.Name), s.ContainerName, s.Hostname}
 	if config := s.Networks[network]; config != nil {
@@ -128,8 +133,8 @@ func namesOn(s types.ServiceConfig, network string) []string {
 	return append([]string{s.Name}, others...)
 }
 
-// allNames returns the names of a service on all networks, and the aliases of links to it. Pods
-// that are on no Compose network resolve these.
+// allNames returns the DNS names of a service on all networks, and the aliases that other services
+// give it in links. Pods that are not on any Compose network resolve these names.
 func (c *converter) allNames(s types.ServiceConfig) []string {
 	var all []string
 	for _, network := range attachedNetworks(s) {
@@ -146,7 +151,8 @@ func (c *converter) allNames(s types.ServiceConfig) []string {
 	return slices.Compact(all)
 }
 
-// resolvesNetworks reports whether the node's DNS server answers the Pod as Docker's would.
+// resolvesNetworks reports whether the node's DNS server resolves names for the Pod per Compose
+// network, as Docker's DNS server does.
 func (p *pod) resolvesNetworks() bool { return !p.c.oldCluster && p.group[0].NetworkMode != "host" }
 
 // network sets the Pod's host name, networks and name resolution.
@@ -250,8 +256,8 @@ func (p *pod) links(s types.ServiceConfig) map[string]string {
 	return links
 }
 
-// extraHosts returns the hostAliases for extra_hosts. Entries that hostAliases cannot hold are
-// added to links.
+// extraHosts returns the hostAliases for extra_hosts. Entries that hostAliases cannot express are
+// added to links instead.
 func (p *pod) extraHosts(s types.ServiceConfig, links map[string]string) []any {
 	byAddress := map[string][]any{}
 	for _, host := range sortedKeys(s.ExtraHosts) {

@@ -11,11 +11,11 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// networksOf returns the keys of the networks that the file gives a service.
+// networksOf returns the keys of the networks that a service is attached to in the file.
 func networksOf(s types.ServiceConfig) []string { return sortedKeys(s.Networks) }
 
-// attachedNetworks returns the keys of the networks on which a service resolves names, by priority.
-// With network_mode: bridge that is the default network.
+// attachedNetworks returns the keys of the networks on which a service resolves names, ordered by
+// priority. A service with "network_mode: bridge" uses the default network.
 func attachedNetworks(s types.ServiceConfig) []string {
 	if len(s.Networks) == 0 {
 		return []string{"default"}
@@ -58,11 +58,11 @@ func (c *converter) needsIsolation() bool {
 	return false
 }
 
-// networkLabel marks the project's Pods on a network.
+// networkLabel returns the label that marks this project's Pods on a network.
 func networkLabel(key string) string { return "network-" + objectName(key) }
 
-// sharedLabel marks the Pods of all projects on a network. The hash distinguishes names that
-// objectName maps to the same string.
+// sharedLabel returns the label that marks the Pods of all projects on a network. The hash
+// distinguishes network names that objectName maps to the same string.
 func (c *converter) sharedLabel(key string) string {
 	name := c.networkName(key)
 	sum := sha256.Sum256([]byte(name))
@@ -89,8 +89,9 @@ func (c *converter) peers(key string) []any {
 		peers = append(peers, object{"namespaceSelector": object{}, "podSelector": object{"matchLabels": object{c.sharedLabel(key): "true"}}})
 	}
 	if c.project.Networks[key].External {
-		// Projects applied by an older CLI have only networkLabel. Other Pods must not be matched
-		// by that label, because unrelated networks can have the same key.
+		// The Pods of projects applied by an older CLI have only networkLabel, so match them by
+		// that label. Exclude newer Pods from this match, because unrelated networks can have the
+		// same key.
 		peers = append(peers, object{"namespaceSelector": object{}, "podSelector": object{
 			"matchLabels":      object{networkLabel(key): "true"},
 			"matchExpressions": []any{object{"key": byNameLabel, "operator": "DoesNotExist"}},
@@ -118,7 +119,7 @@ func (c *converter) policies() {
 	}
 }
 
-// checkNetworks reports where the networks behave differently from Docker's.
+// checkNetworks warns about or refuses the network settings that behave differently than in Docker.
 func (c *converter) checkNetworks() {
 	for _, key := range sortedKeys(c.project.Networks) {
 		switch at := c.sources.at("networks", key); {
@@ -163,7 +164,8 @@ func (c *converter) checkFixedAddress(s types.ServiceConfig, key string, owners 
 	case taken && other != s.Name:
 		c.refuse(at, "", "ipv4_address: %s is already the address of %s", addr, other)
 	default:
-		c.warn(at, "ipv4_address: only services in this project can reach %s at %s, and it cannot bind to that address", s.Name, addr)
+		c.warn(at, "ipv4_address: only services in this project can reach %s at %s, and the service itself "+
+			"cannot bind to that address", s.Name, addr)
 	}
 	owners[text] = s.Name
 }
@@ -183,8 +185,9 @@ func (c *converter) policy(at, name string, selector, rules object) {
 	c.put(at, "networking.k8s.io/v1", "NetworkPolicy", name, c.labels(""), object{"spec": spec})
 }
 
-// servicePolicy opens the published ports of a service, or blocks its egress if all of its networks
-// are internal.
+// servicePolicy adds a NetworkPolicy that allows traffic to the published ports of a service. If
+// all of the service's networks are internal, the policy instead limits its egress to those
+// networks.
 func (c *converter) servicePolicy(s types.ServiceConfig) {
 	app := objectName(s.Name)
 	at := c.sources.at("services", s.Name, "networks")

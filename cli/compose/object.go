@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// App returns the object's app label, which names its service's workload, or "".
+// App returns the value of the object's app label, or "". The value is the name of the workload
+// that the object belongs to.
 func (o Object) App() string {
 	app, _ := nestedObject(o.Fields, "metadata", "labels")["app"].(string)
 	return app
@@ -23,7 +24,8 @@ func (o Object) ref() string {
 	return strings.ToLower(kind) + "/" + o.Name()
 }
 
-// Mounts returns the Secrets, ConfigMaps and claims that a workload mounts, as in Document.Object.
+// Mounts returns the Secrets, ConfigMaps and claims that a workload mounts, in the form KIND/NAME
+// that Document.Object uses.
 func (o Object) Mounts() []string {
 	var out []string
 	volumes, _ := nestedObject(o.Fields, "spec", "template", "spec")["volumes"].([]any)
@@ -38,7 +40,8 @@ func (o Object) Mounts() []string {
 }
 
 // mountedData returns the sorted contents of the files that a workload mounts from Secrets and
-// ConfigMaps. It does not depend on the names of those objects, or on modes and owners.
+// ConfigMaps. The result does not depend on the names of those objects, or on file modes and
+// owners.
 func (m *Manifest) mountedData(workload Object) []string {
 	var out []string
 	mounts := workload.Mounts()

@@ -9,15 +9,15 @@ import (
 // from the files. It never matches claims or the services of inactive profiles.
 func (m *Manifest) OrphanSelector() string {
 	selector := PartOf + "=" + m.Project + "," + Component + "!=" + Data
-	if len(m.disabled) > 0 { // their ConfigMaps and Secrets have no distinguishing label
+	if len(m.disabled) > 0 { // require an app label: a ConfigMap or Secret may belong to them
 		selector += ",app,app notin (" + strings.Join(m.disabled, ",") + ")"
 	}
 	return selector
 }
 
-// LeftoverSelector returns a label selector for possible leftovers of the active services. It
-// matches all of the project's objects except claims, those of the given orphans, and those of
-// services in inactive profiles.
+// LeftoverSelector returns a label selector for objects that the active services may no longer
+// need. It matches all of the project's objects except claims, objects of the services in orphans,
+// and objects of services in inactive profiles.
 func (m *Manifest) LeftoverSelector(orphans []string) string {
 	selector := PartOf + "=" + m.Project + "," + Component + "!=" + Data
 	if others := append(slices.Clone(orphans), m.disabled...); len(others) > 0 {
@@ -34,8 +34,8 @@ func (m *Manifest) Defines(service string) bool {
 	return m.HasActive(service) || slices.Contains(m.disabled, service)
 }
 
-// BelongsToService reports whether an object's name is one generated for an active service: its
-// workload, its Services, its Ingresses or its NetworkPolicies.
+// BelongsToService reports whether an object has a name that the converter generates for the
+// workload, Services, Ingresses or NetworkPolicies of an active service.
 func (m *Manifest) BelongsToService(kind, name string) bool {
 	switch kind {
 	case "deployment", "daemonset":

@@ -41,7 +41,7 @@ func TestLeftoverObjects(t *testing.T) {
 	} {
 		kind, name, _ := strings.Cut(object, "/")
 		if got := manifest.BelongsToService(kind, name); got != want {
-			t.Errorf("%s: got %t, want %t", object, got, want)
+			t.Errorf("BelongsToService(%s) = %t, want %t", object, got, want)
 		}
 	}
 }

@@ -5,7 +5,8 @@ import (
 	"syscall"
 )
 
-// fileOwner returns the user and group that own a file. They also own it inside a container.
+// fileOwner returns the IDs of the user and group that own a file. The file has the same owner
+// inside a container.
 func fileOwner(info fs.FileInfo) (uid, gid uint32) {
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		return st.Uid, st.Gid

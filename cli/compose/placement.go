@@ -14,7 +14,8 @@ const (
 	archLabel     = "kubernetes.io/arch"
 )
 
-// architectures maps the names that Docker and uname use to those of Go, which nodes report.
+// architectures maps the architecture names of Docker and uname to the GOARCH names that nodes
+// report.
 var architectures = map[string]string{
 	"amd64": "amd64", "x86_64": "amd64", "x86-64": "amd64",
 	"arm64": "arm64", "aarch64": "arm64",
@@ -23,8 +24,8 @@ var architectures = map[string]string{
 	"riscv64": "riscv64", "ppc64le": "ppc64le", "s390x": "s390x", "loong64": "loong64", "mips64le": "mips64le",
 }
 
-// architectureOf returns the architecture of a platform such as "linux/x86_64" or "arm64". It is ""
-// if the platform names none. ok is false if no Linux node can have the platform.
+// architectureOf returns the architecture of a platform such as "linux/x86_64" or "arm64". arch is
+// "" if the platform does not specify one. ok is false if no Linux node can have the platform.
 func architectureOf(platform string) (arch string, ok bool) {
 	if platform = strings.ToLower(platform); platform == "" || platform == "linux" {
 		return "", true
@@ -64,13 +65,13 @@ func (p *pod) placement(spec object) {
 // requireLabel adds a label to the Pod's node selector.
 func (p *pod) requireLabel(at, label, value string) {
 	if other, set := p.selector[label]; set && other != value {
-		p.c.refuse(at, "remove one of them: all constraints must hold", "no node can have both %s=%s and %s=%s", label, other, label, value)
+		p.c.refuse(at, "remove one of the constraints: a node must satisfy all of them", "no node can have both %s=%s and %s=%s", label, other, label, value)
 	}
 	p.selector[label] = value
 }
 
-// constrain applies a Swarm constraint. It adds "==" to the node selector, and returns "!=" as a
-// match expression.
+// constrain applies a Swarm placement constraint. An "==" constraint is added to the node selector.
+// A "!=" constraint is returned as a match expression.
 func (p *pod) constrain(at, constraint string) []any {
 	key, value, equal := strings.Cut(constraint, "==")
 	if !equal {
@@ -111,7 +112,8 @@ func (p *pod) spread(s types.ServiceConfig) []any {
 	var out []any
 	replicas := func() object { return object{"matchLabels": object{"app": p.app}} }
 	if limit := s.Deploy.Placement.MaxReplicas; limit > 0 {
-		// With fewer nodes than minDomains the skew is measured from zero, which makes it a limit.
+		// If there are fewer nodes than minDomains, the skew is measured from zero. maxSkew then
+		// limits the number of Pods per node.
 		out = append(out, object{
 			"maxSkew": int(min(limit, math.MaxInt32)), "minDomains": math.MaxInt32, "topologyKey": hostnameLabel,
 			"whenUnsatisfiable": "DoNotSchedule", "labelSelector": replicas(),

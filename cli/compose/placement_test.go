@@ -9,7 +9,8 @@ import (
 )
 
 // convertWeb converts a project whose service "web" has the given keys on line 4. It returns the
-// notes, and the value at path in the workload of "web" as one line of YAML.
+// warnings or refusals. It also returns the value at path in the service's workload, as one line of
+// YAML.
 func convertWeb(t *testing.T, keys, path string) (notes, value string) {
 	t.Helper()
 	text := "services:\n  web:\n    image: web\n    " + keys + "\n"

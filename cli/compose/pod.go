@@ -94,8 +94,8 @@ func (p *pod) add(s types.ServiceConfig) {
 	}
 }
 
-// volume adds a volume to the Pod and returns its name. If a different volume has that name, a
-// numeric suffix is added.
+// volume adds a volume to the Pod and returns its name. If a different volume already has the
+// requested name, a numeric suffix is added.
 func (p *pod) volume(name string, source object) string {
 	for i := 2; ; i++ {
 		source["name"] = name
@@ -134,8 +134,8 @@ func (p *pod) lifecycle(s types.ServiceConfig) object {
 	return out
 }
 
-// environment returns the container's env list. It skips variables without a value, which are those
-// not set in the shell.
+// environment returns the container's env list. It skips variables that the file lists without a
+// value and that the shell does not set.
 func environment(variables types.MappingWithEquals) []any {
 	var out []any
 	for _, name := range sortedKeys(variables) {

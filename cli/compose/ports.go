@@ -11,8 +11,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// portsAnnotation makes the cluster reject a published port that is in use, as Docker does, and
-// forward the port before the service is healthy.
+// portsAnnotation makes a Service's published ports behave as in Docker: the cluster rejects a port
+// that is in use, and forwards traffic even before the service is healthy.
 const portsAnnotation = "compose.skein.dev/ports"
 
 // binding is a port published on the nodes.
@@ -33,7 +33,7 @@ func protocolOf(port types.ServicePortConfig) string {
 	return strings.ToUpper(cmp.Or(port.Protocol, "tcp"))
 }
 
-// hostAddr returns the address that a port is published on, or zero for all addresses.
+// hostAddr returns the address that a port is published on, or the zero Addr for all addresses.
 func hostAddr(port types.ServicePortConfig) netip.Addr {
 	addr, err := netip.ParseAddr(strings.Trim(port.HostIP, "[]"))
 	if err != nil || addr.IsUnspecified() {
@@ -42,8 +42,9 @@ func hostAddr(port types.ServicePortConfig) netip.Addr {
 	return addr
 }
 
-// ports returns the ports of a container. A port that is published on one address, or by a Job, is
-// a host port of the Pod. The others are collected for publish.
+// ports returns the ports of a container. A port that is published on a specific address, or by a
+// Job, becomes a host port of the Pod. Other published ports are collected in p, and
+// converter.publish adds Services for them.
 func (p *pod) ports(s types.ServiceConfig) []any {
 	var out []any
 	for i, port := range s.Ports {
@@ -85,7 +86,7 @@ func (p *pod) bindPort(s types.ServiceConfig, port types.ServicePortConfig, at s
 	}
 	switch {
 	case b.addr.IsLoopback() && b.protocol == "UDP":
-		p.c.warn(at, "UDP port %d is not reachable on %s: only TCP is forwarded from the loopback", b.port, b.addr)
+		p.c.warn(at, "UDP port %d is not reachable on %s: only TCP is forwarded from a loopback address", b.port, b.addr)
 	case b.addr.IsValid() && !b.addr.IsLoopback() && (s.Deploy == nil || len(s.Deploy.Placement.Constraints) == 0):
 		p.c.warn(at, "port %d is reachable only while %s runs on the node that has %s; add the constraint node.hostname == NAME, or remove the address", b.port, s.Name, b.addr)
 	}
@@ -106,11 +107,11 @@ func (p *pod) bindEphemeral(b binding) {
 	if !slices.ContainsFunc(p.ephemeral, func(existing object) bool { return existing["name"] == port["name"] }) {
 		p.ephemeral = append(p.ephemeral, port)
 	}
-	p.c.warn(b.at, `port %d is published on a free port on every node; run "skein get svc/%s -n %s" to see which`, b.target, p.c.serviceName(p.app, ephemeralSuffix), p.c.namespace)
+	p.c.warn(b.at, `port %d is published on a free port on every node; run "skein get svc/%s -n %s" to see the port number`, b.target, p.c.serviceName(p.app, ephemeralSuffix), p.c.namespace)
 }
 
-// choosePort returns the published port, or 0 after a refusal. From a range it picks the first port
-// that no other line uses.
+// choosePort returns the port number to publish, or 0 if it refuses the value. From a range, it
+// picks the first port that the project does not publish elsewhere.
 func (c *converter) choosePort(b binding, published string) int {
 	first, last, isRange := strings.Cut(published, "-")
 	from, err := strconv.ParseUint(first, 10, 16)
@@ -127,7 +128,7 @@ func (c *converter) choosePort(b binding, published string) int {
 	}
 	for b.port = int(from); b.port <= int(to); b.port++ {
 		if !slices.ContainsFunc(c.bindings, b.overlaps) && !c.publishesPort(b) {
-			c.warn(b.at, "from the range %s, only port %d is published; it forwards to all replicas", published, b.port)
+			c.warn(b.at, "from the range %s, only port %d is published; that port forwards to all replicas", published, b.port)
 			return b.port
 		}
 	}
@@ -135,7 +136,8 @@ func (c *converter) choosePort(b binding, published string) int {
 	return 0
 }
 
-// publishesPort reports whether any line of the project publishes exactly this port.
+// publishesPort reports whether any service in the project publishes the port of b explicitly, not
+// as part of a range.
 func (c *converter) publishesPort(b binding) bool {
 	for _, s := range c.project.Services {
 		for _, port := range s.Ports {
@@ -171,7 +173,8 @@ const (
 	ephemeralSuffix = "-ephemeral"
 )
 
-// publish opens the published ports of a Pod on every node, wherever it runs.
+// publish adds the Services that open the Pod's published ports on every node, regardless of where
+// the Pod runs.
 func (c *converter) publish(p *pod) {
 	at := p.at(p.group[0], "ports")
 	if len(p.published) > 0 {

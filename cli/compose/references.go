@@ -18,9 +18,9 @@ type references struct {
 	Services map[string]struct{ Extends yaml.Node }
 }
 
-// inherit adds to lines, the index of one file, the keys that the file imports through include and
-// extends, and returns it. The file's own lines take precedence. dir is the base for its relative
-// paths.
+// inherit extends lines, the index of one file, with the keys that the file imports through include
+// and extends. It returns lines. The file's own keys take precedence over imported ones. dir is the
+// base directory for the file's relative paths.
 func (s *sources) inherit(lines map[string]string, text []byte, dir string) map[string]string {
 	var refs references
 	_ = yaml.Unmarshal(text, &refs) // the loader reports errors; use whatever was decoded
@@ -75,7 +75,7 @@ func (s *sources) indexReferenced(dir, path string) map[string]string {
 	if lines, seen := s.indexed[path]; seen || len(s.referenced) >= maxReferenced {
 		return lines
 	}
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxSource {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxSourceBytes {
 		return nil
 	}
 	text, err := os.ReadFile(path)

@@ -9,8 +9,9 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// restartAnnotation, followed by a container's name, holds the restart policy that the node applies
-// to a container of a Deployment or DaemonSet. Without it the container is always restarted.
+// restartAnnotation is the prefix of an annotation key that ends with a container's name. The value
+// is the restart policy that the node applies to that container of a Deployment or DaemonSet.
+// Without the annotation, the container is always restarted.
 const restartAnnotation = "compose.skein.dev/restart."
 
 // restartPolicy is the restart policy of a service.
@@ -58,8 +59,8 @@ func (c *converter) checkRestart(s types.ServiceConfig) {
 	}
 }
 
-// runsOnce reports whether a service becomes a Job: another service waits for its completion, or it
-// has restart "no" and nothing in the file marks it as a server.
+// runsOnce reports whether a service becomes a Job. It does if another service waits for its
+// completion, or if it has restart "no" and nothing in the file indicates that it is a server.
 func (c *converter) runsOnce(s types.ServiceConfig) bool {
 	needed := false
 	for _, other := range c.project.Services {
@@ -85,8 +86,8 @@ func (p *pod) restart(s types.ServiceConfig) {
 		}
 		return
 	}
-	// Unlike Docker, whose default is "no", skein restarts a service without a policy after a
-	// crash.
+	// If a service has no restart policy, skein restarts it after a crash. Docker's default is
+	// "no".
 	value := "on-failure"
 	if policy.condition == "no" {
 		value = "no"
@@ -96,8 +97,8 @@ func (p *pod) restart(s types.ServiceConfig) {
 	p.annotations[restartAnnotation+objectName(s.Name)] = value
 }
 
-// defaultJobRetries applies to a policy without a count, so that apply terminates. It is
-// Kubernetes' default.
+// defaultJobRetries is the backoffLimit of a Job whose restart policy has no count. A limit is
+// needed so that apply does not wait forever. The value is the Kubernetes default.
 const defaultJobRetries = 6
 
 // jobRetries returns the backoffLimit of a service that becomes a Job.

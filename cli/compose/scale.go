@@ -6,7 +6,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// scale overrides the number of replicas of services. The caller reports unknown names.
+// scale overrides the number of replicas of services. Unknown service names are ignored here; the
+// caller of Convert reports them.
 func (c *converter) scale(replicas map[string]int) {
 	for requested, count := range replicas {
 		for name, s := range c.project.Services {
@@ -18,8 +19,9 @@ func (c *converter) scale(replicas map[string]int) {
 	}
 }
 
-// hasReplicas reports whether a service has several replicas, which need distinct host names. If
-// the file sets no count, the service keeps the count from an earlier "apply --scale".
+// hasReplicas reports whether a service has several replicas and therefore needs a distinct host
+// name for each. If the file sets no count, the service keeps the count from an earlier "apply
+// --scale".
 func (c *converter) hasReplicas(s types.ServiceConfig) bool {
 	if s.Scale != nil || s.Deploy != nil && s.Deploy.Replicas != nil {
 		return s.GetScale() > 1

@@ -52,7 +52,8 @@ func (p *pod) securityContext(s types.ServiceConfig) object {
 	return out
 }
 
-// user sets the user and group that a container runs as. The node resolves names against the image.
+// user sets the user and group that a container runs as. The node looks up user and group names in
+// the image.
 func (p *pod) user(s types.ServiceConfig, out object) {
 	user, group, _ := strings.Cut(s.User, ":")
 	if !isNumericID(user) || !isNumericID(group) {
@@ -87,7 +88,7 @@ func (p *pod) supplementalGroups(s types.ServiceConfig) {
 	}
 }
 
-// checkNamespaces refuses Linux namespaces that are shared with a container outside the Pod.
+// checkNamespaces refuses settings that share a Linux namespace with a container outside the Pod.
 func (p *pod) checkNamespaces(s types.ServiceConfig) {
 	inSamePod := func(mode string) bool {
 		target, ok := strings.CutPrefix(mode, types.ServicePrefix)

@@ -11,8 +11,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// settingsAnnotation, followed by a container's name, holds the settings that Kubernetes has no
-// field for.
+// settingsAnnotation is the prefix of an annotation key that ends with a container's name. The
+// value lists the container's settings for which Kubernetes has no field.
 const settingsAnnotation = "compose.skein.dev/settings."
 
 var cpuList = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^\d+(-\d+)?(,\d+(-\d+)?)*$`) })
@@ -56,9 +56,9 @@ func (p *pod) settings(s types.ServiceConfig) {
 	put(p.annotations, settingsAnnotation+objectName(s.Name), strings.Join(pairs, " "))
 }
 
-// raisesOOMScore reports whether any service asks to be OOM-killed before the others. The others
-// then need Docker's default score, because a Pod without a memory request already has the highest
-// score.
+// raisesOOMScore reports whether any service sets a positive oom_score_adj, so that it is
+// OOM-killed before the others. The other services must then get Docker's default of 0, because a
+// Pod without a memory request would otherwise have the highest score.
 func (c *converter) raisesOOMScore() bool {
 	for _, s := range c.project.Services {
 		if s.OomScoreAdj > 0 {

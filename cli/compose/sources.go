@@ -19,8 +19,8 @@ import (
 // maxVisits limits the number of YAML nodes visited, because an alias is walked again at each use.
 const maxVisits = 200_000
 
-// maxSource is the maximum size of a Compose file, in bytes.
-const maxSource = 4 << 20
+// maxSourceBytes is the maximum size of a Compose file.
+const maxSourceBytes = 4 << 20
 
 // sources maps each attribute of the Compose files to its file and line.
 type sources struct {
@@ -38,8 +38,8 @@ type source struct {
 	text              []byte
 }
 
-// readSources reads and indexes the files. If compose-go cannot read a file as saved, the file is
-// replaced in p by a plain UTF-8 copy.
+// readSources reads and indexes the files. compose-go cannot read a file that is not UTF-8 or that
+// has Markdown fences, so p is updated to point to a plain UTF-8 copy of such a file.
 func readSources(p *projectFiles) (*sources, error) {
 	s := &sources{dir: p.dir, lines: map[string]string{}, visitsLeft: maxVisits, indexed: map[string]map[string]string{}}
 	for i, file := range p.files {
@@ -47,8 +47,8 @@ func readSources(p *projectFiles) (*sources, error) {
 		if err != nil {
 			return nil, err
 		}
-		if info.Size() > maxSource {
-			return nil, Refusals{{At: file.displayName, Text: "the file is larger than 4 MB"}}
+		if info.Size() > maxSourceBytes {
+			return nil, Refusals{{At: file.displayName, Text: "the file is larger than 4 MiB"}}
 		}
 		raw, err := os.ReadFile(file.path)
 		if err != nil {
@@ -132,8 +132,9 @@ var attributes = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`\b(?:services|volumes|networks|configs|secrets|jobs)\.[\w.-]+`)
 })
 
-// bracketed matches compose-go's alternative attribute notation, as in 'services[web].mem_limit'.
-var bracketed = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`'(\w+)\[([^]]+)\]([^']*)'`) })
+// bracketedPath matches compose-go's alternative attribute notation, as in
+// 'services[web].mem_limit'.
+var bracketedPath = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`'(\w+)\[([^]]+)\]([^']*)'`) })
 
 var serviceInError = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\bservice "([^"]+)"`) })
 
@@ -146,7 +147,7 @@ func (s *sources) explain(err error) error {
 		return err
 	}
 	text := strings.TrimPrefix(oneLine(err), "decoding failed due to the following error(s): ")
-	text = bracketed().ReplaceAllString(strings.TrimSuffix(text, ": invalid compose project"), "$1.$2$3:")
+	text = bracketedPath().ReplaceAllString(strings.TrimSuffix(text, ": invalid compose project"), "$1.$2$3:")
 	for _, file := range s.files {
 		if abs, err := filepath.Abs(file.path); err == nil {
 			text = strings.ReplaceAll(text, abs, file.displayName)
@@ -165,19 +166,19 @@ func (s *sources) explain(err error) error {
 		dot := strings.LastIndexByte(path, '.')
 		return s.unknownKeys(path[:max(dot, 0)], path[dot+1:])
 	}
-	if match := additional().FindStringSubmatch(text); match != nil {
+	if match := unknownKeysError().FindStringSubmatch(text); match != nil {
 		return s.unknownKeys(match[1], strings.Split(match[2], "', '")...)
 	}
 	return Refusals{{At: at, Text: text}}
 }
 
-// additional matches the schema error for unknown keys. compose-go has no type for it.
-var additional = sync.OnceValue(func() *regexp.Regexp {
+// unknownKeysError matches the schema error for unknown keys. compose-go has no error type for it.
+var unknownKeysError = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^ ?(\S*) ?additional properties '(.+)' not allowed$`)
 })
 
-// unknownKeys refuses keys that the Compose specification does not define under the dotted path
-// parent.
+// unknownKeys returns a refusal for each of keys, which the Compose specification does not define.
+// parent is the dotted path of the mapping that contains them.
 func (s *sources) unknownKeys(parent string, keys ...string) Refusals {
 	var notes []Note
 	for _, key := range keys {

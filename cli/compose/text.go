@@ -17,9 +17,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// ToUTF8 decodes UTF-16, which PowerShell and Notepad write, and removes any byte-order mark.
-// UTF-16 without a mark is recognized by the zero byte in its first character, which is ASCII in
-// YAML.
+// ToUTF8 converts UTF-16 text, as PowerShell and Notepad write it, to UTF-8, and removes any
+// byte-order mark. UTF-16 without a mark is recognized by the zero byte in its first character,
+// because a YAML file starts with an ASCII character.
 func ToUTF8(data []byte) []byte {
 	if order := utf16Order(data); order != nil {
 		units := make([]uint16, len(data)/2)
@@ -44,8 +44,8 @@ func utf16Order(data []byte) binary.ByteOrder {
 }
 
 var (
-	// A Markdown fence inside a block scalar is indented, so one in the first column is never valid
-	// YAML content.
+	// fence matches a Markdown code fence in the first column. Such a line is never valid YAML
+	// content, because a fence inside a block scalar is indented.
 	fence       = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^(```|~~~)[\\w `~-]*\\s*$") })
 	servicesKey = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^(services|include)\s*:`) })
 	kindKey     = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^(kind|apiVersion)\s*:`) })
@@ -85,8 +85,8 @@ func plainYAML(displayName string, data []byte) ([]byte, error) {
 	if utf8.Valid(text) {
 		return text, nil
 	}
-	// Invalid UTF-8 is harmless in comments. In a value it is refused, because decoding it would be
-	// a guess.
+	// Invalid UTF-8 is harmless in comments. Refuse it in values, because the actual encoding is
+	// unknown.
 	const marker = "\uf8ff\ufffd"
 	text = bytes.ToValidUTF8(text, []byte(marker))
 	documents, _ := parseYAML(text) // the loader reports syntax errors
@@ -151,7 +151,8 @@ func CheckSyntax(displayName string, text []byte) error {
 		return nil
 	}
 	// The parser often reports the line where the enclosing block starts, or no line at all. Find
-	// the shortest prefix of the file that gives the same error: its last line is the cause.
+	// the shortest prefix of the file that gives the same error. The last line of that prefix
+	// causes the error.
 	i := sort.Search(len(lines)-1, func(i int) bool { return yamlError(bytes.Join(lines[:i+1], nil)) == message })
 	note := Note{At: lineAt(displayName, i+1), Text: "invalid YAML: " + yamlPrefix().ReplaceAllString(message, "")}
 	if bytes.HasPrefix(bytes.TrimLeft(lines[i], " "), []byte("\t")) {

@@ -100,7 +100,7 @@ func TestClassify(t *testing.T) {
 		{"a.yaml", "volumes: {data: {}}\n", false, false},
 	} {
 		if isCompose, isManifest := Classify(tc.name, []byte(tc.text)); isCompose != tc.isCompose || isManifest != tc.isManifest {
-			t.Errorf("Classify(%q, %q) = %v, %v", tc.name, tc.text, isCompose, isManifest)
+			t.Errorf("Classify(%q, %q) = %v, %v; want %v, %v", tc.name, tc.text, isCompose, isManifest, tc.isCompose, tc.isManifest)
 		}
 	}
 }
@@ -113,13 +113,13 @@ func FuzzPlainYAML(f *testing.F) {
 		text, err := plainYAML("f", data)
 		if err == nil {
 			if !utf8.Valid(text) {
-				t.Errorf("%q is not UTF-8", text)
+				t.Errorf("plainYAML returned %q, want valid UTF-8", text)
 			}
 			err = CheckSyntax("f", text)
 		}
 		var refused Refusals
 		if err != nil && (!errors.As(err, &refused) || !strings.HasPrefix(refused[0].At, "f:")) {
-			t.Errorf("error %v has no line number", err)
+			t.Errorf("got error %v, want a refusal with a line number", err)
 		}
 	})
 }
@@ -131,7 +131,7 @@ func FuzzParseRaw(f *testing.F) {
 		_ = parseRaw(strings.NewReader(text), "f", vars, func(string) (string, bool) { return "", false })
 		for name, value := range vars {
 			if name == "" || !strings.Contains(text, name+"="+value) {
-				t.Errorf("%q=%q is not in %q", name, value, text)
+				t.Errorf("parseRaw returned %q=%q, which does not appear in the input %q", name, value, text)
 			}
 		}
 	})

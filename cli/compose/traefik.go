@@ -11,15 +11,16 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// usesTraefikLabels reports whether the file asks for Traefik's labels to be served. Without that
-// request, a file that also runs Traefik would lose ports 80 and 443 to the router.
+// usesTraefikLabels reports whether the file opts in, with x-skein, to converting Traefik labels to
+// Ingresses. The conversion is opt-in because skein's router would otherwise take ports 80 and 443
+// from a Traefik service in the same project.
 func (c *converter) usesTraefikLabels() bool {
 	options, _ := c.project.Extensions["x-skein"].(map[string]any)
 	return options["traefik"] == true || options["traefik"] == "true"
 }
 
-// traefikOptions returns the labels of a service that start with prefix, by the name that follows
-// it and then by option. Traefik ignores the case of options.
+// traefikOptions returns the values of a service's labels that have the form PREFIX NAME.OPTION,
+// keyed by NAME and then by OPTION. The keys are lowercased, because Traefik ignores their case.
 func traefikOptions(s types.ServiceConfig, prefix string) map[string]map[string]string {
 	out := map[string]map[string]string{}
 	for key, value := range allLabels(s) {
@@ -42,10 +43,11 @@ func traefikRouters(s types.ServiceConfig) map[string]map[string]string {
 	return traefikOptions(s, "traefik.http.routers.")
 }
 
-// traefikRoutes converts the Traefik routers of all services, if the file requests that.
+// traefikRoutes converts the Traefik routers of all services, if the file opts in.
 //
-// A router that cannot be converted may be the one that protects a part of a site. The other routers
-// of its service and of its hosts would then serve that part to everyone, so they are dropped too.
+// A router that cannot be converted may be the one that restricts access to part of a site. Other
+// routers for the same service or the same hosts would then make that part public, so they are
+// dropped too.
 func (c *converter) traefikRoutes() map[string][]route {
 	if !c.usesTraefikLabels() {
 		return nil
@@ -60,7 +62,7 @@ func (c *converter) traefikRoutes() map[string][]route {
 				routes[name] = addRoute(routes[name], r)
 				continue
 			}
-			c.warn(r.at, "the Traefik router %s is not used, because %s; %s is not served by its Traefik labels", router, reason, name)
+			c.warn(r.at, "the Traefik router %s is not used, because %s; all Traefik routers of %s are ignored", router, reason, name)
 			usable = false
 			for _, m := range quotedHost().FindAllStringSubmatch(strings.ToLower(routers[router]["rule"]), -1) {
 				blocked[m[1]] = true
@@ -84,8 +86,9 @@ func (c *converter) traefikRoutes() map[string][]route {
 
 var quotedHost = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("[`\"]([a-z0-9.-]+)[`\"]") })
 
-// addRoute appends r. Files often have one router for HTTP and one for HTTPS with the same rule; the
-// one with TLS then serves both.
+// addRoute appends r to routes and removes duplicate matches. Files often have one router for HTTP
+// and one for HTTPS with the same rule. The route with TLS then keeps the match and serves both
+// protocols.
 func addRoute(routes []route, r route) []route {
 	for i := range routes {
 		loser, winner := &r, &routes[i]
@@ -136,14 +139,14 @@ func (c *converter) traefikRoute(s types.ServiceConfig, name string, options map
 		return r, "its rule is not a combination of Host() with Path() or PathPrefix()"
 	}
 	if redirects && r.tls == "off" {
-		r.matches = nil // it never reaches the service, and the router for HTTPS redirects by itself
+		r.matches = nil // this router only redirects, and skein already redirects to HTTPS
 		return r, ""
 	}
 	return r, traefikBackend(s, strings.ToLower(options["service"]), &r)
 }
 
-// traefikBackend sets the port and the protocol of r from a Traefik service of s, or returns why it
-// cannot.
+// traefikBackend sets the port and the protocol of r from the Traefik service with the given name
+// in the labels of s. If that is not possible, it returns the reason.
 func traefikBackend(s types.ServiceConfig, name string, r *route) (reason string) {
 	services := traefikOptions(s, "traefik.http.services.")
 	name = strings.TrimSuffix(name, "@docker")
@@ -185,8 +188,8 @@ var entryPointSetting = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`(?i)entrypoints[._][\w-]+[._]http[._](middlewares|tls[._]options)`)
 })
 
-// entryPointMiddleware returns a setting of a Traefik service in the project that restricts all
-// routers of an entry point, or "".
+// entryPointMiddleware looks for a Traefik container in the project that restricts all routers of
+// an entry point with a middleware or TLS options. It returns the name of that setting, or "".
 func (c *converter) entryPointMiddleware() string {
 	for _, name := range c.project.ServiceNames() {
 		s := c.project.Services[name]

@@ -58,11 +58,11 @@ func (g *VolumeGroup) merge(other VolumeGroup) bool {
 	return true
 }
 
-// Constrained reports whether the Pods may run only on some nodes.
+// Constrained reports whether the group's Pods are restricted to certain nodes.
 func (g *VolumeGroup) Constrained() bool { return len(g.NodeSelector) > 0 || g.NodeAffinity() != nil }
 
-// NodeAffinity returns the affinity that satisfies all Pods in the group, or nil. The converter
-// generates at most one term per Pod.
+// NodeAffinity returns a node affinity that combines the requirements of all Pods in the group, or
+// nil. It reads only the first term of each Pod, because the converter generates at most one.
 func (g *VolumeGroup) NodeAffinity() map[string]any {
 	const required = "requiredDuringSchedulingIgnoredDuringExecution"
 	var all []any
@@ -78,8 +78,9 @@ func (g *VolumeGroup) NodeAffinity() map[string]any {
 	return object{"nodeAffinity": object{required: object{"nodeSelectorTerms": []any{object{"matchExpressions": all}}}}}
 }
 
-// CanSplit reports whether scheduling the Pods one at a time could leave one unschedulable: the
-// first Pod might not bind all claims, or might bind them on a node where another Pod cannot run.
+// CanSplit reports whether scheduling the Pods one at a time could leave one of them unschedulable.
+// That can happen if the first Pod does not bind all of the group's claims, or binds them on a node
+// where another Pod cannot run.
 func (g *VolumeGroup) CanSplit() bool {
 	return len(g.Specs) > 1 && (g.Constrained() || slices.ContainsFunc(g.Specs, func(spec object) bool {
 		podClaims := claimNames(spec)

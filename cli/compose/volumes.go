@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/internal/mountopts"
 )
 
-// imageFilesAnnotation lists the volumes of a Pod that are initially populated with the image's
-// files at their mount path.
+// imageFilesAnnotation lists the volumes of a Pod that the node initially populates with the files
+// that the image has at the volume's mount path.
 const imageFilesAnnotation = "skein.dev/image-files"
 
 // volumeMount is an entry in a service's volumes, or a VOLUME of its image. Target is a clean path.
@@ -29,7 +29,7 @@ type volumeMount struct {
 	inherited bool // through volumes_from
 }
 
-// object returns the volume mount without the name of its volume.
+// object returns the Kubernetes volumeMount for m. The caller sets the volume's name.
 func (m volumeMount) object() object {
 	mount := object{"mountPath": m.Target}
 	put(mount, "readOnly", m.ReadOnly)
@@ -53,7 +53,7 @@ func (c *converter) allServices() []types.ServiceConfig {
 	return out
 }
 
-// ownMounts returns the entries of a service's volumes.
+// ownMounts returns the entries of a service's "volumes" key.
 func (c *converter) ownMounts(s types.ServiceConfig) []volumeMount {
 	unresolved, ok := c.unresolved.Services[s.Name]
 	if !ok {
@@ -88,9 +88,9 @@ func (c *converter) volumesFrom(line string) (from types.ServiceConfig, readOnly
 	return from, false, false
 }
 
-// allMounts returns the mounts of a service in order of precedence: its own, those from
-// volumes_from, and those of its image. visiting lists the services that inherit from s, to detect
-// cycles.
+// allMounts returns the mounts of a service in order of precedence: the entries of its "volumes"
+// key, the mounts inherited through volumes_from, and the VOLUMEs of its image. visiting lists the
+// services that inherit from s, and is used to detect cycles.
 func (c *converter) allMounts(s types.ServiceConfig, visiting ...string) []volumeMount {
 	mounts := c.ownMounts(s)
 	visiting = append(slices.Clip(visiting), s.Name)
@@ -147,13 +147,14 @@ func (p *pod) mounts(s types.ServiceConfig) []any {
 	return out
 }
 
-// isShadowed reports whether another mount has the same path as a nested root.
+// isShadowed reports whether one of mounts has the same mount path as inner, the mount of a nested
+// root.
 func isShadowed(inner object, mounts []object) bool {
 	return slices.ContainsFunc(mounts, func(m object) bool { return m["mountPath"] == inner["mountPath"] })
 }
 
-// mount converts one mount. The first result is at the mount's target and the others are below it.
-// The result is empty if the mount is skipped or refused.
+// mount converts m to Kubernetes volumeMounts. The first is at m.Target, and any others are below
+// that path. The result is empty if m is skipped or refused.
 func (p *pod) mount(m volumeMount) []object {
 	var mount object
 	switch {
@@ -228,8 +229,8 @@ func (m volumeMount) copiesImage() bool {
 	return !m.inherited && (m.Volume == nil || !m.Volume.NoCopy && m.Volume.Subpath == "")
 }
 
-// volumeOptions returns the options of a named or anonymous volume. As in Docker, it is owned by
-// root.
+// volumeOptions returns the mount options of a named or anonymous volume. As in Docker, the volume
+// is owned by root.
 func volumeOptions(m volumeMount) mountopts.Options {
 	return mountopts.Options{Mode: new(uint32(0o755)), Populate: m.copiesImage()}
 }
@@ -297,7 +298,8 @@ func (p *pod) device(s types.ServiceConfig, i int) object {
 // engineSockets lists the sockets of container engines, which nodes do not run.
 var engineSockets = []string{"/var/run/docker.sock", "/run/docker.sock", "/run/podman/podman.sock", "/run/containerd/containerd.sock"}
 
-// commonHostPaths lists paths that exist on every node, so mounting them does not tie a Pod to one.
+// commonHostPaths lists paths that exist on every node, so mounting them does not tie a Pod to a
+// particular node.
 var commonHostPaths = []string{"/", "/proc", "/sys", "/dev", "/run", "/boot", "/lib/modules", "/etc/machine-id", "/etc/os-release", "/etc/passwd", "/etc/group", "/var/log", "/run/udev"}
 
 // nodeMount mounts a file or directory from the node.
@@ -312,7 +314,7 @@ func (p *pod) nodeMount(m volumeMount) object {
 		if _, err := os.Stat(localPath); err != nil {
 			return nil // the local host has no time zone file
 		}
-		return p.file(localPath, m.at, m.object(), configKind) // not sensitive
+		return p.file(localPath, m.at, m.object(), configKind) // a ConfigMap, because the file is not sensitive
 	}
 	if !slices.Contains(commonHostPaths, source) {
 		p.c.recordNodePath(p, m.at, source)

@@ -19,7 +19,7 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "apply",
 		Category:  cmdutil.GroupManage,
-		Usage:     "create or update objects from manifests and wait for them",
+		Usage:     "create or update objects from manifests and wait until ready",
 		ArgsUsage: "-f FILE|DIR|URL|-",
 		UsageText: `# Apply every document in a file
 skein apply -f web.yaml
@@ -51,17 +51,17 @@ skein apply -f web.yaml --dry-run
 # Also delete objects that are no longer in the manifests
 skein apply -f manifests/ --prune -l app=shop`,
 		Description: "Manifests are Kubernetes YAML or JSON. If a field is unsupported, apply reports its path " +
-			"and line and changes nothing. Unless you pass --force, it also refuses to overwrite a " +
+			"and line and changes nothing. Unless you pass --force, apply also refuses to overwrite a " +
 			"value that was set with another command, such as \"skein scale\".\n\n" +
-			"You can edit and apply the output of \"skein get -o yaml\"; its resourceVersion is checked " +
-			"only with --if-unchanged. The command also waits for Deployments that use a changed " +
-			"ConfigMap or Secret.",
+			"You can edit and apply the output of \"skein get -o yaml\"; the resourceVersion in that " +
+			"output is checked only with --if-unchanged. The command also waits for Deployments that " +
+			"use a changed ConfigMap or Secret.",
 		Flags: append(append(append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag(), project.PullFlag(), project.BuildFlag(), project.BuilderFlag(),
 			&cli.StringSliceFlag{Name: "scale", Usage: "override the replicas of a Compose service, as `SERVICE=N`; may be repeated"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "validate and fill in defaults without changing anything"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, yaml or json; with --dry-run, print the resulting objects"},
 			&cli.BoolFlag{Name: "force", Usage: "overwrite values that were set with other commands"},
-			&cli.BoolFlag{Name: "allow", Usage: "permit, in their namespaces, the host access that the Pods request: hostPath, privileged, capabilities"},
+			&cli.BoolFlag{Name: "allow", Usage: "grant the Pods' namespaces the host access that the Pods request (hostPath, privileged, capabilities)"},
 			unsupportedFlag(),
 			&cli.BoolFlag{Name: "create-only", Usage: `fail if an object already exists; same as "skein create -f FILE"`},
 			&cli.BoolFlag{Name: "if-unchanged", Usage: "fail if an object's resourceVersion or uid differs from the manifest"},
@@ -70,7 +70,8 @@ skein apply -f manifests/ --prune -l app=shop`,
 	}
 }
 
-// unsupportedFlag returns the flag for commands that read manifests written for other clusters.
+// unsupportedFlag returns --allow-unsupported, for commands that read manifests written for other
+// clusters.
 func unsupportedFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "allow-unsupported", Usage: "skip unsupported features with a warning, if nothing else depends on them"}
 }

@@ -28,11 +28,11 @@ func NewDiffCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein diff -f web.yaml
 skein diff -f manifests/ --prune -l app=shop  also show deletions
 skein diff -f web.yaml || skein apply -f web.yaml`,
-		Description: "The server fills in defaults and then compares. The exit code is 0 if nothing would " +
-			"change, 1 if something would, and 2 or higher on errors. For Secrets, the diff shows " +
-			"which values change but not the values themselves. Conflicts that would make apply fail " +
-			"are shown as warnings. Like \"skein apply --dry-run\", this requires the edit role, because " +
-			"the server simulates the change.",
+		Description: "The server fills in defaults and then compares the manifests with the stored objects. The " +
+			"exit code is 0 if nothing would change, 1 if something would, and 2 or higher on errors. " +
+			"For Secrets, the diff shows which values change but not the values themselves. Conflicts " +
+			"that would make apply fail are shown as warnings. Like \"skein apply --dry-run\", this " +
+			"requires the edit role, because the server simulates the change.",
 		Flags:  append(append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag(), project.PullFlag(), unsupportedFlag()), pruneFlags()...),
 		Action: s.Action(runDiff),
 	}
@@ -123,8 +123,8 @@ func colorize(s *cmdutil.Session, text string) string {
 
 func pruneFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "prune", Aliases: []string{"remove-orphans"}, Usage: "delete services that were removed from a Compose file or, with -l, previously applied " +
-			"objects in the same namespaces that are no longer in the manifests"},
+		&cli.BoolFlag{Name: "prune", Aliases: []string{"remove-orphans"}, Usage: "delete services that were removed from a Compose file; with -l, delete previously applied " +
+			"objects that are no longer in the manifests, in the namespaces that the manifests use"},
 		&cli.StringFlag{Name: "selector", Aliases: []string{"l"}, Usage: "with --prune, delete only objects that match the label `SELECTOR`, such as app=shop"},
 	}
 }
@@ -161,7 +161,7 @@ func applyRequest(s *cmdutil.Session, c *cli.Context, dryRun bool) (*skeinv1.App
 	if manifest == nil {
 		f := clierr.MissingArg(c, "a manifest")
 		if found := target.ManifestsHere(c); found != "" {
-			f.Hint = fmt.Sprintf("found %s in this directory: %s -f .", found, c.Command.HelpName)
+			f.Hint = fmt.Sprintf("found %s in this directory; try: %s -f .", found, c.Command.HelpName)
 		}
 		return nil, nil, nil, f
 	}

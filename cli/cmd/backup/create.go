@@ -18,7 +18,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// minBackupPassphrase is the minimum passphrase length in bytes. Snapshots have the same limit.
+// minBackupPassphrase is the minimum passphrase length in bytes. Snapshots have the same minimum.
 const minBackupPassphrase = 12
 
 func backupCreateCommand(s *cmdutil.Session) *cli.Command {
@@ -37,13 +37,13 @@ skein backup create s3://bucket/skein --passphrase-file backup.pass \
     --schedule @daily --keep 30d`,
 		Description: "Requires the admin role. Only -n limits the backup to a namespace; the context's " +
 			"namespace does not. For a bucket, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and " +
-			"also AWS_ENDPOINT_URL unless it is on Amazon S3. With --schedule, the cluster stores " +
-			"these credentials and creates the backups itself, starting immediately.",
+			"also AWS_ENDPOINT_URL unless the bucket is on Amazon S3. With --schedule, the cluster " +
+			"stores these credentials and creates the backups itself, starting immediately.",
 		Flags: []cli.Flag{
 			encryption.PassphraseFlag("to encrypt the backup with; keep a copy outside the cluster"),
 			&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the backup to the age public `KEY`; may be repeated"},
 			&cli.StringFlag{Name: "schedule", Usage: "back up to the bucket on a `CRON` schedule, in UTC unless it starts with TZ=ZONE"},
-			&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule, delete scheduled backups after `DURATION`, except the last good one"},
+			&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule, delete scheduled backups after `DURATION`, except the newest successful backup"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the backup's ID"},
 		},
 		Action: s.Action(createClusterBackup),
@@ -137,7 +137,8 @@ func export(cluster *client.Cluster, namespace string) clusterbackup.Source {
 	}
 }
 
-// needsUpgrade replaces the error from an agent that does not implement ClusterBackupService.
+// needsUpgrade returns an error that asks for an upgrade if err means that the agent does not
+// implement ClusterBackupService. It returns other errors unchanged.
 func needsUpgrade(err error) error {
 	if !client.IsUnimplemented(err) {
 		return err

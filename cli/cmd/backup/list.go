@@ -26,9 +26,9 @@ func backupListCommand(s *cmdutil.Session) *cli.Command {
 		Name: "ls", Aliases: []string{"list"}, ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "list complete cluster backups, newest first",
 		UsageText: `skein backup ls backups/
 skein backup ls s3://bucket/skein -o json`,
-		Description: "Works without a cluster or the encryption key. Interrupted backups and those with missing " +
-			"or truncated files are reported as warnings instead of being listed. Use \"skein backup " +
-			"verify\" to also check the checksums.",
+		Description: "Works without a cluster or the encryption key. Backups that were interrupted or have " +
+			"missing or truncated files are reported as warnings instead of being listed. Use \"skein " +
+			"backup verify\" to also check the checksums.",
 		Flags:  backupOutputFlags(),
 		Action: s.Action(listClusterBackups),
 	}

@@ -37,16 +37,16 @@ skein backup restore s3://bucket/skein --identity-file key.txt -n shop
 skein backup restore backups/ --passphrase-file backup.pass \
     --from 2026-12-20T03 --dry-run`,
 		Description: "Requires the admin role. Verifies the whole backup first, then restores images, " +
-			"configuration, data and finally workloads. If it is interrupted, run it again. Without " +
-			"--replace it overwrites nothing: it keeps existing objects, and fails if a claim holds " +
-			"different data. For a bucket, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and also " +
-			"AWS_ENDPOINT_URL unless it is on Amazon S3.",
+			"configuration, data and finally workloads. If the restore is interrupted, run the command " +
+			"again. Without --replace, nothing is overwritten: existing objects are kept, and the " +
+			"restore fails if a claim holds different data. For a bucket, set AWS_ACCESS_KEY_ID and " +
+			"AWS_SECRET_ACCESS_KEY, and also AWS_ENDPOINT_URL unless the bucket is on Amazon S3.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "from", Usage: "backup `ID` or a unique prefix of it (default: the newest backup)"},
 			encryption.PassphraseFlag("that the backup was created with"),
 			&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the age secret key of one of the backup's recipients"},
 			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced data is kept for seven days"},
-			&cli.BoolFlag{Name: "skip-existing", Usage: "keep claims that have data and restore the rest"},
+			&cli.BoolFlag{Name: "skip-existing", Usage: "skip claims that already have data, and restore everything else"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "verify the backup and print the plan without changing anything"},
 			&cli.BoolFlag{Name: "no-verify", Usage: "skip the initial verification; damage is then only detected during the restore"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait until the workloads are ready"},
@@ -108,7 +108,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	workloads, err := r.apply(c.Context, plan)
 	if err != nil {
 		fmt.Fprintln(s.Stderr, "the restore is incomplete; run the same command again to continue")
-		return clierr.ForObject(location.explain(err), true) // earlier steps did change something
+		return clierr.ForObject(location.explain(err), true) // omit "nothing was changed": earlier steps made changes
 	}
 	workloads = slices.DeleteFunc(workloads, func(a *skeinv1.Applied) bool {
 		return slices.ContainsFunc(plan.GetUnschedulable(), func(u *skeinv1.UnschedulableWorkload) bool {
@@ -203,7 +203,7 @@ func printRestoredObjects(w io.Writer, phase *skeinv1.RestoreClusterResponse, su
 	}
 }
 
-// apply executes plan and returns the objects of the last phase.
+// apply executes plan and returns the objects that its last phase applied.
 func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreClusterResponse) ([]*skeinv1.Applied, error) {
 	for _, part := range r.requiredImages(plan) {
 		if err := r.importImage(ctx, part); err != nil {
@@ -295,8 +295,8 @@ func (r *clusterRestore) restoreGroup(ctx context.Context, g *skeinv1.RestoreGro
 	return nil
 }
 
-// streamChunks sends everything in r. It returns only read errors: after a failed send, the
-// stream's response has the cause.
+// streamChunks sends everything in r. It returns only read errors. If a send fails, the caller gets
+// the cause from the stream's response.
 func streamChunks(r io.Reader, send func([]byte) error) error {
 	buffer := make([]byte, upload.ChunkSize)
 	for {

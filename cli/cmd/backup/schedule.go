@@ -126,7 +126,7 @@ func listBackupSchedules(s *cmdutil.Session, c *cli.Context) error {
 			textutil.Age(time.Duration(b.GetKeepSeconds()) * time.Second), textutil.OrNone(textutil.Sanitize(b.GetLastBackup())), scheduleStatus(b),
 		})
 		if b.GetError() != "" {
-			s.Warn([]string{fmt.Sprintf("the last backup of %s failed: %s", b.GetName(), b.GetError())})
+			s.Warn([]string{fmt.Sprintf("the last backup of schedule %s failed: %s", b.GetName(), b.GetError())})
 		}
 	}
 	return printBackupList(s, c, items, []string{"NAME", "DESTINATION", "NAMESPACE", "SCHEDULE", "KEEP", "LAST BACKUP", "STATUS"}, rows, "no backup schedules")

@@ -120,8 +120,8 @@ func (location *backupLocation) list(ctx context.Context) ([]*clusterbackup.List
 	return all, location.explain(err)
 }
 
-// checkBackupNamespace rejects uses of -n that would cover less or more than the user expects.
-// Other commands use the last -n and ignore an empty one.
+// checkBackupNamespace rejects an empty -n and more than one namespace. Other commands use the last
+// -n and ignore an empty one, but a backup would then cover less or more than the user expects.
 func checkBackupNamespace(s *cmdutil.Session) error {
 	const hint = "run the command once for each namespace, or omit -n for the whole cluster"
 	for _, namespace := range s.Namespaces {

@@ -44,8 +44,8 @@ skein backup verify backups/ --passphrase-file pass`,
 			"Claims that were backed up together are verified together. Without the decryption key, " +
 			"only the checksums of the archives are checked and no restore is tested. The exit code is " +
 			"0 only if all backups are good.\n\n" +
-			"A directory or s3:// URL refers to cluster backups. The CLI reads those itself and, given " +
-			"the key, decrypts and checks every part.",
+			"A directory or s3:// URL refers to cluster backups. The CLI reads those backups directly. " +
+			"If you provide the key, it also decrypts and checks every part.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "verify claims in all namespaces"},
 			&cli.StringFlag{Name: "from", Usage: "backup `ID` (default: the newest backup)"},
@@ -96,7 +96,7 @@ func verifyBackups(s *cmdutil.Session, c *cli.Context) error {
 
 const otherBackupsHint = `"skein volume backups CLAIM" lists other backups; "skein volume backup CLAIM" creates a new one`
 
-// isBackupFile distinguishes a file from the name of a claim.
+// isBackupFile reports whether name refers to a file rather than a claim.
 func isBackupFile(name string) bool {
 	if name == "-" || strings.ContainsAny(name, `/\`) {
 		return true
@@ -144,7 +144,7 @@ func (v *verification) allClaims() (err error) {
 		}
 	}
 	if v.total == 0 {
-		return clierr.Failed("docs/operate/backup.md describes how to back up a claim to a bucket", "no claim in %s has a backup to verify", where)
+		return clierr.Failed("set up backups to a bucket first; see docs/operate/backup.md in the manual", "no claim in %s has a backup to verify", where)
 	}
 	return v.result(otherBackupsHint)
 }
@@ -245,7 +245,7 @@ func (v *verification) report(label string, out *skeinv1.VerifyBackupResponse) {
 	case id == "":
 		problem = cmp.Or(problem, "it has no backups")
 	case out.GetNoKey() && (v.keys.Identity != "" || v.keys.Passphrase != ""):
-		problem = cmp.Or(problem, "the checksums match, but the given key does not decrypt it; no restore was tested")
+		problem = cmp.Or(problem, "the checksums match, but the given key does not decrypt the backup; no restore was tested")
 	}
 	if id != "" {
 		label += " " + id

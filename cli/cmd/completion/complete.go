@@ -69,7 +69,7 @@ func flagAwaitingValue(app *cli.App, words []string) (string, bool) {
 	}
 	name := strings.TrimLeft(last, "-")
 	if !strings.HasPrefix(last, "--") {
-		name = name[len(name)-1:] // -it, -itc
+		name = name[len(name)-1:] // in a group such as -itc, only the last flag can take a value
 	}
 	for _, table := range tables {
 		if f, ok := table[name]; ok && cmdline.TakesValue(f) {
@@ -245,8 +245,8 @@ func (k *completer) arguments(app *cli.App) []string {
 	return nil
 }
 
-// kindOrObject completes "KIND NAME", "KIND/NAME" and "KIND,KIND". If only is not empty, it offers
-// just those kinds.
+// kindOrObject completes "KIND NAME", "KIND/NAME" and "KIND,KIND". If the parameter only lists any
+// kinds, no other kinds are offered.
 func (k *completer) kindOrObject(word string, only ...string) []string {
 	if word, _, slash := strings.Cut(word, "/"); slash {
 		var found []string

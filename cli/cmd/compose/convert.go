@@ -27,9 +27,9 @@ skein convert -f compose.yaml
 skein convert -f compose.yaml > app.yaml  switch to Kubernetes manifests
 skein convert -f compose.yaml -f compose.prod.yaml -p shop
 curl … | skein convert -f - -p shop`,
-		Description: "Works without a cluster, so it cannot inspect images. \"skein apply -f compose.yaml\" " +
-			"applies the same objects, and adds the digests, VOLUMEs and HEALTHCHECKs of the images. " +
-			"See docs/deploy/compose.md.",
+		Description: "This command works without a cluster, so it cannot inspect images. \"skein apply -f " +
+			"compose.yaml\" applies the same objects, and adds the digests, VOLUMEs and HEALTHCHECKs of " +
+			"the images. See docs/deploy/compose.md in the manual.",
 		Flags: append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag()),
 		Action: func(c *cli.Context) error {
 			if len(c.StringSlice("filename")) == 0 && len(manifest.ComposeOptions(c, ".").Find()) > 0 {
@@ -62,7 +62,7 @@ curl … | skein convert -f - -p shop`,
 			project.WarnUnbuilt(s, c, manifest.Project)
 			if names := manifest.Project.Secrets(); len(names) > 0 {
 				fmt.Fprintf(s.Stderr, "warning: this output includes Secrets, which are encoded but not encrypted, so anyone who "+
-					"has it can read them: %s\n", textutil.Sanitize(strings.Join(names, ", ")))
+					"has the output can read them: %s\n", textutil.Sanitize(strings.Join(names, ", ")))
 			}
 			fmt.Fprintln(s.Stderr, `note: images are not inspected, so the output lacks their digests, VOLUMEs and HEALTHCHECKs; "skein apply -f FILE --dry-run -o yaml" includes them`)
 			_, err = s.Stdout.Write(manifest.Data)

@@ -29,9 +29,9 @@ func NewDownCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein down             use the Compose file in this directory
 skein down -p shop     select the project by name
 skein down -p shop -v  also delete its named volumes`,
-		Description: "Anonymous volumes are always deleted; named volumes only with -v. As with Docker, the " +
-			"data of mounted directories is kept. The next apply reuses the remaining volumes. Deleted " +
-			"data can be recovered for up to seven days: see \"skein volume undelete\".",
+		Description: "Anonymous volumes are always deleted. Named volumes are deleted only with -v. As with " +
+			"Docker, the data of mounted directories is kept. The next apply reuses the remaining " +
+			"volumes. Deleted data can be recovered for up to seven days: see \"skein volume undelete\".",
 		Flags: append(append(cmdutil.ManifestFlags(), project.Flags()...), append([]cli.Flag{
 			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete named volumes, and the namespace if it is then empty"},
 			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Value: -1, Usage: "`SECONDS` to let services shut down; -1 uses each service's own setting"},
@@ -186,7 +186,7 @@ func dropNamespace(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) 
 	ref := &skeinv1.ObjectRef{Kind: "namespaces", Name: cluster.Namespace}
 	object, _, err := resource.Read(c.Context, cluster, ref)
 	if err != nil || output.Field(object, "metadata", "annotations", compose.FileAnnotation) == nil {
-		return nil //nolint:nilerr // it is already deleted, or does not belong to a project
+		return nil //nolint:nilerr // the namespace is already deleted or is not a project's
 	}
 	return project.DeleteAll(s, c, cluster, []*skeinv1.ObjectRef{ref})
 }

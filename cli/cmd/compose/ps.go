@@ -73,8 +73,8 @@ func listServices(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) e
 	return nil
 }
 
-// hintProjectName prints a hint if the Compose file was applied under another name with -p and the
-// user has now omitted that flag.
+// hintProjectName prints a hint if the Compose file was applied under another project name with -p,
+// and the current command does not have that flag.
 func hintProjectName(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) {
 	if c.String("project-name") != "" {
 		return
@@ -102,7 +102,7 @@ func hintProjectName(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster
 		}
 		name := textutil.Sanitize(fmt.Sprint(output.Field(namespace, "metadata", "name")))
 		if name == cluster.Namespace {
-			continue // already searched
+			continue // the command has already searched this namespace
 		}
 		fmt.Fprintf(s.Stderr, "hint: this file was applied as project %s: %s -p %s\n", name, c.Command.HelpName, textutil.ShellQuote(name))
 	}

@@ -53,8 +53,9 @@ skein ctx use -n team-a`,
 				UsageText: `skein ctx add --server https://192.0.2.10:7373 --token skeinp1-…
 skein ctx add prod --server https://192.0.2.10:7373 --token TOKEN --ca ca.pem
 skein ctx add here --server unix:///run/skein/skein.sock`,
-				Description: "\"skein token create --role\" prints the command to run. A token contains the fingerprint " +
-					"of its cluster's CA; use --ca for tokens that do not.",
+				Description: "\"skein token create --role\" prints this command with its arguments filled in. A token " +
+					"normally contains the fingerprint of its cluster's CA. If yours does not, pass the CA " +
+					"certificate with --ca.",
 				Flags:  []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "replace an existing context with the same name"}},
 				Action: s.Action(addContext),
 			},

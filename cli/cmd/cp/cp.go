@@ -39,9 +39,10 @@ skein cp ./site/. deploy/web:/srv  copy only a directory's contents
 skein cp dump.sql deploy/db:/tmp/  copy to the first ready Pod
 tar c . | skein cp - web-1:/srv    extract; the image needs no tar
 skein cp web-1:/srv - > srv.tar    write a tar archive`,
-		Description: "File modes, times and links inside a directory are preserved. Symbolic links are not " +
-			"followed, and a link on its own is not copied. Files copied into a container are owned by " +
-			"the container's user. Devices, pipes and sockets are skipped.",
+		Description: "File modes and modification times are preserved, and so are links inside a copied " +
+			"directory. Symbolic links are not followed, and the source itself cannot be a symbolic " +
+			"link. Files copied into a container are owned by the container's user. Devices, pipes and " +
+			"sockets are skipped.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the first container)"},
 		},
@@ -166,7 +167,7 @@ func reportCopy(s *cmdutil.Session, files int, dangling []string) error {
 		dangling = append(dangling[:maxListed:maxListed], fmt.Sprintf("%d more", more))
 	}
 	if len(dangling) > 0 {
-		fmt.Fprintf(s.Stderr, "note: the targets of these links were not copied: %s\n", textutil.Sanitize(strings.Join(dangling, ", ")))
+		fmt.Fprintf(s.Stderr, "note: the targets of these symbolic links were not copied: %s\n", textutil.Sanitize(strings.Join(dangling, ", ")))
 	}
 	if files <= 0 && s.Skipped > 0 {
 		return clierr.Failed("", "nothing was copied")

@@ -136,8 +136,8 @@ func createFlags() []cli.Flag {
 	}
 }
 
-// createAndWaitFlags adds the wait flags, for objects that can trigger a rollout, such as a
-// ConfigMap that a Deployment uses.
+// createAndWaitFlags returns the create flags and the wait flags. It is for objects that can
+// trigger a rollout, such as a ConfigMap that a Deployment uses.
 func createAndWaitFlags() []cli.Flag { return append(createFlags(), cmdutil.WaitFlags()...) }
 
 // immutableFlag returns the --immutable flag for ConfigMaps and Secrets.
@@ -156,8 +156,8 @@ type dataObject struct {
 	BinaryData map[string][]byte `json:"binaryData,omitempty"` // ConfigMap values that are not UTF-8
 }
 
-// create creates a new object of the given kind. Its data is only sent to the server, or printed if
-// the user requests the manifest.
+// create creates an object of the given kind. The object's data may be secret: it is sent to the
+// server, and printed only if the user requests the manifest.
 func create(s *cmdutil.Session, c *cli.Context, kind string, fill func() (dataObject, error)) error {
 	name, err := nameToCreate(c)
 	if err != nil {

@@ -52,7 +52,7 @@ func (b *dataBuilder) add(from, key string, value []byte) error {
 	return nil
 }
 
-// read reads at most maxData+1 bytes, because the file may be unbounded.
+// read returns at most maxData+1 bytes of a file, because the input may never end.
 func (b *dataBuilder) read(path string) ([]byte, error) {
 	from := b.s.Stdin
 	if path != "-" {
@@ -80,7 +80,7 @@ func collectData(s *cmdutil.Session, c *cli.Context) (*dataBuilder, error) {
 	for i, text := range literals {
 		key, value, ok := strings.Cut(text, "=")
 		if !ok || key == "" {
-			return nil, clierr.Usage("", "--from-literal number %d: expected KEY=VALUE", i+1)
+			return nil, clierr.Usage("", "--from-literal argument %d is not in the form KEY=VALUE", i+1)
 		}
 		if err := b.add("--from-literal", key, []byte(value)); err != nil {
 			return nil, err

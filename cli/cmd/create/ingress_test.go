@@ -15,7 +15,7 @@ func FuzzAddRule(f *testing.F) {
 		var ing spec.IngressSpec
 		if !addRule(&ing, text) {
 			if len(ing.Rules)+len(ing.TLS) > 0 {
-				t.Fatalf("rejected %q, but added %+v", text, ing)
+				t.Fatalf("addRule(%q) = false but added %+v, want no change", text, ing)
 			}
 			return
 		}
@@ -26,7 +26,7 @@ func FuzzAddRule(f *testing.F) {
 			want += "*"
 		}
 		if want += "=" + path.Backend.Service.Name + ":"; !strings.HasPrefix(text, want) {
-			t.Errorf("%q was parsed as %q", text, want)
+			t.Errorf("addRule(%q) added the rule %q, want a prefix of the input", text, want)
 		}
 	})
 }

@@ -25,8 +25,8 @@ func createJobCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein create job backup-now --from cronjob/backup
 skein create job migrate --image shop/app:v2 -- bin/migrate --all
 skein logs -f job/backup-now`,
-		Description: "With --from, the CronJob's schedule is not affected, and its history limits also apply to " +
-			"the new Job.\n\n" +
+		Description: "A Job created with --from does not affect the CronJob's schedule, and counts toward the " +
+			"CronJob's history limits.\n\n" +
 			"Arguments after -- replace the image's entrypoint. A failed Job is retried up to six " +
 			"times. \"skein run NAME --once\" makes a single attempt, shows the output and exits with " +
 			"the Job's exit code.",
@@ -80,8 +80,8 @@ func createJob(s *cmdutil.Session, c *cli.Context) error {
 	return createOneJob(s, c, cluster, document)
 }
 
-// activeRuns returns the names of a CronJob's unfinished Jobs. The status lists only scheduled
-// Jobs; the record annotation also lists manual ones.
+// activeRuns returns the names of a CronJob's unfinished Jobs. The CronJob's status lists only
+// scheduled Jobs, so it also reads the record annotation, which includes manually created ones.
 func activeRuns(cron map[string]any) (jobs []string) {
 	active, _ := output.Field(cron, "status", "active").([]any)
 	for _, ref := range active {
@@ -114,7 +114,8 @@ func createOneJob(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, d
 	})
 }
 
-// jobFromCronJob builds a Job from a CronJob's template. The leader makes the CronJob its owner.
+// jobFromCronJob builds a Job from a CronJob's template. The leader later sets the CronJob as the
+// Job's owner.
 func jobFromCronJob(cron map[string]any, from, name, namespace string) map[string]any {
 	const manual = "cronjob.kubernetes.io/instantiate"
 	withManual := func(annotations any) map[string]any {

@@ -67,7 +67,8 @@ func createDeployment(s *cmdutil.Session, c *cli.Context) error {
 	return createObject(s, c, "deployment", object)
 }
 
-// containerName derives a container name from its image, as kubectl does and "set image" expects.
+// containerName derives a container name from the image name as kubectl does, so that "set image"
+// commands written for kubectl work.
 func containerName(image string, others []spec.Container) string {
 	name := image[strings.LastIndexByte(image, '/')+1:]
 	name, _, _ = strings.Cut(name, "@")

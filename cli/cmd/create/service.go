@@ -18,8 +18,8 @@ func createServiceCommand(s *cmdutil.Session) *cli.Command {
 			Usage:     usage,
 			UsageText: "skein create service " + name + " web --tcp 80:8080",
 			Description: "The Service selects Pods labeled app=NAME, such as those created by \"skein run NAME\" and " +
-				"\"skein create deployment NAME\". Use \"skein expose deploy/NAME\" instead to take the labels " +
-				"and port from an existing workload and wait for an endpoint.",
+				"\"skein create deployment NAME\". To take the labels and port from an existing workload, " +
+				"use \"skein expose deploy/NAME\" instead; that command also waits for an endpoint.",
 			Flags: append([]cli.Flag{
 				&cli.StringSliceFlag{Name: "tcp", Usage: "Service port and Pod port, as `PORT[:TARGET]`; may be repeated"},
 			}, createFlags()...),
@@ -31,7 +31,7 @@ func createServiceCommand(s *cmdutil.Session) *cli.Command {
 		Subcommands: []*cli.Command{
 			subcommand("clusterip", "ClusterIP", "create a Service that is internal to the cluster"),
 			subcommand("nodeport", "NodePort", "create a Service with a port on every node"),
-			subcommand("loadbalancer", "LoadBalancer", "create a Service that is published on its own port"),
+			subcommand("loadbalancer", "LoadBalancer", "create a Service that is published on the Service port"),
 		},
 	}
 }

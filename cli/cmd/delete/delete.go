@@ -71,7 +71,7 @@ func deleteObjects(s *cmdutil.Session, c *cli.Context) error {
 		Namespace: cluster.Namespace, LabelSelector: c.String("selector"), GraceSeconds: grace, IgnoreNotFound: c.Bool("ignore-not-found"),
 	}
 	if target.SelectedByFlags(c) && !c.IsSet("ignore-not-found") {
-		request.IgnoreNotFound = true // a selected object may already be deleted, for example with its owner
+		request.IgnoreNotFound = true // a matching object may be deleted first, such as with its owner
 	}
 	if request.Objects, err = toDelete(s, c, cluster, m); err != nil {
 		return err
@@ -143,7 +143,7 @@ func toDelete(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manif
 	case manifest != nil || refs[0].GetName() != "":
 		return refs, nil
 	}
-	refs = slices.DeleteFunc(refs, func(ref *skeinv1.ObjectRef) bool { return ref.GetKind() == "revisions" && len(refs) > 1 }) // deleted with their Deployments
+	refs = slices.DeleteFunc(refs, func(ref *skeinv1.ObjectRef) bool { return ref.GetKind() == "revisions" && len(refs) > 1 }) // Revisions are deleted with their Deployments
 	if c.String("field-selector") == "" && !c.Bool("all") && !c.Bool("all-namespaces") {
 		return refs, nil
 	}
@@ -151,8 +151,8 @@ func toDelete(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manif
 	return resource.Find(cluster, c, refs)
 }
 
-// deletePriority returns 1 for a kind that would recreate other objects and so must be deleted
-// first.
+// deletePriority returns 1 for a controller kind and 0 for other kinds. Controllers must be deleted
+// first, or they would recreate the other objects.
 func deletePriority(ref *skeinv1.ObjectRef) int {
 	if resource.LookupKind(ref.GetKind()).Name == "Deployment" {
 		return 1

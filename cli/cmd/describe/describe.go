@@ -80,8 +80,8 @@ func runDescribe(s *cmdutil.Session, c *cli.Context) error {
 	return clierr.Join(failures)
 }
 
-// describe describes the named object. If it does not exist, describe falls back to objects with
-// that name prefix, because users know their Deployment's name but not those of its Pods.
+// describe describes the named object. If no object has that name, it describes the objects whose
+// names start with it, because users know the name of a Deployment but not the names of its Pods.
 func describe(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef) ([]*skeinv1.TextResponse, error) {
 	resp, describeErr := cluster.Describe(ctx, &skeinv1.DescribeRequest{Object: ref})
 	if describeErr == nil {

@@ -34,9 +34,9 @@ skein explain pod.spec.containers  field documentation and support`,
 		Description: "Explains the state of Pods, workloads, Services, claims, autoscalers and nodes, with the " +
 			"newest finding first. Explanations are based on records kept by the cluster and its " +
 			"nodes, so they are still available hours later and after a leader change. If a Pod was " +
-			"lost with its node, its replacement is explained.\n\n" +
-			"For a URL, the command checks DNS, the router, the Ingress, the Service and the certificate, " +
-			"and sends a GET request from this computer.",
+			"lost with its node, the command explains the Pod that replaced it.\n\n" +
+			"For a URL, the command checks DNS, the router, the Ingress, the Service and the " +
+			"certificate, and sends a GET request from this computer.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT` for an object: json"},
 			&cli.BoolFlag{Name: "recursive", Usage: "for a kind, list the names of all nested fields"},
@@ -113,7 +113,7 @@ func explainURLs(s *cmdutil.Session, c *cli.Context) error {
 			failures = append(failures, clierr.Usage("", "%q: expected a URL such as https://shop.example.com/path", arg))
 			continue
 		}
-		u.User = nil // the request does not verify the server first
+		u.User = nil // drop credentials: the probe does not verify the server's certificate
 		failures = append(failures, explainSite(s, c, i, u.String(), &skeinv1.CheckSitesRequest{Url: u.String()}))
 	}
 	return clierr.Join(failures)

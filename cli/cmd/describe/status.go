@@ -16,10 +16,11 @@ func NewStatusCommand(s *cmdutil.Session) *cli.Command {
 		Usage:    "show a summary of the cluster's state",
 		UsageText: `skein status          nodes, leader, voters and problems
 skein status -o json  machine-readable output`,
-		Description: "The summary includes any active limits on failover, with their start, end and reason " +
-			"(\"brakes\" in JSON). If there is no leader, this and all other reads are served from the " +
-			"local state of a voter or another node. A warning on standard error then shows how old " +
-			"the data is and what is missing (\"ageMs\" and \"partial\" in JSON).",
+		Description: "If the cluster is currently limiting automatic failover, the summary shows when each " +
+			"limit started, when it ends and why it applies (\"brakes\" in JSON). If there is no leader, " +
+			"this and all other reads are served from the local state of a voter or another node. A " +
+			"warning on standard error then shows how old the data is and what is missing (\"ageMs\" and " +
+			"\"partial\" in JSON).",
 		Flags:  []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: json"}},
 		Action: s.Action(runStatus),
 	}

@@ -32,14 +32,14 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "edit",
 		Category:  cmdutil.GroupManage,
-		Usage:     "edit objects in a text editor and wait for them",
+		Usage:     "edit objects in a text editor and wait until they are ready",
 		ArgsUsage: "KIND NAME… | KIND/NAME…",
 		UsageText: `skein edit deploy/web
 EDITOR='code --wait' skein edit svc web`,
 		Description: "The editor is taken from KUBE_EDITOR, VISUAL or EDITOR, and defaults to vi (notepad on " +
 			"Windows). Only the fields that you change are written, so concurrent changes to other " +
 			"fields are preserved. If the cluster rejects your edit, the editor reopens with the error " +
-			"at the top. Exit without further changes to give up; your edit is kept in a temporary file.",
+			"at the top. To cancel, exit without further changes; your edit is kept in a temporary file.",
 		Flags:  cmdutil.WaitFlags(),
 		Action: s.Action(editObjects),
 	}
@@ -133,7 +133,7 @@ func header(ref *skeinv1.ObjectRef, rejected error) []byte {
 		if f.Hint != "" {
 			lines = append(lines, "hint: "+f.Hint)
 		}
-		lines = append(lines, "Exit without further changes to give up. This file will be kept.")
+		lines = append(lines, "To cancel, exit without further changes. This file will be kept.")
 	}
 	for i, line := range lines {
 		lines[i] = strings.TrimRight(headerPrefix+" "+textutil.Sanitize(offsetLineNumber(line, len(lines))), " ") + "\n"
@@ -174,7 +174,7 @@ func openEditor(ctx context.Context, s *cmdutil.Session, file string, text []byt
 	command := exec.CommandContext(ctx, "sh", "-c", cmdline+` "$@"`, cmdline, file) //nolint:gosec // the user's own editor command, which may have quotes and flags
 	if runtime.GOOS == "windows" {
 		fields := strings.Fields(cmdline)
-		command = exec.CommandContext(ctx, fields[0], append(fields[1:], file)...) //nolint:gosec // as above
+		command = exec.CommandContext(ctx, fields[0], append(fields[1:], file)...) //nolint:gosec // the user's own editor command
 	}
 	command.Stdin, command.Stdout, command.Stderr = s.Stdin, s.OutFile, s.ErrFile
 	if err := command.Run(); err != nil {

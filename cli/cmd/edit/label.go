@@ -110,7 +110,7 @@ func (m metadataKind) refuseOverwrite(object map[string]any, ref *skeinv1.Object
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		current, ok := output.Field(object, "metadata", m.field, key).(string)
 		if key == "skein.dev/voter" && current == "true" {
-			continue // a computed label on voters, not set by a user
+			continue // the cluster computes this value; no user has set it
 		}
 		if ok && values[key] != nil && values[key] != current {
 			return clierr.Failed("add --overwrite to replace it", "%s already has %s %s=%s; nothing was changed", resource.FormatRef(ref), strings.TrimPrefix(strings.TrimPrefix(m.noun, "a "), "an "), key, current)

@@ -14,7 +14,7 @@ func NewPatchCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "patch",
 		Category:  cmdutil.GroupManage,
-		Usage:     "patch objects and wait for them",
+		Usage:     "patch objects and wait until they are ready",
 		ArgsUsage: "-p PATCH KIND NAME… | KIND/NAME… | -f FILE",
 		UsageText: `skein patch deploy/web -p '{"spec":{"replicas":3}}'
 skein patch deploy web -p 'spec:

@@ -122,7 +122,7 @@ const (
 	detachSecond = 0x11
 )
 
-// watchDetach forwards input until it sees the detach sequence, and then calls detach. It buffers
+// watchDetach forwards input until it reads the detach sequence, and then calls detach. It buffers
 // the first key of the sequence until the next key arrives.
 func watchDetach(ctx context.Context, from <-chan []byte, detach func()) <-chan []byte {
 	to := make(chan []byte)

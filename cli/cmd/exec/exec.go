@@ -42,7 +42,7 @@ tar c . | skein exec -i web-1 -c app -- tar x -C /srv`,
 			&cli.BoolFlag{Name: "tty", Aliases: []string{"t"}, Usage: "allocate a terminal"},
 			&cli.BoolFlag{Name: "no-tty", Aliases: []string{"T"}, Usage: "do not allocate a terminal for a Compose service"},
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the first container)"},
-			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set an environment variable as `NAME=VALUE`, or NAME to pass your own value; may be repeated"},
+			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set an environment variable as `NAME=VALUE`, or NAME to pass its value from your shell; may be repeated"},
 			&cli.StringFlag{Name: "user", Aliases: []string{"u"}, Usage: "run as `USER[:GROUP]`, by name or ID (default: the container's user)"},
 			&cli.StringFlag{Name: "workdir", Aliases: []string{"w"}, Usage: "working directory `DIR` in the container"},
 			&cli.IntFlag{Name: "index", Usage: "use Pod number `N`, counting from 1 in name order"},
@@ -86,8 +86,9 @@ func runExec(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintln(s.Stderr, "warning: standard input is not a terminal; continuing without one")
 		start.Tty = false
 	}
-	// The name is usually a Pod, and looking it up first would add a tenth to the run time, so try
-	// it directly. That does not work with stdin, because consumed input cannot be sent again.
+	// The name usually refers to a Pod, and looking it up first would make the command about 10%
+	// slower, so try it as a Pod and retry if none exists. A retry is impossible with stdin,
+	// because input that was consumed cannot be sent again.
 	if strings.Contains(name, "/") || start.GetStdin() || start.GetTty() {
 		ref, container := project.ContainerRef(c.Context, cluster, cluster.Namespace, name)
 		start.Pod, start.Container = ref, cmp.Or(start.GetContainer(), container)
@@ -183,8 +184,9 @@ type execStream interface {
 	CloseSend() error
 }
 
-// sendExec forwards input and resize events. It is the only sender once the program has started.
-// EOF on input closes only the remote stdin, because resize events may follow.
+// sendExec forwards input and resize events. No other goroutine sends on stream once the program
+// has started. At the end of the input it closes only the remote stdin and keeps the stream open,
+// because resize events may follow.
 func sendExec(ctx context.Context, s *cmdutil.Session, stream execStream, input <-chan []byte, sizes <-chan struct{}) {
 	for {
 		request := &skeinv1.ExecRequest{}

@@ -12,8 +12,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// composeExec applies the defaults of "docker compose exec" if name is a project's service. Other
-// targets, and a Pod named without -T, keep kubectl's defaults.
+// composeExec applies the stdin and TTY defaults of "docker compose exec" if name is a service of a
+// Compose project, or a Pod of that project with -T. Other targets keep kubectl's defaults.
 func composeExec(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name string, start *skeinv1.ExecStart) {
 	stdin, tty := project.StreamDefaults(s, c)
 	if stdin == start.GetStdin() && tty == start.GetTty() || !project.Exists(c.Context, cluster) {

@@ -18,7 +18,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// annotationAllPorts marks a Service that forwards every port unchanged, as those of Compose do.
+// annotationAllPorts marks a Service that forwards every port unchanged. The Services of Compose
+// projects have it.
 const annotationAllPorts = "skein.dev/all-ports"
 
 // storedService holds the fields that decide whether an existing Service can be the backend.
@@ -82,7 +83,7 @@ func tcpPorts(object map[string]any) []containerPort {
 	return slices.DeleteFunc(declaredPorts(object), func(p containerPort) bool { return p.protocol != "TCP" })
 }
 
-// httpPort returns the only port, or the one that is meant for HTTP by its name or number.
+// httpPort returns the port that serves HTTP: the only port, the port named "http", or port 80.
 func httpPort(subject string, ports []containerPort) (int, error) {
 	var numbers []string
 	for _, p := range ports {
@@ -100,7 +101,8 @@ func httpPort(subject string, ports []containerPort) (int, error) {
 	return 0, clierr.Usage("choose the one that serves HTTP with --port: "+strings.Join(numbers, ", "), "%s has several ports", subject)
 }
 
-// selects reports whether the Service selects the Pods of a workload, or a Pod.
+// selects reports whether the Service selects object, if that is a Pod, or else the Pods of the
+// workload object.
 func (s *storedService) selects(object map[string]any) bool {
 	labels := output.Field(object, "spec", "template", "metadata", "labels")
 	if labels == nil {
@@ -114,8 +116,8 @@ func (s *storedService) selects(object map[string]any) bool {
 	return len(s.Spec.Selector) > 0
 }
 
-// port returns the port of an existing Service that the flags select. It rejects flags that would
-// need a change to the Service.
+// port returns the port of the existing Service that matches the command's flags. It returns an
+// error if the flags would require a change to the Service.
 func (s *storedService) port(c *cli.Context, subject string, declared []containerPort) (string, error) {
 	name := "service/" + s.Metadata.Name
 	mismatch := func(flag string) error {

@@ -66,12 +66,13 @@ skein expose deploy/dns --port 53 --protocol UDP --name resolver
 # Print the manifest
 skein expose deploy/web --port 80 --dry-run -o yaml`,
 		Description: "KIND is pod, deploy, sts, ds, rs, rc or job. The Service uses the workload's selector, so " +
-			"it also covers Pods of later revisions. --target-port defaults to the container port with " +
-			"the same number, or to the container's only port.\n\n" +
-			"With --host, the command also creates an Ingress with the same name, or adds the hosts to " +
-			"it. It reuses an existing Service, and KIND may be svc. It waits until the site is served, " +
-			"and prints its URL and any DNS record that is missing. Public names get certificates from " +
-			"Let's Encrypt; by ordering them, you accept its terms of service.",
+			"it also selects the Pods of later revisions. --target-port defaults to the container port " +
+			"that equals --port, or to the container's only port.\n\n" +
+			"With --host, the command also creates an Ingress with the same name as the Service, or " +
+			"adds the hosts to that Ingress if it exists. An existing Service is reused, and KIND may " +
+			"also be svc. The command waits until the site is served, then prints the site's URL and " +
+			"any DNS record that you still need to create. Public host names get certificates from " +
+			"Let's Encrypt. By ordering a certificate, you accept the Let's Encrypt terms of service.",
 		Flags: append([]cli.Flag{
 			&cli.StringSliceFlag{Name: "host", Usage: "route HTTP and HTTPS requests for the DNS name `HOST`; may be repeated"},
 			&cli.StringFlag{Name: "path", Usage: "with --host, route only `PATH` and the paths below it"},
@@ -79,7 +80,7 @@ skein expose deploy/web --port 80 --dry-run -o yaml`,
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the Service and the Ingress (default: the name of the exposed object)"},
 			&cli.IntFlag{Name: "port", Aliases: []string{"p"}, Usage: "Service `PORT` (default: the container's port)"},
 			&cli.StringFlag{Name: "target-port", Usage: "Pod `PORT` to forward to, by number or name"},
-			&cli.StringFlag{Name: "protocol", Usage: "`PROTOCOL`: TCP or UDP (default: that of the container's port)"},
+			&cli.StringFlag{Name: "protocol", Usage: "`PROTOCOL`: TCP or UDP (default: the protocol of the container's port)"},
 			&cli.StringFlag{Name: "type", Usage: "Service `TYPE`: ClusterIP, or NodePort or LoadBalancer for external access"},
 			&cli.IntFlag{Name: "node-port", Usage: "`PORT` to open on every node, from 30000 to 32767 (default: chosen automatically)"},
 			&cli.StringFlag{Name: "publish", Usage: "in a lab, publish on the host's loopback address as `PORT[:PORT]` (host port, then Service port)"},
@@ -159,8 +160,8 @@ func checkPublish(cluster *client.Cluster, c *cli.Context, document []byte) erro
 	return nil
 }
 
-// checkPortOwner rejects a port that another Service has published. A manifest may still request
-// such a port, and then waits for it to become free.
+// checkPortOwner rejects a port that another Service has published. Only this command rejects it: a
+// Service from a manifest may request such a port, and then waits until the port is free.
 func checkPortOwner(owners map[string]string, host, self string) error {
 	if owner := owners[host]; owner != "" && owner != self {
 		return clierr.Failed("choose another port with --publish", "port %s on the lab host is already published by Service %s; nothing was changed", host, owner)
@@ -461,7 +462,7 @@ func targetPort(text string, port int, known []containerPort) (containerPort, er
 	switch {
 	case byNumber:
 		return containerPort{number: n, protocol: "TCP"}, nil
-	case text != "" && port > 0: // a later revision may declare it
+	case text != "" && port > 0: // a later revision may declare the port
 		return containerPort{number: port, name: text, protocol: "TCP"}, nil
 	case text != "":
 		return containerPort{}, fmt.Errorf("no container port is named %q, so --port is required", text)

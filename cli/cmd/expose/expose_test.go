@@ -28,11 +28,11 @@ func TestPublishedPortOwners(t *testing.T) {
 func TestCheckPortOwner(t *testing.T) {
 	owners := map[string]string{"8080": "default/web"}
 	if err := checkPortOwner(owners, "8080", "default/web2"); err == nil || !strings.Contains(err.Error(), "port 8080 on the lab host is already published by Service default/web") {
-		t.Errorf("got %v, want an error for the port in use", err)
+		t.Errorf("checkPortOwner(8080, default/web2) = %v, want an error for the port in use", err)
 	}
 	for host, self := range map[string]string{"8080": "default/web", "9090": "default/web2"} {
 		if err := checkPortOwner(owners, host, self); err != nil {
-			t.Errorf("%s for %s: %v", host, self, err)
+			t.Errorf("checkPortOwner(%s, %s) = %v, want nil", host, self, err)
 		}
 	}
 }

@@ -32,7 +32,7 @@ type hostOptions struct {
 	secret string
 }
 
-// parseHostOptions returns nil without --host.
+// parseHostOptions parses --host, --path and --tls. It returns nil if --host is not set.
 func parseHostOptions(c *cli.Context) (*hostOptions, error) {
 	o := &hostOptions{path: cmp.Or(c.String("path"), "/")}
 	for _, host := range cmdutil.SplitList(c.StringSlice("host")) {
@@ -73,7 +73,7 @@ func (o *hostOptions) addTo(ing *spec.Ingress, backend spec.IngressBackend) erro
 	issuer := cmp.Or(o.issuer, current)
 	switch {
 	case issuer != current && other >= 0:
-		return clierr.Usage("list all of its hosts with --host, or create another Ingress with --name",
+		return clierr.Usage("list all hosts of the Ingress with --host, or create another Ingress with --name",
 			"--tls %s would also apply to %s in ingress/%s; nothing was changed", issuer, cmp.Or(ing.Spec.Rules[other].Host, "*"), ing.Metadata.Name)
 	case o.secret != "" && other < 0:
 		issuer = ""
@@ -97,7 +97,8 @@ func (o *hostOptions) addTo(ing *spec.Ingress, backend spec.IngressBackend) erro
 	return nil
 }
 
-// removeTLS removes a host from the tls entries, except from that of the Secret keep.
+// removeTLS removes host from the Ingress's tls entries, except from an entry whose Secret is named
+// keep.
 func removeTLS(s *spec.IngressSpec, host, keep string) {
 	var entries []spec.IngressTLS
 	for _, entry := range s.TLS {
@@ -111,12 +112,12 @@ func removeTLS(s *spec.IngressSpec, host, keep string) {
 	s.TLS = entries
 }
 
-// exposure is the change that "expose --host" makes.
+// exposure describes the Service and the Ingress that "expose --host" creates or updates.
 type exposure struct {
 	service    *skeinv1.ObjectRef
 	newService []byte // nil if the Service exists
 	ingress    *spec.Ingress
-	version    uint64 // of the Ingress; 0 if it is new
+	version    uint64 // stored version of the Ingress; 0 if it is new
 }
 
 // exposeHosts creates or updates the Service and the Ingress for an object, and waits for the hosts.
@@ -214,7 +215,8 @@ func (e *exposure) print(s *cmdutil.Session, c *cli.Context, format string) erro
 	return manifest.Print(s, c, document, format)
 }
 
-// write stores the objects. New ones are created together, so an invalid host leaves no Service.
+// write stores the objects. New objects are created in one request, so that no Service is left
+// behind if a host is invalid.
 func (e *exposure) write(s *cmdutil.Session, c *cli.Context) error {
 	cluster, note := s.Cluster, ""
 	if c.Bool("dry-run") {

@@ -53,8 +53,8 @@ skein port-forward web-1 :5432         pick a free local port`,
 // mapping pairs a local port with a port of a Pod or Service.
 type mapping struct{ local, remote uint16 }
 
-// parseMapping parses [LOCAL:]REMOTE. names maps each valid remote port, by name and by number, to
-// its number. If names is nil, any port number is valid.
+// parseMapping parses [LOCAL:]REMOTE. The keys of names are the names and numbers of the valid
+// remote ports, and its values are their numbers. If names is nil, any port number is valid.
 func parseMapping(text string, names map[string]uint16) (mapping, error) {
 	local, remote, hasLocal := strings.Cut(text, ":")
 	if !hasLocal {
@@ -170,7 +170,8 @@ func checkForwardAccess(ctx context.Context, cluster *client.Cluster) error {
 	return nil // other errors are reported per connection
 }
 
-// accessCheckTimeout limits checkForwardAccess. A server that does not respond now may do so later.
+// accessCheckTimeout limits the duration of checkForwardAccess. A timeout is not an error, because
+// the server may respond to later connections.
 const accessCheckTimeout = 5 * time.Second
 
 // hasNamedPort reports whether the remote port of a mapping is a name.
@@ -213,7 +214,7 @@ func resolvePortNames(ctx context.Context, cluster *client.Cluster, ref *skeinv1
 
 // resolveTarget returns the object that arg refers to and, for a Service, its ports. If the target
 // has several Pods, the server picks one for each connection. resolveTarget checks that at least
-// one is running, so that mistakes are reported immediately.
+// one Pod is running, so that the command fails immediately rather than at the first connection.
 func resolveTarget(ctx context.Context, cluster *client.Cluster, arg string) (*skeinv1.ObjectRef, map[string]uint16, error) {
 	ref := resource.PodRef(ctx, cluster, cluster.Namespace, arg)
 	kind := ref.GetKind()
@@ -259,7 +260,7 @@ func resolveTarget(ctx context.Context, cluster *client.Cluster, arg string) (*s
 	return ref, ports, nil
 }
 
-// checkRunning returns an error with the Pod's state if it is not running.
+// checkRunning returns an error that describes the Pod's state unless the Pod is running.
 func checkRunning(ctx context.Context, cluster *client.Cluster, pod *skeinv1.ObjectRef) error {
 	object, _, err := resource.Read(ctx, cluster, pod)
 	if err != nil {

@@ -24,7 +24,7 @@ func NewRunsCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein runs backup
 skein runs cronjob/backup --no-headers`,
 		Description: "The newest run is listed first. OUTPUT is the last line that a run wrote, or the reason " +
-			"why it has no output. Times are in the CronJob's time zone.",
+			"why the run has no output. Times are in the CronJob's time zone.",
 		Flags:  []cli.Flag{&cli.BoolFlag{Name: "no-headers", Usage: "omit the column headers"}},
 		Action: s.Action(runRuns),
 	}

@@ -76,7 +76,7 @@ func top(s *cmdutil.Session, c *cli.Context, kind string) error {
 		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector cannot be used with a name")
 	}
 	if format := c.String("output"); format != "" && format != "wide" {
-		return clierr.Usage("", "unsupported output format %s: use wide; for machine-readable data, see docs/reference/metrics.md", format)
+		return clierr.Usage("", "unsupported output format %s: use wide; for machine-readable data, see docs/reference/metrics.md in the manual", format)
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {
@@ -121,12 +121,12 @@ func top(s *cmdutil.Session, c *cli.Context, kind string) error {
 	return table.Print(s.Text(), !c.Bool("no-headers"), rows)
 }
 
-// topProject switches to the Compose project in the working directory if nothing is running in the
-// default namespace.
+// topProject switches request to the Compose project in the working directory if no Pods are
+// running in the selected namespace.
 func topProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, request *skeinv1.TopRequest) error {
 	project, err := project.Name(s, c)
 	if err != nil || project == "" || project == cluster.Namespace {
-		return nil //nolint:nilerr // commands that need the Compose file report its errors
+		return nil //nolint:nilerr // ignore errors: the Compose file is optional here
 	}
 	current, err := cluster.Top(c.Context, request)
 	if err == nil && len(current.GetTable().GetRows()) == 0 && resource.Exists(c.Context, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: project}) {

@@ -27,8 +27,8 @@ skein logs web -f                  follow all Pods of a Deployment
 skein logs -l app=web --since 10m  Pods that match a selector
 skein logs web-1 -p --tail 20      the run before the last restart
 skein logs -f                      the Compose project in this directory`,
-		Description: "Without -c, the logs of all containers in a Pod are shown. If there are several sources, " +
-			"each line is prefixed with the name of its source.",
+		Description: "Without -c, the logs of all containers in a Pod are shown. If the logs come from several " +
+			"Pods or containers, each line is prefixed with the name of its source.",
 		Flags: []cli.Flag{
 			cmdutil.SelectorFlag(),
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "show only the container `NAME`"},
@@ -51,7 +51,7 @@ skein logs -f                      the Compose project in this directory`,
 func runLogs(s *cmdutil.Session, c *cli.Context) error {
 	selector, proj := c.String("selector"), ""
 	if !c.Args().Present() && selector == "" {
-		if found, err := project.Name(s, c); err == nil { // commands that need the Compose file report its errors
+		if found, err := project.Name(s, c); err == nil { // ignore errors: the Compose file is optional here
 			proj = found
 		}
 		if proj == "" {

@@ -23,7 +23,7 @@ func NewRestartCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "restart",
 		Category:  cmdutil.GroupManage,
-		Usage:     "restart the Pods of a workload and wait for them",
+		Usage:     "restart a workload's Pods and wait until they are ready",
 		ArgsUsage: "KIND/NAME… | KIND [-l SELECTOR] | -f FILE",
 		UsageText: `skein restart deploy/web
 skein restart deploy -l app=shop

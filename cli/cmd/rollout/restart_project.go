@@ -13,8 +13,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// restartInOrder restarts workloads. Services of a project are restarted after those they depend
-// on, together with the services that depend on them with restart: true.
+// restartInOrder restarts workloads. In a Compose project, each service is restarted after its
+// dependencies. Services that depend on a restarted service with "restart: true" are restarted too.
 func restartInOrder(s *cmdutil.Session, c *cli.Context, targets *target.Set, body *skeinv1.PatchRequest) error {
 	layers := [][]*skeinv1.ObjectRef{targets.Refs}
 	otherNamespace := slices.ContainsFunc(targets.Refs, func(ref *skeinv1.ObjectRef) bool { return ref.GetNamespace() != targets.Cluster.Namespace })

@@ -33,8 +33,9 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 				Name: "status", ArgsUsage: "deploy/NAME", Usage: "show the progress of a rollout",
 				UsageText: `skein rollout status deploy/web
 skein rollout status deploy/web -w && echo done`,
-				Description: "With -w, the exit code is 4 if the rollout was rolled back. It is 3 for a paused rollout " +
-					"or a canary that is waiting for promotion, because these do not finish on their own.",
+				Description: "With -w, the exit code is 4 if the rollout was rolled back. The exit code is 3 if the " +
+					"rollout is paused or a canary is waiting for promotion, because such a rollout does not " +
+					"finish on its own.",
 				Flags: []cli.Flag{
 					&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "wait for the rollout to finish, and exit with its result"},
 					&cli.StringFlag{Name: "timeout", Value: cmdutil.DefaultWait, Usage: "wait as with -w, for at most `DURATION`; 0 waits forever"},
@@ -70,7 +71,7 @@ skein rollout undo deploy/web --to-revision 2`,
 				Action:    restart.Action,
 			},
 			{
-				Name: "pause", ArgsUsage: "deploy/NAME", Usage: "pause the rollout, including later template changes",
+				Name: "pause", ArgsUsage: "deploy/NAME", Usage: "pause the rollout and hold later template changes",
 				UsageText: "skein rollout pause deploy/web",
 				Action:    changeRollout(s, skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE),
 			},
@@ -110,7 +111,7 @@ func deploymentArg(s *cmdutil.Session, c *cli.Context) (*client.Cluster, *skeinv
 	if len(args) == 1 && !strings.Contains(args[0], "/") {
 		target.EnterProject(s, c, cluster, args[0])
 		if args = target.Workloads(c.Context, cluster, args); !strings.Contains(args[0], "/") {
-			args = []string{"deploy", args[0]} // the request will report that it does not exist
+			args = []string{"deploy", args[0]} // the server will report that the Deployment does not exist
 		}
 	}
 	refs, err := resource.NamedRefs(cluster, c, args)
@@ -120,7 +121,7 @@ func deploymentArg(s *cmdutil.Session, c *cli.Context) (*client.Cluster, *skeinv
 	if len(refs) > 1 {
 		return nil, nil, clierr.UnexpectedArg(c, args[len(args)-1])
 	}
-	refs[0].Kind = resource.LookupKind(refs[0].GetKind()).Names[0] // as the server prints it
+	refs[0].Kind = resource.LookupKind(refs[0].GetKind()).Names[0] // use the server's spelling of the kind
 	return cluster, refs[0], nil
 }
 
@@ -233,9 +234,9 @@ func rolledOut(object map[string]any) bool {
 		output.Field(object, "metadata", "annotations", runsInstead) == nil
 }
 
-// checkNotHeld returns an error if a rollout is paused or is waiting for canary promotion. That
-// state counts as success for the command that changed the Deployment, but not for "rollout status
-// -w".
+// checkNotHeld returns an error if a rollout is paused or is waiting for canary promotion. The
+// command that changed the Deployment treats these states as success, but "rollout status -w" does
+// not.
 func checkNotHeld(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef) error {
 	object, _, err := resource.Read(ctx, cluster, ref)
 	if err != nil {
@@ -333,12 +334,12 @@ func changeRollout(s *cmdutil.Session, change skeinv1.RolloutChange) cli.ActionF
 	}
 }
 
-// runsInstead is the annotation on a Deployment that runs a different revision than its template
-// specifies.
+// runsInstead is the annotation that marks a Deployment whose running revision differs from its
+// template, as after a rollback.
 const runsInstead = "skein.dev/runs-instead"
 
 // alreadyRolledBack reports whether a Deployment's current template has already been rolled back.
-// Resuming it then starts no rollout, so there is nothing to wait for.
+// Resuming such a Deployment starts no rollout, so there is nothing to wait for.
 func alreadyRolledBack(ctx context.Context, w *wait.Waiter, ref *skeinv1.ObjectRef) bool {
 	object, _, err := resource.Read(ctx, w.Cluster, ref)
 	if err != nil || w.Disabled || output.Field(object, "metadata", "annotations", runsInstead) == nil {

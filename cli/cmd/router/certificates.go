@@ -27,7 +27,8 @@ type certificate struct {
 	}
 }
 
-// certificateRef returns the TLSCertificate for a host. In its name, an underscore stands for "*".
+// certificateRef returns a reference to the TLSCertificate for a host. In the object's name, an
+// underscore stands for "*".
 func certificateRef(host string) *skeinv1.ObjectRef {
 	return &skeinv1.ObjectRef{Kind: "tlscertificate", Name: strings.Replace(host, "*", "_", 1)}
 }
@@ -66,14 +67,15 @@ func renewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "renew", ArgsUsage: "HOST", Usage: "order a host's certificate now and wait for it",
 		UsageText: "skein router renew shop.example.com",
-		Description: "Certificates are renewed automatically. Use this command after you fix the cause of a " +
-			"failed order, or to replace a key. The certificate authority's rate limits still apply.",
+		Description: "Certificates are renewed automatically. Use this command to retry a failed certificate " +
+			"order after you fix the cause, or to replace a certificate's key. The certificate " +
+			"authority's rate limits still apply.",
 		Flags:  cmdutil.WaitFlags(),
 		Action: s.Action(runRenew),
 	}
 }
 
-// renewPoll is the interval between checks of an order.
+// renewPoll is the interval at which "router renew" polls the status of a certificate order.
 const renewPoll = 200 * time.Millisecond
 
 func runRenew(s *cmdutil.Session, c *cli.Context) error {

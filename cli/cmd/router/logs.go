@@ -78,14 +78,15 @@ func emptyLogNotice(access bool) string {
 	return "the log is empty; the router starts with the first Ingress"
 }
 
-// writeLogLines escapes control characters, because the lines may contain text from any client.
+// writeLogLines prints the lines in msg. It escapes control characters, because the lines may
+// contain text from any client.
 func writeLogLines(w io.Writer, msg *skeinv1.RouterLogsResponse, withNode bool) {
 	prefix := ""
 	if withNode {
 		prefix = msg.GetNode() + " | "
 	}
 	for line := range strings.Lines(string(msg.GetLines())) {
-		line = strings.ReplaceAll(strings.TrimSuffix(line, "\n"), "\t", "    ") // stack traces
+		line = strings.ReplaceAll(strings.TrimSuffix(line, "\n"), "\t", "    ") // stack traces are indented with tabs
 		fmt.Fprintln(w, printable.Escape(prefix+line))
 	}
 }

@@ -13,7 +13,7 @@ func TestWriteLogLines(t *testing.T) {
 	for withNode, want := range map[bool]string{true: "n1 | a\\rb\nn1 |     main.go:1\n", false: "a\\rb\n    main.go:1\n"} {
 		var got strings.Builder
 		if writeLogLines(&got, msg, withNode); got.String() != want {
-			t.Errorf("with node %t: got %q, want %q", withNode, &got, want)
+			t.Errorf("writeLogLines with withNode = %t wrote %q, want %q", withNode, &got, want)
 		}
 	}
 }

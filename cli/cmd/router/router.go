@@ -50,7 +50,7 @@ func connectTo(s *cmdutil.Session, c *cli.Context) (*client.Cluster, error) {
 	return cluster, site.Require(c.Context, cluster)
 }
 
-// read decodes a cluster-scoped object into out, and reports whether it exists.
+// read decodes a cluster-scoped object into out, and reports whether the object exists.
 func read(c *cli.Context, cluster *client.Cluster, ref *skeinv1.ObjectRef, out any) (bool, error) {
 	resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: ref.GetKind(), Name: ref.GetName(), Format: skeinv1.Format_FORMAT_JSON})
 	if connect.CodeOf(err) == connect.CodeNotFound {

@@ -32,14 +32,14 @@ skein router set --address ""
 
 skein router set --access-log
 skein router set --access-log=false`,
-		Description: "Changes the object router/default, and requires the role admin. Settings that you omit " +
-			"stay as they are, and an empty value restores the default. Certificates for public names come " +
-			"from Let's Encrypt unless you set --acme-directory. By ordering them, you accept the " +
-			"certificate authority's terms of service.",
+		Description: "Changes the object router/default, and requires the admin role. Settings that you omit " +
+			"stay as they are, and an empty value restores the default. Certificates for public names " +
+			"come from Let's Encrypt unless you set --acme-directory. By ordering a certificate, you " +
+			"accept the certificate authority's terms of service.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "address", Usage: "listen on `IP`, from an AddressPool (default: the addresses of every node)"},
-			&cli.StringSliceFlag{Name: "trusted-proxies", Usage: "use the X-Forwarded headers from `CIDR,…`"},
-			&cli.StringSliceFlag{Name: "proxy-protocol", Usage: "require the PROXY protocol from `CIDR,…`"},
+			&cli.StringFlag{Name: "address", Usage: "listen on `IP`, which must be in an AddressPool (default: the addresses of every node)"},
+			&cli.StringSliceFlag{Name: "trusted-proxies", Usage: "trust the X-Forwarded headers sent by clients in `CIDR,…`"},
+			&cli.StringSliceFlag{Name: "proxy-protocol", Usage: "require the PROXY protocol on connections from `CIDR,…`"},
 			&cli.BoolFlag{Name: "access-log", Usage: "log every request"},
 			&cli.StringFlag{Name: "acme-directory", Usage: "`URL` of an ACME directory, or local for the cluster's own CA (default: Let's Encrypt)"},
 			&cli.StringFlag{Name: "acme-email", Usage: "contact `ADDRESS` for the ACME account"},
@@ -90,9 +90,9 @@ func shareCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein router share shop.example.com api images
 skein router share shop.example.com images --remove
 skein router share shop.example.com --remove    # from all namespaces`,
-		Description: "A host belongs to the namespace that used it first, and rules for it in other namespaces " +
-			"are ignored. Share it only with namespaces that you trust: they receive its cookies. Requires " +
-			"the role admin.",
+		Description: "A host belongs to the namespace that used it first, and Ingress rules for that host in " +
+			"other namespaces are ignored. Share a host only with namespaces that you trust, because " +
+			"their Services receive the host's cookies. Requires the admin role.",
 		Flags:  []cli.Flag{&cli.BoolFlag{Name: "remove", Usage: "stop sharing the host"}, cmdutil.DryRunFlag()},
 		Action: s.Action(runShare),
 	}

@@ -99,8 +99,9 @@ func runPod(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name st
 	return attachWhenRunning(s, c, cluster, resp.GetApplied(), &skeinv1.AttachStart{Pod: ref, Stdin: c.Bool("stdin"), Replay: true, Remove: c.Bool("rm")}, tty)
 }
 
-// attachWhenRunning waits for a Pod to start and attaches to it. Attaching also works if the Pod
-// has already exited, but only the wait can report why a Pod failed to start.
+// attachWhenRunning waits for a Pod to start and attaches to it. It attaches even if the wait
+// fails, because the Pod may have run and exited. If attaching also fails, it returns the error of
+// the wait, which explains why the Pod did not start.
 func attachWhenRunning(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, applied []*skeinv1.Applied, start *skeinv1.AttachStart, tty bool) error {
 	wait, err := wait.New(s, c, cluster)
 	if err != nil {

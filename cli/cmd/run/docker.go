@@ -9,9 +9,10 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 )
 
-// dockerRun translates a "docker run" command line whose flags all happen to be valid for skein,
-// and returns "" for any other. It recognizes one by a first argument that contains "/" or ":",
-// which no name can, or by arguments that follow -it or --rm.
+// dockerRun recognizes a "docker run" command line that happens to use only flags that skein also
+// has, and returns the equivalent skein command. Otherwise it returns "". A command line is
+// recognized if its first argument contains "/" or ":", which are invalid in a name, or if several
+// arguments follow -it or --rm.
 func dockerRun(s *cmdutil.Session, c *cli.Context) string {
 	if c.String("image") != "" {
 		return ""

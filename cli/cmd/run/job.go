@@ -89,14 +89,14 @@ func runOnce(s *cmdutil.Session, c *cli.Context) error {
 	case err == nil:
 		return job.ReportResult(s, c, ref, result)
 	case deleted:
-		return givenUp(ref, err)
+		return removedJobError(ref, err)
 	}
 	return err
 }
 
-// givenUp returns the error for a Job that --rm deleted before it finished. err is the reason the
-// wait ended, and its text assumes that the Job is still running.
-func givenUp(ref *skeinv1.ObjectRef, err error) error {
+// removedJobError returns the error for a Job that --rm deleted before it finished. err is the
+// error that ended the wait. Its message assumes that the Job is still running, so it is adjusted.
+func removedJobError(ref *skeinv1.ObjectRef, err error) error {
 	f := *clierr.From(err)
 	if f.Code == clierr.ExitCanceled {
 		return &clierr.Failure{Message: "stopped waiting for " + resource.FormatRef(ref) + "; it was stopped and deleted because of --rm", Code: f.Code}
@@ -106,7 +106,7 @@ func givenUp(ref *skeinv1.ObjectRef, err error) error {
 	}
 	f.Message += "; the Job was stopped and deleted because of --rm"
 	if f.Hint = ""; f.Code == clierr.ExitNotConverged {
-		f.Hint = "allow more time to start with --timeout, or omit --rm to keep the Job for debugging"
+		f.Hint = "use --timeout to give the Job more time to start, or omit --rm to keep the Job for debugging"
 	}
 	return &f
 }

@@ -61,20 +61,21 @@ skein run web --image skein/demo:v1 --dry-run -o yaml`,
 			"environment and volumes of the workload, but not its ports. Without --ready, a Pod " +
 			"receives traffic as soon as its process starts, even if it is not listening yet. For " +
 			"other probes, edit and apply the manifest from --dry-run -o yaml.\n\n" +
-			"--volume mounts a PersistentVolumeClaim. A missing claim is created with 10Gi for one Pod " +
-			"at a time, and is kept when the Deployment is deleted. During an update, the old Pod " +
-			"stops before the new one starts. The \"shared\" option lets several Pods use the claim, " +
-			"even one that was created for a single Pod. They all run on the node that has the data.\n\n" +
+			"--volume mounts a PersistentVolumeClaim. If the claim does not exist, it is created with " +
+			"a size of 10Gi and can be used by one Pod at a time. The claim is kept when the " +
+			"Deployment is deleted. During an update, the old Pod stops before the new one starts. The " +
+			"\"shared\" option lets several Pods use the claim, even one that was created for a single " +
+			"Pod. Those Pods all run on the node that has the data.\n\n" +
 			"--once creates a Job, which runs to completion and is not retried if it fails. skein " +
-			"shows its output and exits with its exit code. --timeout only limits the time to start. " +
-			"If the node is lost or drained, the Job restarts on another node.",
+			"shows the Job's output and exits with the Job's exit code. --timeout only limits how long " +
+			"the Job may take to start. If the node is lost or drained, the Job restarts on another node.",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "image", Usage: "`IMAGE` to run (required)"},
 			&cli.StringFlag{Name: "from", Usage: "run one Pod from the template of `KIND/NAME` instead of an image"},
 			&cli.IntFlag{Name: "replicas", Value: 1, Usage: "run `N` replicas"},
 			&cli.StringSliceFlag{Name: "port", Aliases: []string{"p"}, Usage: "`PORT[/tcp|udp]` that the container listens on; may be repeated"},
 			readyFlag(),
-			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set an environment variable as `NAME=VALUE`, or NAME to pass your own value; may be repeated"},
+			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set an environment variable as `NAME=VALUE`, or NAME to pass its value from your shell; may be repeated"},
 			&cli.StringSliceFlag{Name: "labels", Aliases: []string{"l"}, Usage: "extra labels for the object and its Pods, as comma-separated `KEY=VALUE` pairs"},
 			volumeFlag(),
 			&cli.StringFlag{Name: "cpu", Usage: "CPU request and limit in `CPUS`, such as 500m or 2"},

@@ -26,8 +26,8 @@ import (
 // templateFlags lists the run flags that conflict with running a Pod from a workload's template.
 var templateFlags = []string{"replicas", "port", "labels", "volume", "cpu", "memory", "once", "every", "time-zone", "no-wait", "output", "dry-run", "restart"}
 
-// runService runs a command in a Pod based on a workload: the one given with --from, or a Compose
-// service. It reports whether the command line requested this.
+// runService runs a command in a Pod that is based on a workload: either the workload given with
+// --from, or a Compose service. It returns false if the command line names neither.
 func runService(s *cmdutil.Session, c *cli.Context) (bool, error) {
 	words, from := c.Args().Slice(), c.String("from")
 	var proj string
@@ -58,8 +58,9 @@ func runService(s *cmdutil.Session, c *cli.Context) (bool, error) {
 	return true, runPod(s, c, cluster, name, document, overrides.tty)
 }
 
-// templateToRun returns the workload that name refers to, or nil if it is not a service of project.
-// A service is taken from the Compose file if there is one, and otherwise from the cluster.
+// templateToRun returns the workload that name refers to. If proj is set and name is not one of its
+// services, it returns nil. A service is read from the Compose file if there is one, and otherwise
+// from the cluster.
 func templateToRun(s *cmdutil.Session, c *cli.Context, proj, name string) (*client.Cluster, map[string]any, error) {
 	var cluster *client.Cluster
 	var ref *skeinv1.ObjectRef
@@ -163,7 +164,8 @@ func (p *podOverrides) manifest(service map[string]any, namespace string) (docum
 	main, _ := containers[0].(map[string]any)
 	inits, _ := objSpec["initContainers"].([]any)
 	for i, item := range slices.Concat(containers, inits) {
-		// The first service of a shared Pod can be a sidecar that the others wait for.
+		// In a Pod that several services share, the first service can be a sidecar: an init
+		// container that the other services wait for.
 		sidecar := i >= len(containers) && output.Field(item, "restartPolicy") == "Always" && output.Field(service, "metadata", "labels", compose.PartOf) == namespace
 		if container, _ := item.(map[string]any); container["name"] == owner && (i < len(containers) || sidecar) {
 			if main = container; sidecar {

@@ -103,7 +103,7 @@ func runVolumes(c *cli.Context) ([]spec.MountedVolume, error) {
 	return volumes, nil
 }
 
-// existingClaims reports which of the volumes' claims already exist. Those are used unchanged.
+// existingClaims reports which of the volumes' claims already exist. Existing claims are reused.
 func existingClaims(cluster *client.Cluster, c *cli.Context, volumes []spec.MountedVolume) (map[string]bool, error) {
 	existing := map[string]bool{}
 	for _, v := range volumes {
@@ -119,8 +119,8 @@ func existingClaims(cluster *client.Cluster, c *cli.Context, volumes []spec.Moun
 	return existing, nil
 }
 
-// withClaims prepends manifests for the missing claims to workload, and makes existing claims
-// shared if requested.
+// withClaims prepends manifests for the missing claims to workload. It also calls shareClaim for
+// each existing claim that is mounted with the "shared" option.
 func withClaims(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, volumes []spec.MountedVolume, workload []byte) ([]byte, error) {
 	existing, err := existingClaims(cluster, c, volumes)
 	if err != nil {

@@ -64,7 +64,7 @@ func scaleTo(s *cmdutil.Session, c *cli.Context, args []string, replicas int) er
 	if err != nil {
 		return err
 	}
-	if target.BareNames(args) { // their kinds are only known now
+	if target.BareNames(args) { // the kinds were unknown until the names were resolved
 		if err := checkScalable(targets.Refs, hint); err != nil {
 			return err
 		}

@@ -39,7 +39,7 @@ func (u *unfinishedJobs) add(o *logv1.Object) {
 }
 
 // warnUnfinished warns about Jobs that were unfinished when the snapshot was saved. outcome
-// describes what happens to them.
+// describes what the restore does to each Job.
 func warnUnfinished(s *cmdutil.Session, jobs unfinishedJobs, outcome string) {
 	for _, ref := range jobs {
 		fmt.Fprintf(s.Stderr, "warning: %s was unfinished when the snapshot was saved, but may have finished since: %s\n", resource.DisplayName(ref), outcome)

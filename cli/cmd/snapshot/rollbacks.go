@@ -11,8 +11,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// rolledBack collects the Deployments in a snapshot that run an older revision than their template,
-// because the newest revision has failed or is incomplete.
+// rolledBack collects the Deployments in a snapshot that still run an older revision, because their
+// newest revision has failed or is incomplete.
 type rolledBack []*skeinv1.ObjectRef
 
 func (r *rolledBack) add(o *logv1.Object) error {
@@ -35,8 +35,9 @@ func (r *rolledBack) add(o *logv1.Object) error {
 	return nil
 }
 
-// created returns the Deployments that a restore recreated with their current template. The others
-// have kept their revisions, or start with the revision that last served.
+// created returns the Deployments that a restore recreated with their newest template. The
+// remaining Deployments either kept their revisions or were recreated with the last revision that
+// served traffic.
 func (r rolledBack) created(applied []*skeinv1.Applied) rolledBack {
 	return filterCreated(r, applied)
 }
@@ -51,12 +52,12 @@ func filterCreated(refs []*skeinv1.ObjectRef, applied []*skeinv1.Applied) []*ske
 	})
 }
 
-// noteRolledBack explains, when a snapshot is saved, how a new cluster would restore these
-// Deployments.
+// noteRolledBack prints a note for each Deployment when a snapshot is saved. The note explains
+// which revision a restore to a new cluster would start.
 func noteRolledBack(s *cmdutil.Session, deployments rolledBack) {
 	for _, ref := range deployments {
-		fmt.Fprintf(s.Stderr, "note: the newest revision of %s is incomplete or has failed; a new cluster will start "+
-			"with the last complete revision\n", resource.DisplayName(ref))
+		fmt.Fprintf(s.Stderr, "note: the newest revision of %s is incomplete or has failed; restoring this snapshot to a "+
+			"new cluster starts the last complete revision\n", resource.DisplayName(ref))
 	}
 }
 

@@ -36,7 +36,7 @@ func TestSnapshotWarnsAboutRollbacks(t *testing.T) {
 	s := &cmdutil.Session{Stderr: &b}
 	noteRolledBack(s, rollbacks)
 	if got := b.String(); strings.Count(got, "note: ") != 2 || !strings.Contains(got, "deployment/bad in shop is incomplete") || !strings.Contains(got, "deployment/hangs in shop is incomplete") {
-		t.Errorf("unexpected output:\n%s", got)
+		t.Errorf("noteRolledBack printed:\n%s\nwant one note each for deployment/bad and deployment/hangs", got)
 	}
 	applied := func(action string) []*skeinv1.Applied {
 		return []*skeinv1.Applied{{Object: &skeinv1.ObjectRef{Kind: "deployment", Namespace: "shop", Name: "bad"}, Action: action}}
@@ -46,7 +46,7 @@ func TestSnapshotWarnsAboutRollbacks(t *testing.T) {
 	}
 	for _, action := range []string{"unchanged", "created with revision 2, the last complete one"} {
 		if n := len(rollbacks.created(applied(action))); n != 0 {
-			t.Errorf("%s: got %d warnings, want 0", action, n)
+			t.Errorf("action %q: got %d warnings, want 0", action, n)
 		}
 	}
 }

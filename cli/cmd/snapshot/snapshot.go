@@ -36,8 +36,9 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 				UsageText: `skein snapshot save cluster.snap
 skein snapshot save cluster.snap --passphrase-file FILE`,
 				Description: "Requires the admin role. Without a passphrase, only this cluster can decrypt the Secrets " +
-					"in the snapshot. With one, any cluster can. The file contains none of the cluster's keys " +
-					"or tokens, but it does contain everything in your manifests, so protect it accordingly.",
+					"in the snapshot. With a passphrase, any cluster can decrypt them. The file contains none " +
+					"of the cluster's keys or tokens, but it does contain everything in your manifests, so " +
+					"store the file securely.",
 				Flags:  []cli.Flag{encryption.PassphraseFlag("that lets another cluster decrypt the Secrets; store it separately")},
 				Action: s.Action(saveSnapshot),
 			},
@@ -126,8 +127,8 @@ func saveSnapshot(s *cmdutil.Session, c *cli.Context) error {
 	return nil
 }
 
-// Save writes a snapshot file atomically. It reads the file back to verify it before replacing
-// name.
+// Save writes a snapshot to the file name atomically. It reads the new file back and verifies it
+// before replacing any existing file.
 func Save(name string, receive func(io.Writer) error) (header *skeinv1.SnapshotHeader, rollbacks rolledBack, err error) {
 	var snapshotErr error // an error in the snapshot, as opposed to a file error
 	err = atomicfile.ReplaceShared(name, func(file *os.File) error {

@@ -55,7 +55,7 @@ skein token create --role metrics     print a token for a metrics scraper`,
 	}
 }
 
-// roleMetrics is the role of tokens that can only read metrics, and so are of no use to the CLI.
+// roleMetrics is the role of tokens that can only read metrics. The CLI cannot use such a token.
 const roleMetrics = "metrics"
 
 func createToken(s *cmdutil.Session, c *cli.Context) error {
@@ -123,8 +123,8 @@ func printTokenJSON(s *cmdutil.Session, response *skeinv1.CreateTokenResponse, a
 	return err
 }
 
-// accessCommand returns the command that gives a user access. It omits the CA, which the token
-// pins.
+// accessCommand returns the command that gives a user access. The command omits the CA certificate,
+// because the token contains its fingerprint.
 func accessCommand(ctx context.Context, cluster *client.Cluster, response *skeinv1.CreateTokenResponse) (string, error) {
 	server := cluster.Server
 	if strings.HasPrefix(server, "unix://") {

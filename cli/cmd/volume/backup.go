@@ -43,19 +43,20 @@ skein volume backup data - --recipient age1… | ssh …
 
 # Back up to the claim's bucket (see docs/operate/backup.md)
 skein volume backup data`,
-			Description: "Claims that Pods use together are saved in one file, from the same point in time. The " +
-				"file is a zstd-compressed tar archive that can be read without skein; decrypt an " +
-				"encrypted one with \"age -d\". It contains all of the application's data, so protect it.\n\n" +
+			Description: "Claims that are used by the same Pods are saved in one file, as of the same point in " +
+				"time. The file is a zstd-compressed tar archive that can be read without skein; decrypt " +
+				"an encrypted one with \"age -d\". The file contains all of the application's data, so store " +
+				"it securely.\n\n" +
 				"An existing file is replaced once the new backup is complete, which suits nightly jobs. " +
 				"To prevent data loss, the command refuses to replace a newer backup or a backup of " +
 				"another claim. Encrypted files cannot be checked and are always replaced.",
 			Flags: []cli.Flag{
 				&cli.BoolFlag{Name: "force", Usage: "replace the file even if its data is newer or from another claim"},
-				&cli.BoolFlag{Name: "only", Usage: "for a file, save only this claim and not the others that its Pods use"},
+				&cli.BoolFlag{Name: "only", Usage: "when writing to a file, save only this claim and omit the other claims that its Pods use"},
 				&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the file to the age public `KEY`; may be repeated"},
 				encryption.PassphraseFlag("to encrypt the file with"),
 				&cli.StringFlag{Name: "remains", Usage: "save the data that was left on `NODE` by a failover"},
-				&cli.BoolFlag{Name: "full", Usage: "for a bucket, create a full backup even if an incremental one is possible"},
+				&cli.BoolFlag{Name: "full", Usage: "when writing to a bucket, create a full backup even if an incremental one is possible"},
 			},
 			Action: s.Action(backupVolume),
 		},
@@ -82,15 +83,15 @@ skein volume restore copy --from data/2026-12-20T030000Z`,
 			Description: "The claim switches to a new volume once all data has been restored; nothing changes until " +
 				"then. Claims that were backed up together are restored together, unless you restore under " +
 				"a different name. The old data is kept for seven days or until its disk is 90% full, and " +
-				"is listed by \"skein volume ls\". On a terminal, the command asks before it replaces data " +
-				"with a backup of another claim, unless you pass --force.",
+				"is listed by \"skein volume ls\". On a terminal, the command asks for confirmation before " +
+				"it replaces data with a backup of another claim, unless you pass --force.",
 			Flags: append([]cli.Flag{
 				&cli.StringFlag{Name: "from", Usage: "`ID` of a backup in the bucket, or CLAIM/ID for another claim in the namespace"},
 				&cli.BoolFlag{Name: "replace", Usage: "restore a claim that is in use, and restart its Pods"},
 				&cli.BoolFlag{Name: "force", Usage: "do not ask for confirmation if the backup is of another claim"},
-				&cli.BoolFlag{Name: "only", Usage: "restore only this claim and not the others that were saved with it"},
+				&cli.BoolFlag{Name: "only", Usage: "restore only this claim and omit the other claims in the backup"},
 				&cli.BoolFlag{Name: "node-is-off", Usage: "with --replace, confirm that the lost node that ran the Pods is powered off"},
-				&cli.StringFlag{Name: "node", Usage: "restore to the node `NAME` (default: one where the claim's Pods can run with their other claims)"},
+				&cli.StringFlag{Name: "node", Usage: "restore to the node `NAME` (default: a node where the claim's Pods can run and mount their other claims)"},
 				encryption.PassphraseFlag("that the backup was encrypted with"),
 				&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the age secret key that decrypts the backup"},
 			}, cmdutil.WaitFlags()...),
@@ -122,11 +123,11 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 	}
 	switch {
 	case dest == "" && encrypt != nil:
-		return clierr.Usage("", "--recipient and --passphrase-file require a file; a bucket's keys are stored in a Secret")
+		return clierr.Usage("", "--recipient and --passphrase-file require a file; the encryption keys for a bucket are configured in a Secret")
 	case dest == "" && c.IsSet("remains"):
-		return clierr.Usage("", "--remains requires a file, so that it does not affect the claim's backups in the bucket")
+		return clierr.Usage("", "--remains requires a file, so that data left by a failover is not mixed with the claim's backups in the bucket")
 	case dest == "" && c.Bool("only"):
-		return clierr.Usage("", "--only requires a file; backups in a bucket always cover the whole group")
+		return clierr.Usage("", "--only requires a file; a backup to a bucket always includes all claims that are used by the same Pods")
 	case dest != "" && c.Bool("full"):
 		return clierr.Usage("", "--full only applies to a bucket; a file is always a full backup")
 	}
@@ -191,8 +192,8 @@ func printSavedOthers(w io.Writer, file string, saved *skeinv1.SavedVolume) {
 	}
 }
 
-// warnSaved prints the warnings for a backup. An older agent saves a single claim without warning
-// about its group, so warnSaved looks up the other claims of its Pods.
+// warnSaved prints the warnings for a backup. An older agent saves a single claim and does not warn
+// that the claim's Pods use other claims, so warnSaved looks those up itself.
 func warnSaved(s *cmdutil.Session, c *cli.Context, claim string, saved *skeinv1.SavedVolume) {
 	s.Warn(saved.GetNotices())
 	if len(saved.GetGroup()) > 0 {
@@ -252,8 +253,8 @@ func receiveVolume(w io.Writer, receive func() (*skeinv1.SaveVolumeResponse, err
 	}
 }
 
-// saveToFile writes a backup file atomically. It reads the file back to verify it before replacing
-// name.
+// saveToFile writes a backup to the file name atomically. It reads the new file back and verifies
+// it before replacing any existing file.
 func saveToFile(name string, receive func(io.Writer) (*skeinv1.SavedVolume, error)) (saved *skeinv1.SavedVolume, err error) {
 	var dataErr error // an error in the data, as opposed to a file error
 	err = atomicfile.ReplaceShared(name, func(file *os.File) error {

@@ -22,8 +22,8 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// listVolumes prints a table of volumes by claim. With -o, -l or -q it lists the API's
-// PersistentVolumes instead.
+// listVolumes prints a table of volumes by claim. With -o, -l or -q it lists PersistentVolume
+// objects instead.
 func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 	if c.String("output") != "" || c.String("selector") != "" || c.Bool("quiet") {
 		return listing.ListKind(s, c, "persistentvolumes")
@@ -58,7 +58,8 @@ func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 		})
 	}
 	table := &output.Table{Columns: []string{"CLAIM", "NODE", "SIZE", "USED", "COPY", "STATUS"}, Now: s.Now}
-	// Without backups, STATUS remains the last column, which scripts may rely on.
+	// Add the BACKUP column only if there are backups. Scripts may rely on STATUS being the last
+	// column otherwise.
 	if slices.ContainsFunc(resp.GetVolumes(), func(v *skeinv1.VolumeInfo) bool { return v.GetBackup() != nil }) {
 		table.Columns = append(table.Columns, "BACKUP")
 		for i, v := range resp.GetVolumes() {
@@ -72,7 +73,7 @@ func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 	return nil
 }
 
-// explainMarks prints the problem of each replica that is marked with (!).
+// explainMarks prints the error of each replica that the table marks with (!).
 func explainMarks(s *cmdutil.Session, volumes []*skeinv1.VolumeInfo) {
 	for _, v := range volumes {
 		for _, c := range v.GetCopies() {
@@ -268,7 +269,7 @@ func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
 	if until := v.GetKeptUntil(); until > 0 && !v.GetRemoving() {
 		text := "until " + formatDate(until) + ", or until its disk is 90% full; \"skein volume undelete " + textutil.Sanitize(v.GetClaim()) + " --volume " + textutil.Sanitize(v.GetVolume()) + `" recovers it`
 		if v.GetDiscarded() {
-			text += "; a new claim with the same name does not"
+			text += "; a new claim with the same name starts empty"
 		}
 		line("Kept", text)
 	}

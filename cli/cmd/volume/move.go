@@ -20,8 +20,8 @@ func moveVolumeCommand(s *cmdutil.Session) *cli.Command {
 		Name: "move", ArgsUsage: "CLAIM", Usage: "move a claim and its Pods to another node and wait",
 		UsageText: `skein volume move data
 skein volume move data --to n2`,
-		Description: "The data is copied while the Pods keep running. They are stopped only for the final sync. " +
-			"Claims that are used by the same Pod move together.",
+		Description: "The data is copied while the Pods keep running. The Pods are stopped only for the final " +
+			"sync. Claims that are used by the same Pod move together.",
 		Flags:  append(cmdutil.WaitFlags(), &cli.StringFlag{Name: "to", Usage: "destination `NODE` (default: the best fit)"}),
 		Action: s.Action(moveVolume),
 	}
@@ -34,7 +34,7 @@ func failoverVolumeCommand(s *cmdutil.Session) *cli.Command {
 skein volume failover data --node-is-off  fail over
 skein volume failover data --remains n1   last resort: use data left on n1`,
 		Description: "Writes made after the replica was last updated will be lost. If the old node comes back, " +
-			"its data is kept there for seven days, or longer if it may be the newest data.",
+			"the data on that node is kept for seven days, or longer if it may be newer than any other copy.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "node-is-off", Usage: "confirm that the node is powered off; a node that is only unreachable may still be writing"},
 			&cli.BoolFlag{Name: "force", Usage: "with --node-is-off, fail over even if the replicas of a Pod's claims are from different times"},

@@ -11,11 +11,11 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// overwriteGuard prevents a backup from replacing a file whose data it does not supersede.
+// overwriteGuard prevents a new backup from replacing a file that holds newer or unrelated data.
 type overwriteGuard struct {
 	file     string
 	existing *grouparchive.Index // nil if the file is missing, encrypted or not a backup
-	only     bool                // the new backup deliberately omits the claim's group
+	only     bool                // --only: the new backup omits the other claims in the group
 }
 
 func newOverwriteGuard(name string) *overwriteGuard {
@@ -30,8 +30,9 @@ func newOverwriteGuard(name string) *overwriteGuard {
 	return g
 }
 
-// check rejects a backup that is older than the file or contains different data. A nightly job may
-// replace its own file, even after the claim was restored or its group changed.
+// check returns an error if the backup next is older than the file or contains different data. It
+// allows a nightly job to replace the previous night's file, even if the claim was restored or its
+// consistency group changed in between.
 func (g *overwriteGuard) check(next grouparchive.Member) error {
 	var reason string
 	existing := g.existing.Main

@@ -68,6 +68,6 @@ func TestOnlyDoesNotOverwriteAGroup(t *testing.T) {
 		t.Errorf("check rejected the next backup of the claim: %v", err)
 	}
 	if guard.only = true; guard.check(next) == nil {
-		t.Error("--only replaced the backup of a group")
+		t.Error("check allowed --only to replace the backup of a group, want an error")
 	}
 }

@@ -39,7 +39,7 @@ func removeVolumes(s *cmdutil.Session, c *cli.Context) error {
 	for _, name := range names { // one at a time, so that a failure does not block the others
 		resp, err := cluster.RemoveVolumes(c.Context, &skeinv1.RemoveVolumesRequest{Namespace: cluster.Namespace, Claims: []string{name}, Now: c.Bool("now")})
 		if client.IsUnimplemented(err) {
-			err = clierr.Failed("skein delete pvc "+name+`, then: skein delete pv NAME, with the name from "skein volume ls"`, "the leader runs an older version that cannot do this in one step")
+			err = clierr.Failed("skein delete pvc "+name+`, then: skein delete pv NAME, with the name from "skein volume ls"`, "the leader runs an older version that cannot delete a claim and its data in one step")
 		}
 		if err != nil {
 			failures = append(failures, err)
@@ -64,7 +64,7 @@ func removeRemains(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, 
 	}
 	_, err = cluster.RemoveRemains(c.Context, &skeinv1.RemoveRemainsRequest{Namespace: cluster.Namespace, Claim: claim, Node: node})
 	if client.IsUnimplemented(err) {
-		err = clierr.Failed("upgrade it, or wait: the data is deleted after seven days", "the leader runs an older version that does not support --remains")
+		err = clierr.Failed("upgrade the leader, or wait: the data is deleted after seven days", "the leader runs an older version that does not support --remains")
 	}
 	if err != nil {
 		return err

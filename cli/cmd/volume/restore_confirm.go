@@ -35,7 +35,8 @@ func newRestoreOp(ctx context.Context, s *cmdutil.Session, cluster *client.Clust
 	return r, err
 }
 
-// volume returns the name of the claim's current volume, or "" if it has none with data.
+// volume returns the name of the claim's current volume, or "" if the claim or its volume does not
+// exist.
 func (r *restoreOp) volume(ctx context.Context) (string, error) {
 	var claim struct {
 		Spec struct {
@@ -69,8 +70,8 @@ func (r *restoreOp) read(ctx context.Context, kind, name string, into any) (foun
 }
 
 // confirm asks the user before a claim's data is replaced with the backup of another claim. It does
-// not ask if the claim is empty, as when copying a database for tests, or if stdin is not a
-// terminal, as when a script refreshes such a copy every night.
+// not ask if the claim is empty, for example when a database is copied for tests. It also does not
+// ask if stdin is not a terminal, for example when a script refreshes such a copy every night.
 func (r *restoreOp) confirm(c *cli.Context, file *grouparchive.Index) error {
 	backup, _ := file.Find(r.claim)
 	s, name := r.session, r.cluster.Namespace+"/"+r.claim

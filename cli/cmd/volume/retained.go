@@ -20,8 +20,8 @@ const DeletedRetention = 7 * 24 * time.Hour
 // retainedYear is the expiry year that marks a volume as retained indefinitely.
 const retainedYear = 9999
 
-// listKept prints the volumes that can be undeleted. It shows seconds, because consecutive restores
-// can leave several volumes within a minute.
+// listKept prints the volumes that can be undeleted. Times include seconds, because consecutive
+// restores can replace several volumes within a minute.
 func listKept(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, claim string, kept []deletedVolume) {
 	known := map[string]*skeinv1.VolumeInfo{}
 	resp, err := cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace, Claims: []string{claim}})
@@ -43,7 +43,7 @@ func listKept(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, 
 	}
 }
 
-// releaseText describes how and when a claim lost its volume. v may be nil.
+// releaseText describes how and when a volume was released from its claim. v may be nil.
 func releaseText(v *skeinv1.VolumeInfo, until time.Time) string {
 	text := "deleted"
 	if v.GetReplaced() {
@@ -55,8 +55,8 @@ func releaseText(v *skeinv1.VolumeInfo, until time.Time) string {
 	return text + " " + formatTime(until.Add(-DeletedRetention).Unix())
 }
 
-// historyText describes when a kept volume was created, when a Pod last used it, and its size, as
-// far as these are known.
+// historyText describes when a kept volume was created, when a Pod last used it, and its size.
+// Unknown values are omitted.
 func historyText(v *skeinv1.VolumeInfo, until time.Time) (text string) {
 	if v.GetMade() > 0 {
 		text += ", created " + formatTime(v.GetMade())
@@ -72,7 +72,7 @@ func historyText(v *skeinv1.VolumeInfo, until time.Time) (text string) {
 
 // remainsText describes the data that a failover left on a node, and how to save it.
 func remainsText(v *skeinv1.VolumeInfo, old *skeinv1.VolumeRemains) string {
-	text := fmt.Sprintf("%s, since %s: the data on the node when it was lost, before the failover", textutil.Sanitize(old.GetNode()), formatTime(old.GetSince()))
+	text := fmt.Sprintf("node %s still has its data from before the failover, set aside at %s", textutil.Sanitize(old.GetNode()), formatTime(old.GetSince()))
 	if old.GetWritten() > 0 {
 		text += ", last written at " + formatTime(old.GetWritten())
 	}

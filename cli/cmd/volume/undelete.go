@@ -75,13 +75,14 @@ type existingClaim struct {
 	Spec map[string]any `json:"spec"`
 }
 
-// terminating reports whether the claim is being deleted and, if volume is set, is bound to it.
+// terminating reports whether the claim is being deleted. If volume is not empty, the claim must
+// also be bound to that volume.
 func (e *existingClaim) terminating(volume string) bool {
 	return e.Metadata.Deletion != "" && (volume == "" || e.Spec["volumeName"] == volume)
 }
 
-// manifest returns a manifest with the same labels and annotations as the last applied one, so that
-// the next apply removes exactly the keys it otherwise would have.
+// manifest returns a manifest for the claim that has only the labels and annotations of the last
+// applied manifest. Applying it thus does not change which keys the user's next apply removes.
 func (e *existingClaim) manifest() map[string]any {
 	var applied struct{ Labels, Annotations []string }
 	_ = json.Unmarshal([]byte(e.Metadata.Annotations["skein.dev/applied"]), &applied) // absent if no keys were applied
@@ -176,11 +177,12 @@ func runUndelete(s *cmdutil.Session, c *cli.Context) error {
 		return clierr.Failed(hint, "no data is kept for a deleted persistentvolumeclaim %q in namespace %q", name, cluster.Namespace)
 	case index >= 0:
 		listKept(c.Context, s, cluster, name, kept)
-		return clierr.Failed("once no Pod uses the claim, this switches to the older data and keeps the current data for seven days: "+switchCommand(last),
+		return clierr.Failed("to switch to the older data and keep the current data for seven days, stop the Pods that "+
+			"use the claim and run: "+switchCommand(last),
 			"persistentvolumeclaim %q already exists in namespace %q; nothing was changed", name, cluster.Namespace)
 	case len(kept) > 1 && c.String("volume") == "":
 		listKept(c.Context, s, cluster, name, kept)
-		fmt.Fprintf(s.Stderr, "note: using %s, the most recently deleted volume; to use the one before it: %s\n", textutil.Sanitize(last.Metadata.Name), s.QualifyHint(switchCommand(&kept[1])))
+		fmt.Fprintf(s.Stderr, "note: using %s, the most recently deleted volume; to use the previous volume instead: %s\n", textutil.Sanitize(last.Metadata.Name), s.QualifyHint(switchCommand(&kept[1])))
 	}
 	document, err := json.Marshal(last.claim())
 	if err != nil {
@@ -198,8 +200,8 @@ func runUndelete(s *cmdutil.Session, c *cli.Context) error {
 	return err
 }
 
-// lastDeleted returns the most recently deleted volume of a claim, or the named volume if volume is
-// set.
+// lastDeleted returns the most recently deleted volume of a claim. If volume is not empty, it
+// returns the deleted volume with that name instead.
 func lastDeleted(volumes []deletedVolume, namespace, claim, volume string) *deletedVolume {
 	kept := keptVolumes(volumes, namespace, claim)
 	for i := range kept {

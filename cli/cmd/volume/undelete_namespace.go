@@ -29,7 +29,8 @@ func (v *deletedVolume) namespaceSettings() (out namespaceSettings) {
 	return out
 }
 
-// undeleteNamespace creates the namespace of a deleted claim with its settings, unless it exists.
+// undeleteNamespace recreates the namespace of a deleted claim, with its former settings, if the
+// namespace does not exist.
 func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, v *deletedVolume) error {
 	ref := &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.Namespace}
 	settings := v.namespaceSettings()
@@ -51,7 +52,8 @@ func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.
 	}
 	fmt.Fprintf(s.Text(), "%s created\n", textutil.Sanitize(resource.FormatRef(ref)))
 
-	// Use a patch. If the settings were applied, the next manifest without them would remove them.
+	// Restore the settings with a patch. If they were part of the applied manifest, the user's next
+	// apply would remove them.
 	var restored []string
 	for _, part := range []struct{ labels, annotations map[string]string }{{settings.Labels, settings.Annotations}, {nil, settings.Policies}} {
 		if len(part.labels)+len(part.annotations) == 0 {
@@ -102,8 +104,9 @@ func readAnnotations(ctx context.Context, cluster *client.Cluster, ref *skeinv1.
 	return object.Metadata.Annotations
 }
 
-// warnMissingBackupSecret warns if a claim is backed up to a bucket whose Secret does not exist.
-// Secrets are deleted with their namespace and cannot be undeleted.
+// warnMissingBackupSecret warns if a claim is backed up to a bucket and the Secret with the
+// bucket's credentials does not exist. Secrets are deleted with their namespace and cannot be
+// undeleted.
 func warnMissingBackupSecret(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, claim string) {
 	own := readAnnotations(ctx, cluster, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: cluster.Namespace, Name: claim})
 	inherited := readAnnotations(ctx, cluster, &skeinv1.ObjectRef{Kind: "namespace", Name: cluster.Namespace})
@@ -114,6 +117,7 @@ func warnMissingBackupSecret(ctx context.Context, s *cmdutil.Session, cluster *c
 	}
 	s.Warn([]string{fmt.Sprintf("backups of %s will fail because Secret %s with the bucket credentials is missing; create "+
 		"it with \"skein create secret generic %s -n %s --from-literal=AWS_ACCESS_KEY_ID=… "+
-		"--from-literal=AWS_SECRET_ACCESS_KEY=…\", adding any endpoint and encryption keys that it had",
+		"--from-literal=AWS_SECRET_ACCESS_KEY=…\", and add any endpoint and encryption keys that "+
+		"the original Secret had",
 		claim, secret, textutil.ShellQuote(secret), textutil.ShellQuote(cluster.Namespace))})
 }

@@ -24,7 +24,7 @@ func TestLastDeleted(t *testing.T) {
 			got = v.Metadata.Name
 		}
 		if got != want {
-			t.Errorf("--volume %q: got %q, want %q", volume, got, want)
+			t.Errorf("lastDeleted with --volume %q = %q, want %q", volume, got, want)
 		}
 	}
 	body, err := json.Marshal(lastDeleted(volumes, "a", "data", "").claim())
@@ -33,7 +33,7 @@ func TestLastDeleted(t *testing.T) {
 	}
 	for _, want := range []string{`"volumeName":"v2"`, `"storage":"1Gi"`, `"storageClassName":"fast"`, `"namespace":"a"`} {
 		if !strings.Contains(string(body), want) {
-			t.Errorf("%s is missing from %s", want, body)
+			t.Errorf("want %s in the claim's manifest, got %s", want, body)
 		}
 	}
 }
@@ -52,7 +52,7 @@ func TestUndeleteRestoresClaimSettings(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := json.Marshal(v.claim()["metadata"]); err != nil || string(got) != tt.want {
-			t.Errorf("%s: got %s, %v, want %s", name, got, err, tt.want)
+			t.Errorf("%s: claim metadata = %s, %v; want %s", name, got, err, tt.want)
 		}
 	}
 }

@@ -29,8 +29,8 @@ skein volume ls -o json  the PersistentVolumes as JSON`,
 				UsageText: `skein volume rm data               a new claim named data will be empty
 skein volume rm data --now         delete the data permanently
 skein volume rm data --remains n1  only the data a failover left on n1`,
-				Description: "A claim that a Pod uses cannot be removed. After \"skein delete pvc\", a new claim with the " +
-					"same name gets the data back. After this command, a new claim starts empty, and only " +
+				Description: "A claim cannot be removed while a Pod uses it. After \"skein delete pvc\", a new claim with " +
+					"the same name gets the data back. After this command, a new claim starts empty, and only " +
 					"\"skein volume undelete\" recovers the data.",
 				Flags: []cli.Flag{
 					&cli.BoolFlag{Name: "now", Usage: "delete the data immediately, including data kept from earlier claims with the same name"},

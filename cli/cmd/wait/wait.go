@@ -37,8 +37,8 @@ skein wait --for condition=Available deploy/web
 skein wait --for jsonpath='{.status.phase}'=Running pod/web-1
 skein wait --for create pod/web-1  until it exists, in any state
 skein wait --for delete pod/web-1`,
-		Description: "TYPE is the type of an entry in status.conditions, as shown by \"skein get -o yaml\". To " +
-			"wait for the newest revision of a Deployment, use \"skein rollout status -w\".",
+		Description: "In --for condition=TYPE, TYPE is the type of an entry in status.conditions, as shown by " +
+			"\"skein get -o yaml\". To wait for the newest revision of a Deployment, use \"skein rollout status -w\".",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "for", Usage: "`CONDITION` to wait for: condition=TYPE, condition=TYPE=False, jsonpath={PATH}=VALUE, " +
 				"create or delete (required)"},
@@ -58,7 +58,7 @@ func waitFor(s *cmdutil.Session, c *cli.Context) error {
 	if !c.Args().Present() {
 		return clierr.MissingArg(c, "a kind and a name")
 	}
-	if strings.HasPrefix(c.String("timeout"), "-") { // kubectl treats this as a week
+	if strings.HasPrefix(c.String("timeout"), "-") { // kubectl treats a negative timeout as one week
 		if err := c.Set("timeout", "0"); err != nil {
 			return err
 		}
@@ -109,10 +109,10 @@ func waitFor(s *cmdutil.Session, c *cli.Context) error {
 	return clierr.Join(errs)
 }
 
-// condition is what to wait for: an entry of status.conditions with a given type and status, or a
-// JSONPath with an expected value. The zero value waits for deletion.
+// A condition is the state to wait for: an entry of status.conditions with a given type and status,
+// or a JSONPath with an expected value. The zero value stands for deletion.
 type condition struct {
-	kind, status string // with path: its text, and the expected value ("" for any)
+	kind, status string // if path is set: the JSONPath text and the expected value ("" for any)
 	path         *jsonpath.JSONPath
 }
 
@@ -144,7 +144,7 @@ func parseCondition(c *cli.Context) (condition, error) {
 	return condition{kind: kind, status: status}, nil
 }
 
-// created is the condition that an object exists.
+// created is the kind of the condition that is met once an object exists.
 const created = "create"
 
 // awaitCreation returns nil once the object exists.
@@ -204,8 +204,8 @@ func (w condition) await(ctx context.Context, s *cmdutil.Session, cluster *clien
 	return err
 }
 
-// missingCondition returns a message if the object has conditions but none of the awaited type, and
-// "" otherwise.
+// missingCondition returns a message if the object has conditions but none of them has the
+// requested type. Otherwise it returns "".
 func (w condition) missingCondition(object map[string]any) string {
 	conditions, _ := output.Field(object, "status", "conditions").([]any)
 	var types []string

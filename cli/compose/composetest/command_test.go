@@ -78,7 +78,8 @@ func (p *project) compose(opts options, args ...string) result {
 }
 
 func (p *project) execute(opts options, command func(context.Context) *exec.Cmd) result {
-	// Let the command's own timeout fire first: its error is more useful than a kill.
+	// Allow twice the step timeout, so that the command's own timeout fires first. Its error
+	// message is more useful than "killed".
 	ctx, cancel := context.WithTimeout(context.Background(), 2**stepTimeout)
 	defer cancel()
 	cmd := command(ctx)

@@ -62,7 +62,7 @@ func TestReplay(t *testing.T) {
 
 				if o.text == step.want() {
 					if o.failed && step.command == "up" && step.difference != nil {
-						return // skein refuses the project by design; nothing is left to compare
+						return // skein intentionally refuses the project; skip the other steps
 					}
 					continue
 				}

@@ -74,7 +74,8 @@ func (l *lab) command(ctx context.Context, args []string) *exec.Cmd {
 	timeout := "--timeout=" + stepTimeout.String()
 	switch rest := args[1:]; args[0] {
 	case "up":
-		// Docker grants capabilities and host paths without asking, and apply always waits.
+		// Pass --allow, because Docker grants capabilities and host paths without asking. Drop
+		// --wait, because apply always waits.
 		args = []string{"apply", "--allow", timeout}
 		if !slices.Contains(rest, "-f") {
 			args = append(args, "-f", ".")

@@ -50,9 +50,9 @@ func inNetns(path string, f func() error) error {
 
 const closed = "closed"
 
-// probe sends a request to a published port: "[--udp] [--loopback] PORT". Every host must give the
-// same response. A loopback port exists only where the service runs, so one responding host is
-// enough in that case.
+// probe sends a request to a published port. words has the form "[--udp] [--loopback] PORT". Every
+// host must give the same response. A loopback port exists only on the host that runs the service,
+// so one responding host is enough in that case.
 func (p *project) probe(words []string, want string) observation {
 	port, loopback := words[len(words)-1], slices.Contains(words, "--loopback")
 	network := "tcp"

@@ -45,14 +45,14 @@ type project struct {
 
 // observation is the outcome of a step.
 type observation struct {
-	text   string // compared between the engines; empty or complete lines
+	text   string // compared between the engines; empty or ends with a newline
 	failed bool   // the command failed, or the condition was not met in time
 	detail string // for diagnosis only
 }
 
 // newProject writes a scenario's files to a directory in root. The directory must outlive the
-// scenario: apply treats a project whose directory no longer exists as renamed, and refuses to
-// start another one with the same volumes.
+// scenario. If it were deleted, apply would treat the project as renamed and refuse to start a
+// later project with the same volumes.
 func newProject(t *testing.T, root string, s *scenario, index int, e engine, r *registry) *project {
 	t.Helper()
 	p := &project{
@@ -81,7 +81,8 @@ func (p *project) must(err error) {
 	}
 }
 
-// run executes a step. A step that waits also returns when it observes the declared difference.
+// run executes a step. A step that waits for a condition also stops waiting once its observation
+// matches the declared difference from Docker.
 func (p *project) run(s *step, declared *difference) observation {
 	start := time.Now()
 	defer func() { p.t.Logf("%5.1fs %s", time.Since(start).Seconds(), s.line) }()
@@ -136,7 +137,8 @@ func poll(declared *difference, observe func() observation) observation {
 	}
 }
 
-// inContainer runs "exec" or "run". The text, if any, is a shell command.
+// inContainer runs the command "exec" or "run". If text is not empty, it is run as a shell command
+// in the container.
 func (p *project) inContainer(command string, words []string, text string) result {
 	var opts options
 	if i := slices.Index(words, "--stdin"); i >= 0 {
@@ -157,7 +159,8 @@ func (p *project) inContainer(command string, words []string, text string) resul
 	return p.compose(opts, args...)
 }
 
-// crash makes the "idle" program of a service exit with code 1, and waits for its replacement.
+// crash makes the "idle" program of a service exit with code 1, and waits until the container has
+// restarted.
 func (p *project) crash(words []string) observation {
 	const startTime = "cut -d' ' -f22 /proc/1/stat"
 	before := poll(nil, func() observation {

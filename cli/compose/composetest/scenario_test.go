@@ -140,8 +140,8 @@ func parseScript(script string) ([]*step, error) {
 	return steps, nil
 }
 
-// checksum ties a transcript to the steps and files that produced it. Comments and declared
-// differences are left out, so that they can be edited without Docker.
+// checksum returns a hash of a transcript and of the steps and files that produced it. Comments and
+// declared differences are omitted, so that they can be edited without recording on Docker again.
 func (s *scenario) checksum(transcript string) string {
 	h := sha256.New()
 	for _, step := range s.steps {
