@@ -175,12 +175,15 @@ func TestUnauthenticatedClientGetsNoData(t *testing.T) {
 	_, _ = io.WriteString(plain, "GET / HTTP/1.1\r\nHost: skein\r\n\r\n")
 	output, _ := io.ReadAll(plain)
 	contains(l, "the response to plain HTTP", string(output), "400", "https://")
-	udp, err := net.Dial("udp", "10.213.0.1:7373")
-	if err == nil { // only if the lab's network is reachable from here
-		for i := range 1000 {
-			_, _ = udp.Write(bytes.Repeat([]byte{byte(i)}, i))
+	udp, err := l.onHost("switch").Dial(t.Context(), "udp", "10.213.0.1:7373")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer udp.Close()
+	for i := range 1000 {
+		if _, err := udp.Write(bytes.Repeat([]byte{byte(i)}, i)); err != nil {
+			t.Fatalf("send datagram %d: %v", i, err)
 		}
-		_ = udp.Close()
 	}
 	l.skein("get", "nodes")
 	for name, n := range l.nodes() {

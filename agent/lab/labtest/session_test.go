@@ -277,9 +277,13 @@ func TestPartitionEndsExecSessions(t *testing.T) {
 			others = append(others, n)
 		}
 	}
+	sessionDirs := filepath.Join(l.dir, node, "data", "run", "exec", "*")
+	if sessions, _ := filepath.Glob(sessionDirs); len(sessions) == 0 {
+		t.Errorf("nothing matches %s while sessions are open", sessionDirs)
+	}
 	l.lab("partition", strings.Join(others, ","), node)
 	took := l.await(60*time.Second, "the sessions to end while the container keeps running", func() string {
-		sessions, _ := filepath.Glob(filepath.Join(l.dir, node, "run", "exec", "*"))
+		sessions, _ := filepath.Glob(sessionDirs)
 		if got := len(processes(t, node)[key]); got != 1 || len(sessions) > 0 {
 			return fmt.Sprintf("%d processes, sessions %v", got, sessions)
 		}

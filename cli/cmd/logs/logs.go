@@ -60,7 +60,7 @@ func runLogs(s *cmdutil.Session, c *cli.Context) error {
 		selector = compose.PartOf + "=" + proj
 	}
 	if c.Args().Present() && c.String("selector") != "" {
-		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector cannot be used with service names")
+		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector cannot be combined with names")
 	}
 	since, err := since(s, c)
 	if err != nil {
