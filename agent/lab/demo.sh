@@ -214,12 +214,12 @@ maintenance() {
 }
 
 autoscaling() {
-	section "Scale up under load, and back down"
+	section "Scale up with the requests, and back down"
 	local start
-	show skein autoscale deploy/web --min 2 --max 6 --cpu 30m
+	show skein autoscale deploy/web --min 2 --max 6 --requests 5
 	skein patch hpa/web -p '{"spec":{"behavior":{"scaleDown":{"stabilizationWindowSeconds":5}}}}' >/dev/null # the default is 60
 	start=$(now)
-	bin/skeind lab exec n1 --name demo -- "$demo" ask --rate 25 "$web/burn?ms=10" >"$config/results" &
+	bin/skeind lab exec n1 --name demo -- "$demo" ask --rate 25 "$web/" >"$config/results" &
 	client_pid=$!
 	await "the web server has more Pods" more_pods
 	note "Scaled up to $(pods web | wc -l) Pods in $(elapsed "$start")."

@@ -1,4 +1,4 @@
-# Apache serving your own website.
+# Apache serving your own website. It adds Pods as the requests increase.
 #
 #   skein apply -f apache.yaml
 #   skein cp ./site/. deploy/apache:/usr/local/apache2/htdocs
@@ -18,7 +18,6 @@ kind: Deployment
 metadata:
   name: apache
 spec:
-  replicas: 2 # both Pods run on the node that has the volume
   selector:
     matchLabels: {app: apache}
   template:
@@ -67,3 +66,18 @@ spec:
         pathType: Prefix
         backend:
           service: {name: apache, port: {name: http}}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  name: apache
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: apache}
+  minReplicas: 2
+  maxReplicas: 6 # all Pods run on the node that has the volume
+  metrics:
+  - type: Object
+    object:
+      describedObject: {apiVersion: networking.k8s.io/v1, kind: Ingress, name: apache}
+      metric: {name: requests_per_second}
+      target: {type: AverageValue, averageValue: "100"} # for each Pod
