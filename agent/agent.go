@@ -53,7 +53,7 @@ type Agent struct {
 	images  *images.Images
 	load    *gossip.LoadCache
 	disk    *disk.Disk
-	// volumesDisk monitors the volumes' disk, if they are on a separate one.
+	// volumesDisk monitors the disk that holds the volumes, if it is not the data directory's disk.
 	volumesDisk *disk.Disk
 	format      *bootstrap.Format
 	generations *bootstrap.GenerationWatch
@@ -262,8 +262,9 @@ func (a *Agent) openGossip() error {
 }
 
 // commitTimeout bounds how long followers take to learn of the last commit in an idle cluster.
-// Components that act on commits follow the leader's change stream, so the delay only affects reads
-// without a leader. These notifications make up a third of an idle leader's work.
+// Components that act on commits follow the leader's change stream, so the delay affects only the
+// reads that are served while there is no leader. Notifying the followers makes up a third of an
+// idle leader's work.
 const commitTimeout = 250 * time.Millisecond
 
 // prepareRuntime opens the container driver, the image store and the volume store.

@@ -114,7 +114,8 @@ func (a *Agent) reattest(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// watchGeneration stops the agent if the cluster continues without this node.
+// watchGeneration stops the agent if this node was removed, or if the cluster was recovered
+// without it.
 func (a *Agent) watchGeneration(ctx context.Context) error {
 	return a.generations.Run(ctx, a.cluster.Enrolled)
 }

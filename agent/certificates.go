@@ -17,13 +17,13 @@ func (a *Agent) certificateConfig() certificate.Config {
 	return certificate.Config{
 		Public: a.cfg.PublicCA, AwaitRouter: a.awaitRouter,
 		Lookup: func(ctx context.Context, host string) ([]netip.Addr, error) {
-			return a.cfg.Host.LookupIP(ctx, "ip", host+".") // the dot prevents a search in the host's domains
+			return a.cfg.Host.LookupIP(ctx, "ip", host+".") // the trailing dot disables the host's search domains
 		},
 	}
 }
 
 // awaitRouter waits until a node's router has applied the log up to index and accepts connections.
-// One open port is enough, since each can answer a challenge.
+// One open port is enough, because either port can answer an ACME challenge.
 func (a *Agent) awaitRouter(ctx context.Context, node string, index uint64) error {
 	problem := errors.New("the router has not applied its configuration")
 	for {

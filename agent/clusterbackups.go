@@ -6,7 +6,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 )
 
-// scheduledBackups lets the leader run backups through the API server, which is created after it.
+// scheduledBackups lets the leader run backups through the API server. The indirection is needed
+// because the server is created after the leader.
 type scheduledBackups struct{ agent *Agent }
 
 func (s scheduledBackups) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (string, []string, error) {

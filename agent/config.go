@@ -36,7 +36,7 @@ type Config struct {
 	DataDir   string // state that survives a reboot; mode 0700
 	RunDir    string // volatile state: namespaces and runc's state
 	Socket    string // local API socket for root; empty disables it
-	ShimDir   string // directory shared by the shim and its agents
+	ShimDir   string // directory shared by the shim and the agents that it starts
 	UsersDir  string // root file systems of Pods with user namespaces; must be traversable by all users
 	Listen    netip.AddrPort
 	Advertise netip.AddrPort // address that other nodes use; detected if zero
@@ -52,8 +52,8 @@ type Config struct {
 	SnapshotDir   string        // directory for cluster snapshots, written while this node is a voter; empty disables them
 	SnapshotEvery time.Duration // defaults to 1h
 	SnapshotKeep  int           // defaults to 24
-	// SnapshotPassphraseFile holds a passphrase that lets any cluster decrypt the Secrets in the
-	// snapshots. If it is empty, only this cluster can decrypt them.
+	// SnapshotPassphraseFile is the path of a file with a passphrase that lets any cluster decrypt
+	// the Secrets in the snapshots. If the path is empty, only this cluster can decrypt them.
 	SnapshotPassphraseFile string
 
 	RegistryConfig string // see registry.Options.ConfigDir
@@ -64,7 +64,7 @@ type Config struct {
 	// PublicCA makes Let's Encrypt the default source of certificates. It is false in labs and tests.
 	PublicCA bool
 
-	EncryptPods bool   // encrypt Pod traffic between nodes; nodes without it become unreachable for Pods
+	EncryptPods bool   // encrypt Pod traffic between nodes; Pods cannot reach nodes that do not encrypt
 	PodNetwork  string // an overlay.Mode; defaults to auto
 
 	SeccompDir string // directory of seccomp profiles that Pods may use; optional

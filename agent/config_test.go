@@ -12,7 +12,7 @@ func TestPodLimitBounds(t *testing.T) {
 		c := Config{Name: "n1", PodLimit: given, Logger: slog.New(slog.DiscardHandler)}
 		err := c.check()
 		if want == invalid && !errors.As(err, new(*UsageError)) || want != invalid && (err != nil || c.PodLimit != want) {
-			t.Errorf("--max-pods %d: got limit %d, error %v", given, c.PodLimit, err)
+			t.Errorf("--max-pods %d: got limit %d and error %v, want limit %d (-1 means a UsageError)", given, c.PodLimit, err, want)
 		}
 	}
 }

@@ -37,12 +37,12 @@ type DataPlane struct {
 	Table   dataplane.Table
 	Overlay dataplane.Overlay
 	Names   dataplane.Names
-	// Listener identifies the process that listens on a port that a Pod needs; see
-	// dataplane.Config. If it is nil, there is no lookup.
+	// Listener identifies the process that is listening on a port needed by a Pod; see
+	// dataplane.Config. If Listener is nil, the process is not looked up.
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
 	// Listeners lists the ports that host processes listen on. It may be nil.
 	Listeners func(without ...netip.Addr) ([]network.Listening, error)
-	// PortUsers lists the programs on some TCP ports. It may be nil.
+	// PortUsers lists the programs that listen on the given TCP ports. It may be nil.
 	PortUsers func(ports ...uint16) ([]network.Listening, error)
 	// Floating manages addresses that move between nodes; see dataplane.Config. If it is nil, this
 	// node takes no such addresses.
@@ -145,7 +145,8 @@ func (a *Agent) connect() error {
 	return err
 }
 
-// leaseAddresses requests leases on pool addresses from the leader, and reports released ones.
+// leaseAddresses requests leases on pool addresses from the leader, and reports the leases that
+// this node has released.
 func (a *Agent) leaseAddresses(ctx context.Context, desired, released []lease.Claim) ([]netip.Addr, error) {
 	var claims []*skeinv1.AddressClaim
 	for i, list := range [][]lease.Claim{released, desired} {
@@ -199,8 +200,8 @@ type podNetwork struct {
 // reporter sends this node's status to the leader.
 type reporter struct{ agent *Agent }
 
-// Report adds the node's tunnel key and current address to req, and sends it. The node is
-// identified by its key, so its address may change.
+// Report adds the node's tunnel key and current address to req, and sends req to the leader. The
+// leader identifies the node by its certificate's key, so the address may change.
 func (r reporter) Report(ctx context.Context, req *skeinv1.ReportRequest) error {
 	req.TunnelKey = r.agent.tunnelKey()
 	req.Advertise = r.agent.cfg.Advertise.String()

@@ -94,7 +94,8 @@ func TestAgentComponentsAreIndependent(t *testing.T) {
 			if !ok {
 				continue
 			}
-			// The API's handlers call diagnose, which shares their backend but must not import a handler.
+			// The API's handlers call package diagnose. It shares their backend, but must not
+			// import a handler.
 			if own == "api" && sibling == "diagnose" || own == "diagnose" && sibling == "api/backend" {
 				continue
 			}
@@ -105,7 +106,7 @@ func TestAgentComponentsAreIndependent(t *testing.T) {
 	}
 }
 
-// commandImports lists the CLI command packages that are built on another one.
+// commandImports maps each CLI command package to the other command packages that it may import.
 var commandImports = map[string][]string{
 	"run":     {"exec"},   // run -it attaches to its Pod
 	"compose": {"volume"}, // down --volumes deletes volumes

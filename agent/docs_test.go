@@ -24,7 +24,7 @@ var (
 func TestDocsReferenceExistingTests(t *testing.T) {
 	t.Parallel()
 	skipUnderRaceDetector(t)
-	declared := map[string][]string{} // by directory
+	declared := map[string][]string{} // test names by directory
 	references := 0
 	walkRepository(t, []string{".md"}, func(path, text string) {
 		for _, m := range testReference.FindAllStringSubmatch(text, -1) {

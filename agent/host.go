@@ -41,8 +41,9 @@ type Host struct {
 	Images func(Config) (images.Store, error)
 	// Volumes opens the store that provides the directories that Pods mount.
 	Volumes func(Config) (VolumeStore, error)
-	// BackupVolumes is required if Volumes returns anything but a *volume.Store. It gives backups
-	// access to those volumes. pods must not be called before the agent runs.
+	// BackupVolumes gives backups access to the volumes in the store that Volumes returns. It is
+	// required unless that store is a *volume.Store. The pods function must not be called before
+	// the agent runs.
 	BackupVolumes func(pods func() freeze.Pods) backup.Volumes
 	// Buckets sends the S3 requests of volume backups.
 	Buckets http.RoundTripper
@@ -50,8 +51,8 @@ type Host struct {
 	Registry func(Config) images.OpenRepository
 	// Machine returns the host's properties and capacity.
 	Machine func(Config) (containerspec.Machine, error)
-	// Resolv returns a resolv.conf(5) that resolves names as the host does. It is for use in the
-	// host's network namespace if hostNetwork is true, and in a Pod's otherwise.
+	// Resolv returns a resolv.conf(5) that resolves names as the host does. The file is for use in
+	// the host's network namespace if hostNetwork is true, and in a Pod's namespace otherwise.
 	Resolv func(hostNetwork bool) string
 	// LookupIP resolves the names of sites before their certificates are ordered.
 	LookupIP func(ctx context.Context, network, host string) ([]netip.Addr, error)

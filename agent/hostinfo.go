@@ -25,7 +25,7 @@ func (a *Agent) pressures() map[string]string {
 }
 
 // Intervals at which an otherwise idle disk is probed with a write. The interval is shorter while
-// the node has Pods, because they may write at any time.
+// the node has Pods, because Pods may write at any time.
 const (
 	touchIntervalWithPods = 5 * time.Second
 	touchIntervalIdle     = time.Minute

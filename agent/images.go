@@ -52,7 +52,7 @@ func (p imagePeers) Alive() []string {
 	return out
 }
 
-// BlobFilter returns a node's gossiped filter of the image pieces that it has.
+// BlobFilter returns the filter that a node gossips to advertise which image pieces it has.
 func (p imagePeers) BlobFilter(node string) []byte { return p.gossip.Hint(gossip.Pieces, node) }
 
 // AdvertiseBlobs gossips a filter of the image pieces that this node has.
@@ -151,7 +151,7 @@ func (a *Agent) importDemoImages(ctx context.Context) error {
 			return nil
 		}
 		if a.cluster.Leader() != "" {
-			return nil // the leader runs the same binary and registers them
+			return nil // the leader runs the same binary and registers the names
 		}
 		select {
 		case <-ctx.Done():

@@ -24,8 +24,8 @@ import (
 // each. Code should branch on Condition.Reason, annotations and typed errors instead, because
 // messages are for users and may be reworded at any time.
 var messageSearches = map[string]string{
-	// Libraries and programs that report something only as text. Each has a test against the real
-	// output.
+	// These libraries and programs report something only as text. Each function has a test against
+	// the real output.
 	"consensus.isStaleMembership":                "raft has no error type for this",
 	"cli/internal/client.isReset":                "net/http has no error type for a GOAWAY",
 	"cli/internal/cmdline.OnUsageError":          "package flag has no error types",
@@ -58,7 +58,7 @@ var messageSearches = map[string]string{
 	"(*cli/internal/output.Progress).print":       "adds the object's name unless the line names another object",
 	"(*agent/object/kind.Run).How":                "shortens the message to one line",
 
-	// Builds with stored format 4 store these as text.
+	// Builds with stored format 4 store this value as text.
 	"agent/object/core.blockInText": "the reason that an eviction is blocked",
 }
 
@@ -81,7 +81,7 @@ func TestNoBranchingOnMessageText(t *testing.T) {
 	if testing.Short() {
 		t.Skip("single-threaded, so there is nothing for the race detector to find")
 	}
-	flow := &messageFlow{holds: map[string]origin{}, given: map[string]bool{}}
+	flow := &messageFlow{origins: map[string]origin{}, messageParams: map[string]bool{}}
 	packages := typedPackages(t, "./...")
 	for flow.changed = true; flow.changed; {
 		flow.changed, flow.found = false, map[string][]string{}
@@ -111,7 +111,8 @@ type typedPackage struct {
 // typedPackages loads packages without their tests.
 func typedPackages(t *testing.T, pattern string) []typedPackage {
 	t.Helper()
-	// With the environment and flags of this test binary, the export data is in the build cache.
+	// Use the environment and flags of this test binary, so that the export data is already in the
+	// build cache.
 	args := []string{"list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,Standard"}
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
@@ -177,19 +178,19 @@ func paramOrigin(i int) origin { return 2 << min(i, 62) }
 
 // A messageFlow tracks which variables and results hold messages.
 type messageFlow struct {
-	holds   map[string]origin   // by variable or function result
-	given   map[string]bool     // parameters that receive a message in some call
-	found   map[string][]string // search positions by function
-	changed bool                // holds or given changed in this pass
-	p       typedPackage
-	fn      *types.Func // the function being analyzed
+	origins       map[string]origin   // keyed by variable or function result
+	messageParams map[string]bool     // parameters that receive a message in some call
+	found         map[string][]string // source positions of the searches, keyed by function
+	changed       bool                // whether origins or messageParams changed in this pass
+	p             typedPackage
+	fn            *types.Func // the function being analyzed
 }
 
 func slot(fn *types.Func, i int) string { return fmt.Sprint(fn.FullName(), " ", i) }
 
 func (f *messageFlow) add(key string, from origin) {
-	if f.holds[key]|from != f.holds[key] {
-		f.holds[key] |= from
+	if f.origins[key]|from != f.origins[key] {
+		f.origins[key] |= from
 		f.changed = true
 	}
 }
@@ -202,7 +203,7 @@ func (f *messageFlow) isMessage(from origin) bool {
 		return true
 	}
 	for i := range f.fn.Signature().Params().Len() {
-		if from&paramOrigin(i) != 0 && f.given[slot(f.fn, i)] {
+		if from&paramOrigin(i) != 0 && f.messageParams[slot(f.fn, i)] {
 			return true
 		}
 	}
@@ -348,8 +349,8 @@ func (f *messageFlow) call(c *ast.CallExpr) {
 	case strings.HasPrefix(path, module):
 		for i, a := range c.Args {
 			variadic := fn.Signature().Variadic() && i >= fn.Signature().Params().Len()-1
-			if !variadic && !f.given[slot(fn, i)] && isMessage(a) {
-				f.given[slot(fn, i)], f.changed = true, true
+			if !variadic && !f.messageParams[slot(fn, i)] && isMessage(a) {
+				f.messageParams[slot(fn, i)], f.changed = true, true
 			}
 		}
 	}
@@ -367,7 +368,7 @@ func (f *messageFlow) origin(e ast.Expr, i int) origin {
 	switch e := ast.Unparen(e).(type) {
 	case *ast.Ident:
 		if v, ok := f.p.info.Uses[e].(*types.Var); ok {
-			return f.holds[f.variable(v)]
+			return f.origins[f.variable(v)]
 		}
 	case *ast.SelectorExpr:
 		s := f.p.info.Selections[e]
@@ -405,7 +406,7 @@ func (f *messageFlow) result(c *ast.CallExpr, i int) (from origin) {
 	}
 	switch path := fn.Pkg().Path(); {
 	case strings.HasPrefix(path, module):
-		inside := f.holds[slot(fn, i)+" result"]
+		inside := f.origins[slot(fn, i)+" result"]
 		from = inside & message
 		for i, a := range c.Args {
 			if inside&paramOrigin(i) != 0 {

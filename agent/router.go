@@ -17,7 +17,8 @@ import (
 // routerSecretsFile is the file in the data directory that holds the router's Secrets, encrypted.
 const routerSecretsFile = "router-secrets"
 
-// routerPortsFile is the file in the data directory that lists the programs on the router's ports.
+// routerPortsFile is the file in the data directory that lists the programs that listen on the
+// router's ports.
 const routerPortsFile = "router-ports"
 
 // A RouterProcess runs the HTTP router. The real implementation is process.Supervisor.

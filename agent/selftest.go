@@ -21,8 +21,8 @@ type Prober interface {
 	Remove() error
 }
 
-// A selfTest is the node's network self-test. It is nil on a host without a Prober, and its methods
-// do nothing then.
+// A selfTest is the node's network self-test. On a host without a Prober, the pointer is nil and
+// the methods do nothing.
 type selfTest struct {
 	node   string
 	prober Prober

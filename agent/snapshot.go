@@ -8,7 +8,7 @@ import (
 )
 
 // writeSnapshots periodically writes snapshots of this node's store. Every voter with a snapshot
-// directory writes its own, so that losing one node does not lose the snapshots.
+// directory writes snapshots independently, so that losing one node does not lose them all.
 func (a *Agent) writeSnapshots(ctx context.Context) error {
 	if a.cfg.SnapshotDir == "" {
 		return nil

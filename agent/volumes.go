@@ -25,8 +25,8 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// Replicas are the replicas of other nodes' volumes. A VolumeStore that has them implements
-// [nodevolume.Store].
+// Replicas holds the replicas of other nodes' volumes. A VolumeStore that supports replicas
+// implements [nodevolume.Store].
 type Replicas = nodevolume.Replicas
 
 // newVolumeManager returns the component that replicates this node's volumes.

@@ -98,20 +98,20 @@ func podsNamespace(kind object.Kind, ref *skeinv1.ObjectRef) string {
 type Progress struct {
 	Summary    string
 	Lines      []string // events, each reported once
-	initial    []string // lines to omit if already true at the start
+	initial    []string // lines to omit if they already apply when the wait starts
 	Done       bool
 	ExitCode   int32
 	Error      string
 	Hint       string
 	unready    []*corev1.Pod // the Pods that block progress, worst first
-	unprobed   *corev1.Pod   // the awaited Pod, if it is ready only for lack of a probe
-	notDeleted bool          // deletion is awaited but was never requested
+	unprobed   *corev1.Pod   // the awaited Pod, if it is ready only because it has no probe
+	notDeleted bool          // the caller waits for a deletion that was never requested
 	recheck    time.Duration // if positive, re-evaluate after this long
 
 	Missing     string // describes a missing ConfigMap or Secret, if any
 	missingHint string
-	stopping    int  // terminating Pods, if they are all that is left to wait for
-	sufficient  bool // there is no need to wait for those Pods
+	stopping    int  // number of terminating Pods, if nothing else is pending
+	mayEndEarly bool // the wait may end before the terminating Pods have exited
 }
 
 // addPod adds a Pod's state to s.
@@ -129,7 +129,7 @@ type Reporter struct {
 	Send      func(*skeinv1.AwaitResponse) error
 	Seen      map[string]bool
 	summary   string
-	outputPod string // the Pod whose output was shown; others tend to fail alike
+	outputPod string // the Pod whose output was shown; other Pods usually fail in the same way
 }
 
 // skip marks lines as already sent.
@@ -202,8 +202,8 @@ func (dg *Diagnoser) ProgressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *s
 	return dg.progressByKind(&kind, row, req.GetScaled())
 }
 
-// progressByKind returns the progress that an object's kind reports, and what its Pods are waiting
-// for. If scaled is set, a failed rollout does not end the wait.
+// progressByKind returns the progress that an object's kind reports, with the reasons that the
+// object's Pods are not ready. If scaled is set, a failed rollout does not end the wait.
 func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bool) (Progress, error) {
 	if kind.Progress == nil {
 		return Progress{Done: true}, nil
@@ -292,7 +292,7 @@ func (dg *Diagnoser) podNamed(kind object.Kind, ref *skeinv1.ObjectRef) *corev1.
 	}
 	pod, err := object.Decode[corev1.Pod](row)
 	if err != nil {
-		return nil // getting the Pod reports the error
+		return nil // "skein get" reports the decoding error
 	}
 	return pod
 }
@@ -334,8 +334,8 @@ func podNotes(p *corev1.Pod) []string {
 	return []string{name + ": " + problem.Message}
 }
 
-// timedOut returns the response for an Await that reached its deadline. It names the Pod that best
-// explains the delay and includes its last output, unless that was already shown.
+// timedOut returns the response for an Await that reached its deadline. The response names the Pod
+// that best explains the delay, and includes that Pod's last output unless it was already shown.
 //
 // The CLI searches the error for "; it stays accepted", so that text must not change.
 func (dg *Diagnoser) timedOut(ctx context.Context, s Progress, ref *skeinv1.ObjectRef, timeout time.Duration, outputPod string) *skeinv1.AwaitResponse {

@@ -59,12 +59,12 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 	}
 	missing := apps.MissingConfig(d)
 	if d.Spec.Paused {
-		missing = "" // the pause blocks the rollout anyway
+		missing = "" // pausing blocks the rollout anyway
 	}
 	onlyCounts := req.GetScaled() && (missing != "" || heldReasons[apps.Progress(d).Reason])
 	ready := st.Replicas == want && st.AvailableReplicas == want && (st.UpdatedReplicas == want || onlyCounts)
 	if s.Done = ready && len(pods) == int(want); ready {
-		s.stopping, s.sufficient = len(pods)-int(want), req.GetScaled() && want > 0
+		s.stopping, s.mayEndEarly = len(pods)-int(want), req.GetScaled() && want > 0
 	}
 	switch {
 	case missing != "" && (!req.GetScaled() || rollout.Current() == nil):
@@ -79,7 +79,7 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 		}
 		return s, nil
 	}
-	if missing == "" { // otherwise the status describes an older revision
+	if missing == "" { // if configuration is missing, the status describes an older revision
 		dg.rolloutOutcome(&s, rollout)
 		s.failIfStopped(rollout.Current(), pods)
 	}
@@ -142,8 +142,8 @@ func readyPodsOf(rev *object.Revision, pods []*corev1.Pod) int32 {
 	return n
 }
 
-// heldReasons are the reasons for which a Deployment may have all its replicas without them being
-// of the requested revision.
+// heldReasons lists the reasons of the Progressing condition with which a Deployment may have the
+// desired number of Pods although not all of them belong to the requested revision.
 var heldReasons = map[string]bool{object.ReasonRolledBack: true, object.ReasonCanary: true, object.ReasonPaused: true}
 
 // rolloutOutcome ends the wait if the rollout has finished or is waiting for the user.
@@ -154,7 +154,7 @@ func (dg *Diagnoser) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 	message := strings.Join(strings.Fields(progress.Message), " ")
 	reason := progress.Reason
 	if d.Spec.Paused && rollout.RollbackTarget != nil && rollout.RollbackTarget.Wanted != dg.rollouts.DesiredHash(d) {
-		reason = object.ReasonPaused // a newer change is waiting for the resume
+		reason = object.ReasonPaused // a newer change is waiting for the rollout to be resumed
 	}
 	switch reason {
 	case object.ReasonRollingBack, object.ReasonRolledBack, object.ReasonRevFailed, object.ReasonProgressDeadline:
@@ -201,8 +201,8 @@ func probeFailure(p *corev1.Pod) string {
 	return ""
 }
 
-// showOutput adds the last output of a running Pod that fails its probes, once. The output would be
-// lost with the Pod if the rollout fails.
+// showOutput adds the last output of a running Pod that fails its probes to progress, at most once
+// per wait. If the rollout fails, the Pod is deleted and its output is lost.
 func (dg *Diagnoser) showOutput(ctx context.Context, reporter *Reporter, progress *Progress) {
 	if reporter.outputPod != "" || len(progress.unready) == 0 || probeFailure(progress.unready[0]) == "" {
 		return

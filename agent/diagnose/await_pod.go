@@ -32,10 +32,10 @@ func podProgress(p *corev1.Pod) Progress {
 	return s
 }
 
-// settling checks that a Pod without a readiness probe keeps running, so that one that exits
+// settling checks that a Pod without a readiness probe keeps running, so that a Pod that exits
 // immediately is not reported as ready.
 type settling struct {
-	run   string // Pod UID and restart counts that since refers to
+	run   string // identifies the run being timed: the Pod's UID and restart counts
 	since time.Time
 }
 

@@ -79,11 +79,11 @@ func TestOnlyProbedPodIsReportedReady(t *testing.T) {
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "p"}, Spec: corev1.PodSpec{NodeName: "n3", Containers: []corev1.Container{{Name: "a"}}}}
 	p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 	if got := podNotes(p); len(got) != 1 || got[0] != "pod/p is running on n3" {
-		t.Errorf("without a probe: %q", got)
+		t.Errorf("without a probe: podNotes() = %q, want the Pod reported as running", got)
 	}
 	p.Spec.Containers[0].ReadinessProbe = &corev1.Probe{}
 	if got := podNotes(p); len(got) != 1 || got[0] != "pod/p is ready on n3" {
-		t.Errorf("with a probe: %q", got)
+		t.Errorf("with a probe: podNotes() = %q, want the Pod reported as ready", got)
 	}
 }
 
@@ -94,7 +94,7 @@ func TestStalledWaitEnds(t *testing.T) {
 		exit     int32
 	}{
 		"missing ConfigMap":        {Progress{Missing: "no ConfigMap"}, missingConfigTimeout, backend.ExitPending},
-		"old Pods after scaling":   {Progress{stopping: 2, sufficient: true}, stoppingTimeout, 0},
+		"old Pods after scaling":   {Progress{stopping: 2, mayEndEarly: true}, stoppingTimeout, 0},
 		"old Pods after a rollout": {Progress{stopping: 2}, 0, 0},
 		"new Pods":                 {Progress{}, 0, 0},
 	} {
@@ -125,7 +125,7 @@ func TestStallTimerResets(t *testing.T) {
 		for i, missing := range []string{"no ConfigMap a", "", "no ConfigMap a", "no Secret b"} {
 			s := Progress{Missing: missing}
 			if stall.check(&s); s.Done {
-				t.Errorf("the wait ended at step %d", i)
+				t.Errorf("the wait ended at step %d, want each change of reason to reset the timer", i)
 			}
 			time.Sleep(missingConfigTimeout - time.Second)
 		}

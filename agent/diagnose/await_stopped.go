@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// failIfStopped ends the wait for a revision if one of its containers has failed and its Docker
-// restart policy leaves it stopped. The Pod will never become ready.
+// failIfStopped ends the wait for a revision if a container in one of its Pods has failed and the
+// Docker restart policy does not restart the container. Such a Pod will never become ready.
 func (s *Progress) failIfStopped(rev *object.Revision, pods []*corev1.Pod) {
 	if s.Done || rev == nil {
 		return
@@ -30,5 +30,6 @@ func (s *Progress) failIfStopped(rev *object.Revision, pods []*corev1.Pod) {
 	}
 }
 
-// reasonStopped is the reason that the node gives in the Ready condition of such a Pod.
+// reasonStopped is the reason in the Ready condition of a Pod whose container has stopped and will
+// not be restarted.
 const reasonStopped = "ContainerStopped"

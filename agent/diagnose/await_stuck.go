@@ -16,8 +16,8 @@ const (
 	// missingConfigTimeout is how long to wait for a missing ConfigMap or Secret, which may be
 	// created just after the object that uses it.
 	missingConfigTimeout = 5 * time.Second
-	// stoppingTimeout is how long old Pods may take to terminate before that is reported. A wait
-	// after scaling ends at that point.
+	// stoppingTimeout is how long old Pods may take to terminate before Await reports that it is
+	// waiting for them. After a scaling operation, Await stops waiting at that point.
 	stoppingTimeout = 3 * time.Second
 )
 
@@ -27,7 +27,8 @@ type stallDetector struct {
 	since  time.Time
 }
 
-// check ends a wait that needs the user to act, and reports a wait for terminating Pods.
+// check ends the wait if the user must create a missing ConfigMap or Secret. It also adds a
+// progress line if Pods are slow to terminate.
 func (l *stallDetector) check(s *Progress) {
 	reason, timeout := s.Missing, missingConfigTimeout
 	if reason == "" && s.stopping > 0 {
@@ -48,11 +49,11 @@ func (l *stallDetector) check(s *Progress) {
 		}
 	case s.Missing != "":
 		s.Done, s.ExitCode = true, backend.ExitPending // the CLI searches for "; the change stays accepted"
-		s.Error, s.Hint = s.Missing+"; the change stays accepted and will proceed once it exists", s.missingHint
+		s.Error, s.Hint = s.Missing+"; the change stays accepted and will proceed once the missing object is created", s.missingHint
 	default:
 		s.Lines = append(s.Lines, "waiting for old Pods to terminate; a Pod that ignores its stop signal is killed after "+
 			"terminationGracePeriodSeconds")
-		s.Done = s.sufficient
+		s.Done = s.mayEndEarly
 	}
 }
 

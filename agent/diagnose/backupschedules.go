@@ -10,7 +10,7 @@ import (
 )
 
 // addBackupScheduleProblems reports the schedules whose last backup failed or is overdue. Only
-// administrators see the error, which may name the bucket.
+// administrators see the error, because it may name the bucket.
 func (dg *Diagnoser) addBackupScheduleProblems(ctx context.Context, o *Overview) error {
 	for _, row := range dg.Cfg.Consensus.Store().List(cluster.KindBackupSchedule, "", "") {
 		b, err := object.Decode[cluster.BackupSchedule](row)

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	settleTimeout  = 2 * time.Second        // for nodes to apply the latest change
-	settleInterval = 100 * time.Millisecond // between polls during that time
+	settleTimeout  = 2 * time.Second        // time allowed for nodes to apply the latest change
+	settleInterval = 100 * time.Millisecond // time between polls during settleTimeout
 )
 
 // Doctor compares the nodes' views of the network.
@@ -66,7 +66,7 @@ func (dg *Diagnoser) inspectTargets() (nodes []string, pods map[string]string, o
 			continue
 		}
 		if len(object.PodCIDRs(n)) == 0 {
-			out.Findings = append(out.Findings, &skeinv1.Finding{Node: n.Name, Text: "has no Pod address range", Hint: `ranges are assigned by the leader; check that there is one with "skein status"`})
+			out.Findings = append(out.Findings, &skeinv1.Finding{Node: n.Name, Text: "has no Pod address range", Hint: `the leader assigns ranges; check that the cluster has a leader with "skein status"`})
 		}
 		if core.PodNetworkOf(n) == core.PodNetworkFallback {
 			out.Notes = append(out.Notes, n.Name+" has fallen back to VXLAN, because direct routing to another node failed")
@@ -134,7 +134,7 @@ func (dg *Diagnoser) inspectAll(ctx context.Context, nodes []string, pods map[st
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				unreachable = append(unreachable, &skeinv1.Finding{Node: name, Text: "the agent is not responding: " + err.Error(), Hint: "check its log, and that port 7373 is open for TCP and UDP"})
+				unreachable = append(unreachable, &skeinv1.Finding{Node: name, Text: "the agent is not responding: " + err.Error(), Hint: "check the agent's log, and check that port 7373 is open for TCP and UDP"})
 				return
 			}
 			answers[name] = answer
@@ -176,8 +176,8 @@ func compareAnswers(answers map[string]*skeinv1.InspectResponse, pods map[string
 		}
 		out.Findings = append(out.Findings, selfTestFindings(name, answers)...)
 		for _, problem := range s.GetWrong() {
-			hint := "the agent repairs this within seconds; if it persists, another program such as a firewall " +
-				"service or a second agent keeps changing it"
+			hint := "the agent repairs this within seconds; if the problem persists, another program such as a " +
+				"firewall service or a second agent keeps changing the network configuration"
 			if strings.Contains(problem, "--encrypt-pods") {
 				hint = "Pod traffic must be encrypted on all nodes or on none; start all agents with the same flags"
 			}

@@ -12,8 +12,8 @@ func blocksProbes(answer *skeinv1.InspectResponse) bool {
 	return slices.ContainsFunc(answer.GetProblems(), func(p *skeinv1.NetworkProblem) bool { return core.BlocksProbes(p.GetReason()) })
 }
 
-// selfTestFindings returns the problems of a node's self-test, without those that are explained by
-// problems of its peers.
+// selfTestFindings returns the problems that a node's self-test found. It omits a problem if all
+// the peers involved drop Pod traffic, because their own findings explain it.
 func selfTestFindings(node string, answers map[string]*skeinv1.InspectResponse) []*skeinv1.Finding {
 	var out []*skeinv1.Finding
 	for _, p := range answers[node].GetProblems() {

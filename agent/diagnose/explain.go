@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	recordTimeout = 2 * time.Second // for a node to return a Pod record
-	MaxRecord     = 1 << 20         // in bytes; fits ten runs of twenty containers
+	recordTimeout = 2 * time.Second // time allowed for a node to return a Pod record
+	MaxRecord     = 1 << 20         // in bytes; enough for twenty containers with ten runs each
 )
 
 // ExplainObject explains why an object is in its current state. For a Pod that no longer exists, it
@@ -58,7 +58,7 @@ func (dg *Diagnoser) replacementOf(ref *skeinv1.ObjectRef) *corev1.Pod {
 		}
 		pod, err := object.Decode[corev1.Pod](row)
 		if err != nil {
-			continue // listing Pods reports the error
+			continue // "skein get pods" reports the decoding error
 		}
 		if i := object.Replaces(pod); i != nil && i.Pod == ref.GetName() {
 			return pod
@@ -78,7 +78,7 @@ func (dg *Diagnoser) recordOf(ctx context.Context, pod *corev1.Pod) (*object.Rec
 		return nil, err
 	}
 	if len(body) > MaxRecord {
-		return nil, backend.Errorf(connect.CodeResourceExhausted, backend.ExitFailed, "", "the record is larger than %d MB", MaxRecord>>20)
+		return nil, backend.Errorf(connect.CodeResourceExhausted, backend.ExitFailed, "", "the record is larger than %d MiB", MaxRecord>>20)
 	}
 	out := &object.Record{}
 	return out, json.Unmarshal(body, out)

@@ -11,8 +11,8 @@ import (
 	"github.com/skein-dev/skein/agent/reconcile"
 )
 
-// failureExpiry is how long a controller's failure counts as current. Each retry renews its Event,
-// so an older one is left over from an earlier leader.
+// failureExpiry is how long a controller's failure counts as current. Each retry renews the
+// failure's Event, so an Event older than this was left by an earlier leader.
 const failureExpiry = 4 * reconcile.MaxBackoff
 
 // controllerFailure returns the error that currently blocks a controller from acting on the object
@@ -36,11 +36,12 @@ func (dg *Diagnoser) controllerFailure(uid string) string {
 
 func (dg *Diagnoser) explainControllerFailure(e *kind.Explanation, obj object.Object) {
 	if reason := dg.controllerFailure(string(obj.GetUID())); reason != "" {
-		addProblems(e, kind.Finding{About: "controller", At: e.Now, Title: "Why the leader cannot act on it", Lines: []string{reason}})
+		addProblems(e, kind.Finding{About: "controller", At: e.Now, Title: "The leader cannot reconcile this object", Lines: []string{reason}})
 	}
 }
 
-// addProblems puts problems first in an explanation, and removes its statement that there are none.
+// addProblems puts problems at the start of an explanation, and removes its "No problems found"
+// finding.
 func addProblems(e *kind.Explanation, problems ...kind.Finding) {
 	if len(problems) > 0 {
 		e.Findings = slices.Concat(problems, slices.DeleteFunc(e.Findings, func(m kind.Finding) bool { return m.About == "fine" }))

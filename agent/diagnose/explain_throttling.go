@@ -17,14 +17,15 @@ import (
 )
 
 const (
-	// throttledPermille is the share of throttled CPU periods at which a container is reported.
+	// throttledPermille is the fraction of throttled CPU periods, in thousandths, at which a
+	// container is reported.
 	throttledPermille = 250
 	// usageTimeout allows a node to take two samples, a second apart.
 	usageTimeout = 3 * time.Second
 )
 
-// explainThrottling reports the container of a Pod or workload that its CPU limit throttles most.
-// It samples nodes only for running Pods that have a limit.
+// explainThrottling reports the container in a Pod or workload that is throttled most by its CPU
+// limit. It queries only the nodes that run Pods with a CPU limit.
 func (f *facts) explainThrottling(e *kind.Explanation, obj object.Object) {
 	if _, ok := object.PodTemplateOf(obj); !ok {
 		return
@@ -43,7 +44,8 @@ func (f *facts) explainThrottling(e *kind.Explanation, obj object.Object) {
 	}
 	throttled := slices.DeleteFunc(f.usageOn(nodes), func(u *skeinv1.ContainerUsage) bool {
 		p := byUID[u.GetPodUid()]
-		// Idle periods are not counted, so one short burst can have a high share.
+		// The kernel does not count idle periods, so one short burst can result in a high fraction
+		// of throttled periods. Ignore containers that use little of their limit.
 		return p == nil || u.GetThrottledPermille() < throttledPermille || u.GetCpuMilli() < cpuLimits(p)[u.GetContainer()]/4
 	})
 	if len(throttled) == 0 {
@@ -55,13 +57,13 @@ func (f *facts) explainThrottling(e *kind.Explanation, obj object.Object) {
 	pod := byUID[worst.GetPodUid()]
 	lines := []string{
 		fmt.Sprintf("It was throttled in %d%% of recent CPU periods and used %dm.", worst.GetThrottledPermille()/10, worst.GetCpuMilli()),
-		"Raise or remove its resources.limits.cpu.",
+		"Raise or remove the container's resources.limits.cpu.",
 	}
 	if len(throttled) > 1 {
 		lines = append(lines, fmt.Sprintf("%d containers are throttled; \"skein top pods -o wide\" lists them.", len(throttled)))
 	}
 	addProblems(e, kind.Finding{About: "throttled", At: e.Now, Lines: lines, Title: fmt.Sprintf(
-		"Why it may be slow: container %s of pod/%s is throttled by its CPU limit of %dm",
+		"Container %s of pod/%s may be slow: it is throttled by its CPU limit of %dm",
 		worst.GetContainer(), pod.Name, cpuLimits(pod)[worst.GetContainer()])})
 }
 
@@ -76,8 +78,8 @@ func cpuLimits(p *corev1.Pod) map[string]int64 {
 	return out
 }
 
-// usageOn samples the containers of nodes in parallel. It skips nodes that do not respond, which
-// the rest of an explanation covers.
+// usageOn samples the containers on the given nodes in parallel. It skips nodes that do not
+// respond, because other parts of the explanation report them.
 func (f *facts) usageOn(nodes map[string]bool) (all []*skeinv1.ContainerUsage) {
 	ctx, cancel := context.WithTimeout(f.ctx, usageTimeout)
 	defer cancel()

@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// explainDeletedClaims notes that a claim needed by a Pod or workload was deleted, but its data is
-// still retained.
+// explainDeletedClaims adds a note if a Pod or workload needs a claim that was deleted but whose
+// data is still retained.
 func (f *facts) explainDeletedClaims(explanation *printer.Explanation, obj object.Object) {
 	template, ok := object.PodTemplateOf(obj)
 	if !ok || template.Spec == nil {
@@ -23,7 +23,7 @@ func (f *facts) explainDeletedClaims(explanation *printer.Explanation, obj objec
 	for _, claim := range podspec.Claims(template.Spec) {
 		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: obj.GetNamespace(), Name: claim}
 		if _, exists := f.Cfg.Consensus.Store().Get(key); !exists && f.hasRetainedData(key) {
-			explanation.Add("data", explanation.Now, "Where its data is", fmt.Sprintf(
+			explanation.Add("data", explanation.Now, "Volume data is unavailable", fmt.Sprintf(
 				`persistentvolumeclaim/%s was deleted, but its data is kept: recover it with "skein volume undelete %s -n %s"`, claim, claim, key.Namespace))
 		}
 	}

@@ -22,7 +22,7 @@ import (
 // the leader and the nodes. The first read error is kept in err.
 type facts struct {
 	*Diagnoser
-	ctx context.Context //nolint:containedctx // lives for one explanation
+	ctx context.Context //nolint:containedctx // a facts value is used for only one explanation
 	err error
 }
 
@@ -115,7 +115,7 @@ func (f *facts) Scaler(obj object.Object) object.Object {
 			continue
 		}
 		if first == nil || autoscaling.Compare(a, first) < 0 {
-			first = a // the one that the leader honors
+			first = a // the leader honors only this autoscaler
 		}
 	}
 	if first == nil {
@@ -141,7 +141,7 @@ func (f *facts) LastEvent(obj object.Object, reason string) string {
 func (f *facts) Record(pod *corev1.Pod) (r *object.Record, missing string) {
 	r, err := f.recordOf(f.ctx, pod)
 	if err != nil {
-		return nil, fmt.Sprintf("Could not get its history from %s: %s.", pod.Spec.NodeName, f.ErrorText(f.ctx, err))
+		return nil, fmt.Sprintf("Could not get the Pod's history from %s: %s.", pod.Spec.NodeName, f.ErrorText(f.ctx, err))
 	}
 	return r, ""
 }

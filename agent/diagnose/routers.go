@@ -28,13 +28,14 @@ import (
 
 const (
 	routerQueryTimeout = 2 * time.Second
-	maxRouterQueries   = 64 // in progress at once
-	// recentTraffic is how long a backend error or a redirect loop is reported.
+	maxRouterQueries   = 64 // maximum number of concurrent queries
+	// recentTraffic is how long a backend error or a redirect loop is still reported after it
+	// occurred.
 	recentTraffic = 5 * time.Minute
 )
 
-// routerStats holds the fields of router.Stats that are reported. This package must not import the
-// router, and their JSON names are stable.
+// routerStats holds the fields of router.Stats that this package reports. They are duplicated here
+// because this package must not import the router. Their JSON names are stable.
 type routerStats struct {
 	Connections int64
 	Routes      []struct {
@@ -61,11 +62,11 @@ type nodeRouter struct {
 // A routerSet holds the routers of all nodes.
 type routerSet struct {
 	nodes []*nodeRouter
-	// pool is the router's address from an AddressPool, if it has one, and holder is the node that
-	// announces it.
+	// pool is the router's address from an AddressPool, if the router has one. holder is the node
+	// that announces the address.
 	pool        netip.Addr
 	holder      string
-	poolProblem string   // why it has no holder, unless it is about to get one
+	poolProblem string   // why no node announces pool; empty if one is about to
 	trusted     []string // the Router's trustedProxies
 }
 
@@ -98,7 +99,7 @@ func (dg *Diagnoser) queryRouters(ctx context.Context, req *skeinv1.RouterStatus
 				err = json.Unmarshal(status.GetStats(), &r.stats)
 			}
 			if r.status = status; err != nil {
-				r.status, r.failure = nil, "its agent did not report on the router"
+				r.status, r.failure = nil, "the agent did not report the router's status"
 				dg.Cfg.Logger.Debug("cannot query a router", "node", r.node.Name, "err", err)
 			}
 			return nil
@@ -107,7 +108,7 @@ func (dg *Diagnoser) queryRouters(ctx context.Context, req *skeinv1.RouterStatus
 	return set, group.Wait()
 }
 
-// ListRouters describes the router on each node. It leaves the age to the caller.
+// ListRouters describes the router on each node. The caller must set AgeMs.
 func (dg *Diagnoser) ListRouters(ctx context.Context) (*skeinv1.ListRoutersResponse, error) {
 	if err := dg.requireIngress(); err != nil {
 		return nil, err
@@ -154,8 +155,8 @@ func publicPort(tls bool) uint16 { //nolint:revive // tls selects the port
 	return routernet.HTTPPort
 }
 
-// entrances returns the routers that are meant to receive requests.
-func (s *routerSet) entrances() []*nodeRouter {
+// ingressRouters returns the routers that should receive requests.
+func (s *routerSet) ingressRouters() []*nodeRouter {
 	return slices.DeleteFunc(slices.Clone(s.nodes), func(r *nodeRouter) bool {
 		if s.pool.IsValid() {
 			return r.node.Name != s.holder
@@ -164,7 +165,8 @@ func (s *routerSet) entrances() []*nodeRouter {
 	})
 }
 
-// addresses returns where the router is meant to answer, and the nodes by their addresses.
+// addresses returns the addresses at which the router should be reachable, and a map from node
+// address to node name.
 func (s *routerSet) addresses() (serving []string, nodes map[string]string) {
 	nodes = map[string]string{}
 	for _, r := range s.nodes {
@@ -192,11 +194,12 @@ func (r *nodeRouter) listens(tls bool) bool {
 	})
 }
 
-// checkPorts checks that the routers listen on the port of a target and have its configuration.
-func (s *routerSet) checkPorts(t *siteTarget, thorough bool) { //nolint:revive // as in the request
+// checkPorts checks that the routers listen on a target's port and have applied the target's
+// configuration.
+func (s *routerSet) checkPorts(t *siteTarget, thorough bool) { //nolint:revive // thorough mirrors a field of the request
 	var serving, waiting, messages []string
 	nodesBy := map[string][]string{}
-	for _, r := range s.entrances() {
+	for _, r := range s.ingressRouters() {
 		message := ""
 		switch reason := r.status.GetReason(); {
 		case r.status == nil:
@@ -228,7 +231,7 @@ func (s *routerSet) checkPorts(t *siteTarget, thorough bool) { //nolint:revive /
 	case s.pool.IsValid():
 		check := t.add("ports", checkPending, "%s", cmp.Or(s.poolProblem, "no node announces the router's address "+s.pool.String()+" yet"))
 		started := !slices.ContainsFunc(s.nodes, func(r *nodeRouter) bool { return r.starting() })
-		if s.poolProblem != "" && started && thorough { // a caller that waits may only be early
+		if s.poolProblem != "" && started && thorough { // for a caller that is waiting, the address may still be assigned
 			check.Result, check.Hint = checkProblem, `"skein router set --address ''" moves the router back to the nodes' addresses`
 		}
 	default:
@@ -275,7 +278,7 @@ func (s *routerSet) checkTraffic(t *siteTarget, rules []route.Rule, now time.Tim
 	}
 	if last.text != "" {
 		check := t.add("errors", checkWarning, "a request to service %s failed %s ago: %s", last.name, kind.FormatDuration(now.Sub(last.at)), last.text)
-		check.Details = []string{fmt.Sprintf("It arrived on %s and matched %s.", last.node, cmp.Or(last.path, "the default backend"))}
+		check.Details = []string{fmt.Sprintf("The request arrived on %s and matched %s.", last.node, cmp.Or(last.path, "the default backend"))}
 		check.Hint = fmt.Sprintf(`check that the Pods listen on the Service's target port, and read "skein -n %s logs svc/%s"`, last.namespace, last.name)
 	}
 }

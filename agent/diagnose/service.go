@@ -41,7 +41,7 @@ func (dg *Diagnoser) serviceProgress(svc *corev1.Service) (Progress, error) {
 		}
 		for i := range s.Endpoints {
 			isReady, terminating := s.Endpoints[i].Conditions.Ready, s.Endpoints[i].Conditions.Terminating
-			// A Service with all ports also forwards to Pods that are not ready.
+			// A Service that forwards all ports also sends traffic to Pods that are not ready.
 			if isReady == nil || *isReady || networking.AllPorts(svc) && (terminating == nil || !*terminating) {
 				ready++
 			}
@@ -101,9 +101,9 @@ func (p podSources) list(namespace string) ([]podSource, error) {
 	return all, nil
 }
 
-// selectorProblems explains why a Service with a selector, or some of its ports, can have no
+// selectorProblems explains why a Service with a selector, or some of its ports, cannot have
 // endpoints. It considers existing Pods and workload templates. certain is false if the selector
-// matches nothing, even approximately.
+// matches nothing, not even approximately.
 func (p podSources) selectorProblems(svc *corev1.Service) (problems []string, certain bool, err error) {
 	if len(svc.Spec.Selector) == 0 || svc.Spec.Type == corev1.ServiceTypeExternalName {
 		return nil, false, nil
@@ -126,7 +126,7 @@ func (p podSources) selectorProblems(svc *corev1.Service) (problems []string, ce
 		return nil, false, err
 	}
 	for _, pod := range pods {
-		if metav1.GetControllerOfNoCopy(pod) == nil { // otherwise its template was checked above
+		if metav1.GetControllerOfNoCopy(pod) == nil { // a controlled Pod's template was checked above
 			specs = append(specs, &pod.Spec)
 		}
 	}
@@ -176,8 +176,8 @@ func (p podSources) hasUnservedWorkload(namespace string) (bool, error) {
 	return len(all) > 0, nil
 }
 
-// noEndpointsGrace is how old a Service must be before status reports that it matches nothing. Its
-// workload may not have been created yet.
+// noEndpointsGrace is how old a Service must be before status reports that its selector matches
+// nothing. A newer Service's workload may not have been created yet.
 const noEndpointsGrace = time.Minute
 
 // problem returns the status line for a Service without endpoints. It returns "" if the Service is
@@ -215,8 +215,8 @@ func (dg *Diagnoser) endpointProblem(svc *corev1.Service) (string, error) {
 	return networking.NoEndpointsReason(svc, all), nil
 }
 
-// PortWarnings returns warnings for Services, or their ports, that can have no endpoints. It checks
-// the applied Services and those that select the applied workloads.
+// PortWarnings returns warnings for Services, or their ports, that cannot have endpoints. It checks
+// the applied Services and the Services that select the applied workloads.
 func (dg *Diagnoser) PortWarnings(results []store.Result) ([]string, error) {
 	var out []string
 	seen, sources := map[string]bool{}, dg.newPodSources()

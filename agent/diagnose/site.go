@@ -25,7 +25,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Limits of one call of CheckSites.
+// Limits on a single call of CheckSites.
 const (
 	maxURLLength      = 8 << 10
 	maxSiteIngresses  = 100
@@ -42,7 +42,7 @@ const (
 	checkProblem = skeinv1.SiteCheck_RESULT_PROBLEM
 )
 
-// A siteChecker holds what the reports of one call share.
+// A siteChecker holds the state that is shared by the reports of one CheckSites call.
 type siteChecker struct {
 	*Diagnoser
 	resolver *sites.Resolver
@@ -52,7 +52,7 @@ type siteChecker struct {
 	reports  map[state.Key]sites.Report
 }
 
-// A siteTarget is a host to check, and the report in progress.
+// A siteTarget is a host to check, together with the report that is being built for it.
 type siteTarget struct {
 	*skeinv1.SiteReport
 	tls  bool
@@ -60,7 +60,7 @@ type siteTarget struct {
 	site *ingress.SiteSpec // the Site that receives the requests; nil if there is none
 	// ingress is the Ingress whose rules are checked. It is unset if the target is a URL.
 	ingress state.Key
-	// version is the newest row that a router must have applied to serve the host as reported.
+	// version is the log index that a router must have applied to serve the host as reported.
 	version uint64
 }
 
@@ -73,13 +73,13 @@ func (t *siteTarget) add(about string, result skeinv1.SiteCheck_Result, format s
 // requireIngress returns an error if this node cannot report on Ingresses.
 func (dg *Diagnoser) requireIngress() error {
 	if dg.Cfg.Format != nil && dg.Cfg.Format() < ingress.Format {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `upgrade all nodes; "skein status" names the remaining ones`,
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `upgrade all nodes; "skein status" lists the nodes that still need it`,
 			"some nodes run an older version of skein that does not support Ingress")
 	}
 	return dg.CheckReplicaKind(*object.KindsByName[object.KindIngress])
 }
 
-// CheckSites reports on a URL, or on the hosts of Ingresses. It leaves the age to the caller.
+// CheckSites reports on a URL, or on the hosts of Ingresses. The caller must set AgeMs.
 func (dg *Diagnoser) CheckSites(ctx context.Context, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
 	if err := dg.requireIngress(); err != nil {
 		return nil, err
@@ -128,7 +128,7 @@ func (dg *Diagnoser) resolveName(ctx context.Context, host string) (out []string
 	}
 	ctx, cancel := context.WithTimeout(ctx, siteLookupTimeout)
 	defer cancel()
-	addrs, _ := dg.Cfg.LookupIP(ctx, "ip", host+".") // only the client's view decides whether the site works
+	addrs, _ := dg.Cfg.LookupIP(ctx, "ip", host+".") // errors are ignored: only the client's DNS results decide whether the site works
 	for i := range addrs {
 		addrs[i] = addrs[i].Unmap()
 	}
@@ -222,7 +222,8 @@ func (c *siteChecker) check(t *siteTarget) error {
 			return err
 		}
 		c.routers.checkTraffic(t, rules, c.Cfg.Now())
-		// The ports come first in the report, but their check needs the versions of the other rows.
+		// The port check comes first in the report. It runs last because it needs t.version, which
+		// the other checks set.
 		others := t.Checks
 		t.Checks = nil
 		c.routers.checkPorts(t, c.thorough)
@@ -254,7 +255,7 @@ func (c *siteChecker) checkHost(t *siteTarget) []route.Rule {
 		result = checkWarning
 		c.addOwner(t, state.Key{Kind: object.KindIngress, Namespace: rules[0].Namespace, Name: rules[0].Ingress})
 	}
-	// An Ingress that is not served may be the one that the user expects.
+	// The user may expect an Ingress that is not being served, so report those too.
 	for _, host := range hostCandidates(t.Host) {
 		for _, row := range c.Cfg.Consensus.Store().List(object.KindIngress, "", ingress.HostIndex(host)) {
 			unused := slices.ContainsFunc(c.report(row.Key).Hosts, func(h sites.HostReport) bool { return h.Name == host && h.Site == nil })
@@ -272,7 +273,7 @@ func (c *siteChecker) checkHost(t *siteTarget) []route.Rule {
 	return rules
 }
 
-// maxSameChecks limits the checks of one kind in a report.
+// maxSameChecks is the maximum number of checks of one kind in a report.
 const maxSameChecks = 10
 
 func (c *siteChecker) addUnknownHost(t *siteTarget) {
@@ -338,7 +339,7 @@ func quoteHost(host string) string {
 }
 
 // getObject returns a stored object and its version. It returns nil if the object is missing or
-// cannot be decoded, which listing its kind reports.
+// cannot be decoded. "skein get" reports decoding errors.
 func getObject[T any](dg *Diagnoser, key state.Key) (*T, uint64) {
 	if row, ok := dg.Cfg.Consensus.Store().Get(key); ok {
 		if obj, err := object.Decode[T](row); err == nil {

@@ -25,7 +25,7 @@ func (c *siteChecker) checkRules(t *siteTarget, rules []route.Rule) error {
 		addNoRule(t)
 	}
 	var backends []*route.Rule
-	listed := map[bool]int{} // by whether the rule has a problem
+	listed := map[bool]int{} // number of rules, keyed by whether they have a problem
 	for i := range rules {
 		rule := &rules[i]
 		if listed[rule.Problem != ""]++; listed[rule.Problem != ""] <= maxSameChecks {
@@ -41,7 +41,7 @@ func (c *siteChecker) checkRules(t *siteTarget, rules []route.Rule) error {
 			return err
 		}
 		if problem := routernet.PolicyProblem(c.Cfg.Consensus.Store(), rule.Namespace, rule.Service, rule.Port); problem != "" {
-			t.add("policy", checkProblem, "%s", problem).Hint = fmt.Sprintf(`edit it with "skein -n %s edit networkpolicy NAME"`, rule.Namespace)
+			t.add("policy", checkProblem, "%s", problem).Hint = fmt.Sprintf(`edit the policy with "skein -n %s edit networkpolicy NAME"`, rule.Namespace)
 		}
 	}
 	return nil
@@ -54,9 +54,9 @@ func addNoRule(t *siteTarget) {
 	}
 	check := t.add("rule", checkProblem, "no rule of %s matches %s, so the router responds with 404", sites.HostText(t.site.Host), route.Clean(t.path))
 	if len(paths) > 0 {
-		check.Details = []string{"Its paths include " + strings.Join(paths, ", ") + "."}
+		check.Details = []string{"The host's paths include " + strings.Join(paths, ", ") + "."}
 	}
-	check.Hint = fmt.Sprintf(`add one with "skein -n %s expose deploy/NAME --host %s --path PATH"`, t.site.Owner, quoteHost(t.Host))
+	check.Hint = fmt.Sprintf(`add a rule with "skein -n %s expose deploy/NAME --host %s --path PATH"`, t.site.Owner, quoteHost(t.Host))
 }
 
 func addRule(t *siteTarget, rule *route.Rule) {
@@ -66,7 +66,7 @@ func addRule(t *siteTarget, rule *route.Rule) {
 	}
 	if rule.Problem != "" {
 		check := t.add("rule", checkProblem, "the rule for %s is unusable: %s", name, rule.Problem)
-		check.Hint = fmt.Sprintf(`"skein -n %[1]s describe ingress/%[2]s" shows the details, and "skein -n %[1]s edit ingress/%[2]s" changes it`,
+		check.Hint = fmt.Sprintf(`"skein -n %[1]s describe ingress/%[2]s" shows the details, and "skein -n %[1]s edit ingress/%[2]s" changes the rule`,
 			rule.Namespace, rule.Ingress)
 		return
 	}
@@ -80,8 +80,8 @@ func addRule(t *siteTarget, rule *route.Rule) {
 		text string
 	}{
 		{!t.tls && (o.ForceHTTPS || o.RedirectToHTTPS && (t.site.Secret != "" || t.site.Issuer != "")), "Plain HTTP requests are redirected to HTTPS."},
-		{len(o.AllowFrom)+len(o.DenyFrom) > 0, "It restricts client addresses; other clients get status 403."},
-		{o.BasicAuth != nil, "It requires a password."},
+		{len(o.AllowFrom)+len(o.DenyFrom) > 0, "The rule restricts client addresses; other clients get status 403."},
+		{o.BasicAuth != nil, "The rule requires a password."},
 		{o.Rewrite != "", "The path is rewritten to " + o.Rewrite},
 	} {
 		if option.set {
@@ -113,8 +113,8 @@ func (c *siteChecker) checkService(t *siteTarget, rule *route.Rule) error {
 	case b.stopped != "":
 		check.Summary += ": " + b.stopped + " has no Pods"
 		check.Hint = fmt.Sprintf(`run "skein -n %s explain %s"`, svc.Namespace, b.stopped)
-	case b.mistake != "":
-		check.Summary += ": " + b.mistake
+	case b.misconfig != "":
+		check.Summary += ": " + b.misconfig
 	case b.unready == nil: // the endpoints lag behind the Pods
 		check.Result = checkPending
 	default:
@@ -127,14 +127,14 @@ func (c *siteChecker) checkService(t *siteTarget, rule *route.Rule) error {
 	return nil
 }
 
-// backendState describes the Service behind a rule. Without ready endpoints, the first of the other
-// fields that is set gives the reason.
+// backendState describes the Service behind a rule. If ready is 0, the first of the other fields
+// that is set gives the reason.
 type backendState struct {
-	ready   int
-	asleep  string      // its workload, if the next request starts that
-	stopped string      // its workload, if that has no Pods
-	mistake string      // why it cannot have endpoints
-	unready *corev1.Pod // the Pod in the worst state
+	ready     int
+	asleep    string      // the Service's workload, if the next request starts it
+	stopped   string      // the Service's workload, if the workload has no Pods
+	misconfig string      // why the Service cannot have endpoints
+	unready   *corev1.Pod // the Pod in the worst state
 }
 
 func (p podSources) backendState(svc *corev1.Service) (b backendState, err error) {
@@ -142,8 +142,8 @@ func (p podSources) backendState(svc *corev1.Service) (b backendState, err error
 		return b, err
 	}
 	if len(svc.Spec.Selector) == 0 {
-		b.mistake, err = p.endpointProblem(svc)
-		b.mistake = cmp.Or(b.mistake, "it has no selector, and its EndpointSlices have no ready address")
+		b.misconfig, err = p.endpointProblem(svc)
+		b.misconfig = cmp.Or(b.misconfig, "it has no selector, and its EndpointSlices have no ready address")
 		return b, err
 	}
 	pods, err := p.PodsOfService(svc)
@@ -164,8 +164,8 @@ func (p podSources) backendState(svc *corev1.Service) (b backendState, err error
 		return b, nil
 	}
 	mistakes, _, err := p.selectorProblems(svc)
-	if b.mistake = strings.Join(mistakes, "; "); len(pods) == 0 {
-		b.mistake = cmp.Or(b.mistake, "its Pods have exited")
+	if b.misconfig = strings.Join(mistakes, "; "); len(pods) == 0 {
+		b.misconfig = cmp.Or(b.misconfig, "its Pods have exited")
 	}
 	if pods = slices.DeleteFunc(pods, core.PodReady); len(pods) > 0 {
 		b.unready = slices.MinFunc(pods, core.WorstFirst)
@@ -173,8 +173,8 @@ func (p podSources) backendState(svc *corev1.Service) (b backendState, err error
 	return b, err
 }
 
-// summarizeBackends adds to o the Services of an Ingress that have no Pods to become ready. Pods
-// that are not ready are reported with their workloads.
+// summarizeBackends adds to o the Services of an Ingress that have no ready endpoints and no Pods
+// that could provide one. Pods that exist but are not ready are reported with their workloads.
 func (p podSources) summarizeBackends(o *Overview, key state.Key, report *sites.Report) error {
 	seen := map[string]bool{}
 	for _, h := range report.Hosts {
@@ -192,10 +192,10 @@ func (p podSources) summarizeBackends(o *Overview, key state.Key, report *sites.
 			switch {
 			case err != nil:
 				return err
-			case b.stopped != "": // it may have been stopped on purpose
+			case b.stopped != "": // the workload may have been stopped on purpose
 				o.Notes = append(o.Notes, prefix+b.stopped+" has no Pods")
-			case b.mistake != "":
-				o.Problems = append(o.Problems, prefix+b.mistake)
+			case b.misconfig != "":
+				o.Problems = append(o.Problems, prefix+b.misconfig)
 			}
 		}
 	}

@@ -16,10 +16,11 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// expiryWarning is how long before its expiry a user's own certificate is reported.
+// expiryWarning is how long before a user-provided certificate expires that a warning is reported.
 const expiryWarning = 14 * 24 * time.Hour
 
-// checkCertificate checks the certificate of a target, and records which one the routers present.
+// checkCertificate checks the certificate of a target, and records which certificate the routers
+// present.
 func (c *siteChecker) checkCertificate(t *siteTarget) error {
 	fallback, version := c.certificate(route.AnyHost)
 	t.version = max(t.version, version)
@@ -35,7 +36,7 @@ func (c *siteChecker) checkCertificate(t *siteTarget) error {
 		check := t.add("certificate", checkWarning, "%s has no certificate, so browsers reject the router's default one", t.Host)
 		if t.site.Host != route.AnyHost {
 			check.Result = checkProblem
-			check.Hint = fmt.Sprintf(`use http://, or request one with "skein -n %s annotate ingress/%s %s=auto --overwrite"`,
+			check.Hint = fmt.Sprintf(`use http://, or request a certificate with "skein -n %s annotate ingress/%s %s=auto --overwrite"`,
 				t.site.Owner, ownerIngress(t.site), ingress.AnnotationTLS)
 		}
 	}
@@ -100,7 +101,7 @@ func (c *siteChecker) checkOwnCertificate(t *siteTarget) (*x509.Certificate, err
 	replace := fmt.Sprintf(`replace it with "%s --dry-run -o yaml | skein apply -f -"`, create)
 	for _, p := range problems {
 		result := checkProblem
-		if p.Reason == ingress.TLSMissingIntermediate { // some browsers fetch it, and a private CA may have none
+		if p.Reason == ingress.TLSMissingIntermediate { // some browsers fetch the intermediate, and a private CA may not have one
 			result = checkWarning
 		}
 		t.add("certificate", result, "secret %s has a problem: %s", t.site.Secret, p.Message).Hint = replace
@@ -122,7 +123,8 @@ func (c *siteChecker) checkOwnCertificate(t *siteTarget) (*x509.Certificate, err
 	return leaf, nil
 }
 
-// checkIssuedCertificate checks an automatic certificate and returns its Secret, if it has one.
+// checkIssuedCertificate checks an automatically issued certificate. It returns the certificate's
+// Secret, or "" if there is none.
 func (c *siteChecker) checkIssuedCertificate(t *siteTarget) (secret string) {
 	cert, version := c.certificate(t.site.Host)
 	if cert == nil || cert.Spec.Unused {

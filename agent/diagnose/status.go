@@ -49,11 +49,11 @@ type NodeOverview struct {
 // PodOverview counts the Pods in the cluster.
 type PodOverview struct {
 	Desired int `json:"wanted"`
-	Ready   int `json:"ready"` // out of Desired, or of Total in a partial overview
+	Ready   int `json:"ready"` // out of Desired; in a partial overview, out of Total
 	Total   int `json:"total"`
 }
 
-// Overview summarizes the cluster. It leaves AgeMillis to the caller.
+// Overview summarizes the cluster. The caller must set AgeMillis.
 func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	o := &Overview{Leader: dg.Cfg.Consensus.Leader(), Problems: []string{}, Voters: []string{}, Throttles: []backend.Throttle{}, Partial: dg.PartialNote()}
 	voters := map[string]bool{}
@@ -113,7 +113,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		case voters[node.Name]:
 			n.Role = "voter"
 		}
-		if n.Role != "" && !dg.checkVoter(o, node, present(node, n.Heard || node.Name == dg.Cfg.Name)) {
+		if n.Role != "" && !dg.checkVoter(o, node, countsTowardQuorum(node, n.Heard || node.Name == dg.Cfg.Name)) {
 			down++
 		}
 		o.Nodes = append(o.Nodes, n)
@@ -142,7 +142,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addBackupScheduleProblems(ctx, o); err != nil {
 		return nil, err
 	}
-	remains, err := dg.remainsNotes()
+	remains, err := dg.quarantineNotes()
 	if err != nil {
 		return nil, err
 	}
@@ -160,8 +160,8 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	return o, nil
 }
 
-// checkVoter reports whether a voter counts toward the quorum. If it does not, the cause is added
-// to o, unless the node is simply down.
+// checkVoter reports whether a voter counts toward the quorum. If the voter does not count,
+// checkVoter adds the cause to o, unless the node is simply down.
 func (dg *Diagnoser) checkVoter(o *Overview, node *corev1.Node, up bool) bool { //nolint:revive // up is data, not a mode flag
 	fault, unresponsive := writeFault(dg.withPressure(node)), dg.Unresponsive(node.Name)
 	switch {
@@ -180,8 +180,9 @@ func (dg *Diagnoser) checkVoter(o *Overview, node *corev1.Node, up bool) bool { 
 	return false
 }
 
-// unresponsiveAfter is how long a member may leave the leader's heartbeats unanswered. Several are
-// sent each second, and responses do not wait for a slow disk.
+// unresponsiveAfter is how long a member may leave the leader's heartbeats unanswered before it
+// counts as unresponsive. The leader sends several heartbeats per second, and a slow disk does not
+// delay the responses.
 const unresponsiveAfter = 3 * time.Second
 
 // Unresponsive reports whether this node is the leader and has had no recent response from a Raft
@@ -199,8 +200,8 @@ func (dg *Diagnoser) Unresponsive(member string) bool {
 // leader. It returns "" if there are no such nodes.
 func (dg *Diagnoser) SilentNodesNote() string { return silentNodesWarning(dg.silentNodes()) }
 
-// silentNodes returns the nodes that gossip cannot reach while there is no leader to declare them
-// lost.
+// silentNodes returns the nodes that gossip cannot reach. It returns none if there is a leader,
+// because the leader declares such nodes lost.
 func (dg *Diagnoser) silentNodes() map[string]bool {
 	out := map[string]bool{}
 	if dg.Cfg.Consensus.Leader() != "" {
@@ -232,7 +233,7 @@ func noQuorum(impaired []string) []string {
 	return []string{
 		"no leader: a majority of the voters is unreachable" + cause + ". Pods keep running and are still probed and restarted, and reads work, but changes are " +
 			"rejected and no Pods are rescheduled",
-		"bring enough voters back online" + disks + `; only if they are permanently lost, run "skeind recover" on a remaining one`,
+		"bring enough voters back online" + disks + `; only if those voters are permanently lost, run "skeind recover" on a remaining voter`,
 	}
 }
 
@@ -246,8 +247,9 @@ func writeFault(node *corev1.Node) string {
 	return ""
 }
 
-// withPressure adds the local node's live pressure conditions, which it may have been unable to
-// store. A cluster whose only disk is full or hung has no other way to report that.
+// withPressure adds the local node's current pressure conditions to node, because the node may have
+// been unable to store them. A cluster whose only disk is full or hung has no other way to report
+// the problem.
 func (dg *Diagnoser) withPressure(node *corev1.Node) *corev1.Node {
 	if node.Name != dg.Cfg.Name || dg.Cfg.Pressure == nil {
 		return node
@@ -401,9 +403,11 @@ func (o *Overview) writeThrottles(b *strings.Builder) {
 	}
 }
 
-// present reports whether a voter counts toward the quorum. A node that gossip can reach may still
-// be cut off from the leader.
-func present(node *corev1.Node, alive bool) bool { return alive && core.NodeStatus(node) == "Ready" }
+// countsTowardQuorum reports whether a voter is both alive and Ready. A node that gossip can reach
+// may still be cut off from the leader.
+func countsTowardQuorum(node *corev1.Node, alive bool) bool {
+	return alive && core.NodeStatus(node) == "Ready"
+}
 
 // faultTolerance describes how many more failures the cluster can tolerate.
 func (o *Overview) faultTolerance() string {

@@ -12,8 +12,8 @@ func TestVoterPresent(t *testing.T) {
 		alive, want bool
 	}{{corev1.ConditionTrue, true, true}, {corev1.ConditionTrue, false, false}, {corev1.ConditionUnknown, true, false}} {
 		node := &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: tt.ready}}}}
-		if got := present(node, tt.alive); got != tt.want {
-			t.Errorf("Ready = %s, alive = %v: got present = %v", tt.ready, tt.alive, got)
+		if got := countsTowardQuorum(node, tt.alive); got != tt.want {
+			t.Errorf("Ready = %s, alive = %v: countsTowardQuorum() = %v, want %v", tt.ready, tt.alive, got, tt.want)
 		}
 	}
 }

@@ -10,7 +10,8 @@ import (
 )
 
 // replicaProblems describes the claims that have no recent replica. others is the number of nodes
-// minus one. Claims on lost nodes are reported by lostVolumes instead.
+// that could hold a replica, which is all but one. Claims on lost nodes are reported by lostVolumes
+// instead.
 func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 	var all []*storage.ReplicaStatus
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, "", "") {
@@ -34,7 +35,7 @@ func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 		}
 	}
 	if dg.Cfg.Format != nil && dg.Cfg.Format() < storage.FormatVolumeCopies {
-		return "", nil // status already reports the older build
+		return "", nil // status already reports the node that runs an older build
 	}
 	return storage.ReplicaProblems(all, others, dg.Cfg.Now()), nil
 }

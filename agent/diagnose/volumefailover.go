@@ -13,8 +13,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// automaticFailover reports whether a volume fails over without a command, and how long after the
-// loss of its node. That requires copy-after on all claims of its group, and Pods with leases.
+// automaticFailover reports whether a volume fails over automatically, and how long after the loss
+// of its node. Automatic failover requires copy-after on all claims in the volume's group, and Pods
+// that run under leases.
 func (dg *Diagnoser) automaticFailover(v *corev1.PersistentVolume) (after time.Duration, automatic bool) {
 	if _, enabled := dg.copyAfter(v); !enabled {
 		return 0, false
@@ -28,10 +29,10 @@ func (dg *Diagnoser) automaticFailover(v *corev1.PersistentVolume) (after time.D
 		return 0, false
 	}
 	for _, member := range group {
-		// Pending Pods count: they replace those of a lost node, and need all their claims.
+		// Pending Pods count too: they replace the Pods of a lost node, and need all their claims.
 		uses := func(p *corev1.Pod) bool { return slices.Contains(core.Claims(p), backend.ClaimOf(member).Name) }
 		if member != v && !slices.ContainsFunc(pods, uses) {
-			continue // it does not hold back the others
+			continue // an unused volume does not block the failover of the others
 		}
 		delay, enabled := dg.copyAfter(member)
 		if !enabled || !storage.VolumeLeased(member) {
@@ -42,8 +43,8 @@ func (dg *Diagnoser) automaticFailover(v *corev1.PersistentVolume) (after time.D
 	return after, true
 }
 
-// failoverNotes returns a note for each available volume whose failover would not work as its
-// replica or its annotations suggest.
+// failoverNotes returns a note for each available volume that would not fail over as a user would
+// expect from its replica or its annotations.
 func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
 	var noted []string // volumes whose group has a note
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {

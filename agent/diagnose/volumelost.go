@@ -17,8 +17,9 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// lostData describes a volume whose node is lost or removed: the age of its replica and how to fail
-// over. It returns "" if the node is available or the claim is deleted.
+// lostData describes a volume whose node is lost or removed. The text gives the age of the replica
+// and explains how to fail over. lostData returns "" if the node is available or the claim is
+// deleted.
 func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 	name := storage.VolumeNode(v)
 	if _, released := storage.KeptUntil(v); name == "" || released || !storage.IsManaged(v) || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
@@ -34,26 +35,26 @@ func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 	case exists && core.NodeStatus(node) != "Lost":
 		return ""
 	case exists:
-		text = fmt.Sprintf("persistentvolumeclaim/%s is waiting for node %s, which has its data and is lost: ", v.Spec.ClaimRef.Name, name)
+		text = fmt.Sprintf("persistentvolumeclaim/%s is waiting for node %s, which has the claim's data but is lost: ", v.Spec.ClaimRef.Name, name)
 		startable = []string{name}
 	}
 	newest, down := backend.NewestCopy(recorded.Replicas, nil), dg.downReplicaNodes(recorded.Replicas)
 	if newest.At.IsZero() {
 		if recorded.Missing() {
-			return text + "there is no complete replica; " + storage.RecoveryAdvice(v, nil) + remains(v, recorded)
+			return text + "there is no complete replica; " + storage.RecoveryAdvice(v, nil) + describeQuarantined(v, recorded)
 		}
-		return text + "there is no complete replica" + remains(v, recorded)
+		return text + "there is no complete replica" + describeQuarantined(v, recorded)
 	}
 	reachable := backend.NewestCopy(recorded.Replicas, down)
 	if reachable.At.IsZero() {
-		return text + DescribeReplica(newest, node) + ", but all nodes with a replica are down too: " + storage.RecoveryAdvice(v, append(startable, down...)) + remains(v, recorded)
+		return text + DescribeReplica(newest, node) + ", but all nodes with a replica are down too: " + storage.RecoveryAdvice(v, append(startable, down...)) + describeQuarantined(v, recorded)
 	}
 	text += DescribeReplica(reachable, node)
 	if recorded.FailoverProblem != "" {
 		return fmt.Sprintf("%s, but %s; \"skein volume failover %s -n %s\" shows the options", text, recorded.FailoverProblem, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	}
 	if after, automatic := dg.automaticFailover(v); exists && automatic {
-		return text + "; it fails over automatically " + FormatDuration(after) + " after the node is lost"
+		return text + "; the volume fails over automatically " + FormatDuration(after) + " after the node is lost"
 	}
 	return text + failoverHint(v)
 }
@@ -81,7 +82,7 @@ func (dg *Diagnoser) usedWith(claim state.Key, others []state.Key) (string, erro
 }
 
 // missingData explains how to restore a claim whose volume is missing from this cluster. It returns
-// "" for other claims, and for volumes that the user can recreate manually.
+// "" for all other claims, and for a claim whose volume the user can recreate manually.
 func (dg *Diagnoser) missingData(claim state.Key) string {
 	row, exists := dg.Cfg.Consensus.Store().Get(claim)
 	if !exists {
@@ -97,8 +98,9 @@ func (dg *Diagnoser) missingData(claim state.Key) string {
 	return fmt.Sprintf("persistentvolumeclaim/%s has no data in this cluster because its volume %s is missing: %s", c.Name, c.Spec.VolumeName, storage.RestoreCommand(c.Namespace, c.Name))
 }
 
-// remains describes the data left on a previous owner of a volume, and the commands to use it.
-func remains(v *corev1.PersistentVolume, recorded *storage.VolumeState) string {
+// describeQuarantined describes the data left on a node that previously owned a volume, and the
+// commands for using that data.
+func describeQuarantined(v *corev1.PersistentVolume, recorded *storage.VolumeState) string {
 	last := storage.QuarantinedOn(recorded.Quarantined, "")
 	if last == nil {
 		return ""
@@ -106,10 +108,10 @@ func remains(v *corev1.PersistentVolume, recorded *storage.VolumeState) string {
 	return "; " + last.Text() + ": " + storage.QuarantineAdvice(v, last)
 }
 
-// remainsNotes describes the data left on previous owners of volumes that failed over. It may
-// contain writes that the replica did not. If the current owner is lost too, lostData reports it
-// instead.
-func (dg *Diagnoser) remainsNotes() (out []string, err error) {
+// quarantineNotes describes the data left on the previous owners of volumes that failed over. That
+// data may contain writes that never reached the replica. If the current owner is lost too,
+// lostData reports the data instead.
+func (dg *Diagnoser) quarantineNotes() (out []string, err error) {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
@@ -123,7 +125,7 @@ func (dg *Diagnoser) remainsNotes() (out []string, err error) {
 		for i := range quarantined {
 			entry := &quarantined[i]
 			if storage.QuarantinedOn(quarantined, entry.Node) != entry {
-				continue // only the newest on each node is accessible
+				continue // only the newest entry on each node is accessible
 			}
 			out = append(out, fmt.Sprintf("persistentvolumeclaim %s/%s failed over to a replica, and %s: save that data with \"skein "+
 				"volume backup %s FILE -n %s --remains %s\" or delete it with \"skein volume rm %s -n %s --remains %s\"",
@@ -147,8 +149,8 @@ func (dg *Diagnoser) downReplicaNodes(copies []storage.VolumeReplica) (out []str
 	return out
 }
 
-// DescribeReplica describes when a replica was taken and how long that was before its owner, node,
-// was lost. node may be nil.
+// DescribeReplica describes when a replica was taken, and how long before the loss of node that
+// was. node is the volume's owner, and may be nil.
 func DescribeReplica(c storage.VolumeReplica, node *corev1.Node) string {
 	text := "the replica on " + c.Node + " is from " + c.At.UTC().Format("2006-01-02 15:04:05") + " UTC"
 	if c.Empty() {
@@ -163,8 +165,8 @@ func DescribeReplica(c storage.VolumeReplica, node *corev1.Node) string {
 	return text
 }
 
-// copyAfter returns how long after the loss of its node a volume fails over automatically, and
-// whether it does.
+// copyAfter reports whether a volume's claim enables automatic failover, and how long after the
+// loss of the volume's node.
 func (dg *Diagnoser) copyAfter(v *corev1.PersistentVolume) (after time.Duration, enabled bool) {
 	row, exists := dg.Cfg.Consensus.Store().Get(backend.ClaimOf(v))
 	if !exists {
@@ -232,7 +234,7 @@ func (dg *Diagnoser) explainLostData(explanation *printer.Explanation, obj objec
 	case *corev1.PersistentVolume:
 		lines = append(lines, dg.lostData(o))
 	case *corev1.PersistentVolumeClaim:
-		if v := dg.VolumeOf(o.Namespace, o.Name); v != nil { // otherwise the explanation says why it is unbound
+		if v := dg.VolumeOf(o.Namespace, o.Name); v != nil { // for an unbound claim, the explanation already gives the reason
 			lines = append(lines, dg.lostData(v))
 		}
 	case *corev1.Pod:
@@ -240,13 +242,13 @@ func (dg *Diagnoser) explainLostData(explanation *printer.Explanation, obj objec
 	default:
 		pods, err := dg.PodsOwnedBy(obj.GetNamespace(), string(obj.GetUID()))
 		if err != nil {
-			return // the explanation reports unreadable Pods
+			return // the rest of the explanation reports the error
 		}
 		lines = dg.awaitedData(pods...)
 	}
 	lines = slices.DeleteFunc(lines, func(line string) bool { return line == "" })
 	if len(lines) > 0 {
-		explanation.Add("data", explanation.Now, "Where its data is", lines...)
+		explanation.Add("data", explanation.Now, "Volume data is unavailable", lines...)
 	}
 }
 
@@ -270,7 +272,7 @@ func (dg *Diagnoser) awaitedData(pods ...*corev1.Pod) (lines []string) {
 }
 
 // heldData explains that an unscheduled Pod's data is on a node that accepts no Pods, and how to
-// move it. It returns "" otherwise.
+// move the data. It returns "" if that is not the case.
 func (dg *Diagnoser) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) string {
 	node, exists := dg.Node(storage.VolumeNode(v))
 	if pod.Spec.NodeName != "" || !exists || !storage.IsManaged(v) || v.Spec.ClaimRef == nil {
@@ -281,16 +283,16 @@ func (dg *Diagnoser) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) strin
 	}
 	for _, c := range node.Status.Conditions {
 		if c.Status == corev1.ConditionTrue && core.BlocksNewPods(c.Type) {
-			return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, which is not accepting Pods: %s; move it to "+
-				"another node with \"skein volume move %s -n %s\"",
+			return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, which is not accepting Pods: %s; move the volume "+
+				"to another node with \"skein volume move %s -n %s\"",
 				v.Spec.ClaimRef.Name, node.Name, core.ConditionText(c.Type), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 		}
 	}
 	return ""
 }
 
-// heldByLostNode explains that a terminating Pod's node is lost and how to resolve that. It returns
-// "" otherwise.
+// heldByLostNode explains that a Pod cannot finish terminating because its node is lost, and what
+// the user can do. It returns "" if that is not the case.
 func (dg *Diagnoser) heldByLostNode(p *corev1.Pod) string {
 	if p.DeletionTimestamp == nil || p.Spec.NodeName == "" {
 		return ""

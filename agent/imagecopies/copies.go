@@ -65,7 +65,7 @@ func Pushed(store *state.Store) ([]object.ImageSpec, error) {
 		if !seen {
 			index[img.Digest], out = len(out), append(out, img)
 		} else if len(img.Manifests) > len(out[i].Manifests) {
-			out[i].Manifests = img.Manifests // it was pushed with more platforms under another name
+			out[i].Manifests = img.Manifests // the image was also pushed under another name, with more platforms
 		}
 	}
 	return out, nil
@@ -149,7 +149,8 @@ func References(images []object.ImageSpec) string {
 	return strings.Join(refs, ", ")
 }
 
-// OnlyOnDown describes holders that are all down: "only on n3, which is down".
+// OnlyOnDown describes the location of an image whose holders are all down, as in "only on n3,
+// which is down".
 func OnlyOnDown(nodes []string) string {
 	if len(nodes) == 1 {
 		return fmt.Sprintf("only on %s, which is down", nodes[0])
@@ -199,7 +200,8 @@ func falseFirst(a, b bool) int {
 	return 1
 }
 
-// outranks orders nodes by their rendezvous hash for key, which is the same on every node.
+// outranks reports whether node a has a higher rendezvous hash for key than node b. Every node
+// computes the same order.
 func outranks(a, b, key string) bool {
 	rankA, rankB := sha256.Sum256([]byte(a+"/"+key)), sha256.Sum256([]byte(b+"/"+key))
 	return bytes.Compare(rankA[:], rankB[:]) > 0
@@ -208,16 +210,16 @@ func outranks(a, b, key string) bool {
 // Surplus reports whether node self may delete its copy of an image. confirm asks another node
 // whether it really has the image.
 //
-// A holder relies only on holders that outrank it. The two highest-ranked holders therefore keep
-// their copies, even if all holders decide at once and from stale state. If those two share a zone,
-// the highest-ranked holder in another zone keeps its copy too.
+// A holder counts only the copies on holders that outrank it. The two highest-ranked holders
+// therefore keep their copies, even if all holders decide at once and from stale state. If those
+// two share a zone, the highest-ranked holder in another zone keeps its copy too.
 func (inv *Inventory) Surplus(img object.ImageSpec, self string, confirm func(node string) bool) bool {
 	i := slices.IndexFunc(inv.Nodes, func(n *Node) bool { return n.Name == self })
 	if i < 0 {
 		return false
 	}
 	me := inv.Nodes[i]
-	partial := me.has[img.Digest] && !me.Holds(img) // no other node relies on such a copy
+	partial := me.has[img.Digest] && !me.Holds(img) // other nodes never count a partial copy
 	confirmed, zones := 0, map[string]bool{}
 	for _, n := range inv.Nodes {
 		if n == me || !n.Up || !n.Holds(img) || !partial && !outranks(n.Name, self, img.Digest) || !confirm(n.Name) {

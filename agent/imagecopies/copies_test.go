@@ -220,7 +220,8 @@ func TestReplicateWaitsForCopy(t *testing.T) {
 	})
 }
 
-// All holders decide at once. Some are down, and some have lost the image without reporting it.
+// All holders decide at the same time whether to delete their copy. Some holders are down, and some
+// have lost the image without reporting the loss.
 func TestGarbageCollectionLeavesTwoCopies(t *testing.T) {
 	t.Parallel()
 	testtier.Check(t, func(t *rapid.T) {
@@ -244,7 +245,8 @@ func TestGarbageCollectionLeavesTwoCopies(t *testing.T) {
 			}
 		}
 		if after < min(before, Desired) || after > Desired+1 || len(zonesAfter) < min(len(zonesBefore), Desired) {
-			t.Fatalf("%d copies in %d zones became %d in %d", before, len(zonesBefore), after, len(zonesAfter))
+			t.Fatalf("garbage collection reduced %d copies in %d zones to %d copies in %d zones, want two or "+
+				"three copies in two zones where possible", before, len(zonesBefore), after, len(zonesAfter))
 		}
 	})
 }

@@ -18,14 +18,14 @@ import (
 )
 
 const (
-	// settleDelay is the delay between a change and the sync. It batches changes, and lets a push
-	// or a removal that is in progress finish first.
+	// settleDelay is the delay between a change and the next sync. It batches changes, and gives a
+	// push or a removal that is in progress time to finish.
 	settleDelay = 2 * time.Second
 	// A failed sync is retried after minBackoff, doubling up to maxBackoff.
 	minBackoff = 5 * time.Second
 	maxBackoff = 5 * time.Minute
-	// A copy times out after minCopyTimeout plus the time to transfer it at minCopyRate, in bytes
-	// per second. The next attempt resumes it.
+	// A copy times out after minCopyTimeout plus the time needed to transfer the image at
+	// minCopyRate (in bytes per second). The next attempt resumes the transfer.
 	minCopyTimeout = time.Minute
 	minCopyRate    = 1 << 20
 	// maxAttempts limits the number of nodes that one call to Replicate tries.
@@ -67,8 +67,8 @@ func NewReplicator(cfg Config) *Replicator {
 	return &Replicator{cfg: cfg, single: map[string]*singleCopy{}}
 }
 
-// Run syncs after each change of a Node or an Image until ctx is done. It has no timer while every
-// image has its copies.
+// Run syncs after each change to a Node or an Image until ctx is done. No timer runs while every
+// image has the desired number of copies.
 func (r *Replicator) Run(ctx context.Context) error {
 	watch := r.cfg.Store().Changed(state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindImage})
 	defer watch.Close()
@@ -95,7 +95,7 @@ func (r *Replicator) Run(ctx context.Context) error {
 	}
 }
 
-// sync copies each image that has a single copy. It returns false if it should be retried.
+// sync copies each image that has a single copy. It returns false if the sync should be retried.
 func (r *Replicator) sync(ctx context.Context) bool {
 	inv, err := Read(r.cfg.Store())
 	if err != nil {
@@ -144,8 +144,8 @@ func (r *Replicator) getOrCreateState(digest string) *singleCopy {
 	return r.single[digest]
 }
 
-// Replicate creates a second copy of a pushed image that has only one. source, if not empty, is a
-// node that has the image even if its status does not list it yet.
+// Replicate creates a second copy of a pushed image that has only one. If source is not empty, it
+// names a node that has the image, although the node's status may not list the image yet.
 func (r *Replicator) Replicate(ctx context.Context, digest, source string) error {
 	inv, err := Read(r.cfg.Store())
 	if err != nil {
@@ -153,7 +153,7 @@ func (r *Replicator) Replicate(ctx context.Context, digest, source string) error
 	}
 	img, ok := inv.Image(digest)
 	if !ok {
-		return nil // it was removed
+		return nil // the image was removed
 	}
 	holders, _ := inv.Holders(img)
 	if source != "" && !slices.Contains(holders, source) {
@@ -195,8 +195,8 @@ func CopyTimeout(img object.ImageSpec) time.Duration {
 	return minCopyTimeout + time.Duration(size/minCopyRate)*time.Second
 }
 
-// copyTo runs one copy. It gives up as soon as the target goes down, because a connection to a node
-// that has lost power reports no error.
+// copyTo copies an image to node. It gives up as soon as the node is marked down, because a
+// connection to a node that has lost power reports no error.
 func (r *Replicator) copyTo(ctx context.Context, node string, img object.ImageSpec, sources []string) error {
 	ctx, cancel := context.WithTimeout(ctx, CopyTimeout(img))
 	defer cancel()

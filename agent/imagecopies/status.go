@@ -8,7 +8,7 @@ import (
 )
 
 // Status returns the lines that "skein status" prints for pushed images. inUse reports whether a
-// workload needs an image; it is called only for images that no node has.
+// workload needs an image, and is called only for images that no node has.
 func (r *Replicator) Status(inUse func(object.ImageSpec) bool) (problems, notes []string, err error) {
 	inv, err := Read(r.cfg.Store())
 	if err != nil {

@@ -234,8 +234,8 @@ func parseKeys(docs [][]byte) ([]registry.Keys, error) {
 	return out, nil
 }
 
-// publishTimeout limits the wait for the leader. Without a leader, a node uses the digest that it
-// resolved itself.
+// publishTimeout limits how long a node waits for the leader to record a digest. Without a leader,
+// the node uses the digest that it resolved itself.
 const publishTimeout = 3 * time.Second
 
 // publishToLeader asks the leader to record the digest of a reference and returns the record that
@@ -256,8 +256,8 @@ func (i *Images) publishToLeader(ctx context.Context, spec object.ImageSpec, rep
 	return got
 }
 
-// fetch downloads an image from other nodes where possible, and otherwise from its registry, if it
-// has one.
+// fetch downloads an image from other nodes where possible, and otherwise from repo. repo is nil if
+// the image has no registry.
 func (i *Images) fetch(ctx context.Context, ref string, spec object.ImageSpec, repo Repository, req imagepull.Request) error {
 	var origin pull.Origin
 	if repo != nil {
@@ -273,7 +273,7 @@ func (i *Images) fetch(ctx context.Context, ref string, spec object.ImageSpec, r
 	return nil
 }
 
-// explainMissing turns the error for a blob that no reachable node has into one that says where the
+// explainMissing improves the error for a blob that no reachable node has, by saying where the
 // image is stored.
 func (i *Images) explainMissing(spec object.ImageSpec, err error) error {
 	var missing *pull.UnavailableError

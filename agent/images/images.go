@@ -35,7 +35,7 @@ type Config struct {
 	Open    OpenRepository
 	Peers   Peers
 	Replica *consensus.Replica
-	Log     *state.Store // all objects; up to date only on voters
+	Log     *state.Store // the Raft store with all objects; up to date only on voters
 	Now     func() time.Time
 	Logger  *slog.Logger
 }
@@ -126,8 +126,8 @@ func New(cfg Config) *Images {
 	return i
 }
 
-// Run advertises the local blobs to other nodes until ctx is done. It also verifies the store once
-// if the host has crashed.
+// Run advertises the local blobs to other nodes until ctx is done. If the host has crashed, Run
+// also verifies the store once.
 func (i *Images) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return i.advertiseBlobs(ctx) })
@@ -177,12 +177,12 @@ func (i *Images) Collect(ctx context.Context) error {
 	return i.store.Collect(ctx)
 }
 
-// maxImagesReported limits a node's status to the most recently used images. Pushed images are
-// exempt, because their copies are counted from node statuses.
+// maxImagesReported is the maximum number of images in a node's status; the most recently used ones
+// are listed. Pushed images are exempt, because their copies are counted from node statuses.
 const maxImagesReported = 100
 
-// Present lists the complete images of this node for its status: each with its references, its
-// digest and, if it has several platforms, their manifests.
+// Present lists this node's complete images for the node's status. Each entry has the image's
+// references and digest, and the digests of its manifests if the image has several platforms.
 func (i *Images) Present(ctx context.Context) ([]corev1.ContainerImage, error) {
 	list, err := i.store.List(ctx)
 	if err != nil {

@@ -157,7 +157,7 @@ func TestEnsurePinnedDigest(t *testing.T) {
 			w := &recordingWatcher{}
 			got, err := i.Ensure(t.Context(), imagepull.Request{Reference: "app:1", Digest: digest(tt.pin), Policy: tt.policy, Watch: w})
 			if got != digest(tt.want) || (err == nil) != (tt.want != "") {
-				t.Errorf("got %.9s, %v, want %q", got, err, tt.want)
+				t.Errorf("Ensure() = %.9s, %v; want %q", got, err, tt.want)
 			}
 			if events := strings.Join(w.events, "; "); events != tt.wantEvents {
 				t.Errorf("events = %q, want %q", events, tt.wantEvents)

@@ -16,7 +16,8 @@ import (
 // Inspect resolves a reference as Ensure does, and returns the image's configuration without
 // fetching its layers. It records nothing in the cluster.
 //
-// The error has CodeNotFound if the image does not exist, so that no other node needs to be asked.
+// If the image does not exist, the error has CodeNotFound, which tells the caller not to try
+// another node.
 func (i *Images) Inspect(ctx context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error) {
 	out, err := i.inspect(ctx, ref, policy)
 	switch {
@@ -70,7 +71,8 @@ func (i *Images) inspect(ctx context.Context, ref string, policy skeinv1.PullPol
 	return out, nil
 }
 
-// readConfig reads an image's configuration from this node, other nodes or origin, which may be nil.
+// readConfig reads an image's configuration from this node, other nodes or origin. origin may be
+// nil.
 func (i *Images) readConfig(ctx context.Context, spec object.ImageSpec, origin pull.Origin) (*skeinv1.InspectImageResponse, error) {
 	config, check, err := i.store.Inspect(ctx, image.Descriptor{Digest: spec.Digest, MediaType: spec.MediaType}, i.newFetcher(spec, origin))
 	if err != nil && origin == nil && !spec.Registry {

@@ -56,7 +56,7 @@ func TestInspectFollowsThePullPolicy(t *testing.T) {
 			}
 			got, err := i.Inspect(t.Context(), "app:1", tt.policy)
 			if got.GetDigest() != tt.want || (err == nil) != (tt.want != "") || (got.GetStale() != "") != tt.stale || got.GetResolved() != (tt.want == "new") {
-				t.Errorf("got %v, %v; want digest %q, stale %v", got, err, tt.want, tt.stale)
+				t.Errorf("Inspect() = %v, %v; want digest %q, stale %v", got, err, tt.want, tt.stale)
 			}
 		})
 	}

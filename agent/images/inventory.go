@@ -32,8 +32,9 @@ func (i *Images) Forget(ctx context.Context, img image.Image) error {
 	return errors.Join(errs...)
 }
 
-// Keeps reports whether garbage collection must leave an image on this node: a workload uses it with
-// imagePullPolicy Never, or this is one of the two copies of a pushed image.
+// Keeps reports whether garbage collection must leave an image on this node. That is the case if a
+// workload uses the image with imagePullPolicy Never, or if this node has one of the two copies of
+// a pushed image.
 func (i *Images) Keeps(ctx context.Context, digest string) bool {
 	if i.hasPullNeverUser(ctx, digest) {
 		return true
@@ -48,7 +49,8 @@ func (i *Images) Keeps(ctx context.Context, digest string) bool {
 	})
 }
 
-// Copy stores a complete copy of a pushed image, which it reads from sources or other nodes.
+// Copy stores a complete copy of a pushed image. It reads the blobs from sources or from other
+// nodes.
 func (i *Images) Copy(ctx context.Context, spec object.ImageSpec, sources []string) error {
 	desc := image.Descriptor{Digest: spec.Digest, MediaType: spec.MediaType, Size: spec.Size}
 	if err := i.store.Copy(ctx, spec.Reference, desc, spec.Manifests, sourceFetcher{pull.NewSource(peerBlobs{i}, nil, sources)}); err != nil {
@@ -58,9 +60,9 @@ func (i *Images) Copy(ctx context.Context, spec object.ImageSpec, sources []stri
 	return nil
 }
 
-// hasPullNeverUser reports whether a workload uses an image with imagePullPolicy Never, so that its
-// next Pod on this node could not start without it. Only voters have the workloads; other nodes see
-// only their own Pods.
+// hasPullNeverUser reports whether a workload uses an image with imagePullPolicy Never. The
+// workload's next Pod on this node could not start without the image. Only voters store workloads;
+// other nodes see only their own Pods.
 func (i *Images) hasPullNeverUser(ctx context.Context, digest string) bool {
 	held, err := i.store.List(ctx)
 	if err != nil {

@@ -63,6 +63,6 @@ func TestPullPolicyNever(t *testing.T) {
 		}
 	}
 	if _, err := i.Ensure(t.Context(), imagepull.Request{Reference: "far", Policy: corev1.PullNever}); err == nil || !strings.Contains(err.Error(), "node n2 has it") {
-		t.Errorf("got %v, want an error that names the node with the image", err)
+		t.Errorf("Ensure() = %v, want an error that names the node with the image", err)
 	}
 }

@@ -81,7 +81,7 @@ func (m peerBlobs) Read(ctx context.Context, node, digest string, offset int64) 
 	r := &blobReader{cancel: cancel}
 	if err == nil {
 		r.receive, r.close = stream.Receive, stream.Close
-		_, err = stream.Receive() // the first message has the size, or the call fails
+		_, err = stream.Receive() // the first message carries the size; a missing blob fails here
 	}
 	if err != nil {
 		_ = r.Close()
@@ -155,7 +155,7 @@ func (b *blobReader) Read(p []byte) (int, error) {
 func (b *blobReader) Close() error {
 	b.cancel()
 	if b.close != nil {
-		_ = b.close() // only reports the cancellation
+		_ = b.close() // the only possible error is the cancellation
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ func isGone(err error) bool {
 	return errors.As(err, &registryErr) && registryErr.Missing()
 }
 
-// ensureDigest makes the digest pinned by a Pod's Revision available, regardless of what the
+// ensureDigest makes the image that a Pod's Revision has pinned available, regardless of what the
 // reference resolves to now. It does not change the cluster's record for the reference.
 func (i *Images) ensureDigest(ctx context.Context, ref string, req imagepull.Request) (string, error) {
 	name := ref

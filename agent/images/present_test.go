@@ -54,6 +54,6 @@ func TestNodeStatusListsEveryCompletePushedImage(t *testing.T) {
 		}
 	}
 	if !i.Keeps(t.Context(), "pushed") {
-		t.Error("garbage collection may delete the only copy")
+		t.Error("Keeps() = false for the only copy of a pushed image, want true")
 	}
 }

@@ -147,7 +147,7 @@ Startup time: container web took 30ms to start
 					ExitCode: 2, Reason: "Error", Message: "out of\nideas", StartedAt: metaBefore(time.Hour), FinishedAt: metaBefore(30 * time.Minute),
 				}
 			}),
-			facts: PodFacts{Missing: "Could not get its history from n1: node n1 is unreachable."},
+			facts: PodFacts{Missing: "Could not get the Pod's history from n1: node n1 is unreachable."},
 			want: `
 pod/web-1 is running on n1 and has been ready since 11:01:00 UTC (59m ago)
 
@@ -157,7 +157,7 @@ Container web restarted: it terminated 7 times, most recently with exit code 2
     | out of
     | ideas
 
-Could not get its history from n1: node n1 is unreachable.
+Could not get the Pod's history from n1: node n1 is unreachable.
 `,
 		},
 		"no leader": {

@@ -1,7 +1,7 @@
-// Package readiness gossips the readiness of a node's Pods while the node cannot report it to a
+// Package readiness gossips the readiness of a node's Pods while the node cannot report to a
 // leader. Nothing can be committed without a leader, but a Pod that fails its probes must still
-// stop receiving requests. Each node reports only its own Pods and signs the report, so no other
-// node can affect where their requests are routed.
+// stop receiving requests. Each node reports only its own Pods and signs the report, so a node
+// cannot affect the routing of requests to other nodes' Pods.
 package readiness
 
 import (
@@ -63,8 +63,8 @@ const claimLength = 128
 // domain separates report signatures from signatures of other data.
 const domain = "readiness\x00"
 
-// encode serializes and signs the report in at most limit bytes. If it does not fit, ready Pods are
-// dropped before unready ones.
+// encode serializes and signs the report in at most limit bytes. If the report does not fit, ready
+// Pods are dropped before unready ones.
 func (r Report) encode(at time.Time, sign func([]byte) []byte, limit int) []byte {
 	capacity := (limit - claimLength - 9) / len(podHash{})
 	unready := r.unready[:min(len(r.unready), capacity, 255)]

@@ -25,7 +25,7 @@ type Config struct {
 	Node string
 	// Local returns this node's report, and a channel that is closed when it changes.
 	Local func() (report Report, changed <-chan struct{})
-	// Broadcast gossips data to the other nodes. Received returns the latest data from each.
+	// Broadcast gossips data to the other nodes. Received returns the latest data from each node.
 	Broadcast func(data []byte) error
 	Received  func() (reports map[string][]byte, changed <-chan struct{})
 	MaxBytes  int // size limit for Broadcast
@@ -57,8 +57,9 @@ func New(cfg Config) *Store {
 	return &Store{cfg: cfg, reports: map[string]entry{}, changed: make(chan struct{})}
 }
 
-// Reports returns the current non-empty reports by node, including this one. A node's pointer stays
-// the same until its report changes. changed is closed when any report changes.
+// Reports returns the current non-empty reports by node name, including this node's. The pointer
+// for a node stays the same until that node's report changes. changed is closed when any report
+// changes.
 func (s *Store) Reports() (reports map[string]*Report, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

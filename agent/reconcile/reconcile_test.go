@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// start runs the loop in the bubble until the test ends.
+// start runs the loop in the synctest bubble until the test ends.
 func start(t *testing.T, l *Loop) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -54,7 +54,7 @@ func TestLoopSeesChangesDuringDo(t *testing.T) {
 		var runs atomic.Int32
 		start(t, &Loop{Name: "x", Wake: signal.C, Do: func(context.Context) error {
 			if runs.Add(1) == 1 {
-				signal.Notify() // after Do has read
+				signal.Notify() // the state changes after Do has read it
 				signal.Notify()
 				signal.Notify()
 				time.Sleep(time.Second)

@@ -21,7 +21,7 @@ func TestBelongs(t *testing.T) {
 		{"n4", Shape{}, false},
 	} {
 		if got := v.Belongs(c.node, &c.shape); got != c.want {
-			t.Errorf("Belongs(%s, %+v) = %t", c.node, c.shape, got)
+			t.Errorf("Belongs(%s, %+v) = %t, want %t", c.node, c.shape, got, c.want)
 		}
 	}
 }

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// cluster returns a view with nodes in 3 zones, running Pods of 100 owners.
+// cluster returns a view with the given numbers of nodes and running Pods. The nodes are in 3
+// zones, and the Pods belong to 100 owners.
 func cluster(nodes, pods int) *View {
 	v := NewView()
 	images := []string{"web:v1", "api:v1", "db:v1"}

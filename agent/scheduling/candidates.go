@@ -6,7 +6,8 @@ import (
 	"slices"
 )
 
-// candidate is a node that passes the static filters, which cannot change during a pass.
+// candidate is a node that passes the static filters. The results of those filters cannot change
+// during a pass.
 type candidate struct {
 	slot    int32
 	missing uint8  // missing image bytes, as a sizeStep
@@ -17,13 +18,13 @@ type candidate struct {
 type shape struct {
 	*Shape
 	key     string
-	refused *Refusal // applies to all later Pods, because free capacity only shrinks
+	refused *Refusal // applies to all later Pods of this shape, because free capacity only shrinks
 	survey  survey
 	filtered
 }
 
-// filtered is the result of the static filters. Computing it visits every node, so it is reused for
-// the next shape if that has the same constraints.
+// filtered is the result of the static filters. Computing the result visits every node, so the next
+// shape reuses it if both shapes have the same constraints.
 type filtered struct {
 	appliesTo     *constraints
 	candidates    []candidate
@@ -49,7 +50,8 @@ func (s *Shape) constraints() *constraints {
 	return c
 }
 
-// enter prepares the chooser for a class, and for its shape if that differs from the previous one.
+// enter prepares the chooser for a class. If the class's shape differs from the previous class's,
+// enter also prepares the new shape.
 func (c *chooser) enter(k class) {
 	last := c.shape.Shape
 	if last != nil && len(last.Claims) > 0 {
@@ -100,8 +102,9 @@ func (c *chooser) filter(s *Shape) filtered {
 	return f
 }
 
-// labelResults applies [Shape.byLabels] to all nodes. Label lookups are a large part of a pass, so
-// the previous shape's results are reused if it has the same requirements.
+// labelResults applies [Shape.byLabels] to all nodes. Label lookups account for much of the time of
+// a pass, so the previous shape's results are reused if both shapes have the same label
+// requirements.
 func (c *chooser) labelResults(s *Shape) []filterSet {
 	if last := c.shape.Shape; last != nil && maps.Equal(last.Selector, s.Selector) && reflect.DeepEqual(last.Rules.affinity(), s.Rules.affinity()) {
 		return c.shape.labelFailures
@@ -122,14 +125,15 @@ func (f *filtered) byLabelsAt(slot int) filterSet {
 	return f.labelFailures[slot]
 }
 
-// domains describes the topology domains that a spread compares and the nodes that count in them.
+// domains describes the topology domains that a spread constraint compares, and the nodes whose
+// Pods are counted in each domain.
 type domains struct {
-	axes                []*axis // the spread's axis, then others whose labels a node must also have
+	axes                []*axis // the spread's axis, then the axes of other spreads whose labels a node must also have
 	allNodes, tolerated bool
 
 	counted  axis   // the spread's axis without the nodes that do not count
-	eligible []bool // by domain: it has a node that counts
-	n        int32  // number of such domains
+	eligible []bool // by domain: whether the domain has a node that counts
+	n        int32  // number of eligible domains
 }
 
 // domains returns the domains of one of the current shape's spreads.

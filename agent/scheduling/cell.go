@@ -2,16 +2,16 @@ package scheduling
 
 import "slices"
 
-// A cell is a set of nodes that share a zone, and share a topology domain for every inter-Pod rule
-// whose domains span several nodes. Such a rule gives the same result for all nodes of a cell, so a
-// class has one heap per cell.
+// A cell is a set of nodes that are in the same zone, and in the same topology domain for every
+// inter-Pod rule whose domains span several nodes. Such a rule gives the same result for all nodes
+// in a cell, so the chooser keeps one heap per cell for each class.
 
 // cells groups a shape's candidates by cell. The next class reuses them if it has the same
 // candidates and axes.
 type cells struct {
 	valid   bool
-	zoned   bool      // cells are split by zone
-	axes    []*axis   // and by the domains of these axes
+	zoned   bool      // whether the cells are split by zone
+	axes    []*axis   // the cells are also split by the domains of these axes
 	members [][]int32 // candidate indexes, by cell
 }
 
@@ -125,8 +125,8 @@ func (c *chooser) heapify(h *heap) {
 	for _, l := range c.limits.node.soft {
 		for i := range h.entries {
 			e := &h.entries[i]
-			// An anti-affinity preference has no effect in domains without matching Pods, which is
-			// most of them.
+			// An anti-affinity preference has no effect in domains without matching Pods, and most
+			// domains have none.
 			if domain := l.axis.domain[e.slot]; l.weight >= 0 || domain >= 0 && l.counts[domain] > 0 {
 				e.penalize(l.penalty(domain))
 			}
@@ -137,7 +137,8 @@ func (c *chooser) heapify(h *heap) {
 	}
 }
 
-// pop returns the best node of the best tier, or -1. The node stays on top of its heap until push.
+// pop returns the slot of the best node in the best tier, or -1. The node stays on top of its heap
+// until push is called.
 func (c *chooser) pop() int32 {
 	if c.limits.raised {
 		c.unpark()
@@ -162,7 +163,7 @@ func (c *chooser) pop() int32 {
 	return c.heaps[best].entries[0].slot
 }
 
-// skip removes nodes that the class's limits rule out from the top of a heap.
+// skip removes nodes from the top of a heap until the class's limits allow the top node.
 func (c *chooser) skip(heap int) {
 	h := &c.heaps[heap]
 	for len(h.entries) > 0 {
@@ -184,7 +185,7 @@ func (c *chooser) drop(h *heap) {
 	c.down(h, 0)
 }
 
-// unpark restores the nodes that a spread allows again.
+// unpark returns parked nodes to their heaps if the spread constraints now allow them.
 func (c *chooser) unpark() {
 	c.limits.raised = false
 	kept := c.limits.parked[:0]

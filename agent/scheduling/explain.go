@@ -11,9 +11,9 @@ import (
 // maxNamed bounds how many Pods are named per rule.
 const maxNamed = 3
 
-// Explain is like [View.Refuse], but also names the Pods that conflict through anti-affinity. That
-// requires a scan of all placed Pods, which is too expensive for every pending Pod in a pass, so it
-// is only for user requests.
+// Explain is like [View.Refuse], but also names the Pods that conflict with p through
+// anti-affinity. Finding them requires a scan of all placed Pods. That is too expensive to do for
+// every pending Pod in a pass, so call Explain only for user requests.
 func (v *View) Explain(p Pod) *Refusal {
 	r := v.Refuse(p)
 	if r == nil || p.Labels == nil {
@@ -29,8 +29,9 @@ func (v *View) Explain(p Pod) *Refusal {
 	return r
 }
 
-// conflicts describes, rule by rule, the placed Pods that keep p off otherwise suitable nodes:
-// through p's rules for Apart, and through their own for Repelled.
+// conflicts describes, rule by rule, the placed Pods that keep p off otherwise suitable nodes. If f
+// is Apart, it checks p's anti-affinity. If f is Repelled, it checks the anti-affinity of the
+// placed Pods.
 func (v *View) conflicts(p *Pod, f Filter) string {
 	byRule, suitable := map[string][]string{}, map[string]map[int32]bool{}
 	for key, at := range v.pods {
@@ -68,7 +69,8 @@ func (v *View) conflicts(p *Pod, f Filter) string {
 	return strings.Join(out, "; ")
 }
 
-// suitableDomains returns the domains of label that have a node that suits s.
+// suitableDomains returns the domains of label that contain a node that passes the static filters
+// for s.
 func (v *View) suitableDomains(s *Shape, label string) map[int32]bool {
 	out := map[int32]bool{}
 	for slot, domain := range v.axis(label).domain {

@@ -11,7 +11,7 @@ type Layer struct {
 // Image describes an image that a Shape references.
 type Image struct {
 	Name   string
-	Digest string // nodes also list this; the name alone may refer to other content
+	Digest string // nodes list images by digest too, because a name alone may refer to other content
 	Layers []Layer
 }
 
@@ -70,7 +70,7 @@ func (l *imageIndex) refresh() {
 
 // imageRef is one of a Shape's images, resolved for comparison with nodes.
 type imageRef struct {
-	id     int32   // ID among the images that nodes report; -1 if none does
+	id     int32   // ID among the images that nodes report; -1 if no node reports the image
 	layers []layer // nil if unknown
 }
 

@@ -20,7 +20,7 @@ func TestChoosePrefersCachedLayers(t *testing.T) {
 	for _, img := range []Image{v1, v2, other} {
 		v.PutImage(img)
 	}
-	// a has 300 MiB of v2, b has 200.
+	// Node a has 300 MiB of web:v2, and node b has 200 MiB.
 	if got := chooseFor(v, "web:v2"); got != "a" {
 		t.Errorf("chose %s, want a, which has the larger layer", got)
 	}

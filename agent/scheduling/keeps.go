@@ -3,7 +3,7 @@ package scheduling
 import "slices"
 
 // Keeps reports whether running Pods of a shape may stay on a node. Unlike [View.Belongs], it
-// ignores taints that do not evict them.
+// ignores taints that do not evict the Pods.
 func (v *View) Keeps(node string, s *Shape) bool {
 	i, ok := v.byName[node]
 	if !ok || !v.nodes[i].known || !v.staticFilters(&v.nodes[i], s).only(Absent, NotReady, Cordoned, Unfit, Leaving, Flapping, Unclaimed, Elsewhere, Users, MemoryLimit, Tainted) {

@@ -100,12 +100,12 @@ func TestNodeAffinityMatchesKubernetes(t *testing.T) {
 		}
 	}
 	if outcomes[true] < 500 || outcomes[false] < 500 {
-		t.Errorf("unbalanced inputs: %v", outcomes)
+		t.Errorf("unbalanced inputs: outcomes = %v, want at least 500 of each", outcomes)
 	}
 }
 
-// Numbers with leading zeroes are not generated: Gt and Lt compare them here, while Kubernetes
-// treats them as not tolerated.
+// The test generates no numbers with leading zeros. This package compares such numbers for Gt and
+// Lt, while Kubernetes treats the taint as not tolerated.
 func TestTolerationsMatchKubernetes(t *testing.T) {
 	t.Parallel()
 	effects := [...]corev1.TaintEffect{
@@ -155,6 +155,6 @@ func TestTolerationsMatchKubernetes(t *testing.T) {
 		}
 	}
 	if outcomes[true] < 500 || outcomes[false] < 500 {
-		t.Errorf("unbalanced inputs: %v", outcomes)
+		t.Errorf("unbalanced inputs: outcomes = %v, want at least 500 of each", outcomes)
 	}
 }

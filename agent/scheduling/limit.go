@@ -7,24 +7,24 @@ import (
 )
 
 // limit is one inter-Pod rule, prepared for a class. It counts the matching Pods in each topology
-// domain and is updated as the class is placed.
+// domain. The counts are updated as the Pods of the class are placed.
 type limit struct {
 	filter Filter // the filter under which it rejects nodes
-	soft   bool   // it only penalizes nodes
+	soft   bool   // the rule only penalizes nodes, and never rejects them
 	rule   *AffinityTerm
 	axis   *axis
 	counts []int32 // by domain
 	self   int32   // count increment for each placed Pod of the class
 
 	weight    int32 // weight of a preference
-	fromPeers bool  // the preference belongs to placed Pods
+	fromPeers bool  // the preference comes from Pods that are already placed
 	spread    *Spread
 	minCount  minCount
 }
 
 // minCount is the lowest count among the domains that a spread compares.
 type minCount struct {
-	eligible []bool // by domain: it is compared
+	eligible []bool // by domain: whether the spread compares the domain
 	count    int32
 	domains  int  // number of domains with that count
 	zero     bool // fewer domains than MinDomains, so the minimum is 0
@@ -66,8 +66,8 @@ func (l *limit) allows(domain int32, first bool) bool {
 	return domain < 0 || l.counts[domain] == 0
 }
 
-// Penalties of a soft spread: for each Pod beyond MaxSkew, and for a node without the topology
-// label.
+// Penalties of a soft spread constraint. skewPenalty applies for each Pod beyond MaxSkew, and
+// noDomainPenalty applies to a node without the topology label.
 const (
 	skewPenalty     = 100
 	noDomainPenalty = 10_000
@@ -92,7 +92,8 @@ func (l *limit) penalty(domain int32) int64 {
 // limits holds the limits of the current class.
 type limits struct {
 	all []limit
-	// Each limit is in one scope: it applies to single nodes, or equally to all nodes of a cell.
+	// Each limit is in one of two scopes: it applies either to individual nodes, or equally to all
+	// nodes in a cell.
 	node, cell scope
 	first      bool    // no Pod matches the class's affinity yet, so its first Pod may go anywhere
 	counts     []int32 // backing array of the counts, reused by the next class
@@ -222,8 +223,8 @@ func (c *chooser) limit(p *Pod) {
 	l.assign()
 }
 
-// addPeerLimit adds a rule of placed Pods that selects the class. The class's own Pods may hold the
-// same rule once they are placed.
+// addPeerLimit adds a limit for a rule of placed Pods that selects the Pods of the class. Those
+// Pods may have the same rule, in which case they add to its counts as they are placed.
 func (c *chooser) addPeerLimit(h *holders, own *boundRules) {
 	out := limit{filter: Repelled, soft: h.weight != 0, fromPeers: h.weight != 0, weight: h.weight}
 	for _, held := range own.holds {
@@ -281,8 +282,8 @@ func (c *chooser) countSpread(s *Shape, l *limit, g *group) {
 	l.minCount.find(l.counts)
 }
 
-// compares reports whether a spread counts a node. A node that is down or cordoned does not count,
-// because its Pods must run elsewhere.
+// compares reports whether a spread constraint includes a node in its counts. A node that is down
+// or cordoned is excluded, because its Pods must run elsewhere.
 func (d *Spread) compares(n *Node, s *Shape, byLabels filterSet) bool {
 	return n.Ready && !n.Leaving && (!n.Cordoned || !n.Drained && s.tolerates(TaintUnschedulable)) &&
 		(d.AllNodes || byLabels == 0) && (!d.Tolerated || s.untoleratedTaint(n) == nil)
@@ -317,7 +318,7 @@ func (s *limits) detail(f Filter, own *Labels) string {
 func (l *limit) text(own *Labels) string {
 	pods := "any Pod"
 	if sel, ok := l.rule.Peers.resolve(own); !ok {
-		pods = "a matching Pod, but the rule has no labelSelector and matches none"
+		pods = "a matching Pod, but the rule has no labelSelector, so it matches no Pod"
 	} else if len(sel.labels) > 0 {
 		pods = "Pods with " + matchText(sel.labels)
 	}

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 )
 
-// Labels are the Pod labels that inter-Pod rules match. A View caches data in them, so identical
-// Pods share one value, and callers must not modify it.
+// Labels are the Pod labels that inter-Pod rules match. A View caches data in a Labels value, so
+// identical Pods should share one value. Callers must not modify it.
 type Labels struct {
 	Namespace string
 	Set       map[string]string
@@ -29,8 +29,8 @@ func (l *Labels) text() string {
 
 // Peers selects the Pods that a rule applies to.
 type Peers struct {
-	Namespaces []string // in addition to ByLabels; if neither is set, the Pod's own namespace
-	ByLabels   bool     // also select the namespaces that match In
+	Namespaces []string // selected in addition to ByLabels; if neither is set, the Pod's own namespace is selected
+	ByLabels   bool     // also select the namespaces whose labels match In
 	In         []Match
 	MatchNone  bool     // the selector is nil and matches nothing
 	Labels     []Match  // Pod label selector
@@ -107,15 +107,15 @@ func (s *selection) String() string {
 // group is the set of placed Pods that one rule selects, counted by node.
 type group struct {
 	number          int         // index in the view's groups; -1 if it selects no Pod
-	all             []selection // a member matches all of them
+	all             []selection // a member must match all of these selections
 	skipTerminating bool        // terminating Pods do not count
 	unblocks        bool        // a new member may make a rejected Pod fit
 	counts          []int32     // by slot
 	holders         []*holders
 }
 
-// holders counts the placed Pods that have the same rule about a group. The rule excludes the group
-// from their domain, or prefers it inside or outside that domain.
+// holders counts the placed Pods that have the same rule about a group. The rule either excludes
+// the group's Pods from the holder's domain, or prefers them to be inside or outside that domain.
 type holders struct {
 	topology string
 	weight   int32   // preference weight, negative for anti-affinity; 0 for required anti-affinity
@@ -143,7 +143,7 @@ func (g *group) String() string {
 }
 
 // neighbors holds the groups that a view counts. A group is created by the first rule that needs
-// it. Groups are rebuilt when most are probably unused.
+// it. All groups are rebuilt once most of them are likely to be unused.
 type neighbors struct {
 	namespaces    map[string]map[string]string // namespace labels, by name
 	epoch         uint64                       // distinguishes these groups from earlier ones and those of other views
@@ -196,7 +196,8 @@ func (v *View) PutNamespace(name string, labels map[string]string) {
 	}
 }
 
-// regroup drops all groups except those that the rules of placed Pods need, and recounts.
+// regroup drops all groups except those that the rules of placed Pods need, and recounts the
+// members of those groups.
 func (v *View) regroup() {
 	v.epoch = epochs.Add(1)
 	v.groups, v.byKey, v.rules = nil, map[string]*group{}, map[ruleKey]*boundRules{}
@@ -220,7 +221,8 @@ func (v *View) compact() {
 	}
 }
 
-// bind returns the groups that a Pod's rules select. New groups are not counted yet.
+// bind returns the groups that a Pod's rules select. It does not count the members of new groups;
+// see [View.countNew].
 func (v *View) bind(r *Rules, l *Labels) *boundRules {
 	key := ruleKey{r, l}
 	if b := v.rules[key]; b != nil {
@@ -330,8 +332,8 @@ func (v *View) groupsOf(l *Labels) []*group {
 	return l.groups
 }
 
-// updateGroups adds delta to the counts of a Pod's groups, and reports whether that may make
-// another Pod fit. New groups are left to [View.countNew].
+// updateGroups adds delta to the counts of a Pod's groups, and reports whether the change may make
+// another Pod fit. It skips new groups, which [View.countNew] counts.
 func (v *View) updateGroups(pod *placed, delta int32) (unblocks bool) {
 	if len(v.groups) == 0 || pod.labels == nil {
 		return false

@@ -6,15 +6,16 @@ import (
 	"strings"
 )
 
-// nominee is a pending Pod that waits for its preemption victims to exit. Room on their node is
-// reserved for it against Pods of lower or equal priority.
+// nominee is a pending Pod that waits for its preemption victims to exit. Capacity on the victims'
+// node is reserved for the nominee, so that Pods of lower or equal priority cannot take it.
 type nominee struct {
 	Pod      // Node is the nominated node
 	priority int32
 	served   bool // placed in this pass
 }
 
-// Nominate reserves room for a pending Pod on p.Node, in addition to the Pods that run there.
+// Nominate reserves capacity for a pending Pod on p.Node, in addition to the capacity that running
+// Pods use.
 func (v *View) Nominate(p Pod) {
 	existing, ok := v.nominees[p.Key]
 	if ok && existing == p {
@@ -53,7 +54,7 @@ func (c *chooser) nominate() {
 	})
 }
 
-// reserveAhead reserves room for the nominees that come before class k.
+// reserveAhead reserves capacity for the nominees that come before class k in scheduling order.
 func (c *chooser) reserveAhead(k class) {
 	for ; c.nextNominee < len(c.nominees); c.nextNominee++ {
 		n := &c.nominees[c.nextNominee]
@@ -64,8 +65,8 @@ func (c *chooser) reserveAhead(k class) {
 	}
 }
 
-// reservePeers also reserves room for the later nominees with the same priority as nominee k. A
-// nominee has precedence only on its own nominated node.
+// reservePeers reserves capacity for the nominees that come after nominee k but have the same
+// priority. A nominee has precedence over those only on its own nominated node.
 func (c *chooser) reservePeers(k class) {
 	for i := c.nextNominee; k.nominee && i < len(c.nominees) && c.nominees[i].priority == k.priority; i++ {
 		if n := &c.nominees[i]; n.Key != c.pods[k.pods[0]].Key {
@@ -110,8 +111,8 @@ func (c *chooser) nominatedSlot(k class) int32 {
 	return slot
 }
 
-// serve marks a nominee as placed, so that no more room is reserved for it.
-func (c *chooser) serve(key string) {
+// markPlaced marks a nominee as placed, so that no more capacity is reserved for it.
+func (c *chooser) markPlaced(key string) {
 	for i := range c.nominees {
 		c.nominees[i].served = c.nominees[i].served || c.nominees[i].Key == key
 	}

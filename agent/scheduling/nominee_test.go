@@ -2,8 +2,8 @@ package scheduling
 
 import "testing"
 
-// Two nominees of equal priority each wait for their own victims. Neither takes the other's room,
-// even if its own is not free yet.
+// Two nominees of equal priority each wait for their own victims. Neither takes the capacity that
+// is reserved for the other, even if its own victims have not exited yet.
 func TestNomineesKeepTheirReservations(t *testing.T) {
 	for name, keys := range map[string][2]string{"sorts first": {"a", "b"}, "sorts last": {"b", "a"}} {
 		t.Run(name, func(t *testing.T) {

@@ -6,19 +6,19 @@ import "slices"
 // why none are.
 type Outlook struct {
 	Priority int32 // the Pod's priority
-	Never    bool  // its class has preemptionPolicy Never
+	Never    bool  // the Pod's PriorityClass has preemptionPolicy Never
 	// Node is where the Pod fits once the victims have exited. It is empty if there is no such
 	// node.
 	Node    string
 	Victims []Victim
 	Ending  bool     // the victims are already terminating
-	Kept    bool     // their room is reserved for the Pod
+	Kept    bool     // the victims' capacity is reserved for the Pod
 	Budgets []string // PodDisruptionBudgets that protect the victims
-	// Without is why the Pod would not fit even without all lower-priority Pods. It is nil if there
-	// are no such Pods.
+	// Without explains why the Pod would not fit even if all lower-priority Pods were removed. It
+	// is nil if there are no such Pods.
 	Without *Refusal
-	// Nodes is the number of nodes considered. Victimless is how many of them lack room and have no
-	// lower-priority Pod.
+	// Nodes is the number of nodes considered. Victimless is the number of those nodes that lack
+	// capacity and have no lower-priority Pod.
 	Nodes, Victimless int
 }
 
@@ -61,6 +61,6 @@ func (v *View) ExplainNoPreemption(p Pod, out *Outlook) {
 		v.Without(lower, func() { out.Without = v.Refuse(p) })
 	}
 	if out.Without != nil {
-		out.Without.Change = "" // it would only apply without those Pods
+		out.Without.Change = "" // the suggestion would apply only with the lower-priority Pods removed
 	}
 }

@@ -11,8 +11,8 @@ type Preemption struct {
 	Pods []string // keys, lowest priority first
 }
 
-// cost is the cost of a preemption. It compares by the highest victim priority, then by the number
-// of victims.
+// cost is the cost of a preemption. Costs are ordered by the highest victim priority, then by the
+// number of victims, then by the sum of their priorities.
 type cost struct {
 	highest int32
 	pods    int
@@ -24,9 +24,11 @@ func (c cost) compare(o cost) int {
 }
 
 // Preempt finds the fewest and lowest-priority Pods whose removal lets an unschedulable Pod fit on
-// a node. It returns nil if there is no such node. guard is called once per node and returns a
-// function that reports whether a Pod may be preempted. That function is called for one Pod after
-// another, and must count each approval.
+// a node. It returns nil if there is no such node.
+//
+// guard is called once per node, and returns a function that reports whether a Pod may be
+// preempted. Preempt calls that function for each candidate Pod in turn, so the function must take
+// its earlier approvals into account.
 func (v *View) Preempt(p Pod, guard func() func(key string) bool) *Preemption {
 	priority, known := v.Priority(p.Shape)
 	if !known || priority.NonPreempting || v.Forbids(&p) != nil {
@@ -76,8 +78,8 @@ func (v *View) Preempt(p Pod, guard func() func(key string) bool) *Preemption {
 	return best
 }
 
-// victims returns the subset of keys that must be removed for the current Pod to fit on their node,
-// or nil if removing all is not enough. Higher-priority Pods are spared first.
+// victims returns the subset of keys that must be removed for the current Pod to fit on the node in
+// slot, or nil if removing all of them is not enough. Higher-priority Pods are spared first.
 func (c *chooser) victims(keys []string, slot int32) []string {
 	fitsWithout := func(without []string) (ok bool) {
 		c.view.Without(without, func() {
@@ -97,7 +99,8 @@ func (c *chooser) victims(keys []string, slot int32) []string {
 	return keys
 }
 
-// Suppose calls do, and afterwards removes the Pods that do added with put.
+// Suppose calls do with a function that adds Pods to the view temporarily. The Pods are removed
+// when do returns.
 func (v *View) Suppose(do func(put func(Pod))) {
 	gained := v.generation
 	var keys []string
@@ -114,7 +117,7 @@ func (v *View) Suppose(do func(put func(Pod))) {
 // Priority describes a PriorityClass. Higher values are scheduled first.
 type Priority struct {
 	Value         int32
-	NonPreempting bool // its Pods never preempt others
+	NonPreempting bool // Pods of this class never preempt others
 }
 
 // PutClass adds or replaces a PriorityClass. The class with the empty name is the default.

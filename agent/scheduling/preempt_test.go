@@ -124,6 +124,6 @@ func TestHigherPriorityIsScheduledFirst(t *testing.T) {
 	}
 	pods[2].Shape = &Shape{Class: "none"}
 	if got := fmt.Sprint(Choose(v, pods)[2].Refused); got != "0/1 nodes fit: 1 blocked by a missing PriorityClass (priorityclass none not found)" {
-		t.Errorf("refusal for a missing class = %s", got)
+		t.Errorf("refusal for a missing PriorityClass = %s, want one that names the class", got)
 	}
 }

@@ -18,8 +18,8 @@ type quotaUsage struct {
 	takes     *usage.Pod
 }
 
-// quotaUsage returns the usage of a pending or running Pod. A terminating Pod has none, so that a
-// quota does not block its replacement.
+// quotaUsage returns the quota usage of a pending or running Pod. A terminating Pod uses no quota,
+// so that a quota does not block the Pod's replacement.
 func (p *Pod) quotaUsage() quotaUsage {
 	if p.Shape.Takes == nil || p.Node != "" && p.Terminating {
 		return quotaUsage{}
@@ -79,8 +79,8 @@ func (v *View) charge(b quotaUsage, delta int64) {
 	}
 }
 
-// Forbids returns why the quotas and LimitRanges of its namespace block a pending Pod, or nil if
-// they do not.
+// Forbids returns the reason that a quota or a LimitRange in a pending Pod's namespace blocks the
+// Pod, or nil if none does.
 func (v *View) Forbids(p *Pod) *Refusal {
 	if v.quotas.Empty() && v.ranges.Empty() {
 		return nil
@@ -98,8 +98,8 @@ func (v *View) Forbids(p *Pod) *Refusal {
 	return nil
 }
 
-// forbidden rejects a Pod of the current class if its namespace forbids it, and reports whether it
-// did.
+// forbidden rejects a Pod of the current class if a quota or a LimitRange blocks the Pod, and
+// reports whether the Pod was rejected.
 func (c *chooser) forbidden(k class, i int) bool {
 	at := k.pods[i]
 	refused := c.view.Forbids(&c.pods[at])

@@ -46,7 +46,7 @@ func TestQuotaBlocksPods(t *testing.T) {
 		}
 	})
 	if v.Refuse(next) == nil {
-		t.Error("a fourth Pod fits")
+		t.Error("a fourth Pod fits, want it blocked by the quota of 3")
 	}
 	generation := v.Generation()
 	v.RemoveQuota("shop", "team")
@@ -123,7 +123,7 @@ func TestQuotasAreNeitherExceededNorDrift(t *testing.T) {
 						t.Fatalf("%s was refused although only %d of %d are used", pods[i].Key, sum(ns), limit)
 					}
 					if bounded && sum(ns) > max(limit, before[ns]) {
-						t.Fatalf("%d of %d are used in %s", sum(ns), limit, ns)
+						t.Fatalf("usage is %d, want at most the limit of %d in namespace %s", sum(ns), limit, ns)
 					}
 				}
 				for _, p := range pods {

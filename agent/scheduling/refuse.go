@@ -14,7 +14,7 @@ import (
 // Filter is a reason why a node cannot run a Pod.
 type Filter int
 
-// The filters. A node that fails several is counted under the first.
+// The filters. A node that fails several filters is counted under the first of them.
 const (
 	Absent Filter = iota // the Pod requests a resource that no node has
 	NotReady
@@ -98,7 +98,8 @@ func (r *Refusal) String() string {
 func (f Filter) String() string {
 	return [...]string{
 		"without a requested resource", "not ready", "cordoned", "under resource pressure or failing", "shutting down", "repeatedly unreachable", "not matching the required node name", "blocked by a missing PriorityClass", "with an untolerated taint", "blocked by an unavailable claim", "without the volume's data", "not matching the node selector", "not matching the node affinity", "without user namespaces",
-		"without the memory cgroup that its memory limit needs (add cgroup_enable=memory to the kernel command line)",
+		"without the memory cgroup that the Pod's memory limit needs (add cgroup_enable=memory to " +
+			"the kernel command line)",
 		"with a host port in use", "blocked by a claim in use",
 		"not matching Pod affinity", "not matching Pod anti-affinity", "excluded by other Pods' anti-affinity", "without the topology spread label", "exceeding the topology spread's maxSkew", "at the Pod limit", "with insufficient cpu", "with insufficient memory", "with insufficient disk", "with insufficient disk for a new volume",
 	}[f]
@@ -119,7 +120,7 @@ func (s filterSet) only(allowed ...Filter) bool {
 	return s == 0
 }
 
-// staticFilters applies the filters that placing Pods cannot change.
+// staticFilters applies the filters whose results do not change when Pods are placed.
 func (v *View) staticFilters(n *node, s *Shape) filterSet {
 	return v.staticFiltersExceptLabels(n, s) | s.byLabels(&n.Node)
 }
@@ -174,8 +175,8 @@ func (s *Shape) byLabels(n *Node) (failed filterSet) {
 	return failed
 }
 
-// capacityFilters applies the filters that placing Pods can change. chooser.fits is a faster
-// equivalent.
+// capacityFilters applies the filters whose results can change when Pods are placed. chooser.fits
+// is a faster equivalent.
 func (v *View) capacityFilters(i int32, s *Shape) filterSet {
 	var failed filterSet
 	at := &v.slots[i]
@@ -267,7 +268,8 @@ func (s *Shape) amounts(at *slot, f Filter) (left, need int64, measured bool) {
 	return 0, 0, false
 }
 
-// worst returns the filter of a node's greatest shortage, under which the node is counted.
+// worst returns the filter for the resource that a node lacks most. The node is counted under that
+// filter.
 func (s *Shape) worst(at *slot, first Filter, failed filterSet) Filter {
 	worst, greatest := first, 0.0
 	for _, f := range []Filter{CPU, Memory, Disk} {
@@ -279,8 +281,9 @@ func (s *Shape) worst(at *slot, first Filter, failed filterSet) Filter {
 	return worst
 }
 
-// lesserShortages records the other shortages of nodes that are counted under their greatest one.
-// It is indexed by the greatest and then the other shortage, both as offsets from CPU.
+// lesserShortages records the additional shortages of nodes that lack several resources. Each node
+// is counted only under its greatest shortage. The first index is the greatest shortage and the
+// second is the additional one; both are offsets from CPU.
 type lesserShortages [Disk - CPU + 1][Disk - CPU + 1]struct {
 	nodes int
 	free  maxFree
@@ -312,7 +315,8 @@ func (l *lesserShortages) text(s *Shape, r Reason) string {
 	return b.String()
 }
 
-// shortage describes the requested and the largest free amount of CPU, memory or disk.
+// shortage describes how much CPU, memory or disk is requested, and the most that is free on any
+// node.
 func (s *Shape) shortage(f Filter, free maxFree) string {
 	_, need, _ := s.amounts(&slot{}, f)
 	amount := bytesize.BinaryFloor
@@ -374,7 +378,8 @@ func (v *View) unfitDetail(s *Shape) string {
 	return strings.Join(out, ", ")
 }
 
-// maxFree tracks the largest amount seen and its node. Ties go to the first name.
+// maxFree tracks the largest free amount seen and the node that has it. Ties go to the name that
+// sorts first.
 type maxFree struct {
 	n    int64
 	node string

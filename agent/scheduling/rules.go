@@ -13,8 +13,8 @@ type Rules struct {
 	Preferred   []PreferredTerm
 	Tolerations []Toleration
 
-	Near     []AffinityTerm // required Pod affinity; the first Pod may satisfy it itself
-	Apart    []AffinityTerm // required Pod anti-affinity, also against Pods placed later
+	Near     []AffinityTerm // required Pod affinity; the first Pod of a group may match its own term
+	Apart    []AffinityTerm // required Pod anti-affinity; also applies to Pods that are placed later
 	Weighted []WeightedAffinityTerm
 	Spreads  []Spread
 
@@ -113,8 +113,9 @@ func (s *Shape) matchesSelector(n *Node) bool {
 // preferences.
 const taintPenalty = 1000
 
-// penalty scores a feasible node; lower is better. It is the sum of the weights of the preferred
-// terms that the node does not match and the penalties for its PreferNoSchedule taints.
+// penalty scores a feasible node; lower is better. The score adds up the weights of the preferred
+// terms that the node does not match, and taintPenalty for each PreferNoSchedule taint that the
+// shape does not tolerate.
 func (s *Shape) penalty(n *Node) uint16 {
 	sum := int32(0)
 	for i := range n.Taints {

@@ -234,8 +234,8 @@ func TestPreferencesWithinOnePass(t *testing.T) {
 	}
 }
 
-// Each Pod is its own class. A class may reuse the previous class's filter results only where they
-// apply to both.
+// Each Pod is in a class of its own. A class may reuse the previous class's filter results only if
+// those results are valid for both classes.
 func TestFilterReuseBetweenClasses(t *testing.T) {
 	v := view(
 		newNode("a", labeled("disk", "ssd", zone, "z1"), func(n *Node) { n.Images = []string{"web"} }),
@@ -487,7 +487,7 @@ func TestLabelsSharedBetweenViews(t *testing.T) {
 		rules := NewRules(Rules{Apart: []AffinityTerm{withApp(host, avoided)}})
 		got := v.Refuse(Pod{Key: "default/web-0", Shape: &Shape{Rules: rules}, Labels: app("web")})
 		if (got != nil) != (avoided == "db") {
-			t.Errorf("anti-affinity to app=%s next to app=db: refusal = %v", avoided, got)
+			t.Errorf("Pod with anti-affinity to app=%s on a node with app=db: refusal = %v, want a refusal only for app=db", avoided, got)
 		}
 	}
 }

@@ -1,6 +1,6 @@
-// Package scheduling chooses nodes for Pods as a pure function of a View, which holds the nodes,
-// their Pods and their free capacity. It explains why each unschedulable Pod does not fit. The
-// caller keeps the View up to date and acts on the choices.
+// Package scheduling chooses nodes for Pods, and explains why each unschedulable Pod does not fit.
+// The choices are a pure function of a View, which holds the nodes, their Pods and their free
+// capacity. The caller keeps the View up to date and acts on the choices.
 package scheduling
 
 import (
@@ -21,13 +21,13 @@ type Choice struct {
 }
 
 // Choose returns a choice for each pending Pod, in the same order. It never overcommits a node,
-// counting the choices of the same call. The result does not depend on the order of pods or the
-// order in which nodes were added: larger Pods are placed first, equal ones by key, and ties
-// between nodes are broken by name. The view is unchanged when Choose returns.
+// even if one call places several Pods there. The result does not depend on the order of pods or
+// the order in which nodes were added: larger Pods are placed first, Pods of equal size are ordered
+// by key, and ties between nodes are broken by name. The view is unchanged when Choose returns.
 //
-// Pods of one owner are spread across zones and then across nodes. Among nodes that are equal in
-// that respect, Choose prefers the emptier, then the less loaded, then the one with less image data
-// to download.
+// Pods of one owner are spread across zones and then across nodes. Among nodes that are equally
+// good for spreading, Choose prefers more free capacity, then lower load, then less image data to
+// download.
 func Choose(v *View, pods []Pod) []Choice {
 	v.compact()
 	c := newChooser(v, pods)
@@ -68,7 +68,7 @@ type chooser struct {
 
 	nominees    []nominee // in scheduling order
 	nextNominee int       // number of nominees handled so far
-	reserved    []placed  // their reservations
+	reserved    []placed  // the reservations of those nominees
 
 	counts []int32 // by slot: Pods of the current owner
 	inZone []int32 // by zone
@@ -158,13 +158,13 @@ type member struct {
 	key      string
 	priority int32
 	nominee  bool
-	// follows is true for a Pod with required affinity. It sorts later, because the Pods that it
-	// needs may be pending too.
+	// follows is true for a Pod with required affinity. Such a Pod sorts later, because the Pods
+	// that it must be near may be pending too.
 	follows bool
 }
 
-// compare orders by descending priority, then nominees first, then larger Pods first, so that small
-// ones fill the gaps.
+// compare orders Pods by descending priority. Within a priority, nominees come first. Larger Pods
+// come before smaller ones, so that the small ones fill the gaps.
 func (m *member) compare(o *member) int {
 	if m.priority != o.priority {
 		return cmp.Compare(o.priority, m.priority)
@@ -197,7 +197,7 @@ func (m *member) compare(o *member) int {
 	return strings.Compare(m.key, o.key)
 }
 
-// size weighs one core like 4 GiB of memory.
+// size combines a shape's requests into one number, in which one core counts as 4 GiB of memory.
 func (s *Shape) size() int64 { return s.CPU<<22 + s.Memory }
 
 // key returns a string that uniquely identifies the shape.
@@ -258,7 +258,7 @@ func (c *chooser) place(k class) {
 	c.current = k.pods[0]
 	c.limit(&c.pods[c.current])
 	if len(c.limits.all) > 0 {
-		c.shape.refused = nil // Pods placed since may change the result
+		c.shape.refused = nil // Pods placed since the last refusal may change the result
 	}
 	c.count(k.owner)
 	defer c.uncount(k.owner)
@@ -330,7 +330,7 @@ func (c *chooser) assign(k class, i int, slot int32) {
 	}
 	c.tentative = append(c.tentative, placement)
 	if k.nominee {
-		c.serve(c.pods[at].Key)
+		c.markPlaced(c.pods[at].Key)
 	}
 	c.view.allocate(placement)
 	c.rooms[slot] = 0

@@ -215,7 +215,7 @@ func TestChooseRefuses(t *testing.T) {
 		"memory limit": {
 			nodes: []Node{newNode("n1", func(n *Node) { n.NoMemoryCgroup = true }), newNode("n2", cordoned)},
 			shape: Shape{CPU: 100, MemoryLimit: true},
-			want: "0/2 nodes fit: 1 cordoned, 1 without the memory cgroup that its memory limit needs " +
+			want: "0/2 nodes fit: 1 cordoned, 1 without the memory cgroup that the Pod's memory limit needs " +
 				"(add cgroup_enable=memory to the kernel command line); uncordon n2 to make it fit",
 		},
 		"with insufficient disk": {
@@ -292,7 +292,8 @@ func TestHostPortUsedOncePerNode(t *testing.T) {
 	}
 }
 
-// These Pods have neither requests nor siblings, and their load shows up only later.
+// The Pods have no requests and no siblings, and their load appears only after they start. They
+// must be spread anyway.
 func TestJobBurstIsSpread(t *testing.T) {
 	busier := func(n *Node) { n.Load, n.Pods = 0.2, 250 }
 	v := view(newNode("a", func(n *Node) { n.Pods = 250 }), newNode("b", busier), newNode("c", busier))

@@ -15,9 +15,9 @@ import (
 //	22 tie-breaker: a hash of names, so that equal nodes get equal shares
 type rank uint64
 
-// podsPerStep is the number of Pods that weigh as much as one load step. Load rises only seconds
-// after Pods start, so by load alone the idlest node would get a whole burst of Pods without
-// requests.
+// podsPerStep is the number of Pods that count as one load step. A node's load does not rise until
+// several seconds after Pods start. Ranking by load alone would therefore send a whole burst of
+// Pods without requests to the least loaded node.
 const podsPerStep = 8
 
 // rank returns a node's rank for one more Pod of the current shape and owner.
@@ -39,7 +39,8 @@ func (c *chooser) rankBySize(slot int32) rank {
 	if c.shape.newVolumeBytes > 0 {
 		memory = max(memory, c.view.filled(slot, c.shape.newVolumeBytes))
 	}
-	// The scarcest resource decides. The Pod count distinguishes nodes whose Pods have no requests.
+	// The scarcest resource determines the utilization. The Pod count distinguishes nodes whose
+	// Pods have no requests.
 	if memory > cpu { // the built-in max is slow for floats because it handles NaN
 		cpu = memory
 	}
@@ -51,8 +52,9 @@ func (c *chooser) rankBySize(slot int32) rank {
 // noRoom is a value that rankBySize never returns.
 const noRoom rank = 1
 
-// room returns rankBySize if the node has room, and noRoom otherwise. Classes are ordered by size,
-// so the result is cached until the size or the node's Pods change.
+// room returns the result of rankBySize if the node has room, and noRoom otherwise. The result is
+// cached until the Pod size or the node's Pods change. The cache is effective because classes are
+// ordered by size.
 func (c *chooser) room(slot int32) rank {
 	if c.rooms[slot] == 0 {
 		c.measure(slot)
@@ -96,8 +98,8 @@ func (c *chooser) tieSeed(owner string) uint32 {
 	return hash(c.shape.key)
 }
 
-// best returns the best node for a class of one Pod by scanning the candidates once. If nominated
-// is not -1, only that node is chosen.
+// best returns the best node for a class with a single Pod by scanning the candidates once. If
+// nominated is not -1, it is the only node that may be chosen.
 func (c *chooser) best(owner string, nominated int32) int32 {
 	c.seed = c.tieSeed(owner)
 	c.topNodes.n = 0

@@ -9,15 +9,16 @@ const numBest = 3
 // order, and lower is better for each.
 type Score struct {
 	Node string
-	// Penalty is the sum of the weights of the Pod's unmet preferences, the weights of placed Pods'
-	// unmet preferences about it, and 1000 for each untolerated PreferNoSchedule taint.
+	// Penalty is the sum of three parts: the weights of the Pod's preferences that the node does
+	// not meet, the weights of placed Pods' unmet preferences about this Pod, and 1000 for each
+	// untolerated PreferNoSchedule taint.
 	Penalty     int
 	PeerPenalty int    // the part of Penalty that comes from placed Pods
 	Zone        int32  // Pods of the same owner in the node's zone
 	Same        int32  // Pods of the same owner on the node
-	Full        uint16 // utilization after placement, of 4095; compared in sixteenths, and exactly as a last resort
+	Full        uint16 // utilization after placement, 0 to 4095; compared in sixteenths first, and exactly as a last resort
 	Load        uint8  // load in percent, quantized
-	Busy        uint8  // the compared value: load steps plus steps for the Pod count
+	Busy        uint8  // load steps plus steps for the Pod count; compared instead of Load
 	Missing     uint8  // missing image data; see [Score.MiB]
 }
 
@@ -66,8 +67,8 @@ func (c *Choice) Decided() string {
 	return "it won a tie with equally good nodes"
 }
 
-// tier orders nodes before their ranks do: by penalty, then by the number of the owner's Pods in
-// their zone.
+// tier takes precedence over rank when nodes are compared. It orders nodes by penalty, then by the
+// number of the owner's Pods in the node's zone.
 type tier int64
 
 func newTier(penalty uint16, zone int32) tier { return tier(penalty)<<32 | tier(zone) }
@@ -106,13 +107,14 @@ func (c *chooser) offer(e entry, t tier) bool {
 	return true
 }
 
-// heapPrefix is how many leading entries of a heap can include its best three.
+// heapPrefix is the number of leading entries of a heap that are guaranteed to include its best
+// three.
 const heapPrefix = 7
 
 // offerHeaps collects the best nodes of all cells.
 func (c *chooser) offerHeaps() {
 	c.topNodes.n = 0
-	c.offerHeap(&c.heaps[c.top]) // first, so that few entries of other heaps qualify
+	c.offerHeap(&c.heaps[c.top]) // offer this heap first, so that few entries of the other heaps qualify
 	for i := range c.heaps {
 		if i != c.top {
 			c.offerHeap(&c.heaps[i])
@@ -125,7 +127,7 @@ func (c *chooser) offerHeap(h *heap) {
 		return
 	}
 	cellPenalty := c.limits.cell.penalty(h.entries[0].slot)
-	var beaten [heapPrefix]bool // implies that its children are beaten too
+	var beaten [heapPrefix]bool // if an entry is beaten, so are its children
 	for i, e := range h.entries[:min(heapPrefix, len(h.entries))] {
 		beaten[i] = beaten[(i-1)/2] ||
 			c.limits.allows(&c.limits.node, e.slot) && !c.offer(e, newTier(e.penalty, c.inZone[h.zone]).plus(cellPenalty))
@@ -155,7 +157,7 @@ type survey struct {
 
 func (s *survey) refuse(failed filterSet) { s.counts[bits.TrailingZeros32(uint32(failed))]++ }
 
-// countFull counts a candidate without room, unless the shape's survey is finished.
+// countFull adds a candidate that has no room to the shape's survey, unless the survey is finished.
 func (c *chooser) countFull(slot int32) {
 	if c.shape.survey.result == nil {
 		failed := c.view.capacityFilters(slot, c.shape.Shape) | c.limits.failed(slot)
@@ -209,9 +211,9 @@ func (v *View) Without(keys []string, do func()) {
 	}
 }
 
-// Belongs reports whether a node is eligible for Pods of a shape by their declared properties,
-// regardless of the node's current state and free capacity. Callers do not wait for a node that is
-// not eligible.
+// Belongs reports whether a node's declared properties, such as its labels and taints, make it
+// eligible for Pods of a shape. The node's current state and free capacity are ignored. Callers do
+// not wait for a node that is not eligible.
 func (v *View) Belongs(node string, s *Shape) bool {
 	i, ok := v.byName[node]
 	return ok && v.nodes[i].known && v.staticFilters(&v.nodes[i], s).only(Absent, NotReady, Cordoned, Unfit, Leaving, Flapping, Unclaimed, Elsewhere, Users, MemoryLimit)

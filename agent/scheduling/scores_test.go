@@ -102,7 +102,7 @@ func TestScoreMiBIsLowerBound(t *testing.T) {
 	for _, mib := range []int64{0, 1, 2, 3, 5, 64, 100, 1000} {
 		s := Score{Missing: sizeStep(mib << 20)}
 		if got := int64(s.MiB()); got > mib || got < mib*2/3 || cmp.Compare(got, 0) != cmp.Compare(mib, 0) {
-			t.Errorf("%d MiB are reported as %d", mib, got)
+			t.Errorf("%d MiB are reported as %d MiB, want a lower bound of at least two thirds", mib, got)
 		}
 	}
 }

@@ -9,10 +9,10 @@ import (
 	"github.com/skein-dev/skein/internal/bytesize"
 )
 
-// changeFinder finds the smallest change that would make one node fit. In order of preference, that
-// is: uncordon the node, request less, add a toleration, add a label, wait for the node, relax a
-// rule. A toleration comes before a label because a node with the right labels was probably the
-// intended one.
+// changeFinder finds the smallest change that would make a Pod fit on some node. In order of
+// preference, the changes are: uncordon the node, request less, add a toleration, add a label, wait
+// for the node, relax a rule. A toleration comes before a label because a node with the right
+// labels was probably the intended one.
 type changeFinder struct {
 	view  *View
 	shape *Shape
@@ -23,8 +23,8 @@ type changeFinder struct {
 	slot      int32
 	missing   []string
 	rules     filterSet // the rules to relax
-	exhausted filterSet // resources that are exhausted on every node that lacks only room
-	full      bool      // such a node exists
+	exhausted filterSet // resources that are exhausted on every node whose only problem is capacity
+	full      bool      // some node's only problem is capacity
 }
 
 const (
@@ -32,7 +32,7 @@ const (
 	dropRequest
 	uncordon
 	reduceRequest
-	makeRoom // suggesting a request of zero would be useless
+	makeRoom // a resource is exhausted, and suggesting a request of zero would be useless
 	dropTaint
 	addLabels
 	awaitReady
@@ -81,7 +81,7 @@ func (e *changeFinder) consider(slot int32, failed filterSet) {
 		if !others && e.offer(dropTaint, 0, slot) {
 			e.missing = []string{taint.String()}
 		}
-	case failed.only(NotReady) && !e.view.anchored(n, e.shape): // otherwise the claims explain it, and a replica may exist elsewhere
+	case failed.only(NotReady) && !e.view.anchored(n, e.shape): // if the node has the Pod's data, the claims explain the wait, and a replica may exist elsewhere
 		e.offer(awaitReady, 0, slot)
 	case failed.only(Near, Apart, Repelled, Unspread, Skewed):
 		if e.offer(relaxRules, float64(bits.OnesCount32(uint32(failed))), slot) {

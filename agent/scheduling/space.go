@@ -12,11 +12,11 @@ import (
 type space struct {
 	committed int64 // total size of the node's volumes, in bytes
 	measured  bool
-	left      int64 // measured free bytes, minus what was committed since
+	left      int64 // measured free bytes, minus the bytes committed since the measurement
 }
 
-// SetSpace sets how many bytes of a node's disk are free beyond what its volumes may still grow
-// into. Until it is called, the value is estimated from the disk size.
+// SetSpace sets how many bytes of a node's disk are free, excluding the space that its existing
+// volumes may still grow into. Until SetSpace is called, the value is estimated from the disk size.
 func (v *View) SetSpace(node string, left int64) {
 	s := v.spaces[node]
 	grown := !s.measured || left > s.left

@@ -25,7 +25,7 @@ func TestNewVolumeNeedsDiskSpace(t *testing.T) {
 			}
 		}
 		if text := strings.Join(got, " "); text != want {
-			t.Errorf("got %s, want %s", text, want)
+			t.Errorf("Choose() = %s, want %s", text, want)
 		}
 	}
 	large := claim("a/large", 60)
@@ -58,6 +58,6 @@ func TestUnknownDiskSizeAcceptsVolumes(t *testing.T) {
 	v.PutNode(Node{Name: "n1", CPU: 1000, Memory: gi, Pods: 10, Ready: true})
 	v.PutClaim("a/b", Claim{Size: 60 * gi})
 	if c := Choose(v, []Pod{{Key: "p", Shape: &Shape{Claims: []string{"a/b"}}}})[0]; c.Node != "n1" {
-		t.Errorf("refused: %v", c.Refused)
+		t.Errorf("Choose() refused the Pod: %v; want node n1", c.Refused)
 	}
 }

@@ -75,9 +75,9 @@ func (s *Shape) untoleratedTaint(n *Node) *Taint {
 	return nil
 }
 
-// tolerates reports whether the shape tolerates, by name and forever, all of the given taints with
-// which Kubernetes marks node conditions. A wildcard toleration is not enough, because the Pod
-// would return to the node that it was just evicted from.
+// tolerates reports whether the shape tolerates all of the given taints by name and without a time
+// limit. The keys are those that Kubernetes uses to mark node conditions. A wildcard toleration is
+// not enough, because the Pod would return to the node that it was just evicted from.
 func (s *Shape) tolerates(keys ...string) bool {
 	return s.Rules != nil && !slices.ContainsFunc(keys, func(key string) bool {
 		return !slices.ContainsFunc(s.Rules.Tolerations, func(t Toleration) bool { return t.Key == key && t.Op == Exists && t.Seconds < 0 })

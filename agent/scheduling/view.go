@@ -23,7 +23,7 @@ type Node struct {
 	Drained  bool     // cordoned, and its Pods are being evicted
 	Unfit    bool     // under resource pressure, or failing
 	Problem  string   // why it is Unfit, such as "its disk is full"
-	Slow     bool     // slow disk; gets Pods only while slow nodes outnumber healthy ones
+	Slow     bool     // slow disk; the node gets Pods only while slow nodes outnumber healthy ones
 	Leaving  bool     // about to shut down
 	Users    bool     // supports user namespaces
 	Flapping bool     // becomes unreachable too often
@@ -59,7 +59,7 @@ type Shape struct {
 	Rules    *Rules     // see [NewRules]; may be nil
 	Takes    *usage.Pod // quota usage; may be nil
 	Class    string     // PriorityClass name
-	Priority *int32     // priority at placement; if nil, the class's
+	Priority *int32     // the Pod's priority when it was placed; if nil, the PriorityClass's value is used
 
 	newVolumeBytes int64 // bytes of claims without a volume yet; see [View.withNewVolumes]
 }
@@ -72,11 +72,11 @@ type Pod struct {
 	// Labels is matched by the rules of other Pods. If nil, no rule selects the Pod.
 	Labels *Labels
 	Node   string // empty while the Pod is pending
-	// Terminating is set while the Pod is being stopped. It uses its resources until it is gone,
-	// but does not count for spreading its siblings.
+	// Terminating is set while the Pod is being stopped. The Pod uses its resources until it is
+	// deleted, but is not counted when other Pods of its owner are spread.
 	Terminating bool
-	// Replacement is set for a pending Pod that replaces one that must leave its node. Quotas do
-	// not block it.
+	// Replacement is set for a pending Pod that replaces a Pod that must leave its node. Quotas do
+	// not block a replacement.
 	Replacement bool
 }
 
@@ -107,7 +107,7 @@ type View struct {
 	ranges     usage.Ranges
 	generation uint64
 	healthy    int // nodes that accept Pods
-	slow       int // nodes that would, except for a slow disk
+	slow       int // nodes that would accept Pods if their disks were not slow
 }
 
 // slot holds the data that ranks a node.
@@ -181,7 +181,7 @@ func (v *View) Len() (nodes, pods int) {
 func (v *View) PutNode(n Node) {
 	i := v.slotFor(n.Name)
 	s, old := &v.slots[i], &v.nodes[i]
-	// Free is capacity minus usage. The capacity of an unknown node is 0.
+	// The free amount is capacity minus usage. The capacity of an unknown node is 0.
 	s.cpu, s.memory, s.disk, s.pods = s.cpu+n.CPU, s.memory+n.Memory, s.disk+n.Disk, s.pods+n.Pods
 	if old.known {
 		s.cpu, s.memory, s.disk, s.pods = s.cpu-old.CPU, s.memory-old.Memory, s.disk-old.Disk, s.pods-old.Pods
@@ -388,7 +388,8 @@ func mix(h uint32) uint32 {
 	return h ^ h>>16
 }
 
-// SetLoad sets a node's current load, from 0 to 1. It never makes an unschedulable Pod fit.
+// SetLoad sets a node's current load, from 0 to 1. A change in load never makes an unschedulable
+// Pod fit.
 func (v *View) SetLoad(name string, load float64) {
 	if i, ok := v.byName[name]; ok {
 		v.nodes[i].Load = load
@@ -396,5 +397,5 @@ func (v *View) SetLoad(name string, load float64) {
 	}
 }
 
-// loadStep quantizes a load. Smaller differences are noise.
+// loadStep quantizes a load into eight steps. Differences of less than a step are noise.
 func loadStep(load float64) uint8 { return uint8(min(max(load, 0), 1) * 7) }

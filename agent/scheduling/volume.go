@@ -50,8 +50,8 @@ func (v *View) claimFilters(n *node, s *Shape) (failed filterSet) {
 	return failed
 }
 
-// anchored reports whether n has the data of one of the shape's claims, so that its Pods cannot run
-// elsewhere.
+// anchored reports whether n has the data of one of the shape's claims, in which case Pods of the
+// shape cannot run elsewhere.
 func (v *View) anchored(n *node, s *Shape) bool {
 	return slices.ContainsFunc(s.Claims, func(key string) bool { return v.claims[key].Node == n.Name })
 }
@@ -115,7 +115,7 @@ func (v *View) inUseDetail(p Pod) string {
 			text += "a Deployment with this claim needs one replica and the Recreate strategy"
 		} else {
 			namespace, name, _ := strings.Cut(key, "/")
-			text += "to share it: skein patch pvc " + name + " -n " + namespace + ` -p '{"spec":{"accessModes":["ReadWriteOnce"]}}'`
+			text += "to share the claim, run: skein patch pvc " + name + " -n " + namespace + ` -p '{"spec":{"accessModes":["ReadWriteOnce"]}}'`
 		}
 		out = append(out, text)
 	}

@@ -19,7 +19,7 @@ func TestPodFollowsClaimData(t *testing.T) {
 			got = c.Refused.String()
 		}
 		if got != want && !(strings.HasSuffix(want, "*") && strings.HasPrefix(got, strings.TrimSuffix(want, "*"))) {
-			t.Errorf("got %s, want %s", got, want)
+			t.Errorf("Choose() = %s, want %s", got, want)
 		}
 	}
 	place("0/3 nodes fit: 3 blocked by an unavailable claim (persistentvolumeclaim default/data not found)")
@@ -36,7 +36,7 @@ func TestPodFollowsClaimData(t *testing.T) {
 	v.PutPod(Pod{Key: "default/old", Shape: shape, Node: "n2", Terminating: true})
 	place("0/3 nodes fit: 2 without the volume's data (persistentvolumeclaim default/data is on n2), " +
 		"1 blocked by a claim in use (persistentvolumeclaim default/data is ReadWriteOncePod, " +
-		`and pod default/old uses it; to share it: skein patch pvc data -n default -p '{"spec":{"accessModes":["ReadWriteOnce"]}}')`)
+		`and pod default/old uses it; to share the claim, run: skein patch pvc data -n default -p '{"spec":{"accessModes":["ReadWriteOnce"]}}')`)
 	v.RemovePod("default/old")
 	place("n2")
 	v.RemoveNode("n2")
@@ -55,7 +55,7 @@ func TestClaimInUseHint(t *testing.T) {
 	}
 	shape := &Shape{Claims: []string{"default/data"}}
 	v.PutPod(Pod{Key: "default/db-a", Shape: shape, Node: "n1", Labels: podLabels("db", "a")})
-	for app, want := range map[string]string{"db": "the Recreate strategy", "dump": "to share it"} {
+	for app, want := range map[string]string{"db": "the Recreate strategy", "dump": "to share the claim"} {
 		c := Choose(v, []Pod{{Key: "default/other", Shape: shape, Labels: podLabels(app, "b")}})[0]
 		if c.Refused == nil || !strings.Contains(c.Refused.String(), "pod default/db-a uses it; ") || !strings.Contains(c.Refused.String(), want) {
 			t.Errorf("refusal for a Pod of %s = %v, want %q", app, c.Refused, want)
@@ -85,7 +85,7 @@ func TestRefusalNamesStateOfDataNode(t *testing.T) {
 	refused := func(want string) {
 		t.Helper()
 		if got := v.Refuse(Pod{Shape: &Shape{Claims: []string{"default/data"}}}).String(); got != want {
-			t.Errorf("got %s, want %s", got, want)
+			t.Errorf("Choose() = %s, want %s", got, want)
 		}
 	}
 	refused("0/2 nodes fit: 1 not ready, 1 without the volume's data (persistentvolumeclaim " +
@@ -104,11 +104,11 @@ func TestPodWaitsForOwnClaim(t *testing.T) {
 	v.PutNode(Node{Name: "n1", CPU: 1000, Memory: 1 << 30, Disk: 1 << 30, Pods: 10, Ready: true})
 	pod := Pod{Key: "default/web", Shape: &Shape{Claims: []string{"default/web-tmp" + OwnClaim}}}
 	if got := v.Refuse(pod).String(); !strings.Contains(got, "persistentvolumeclaim default/web-tmp has not been created yet") {
-		t.Errorf("refusal before the claim exists = %q", got)
+		t.Errorf("refusal before the claim exists = %q, want it to say that the claim was not created yet", got)
 	}
 	v.PutClaim("default/web-tmp", Claim{})
 	if got := v.Refuse(pod).String(); !strings.Contains(got, "default/web-tmp exists but is not owned by the Pod") {
-		t.Errorf("refusal with a conflicting claim = %q", got)
+		t.Errorf("refusal with a conflicting claim = %q, want it to say that the Pod does not own the claim", got)
 	}
 	v.PutClaim("default/web-tmp"+OwnClaim, Claim{})
 	if got := v.Refuse(pod); got != nil {

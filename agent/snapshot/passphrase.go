@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// Passphrase reads the passphrase that decrypts a snapshot's Secrets on another cluster. It returns
-// "" if file is "". Call it for every snapshot, because the file may be on a disk that is mounted
-// late.
+// Passphrase reads the passphrase that lets another cluster decrypt a snapshot's Secrets. It
+// returns "" if file is "". Call it for every snapshot, because the file may be on a disk that is
+// mounted after the agent starts.
 func Passphrase(file string) (string, error) {
 	if file == "" {
 		return "", nil

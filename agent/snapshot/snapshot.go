@@ -1,5 +1,5 @@
 // Package snapshot periodically writes cluster snapshots to a directory and keeps the most recent
-// ones. The caller provides their contents.
+// ones. The caller provides the contents of each snapshot.
 package snapshot
 
 import (
@@ -22,8 +22,8 @@ type Config struct {
 	Dir      string
 	Interval time.Duration
 	Keep     int
-	// Index returns the store's index, and whether the local state is currently fit for a snapshot.
-	// No snapshot is written while the index is unchanged.
+	// Index returns the store's index, and whether the local state is currently suitable for a
+	// snapshot. No snapshot is written while the index is unchanged.
 	Index  func() (index uint64, ok bool)
 	Write  func(ctx context.Context, w io.Writer) error
 	Logger *slog.Logger
@@ -47,8 +47,8 @@ const (
 	tempSuffix = ".new" // marks a snapshot that is being written
 )
 
-// Run writes snapshots until ctx is done. If one fails, for example on a full disk, Run tries again
-// at the next interval. Old snapshots are pruned only after a successful write.
+// Run writes snapshots until ctx is done. If a write fails, for example on a full disk, Run tries
+// again at the next interval. Old snapshots are pruned only after a successful write.
 func (s *Scheduler) Run(ctx context.Context) error {
 	ticker := time.NewTicker(s.cfg.Interval)
 	defer ticker.Stop()
@@ -90,8 +90,8 @@ func (s *Scheduler) write(ctx context.Context, path string) error {
 	return nil
 }
 
-// prune deletes all but the newest snapshots, by the time in their names, and temporary files left
-// by a killed agent. It ignores other files.
+// prune deletes all but the newest snapshots, judging their age by the time in their names. It also
+// deletes temporary files that a killed agent left behind, and ignores all other files.
 func (s *Scheduler) prune() error {
 	entries, err := os.ReadDir(s.cfg.Dir)
 	if err != nil {

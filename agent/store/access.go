@@ -15,7 +15,7 @@ import (
 )
 
 // warnAPIAccess warns, once per apply set, that Pods cannot reach the Kubernetes API. A workload
-// whose ServiceAccount has a role binding most likely needs it.
+// whose ServiceAccount has a role binding most likely needs the API.
 func (s *Store) warnAPIAccess(set *applySet, i int) ([]string, error) {
 	binds := func(obj object.Object) bool { return len(bindingSubjects(obj)) > 0 }
 	if !binds(set.out.Objects[i]) || set.out.Results[i].Action == manifest.Unchanged || slices.IndexFunc(set.out.Objects, binds) != i {
@@ -38,7 +38,7 @@ func (s *Store) warnAPIAccess(set *applySet, i int) ([]string, error) {
 	}
 	out := "role bindings are stored but have no effect yet: Pods cannot reach the Kubernetes API"
 	if len(workloads) > 0 {
-		out += fmt.Sprintf("; %s may depend on it and fail", joinFew(workloads))
+		out += fmt.Sprintf("; %s may fail without access to the API", joinFew(workloads))
 	}
 	return []string{out}, nil
 }

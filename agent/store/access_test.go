@@ -44,8 +44,8 @@ func TestRoleBindingsWarnOnce(t *testing.T) {
 	for _, r := range done.Results {
 		warnings = append(warnings, r.Warnings...)
 	}
-	if len(warnings) != 1 || !strings.HasSuffix(warnings[0], "pod/state may depend on it and fail") {
-		t.Errorf("got warnings %q", warnings)
+	if len(warnings) != 1 || !strings.HasSuffix(warnings[0], "pod/state may fail without access to the API") {
+		t.Errorf("Apply() warnings = %q, want one that names pod/state", warnings)
 	}
 }
 
@@ -60,12 +60,12 @@ func TestRoleBindingSubjectNamespaceDefault(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if warnings := done.Results[0].Warnings; len(warnings) != 1 || !strings.HasSuffix(warnings[0], "pod/state may depend on it and fail") {
-		t.Errorf("got warnings %q", warnings)
+	if warnings := done.Results[0].Warnings; len(warnings) != 1 || !strings.HasSuffix(warnings[0], "pod/state may fail without access to the API") {
+		t.Errorf("Apply() warnings = %q, want one that names pod/state", warnings)
 	}
 	_, err = manifest.Parse("m.yaml", []byte(strings.Replace(cluster, ", namespace: default", "", 1)+namespaced), "")
 	if err == nil || !strings.Contains(err.Error(), `clusterrolebinding "system:state": subjects[0].namespace: is required`) {
-		t.Errorf("ClusterRoleBinding without a subject namespace: got %v", err)
+		t.Errorf("ClusterRoleBinding without a subject namespace: Parse() = %v, want an error for the missing namespace", err)
 	}
 }
 
@@ -74,7 +74,7 @@ func TestRBACRequiresAdmin(t *testing.T) {
 	denied := errors.New("permission denied for anna")
 	_, err := s.Apply(t.Context(), Writer{Name: "anna", Denied: denied}, manifests(t, accessText), ApplyOptions{})
 	if !errors.Is(err, denied) {
-		t.Errorf("got %v", err)
+		t.Errorf("Apply() by a non-administrator = %v, want the permission error", err)
 	}
 	if _, err := s.Apply(t.Context(), Writer{Name: "anna", Denied: denied}, manifests(t, accessText[:strings.Index(accessText, "---")]), ApplyOptions{}); err != nil {
 		t.Errorf("apply ServiceAccount: %v", err)

@@ -28,8 +28,9 @@ func (s *Store) Unsealed(row *state.Row) (*state.Row, error) {
 }
 
 // admit runs the final checks on obj and returns the operation that writes it. before is the
-// current row, or nil for a new object. set holds the manifests applied with obj, and is nil for
-// changes that do not come from a manifest. requested is obj before defaulting, or nil.
+// current row, or nil for a new object. set holds the manifests that are applied together with obj,
+// and is nil for changes that do not come from a manifest. requested is obj as it was before
+// defaults were applied, or nil.
 func (s *Store) admit(by Writer, obj, requested object.Object, before *state.Row, set []manifest.Manifest) (*logv1.Op, error) {
 	if err := s.checkFormat(obj); err != nil {
 		return nil, err
@@ -172,7 +173,7 @@ func (s *Store) checkPodSecurity(obj object.Object, set []manifest.Manifest) err
 }
 
 // CheckNotRevisionCopy rejects changing or deleting a Revision's copy of a ConfigMap or Secret,
-// without which its Pods could not restart. row may be nil.
+// because the Revision's Pods could not restart without the copy. row may be nil.
 func (s *Store) CheckNotRevisionCopy(row *state.Row) error {
 	if row == nil || row.Key.Kind != object.KindConfigMap && row.Key.Kind != object.KindSecret {
 		return nil
@@ -212,7 +213,7 @@ func (s *Store) checkNamespace(ns string, set []manifest.Manifest) error {
 }
 
 // trackFields records the writer in the managedFields of obj. before is the current row, or nil for
-// a new object. Values that are not in requested were filled in by the cluster.
+// a new object. Values that are in obj but not in requested count as filled in by the cluster.
 func (s *Store) trackFields(by Writer, obj, requested object.Object, before *state.Row, whole bool) error { //nolint:revive // whole describes the change; it is not a mode
 	var old object.Object
 	if before != nil {

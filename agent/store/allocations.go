@@ -13,9 +13,9 @@ import (
 )
 
 // allocations caches the addresses and node ports that are in use: those of all stored Services,
-// and the ports that agents listen on. It is kept across transactions, so the cost of writing a
-// Service depends on the changes since the last write rather than on the number of Services. The
-// zero value is an empty cache.
+// and the ports that agents listen on. The cache is kept across transactions, so the cost of
+// writing a Service depends on the number of changes since the last write, not on the number of
+// Services. The zero value is an empty cache.
 type allocations struct {
 	index  uint64 // store index up to which the cache is current
 	epoch  string
@@ -93,8 +93,8 @@ func ownerName(key state.Key) string {
 	return "service " + key.Namespace + "/" + key.Name
 }
 
-// owner returns the owner of an address or port, ignoring self and the leaving owners. It returns
-// "" if there is none.
+// owner returns the owner of an address or port, or "" if there is none. It ignores self and the
+// owners in leaving.
 func (c *allocations) owner(key, self string, leaving ...string) string {
 	first := ""
 	for _, name := range c.owners[key] {

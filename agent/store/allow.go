@@ -13,8 +13,9 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// withUpdatedNamespaces returns a copy of manifests in which each existing Namespace is as it will be
-// after the update. It then has the permissions that were granted outside its manifest.
+// withUpdatedNamespaces returns a copy of manifests in which each existing Namespace is replaced by
+// the result of its update. The result includes the permissions that were granted to the Namespace
+// outside its manifest.
 func (s *Store) withUpdatedNamespaces(manifests []manifest.Manifest) []manifest.Manifest {
 	out := slices.Clone(manifests)
 	for i := range out {
@@ -30,8 +31,9 @@ func (s *Store) withUpdatedNamespaces(manifests []manifest.Manifest) []manifest.
 	return out
 }
 
-// allow grants namespaces the privileges that the set's objects were rejected for, if the request
-// asks for that and the writer is permitted to. It reports whether the set should be planned again.
+// allow grants each namespace the privileges whose absence caused the set's objects to be rejected.
+// It does so only if the request sets Allow and the writer is an administrator. It reports whether
+// the set must be planned again.
 func (s *Store) allow(set *applySet, violations []violation) (bool, error) {
 	permitted := set.Allow && set.by.Denied == nil
 	if !permitted || len(violations) == 0 || len(set.allowed) > 0 {

@@ -30,7 +30,7 @@ func TestApplyAllow(t *testing.T) {
 			warnings = append(warnings, r.Warnings...)
 		}
 		if !strings.Contains(strings.Join(warnings, "\n"), "namespace/"+namespace+": its Pods are now allowed to use: hostPath volumes, privileged containers") {
-			t.Errorf("%s: got warnings %q", name, warnings)
+			t.Errorf("%s: warnings = %q, want one that lists the granted privileges", name, warnings)
 		}
 		again, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
 		if err != nil {
@@ -49,7 +49,7 @@ func TestApplyAllow(t *testing.T) {
 		}
 		caps := map[string]string{"existing": "NET_ADMIN,SYS_PTRACE,SYS_TIME", "new": "NET_ADMIN,SYS_TIME"}[name]
 		if a := ns.Annotations; a[object.AnnotationHostPath] != "allow" || a[object.AnnotationPrivileged] != "allow" || a[object.AnnotationCapabilities] != caps {
-			t.Errorf("%s: annotations = %v", name, ns.Annotations)
+			t.Errorf("%s: namespace annotations = %v, want them to allow hostPath, privileged containers and the capabilities", name, ns.Annotations)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestApplyKeepsGrantedPrivileges(t *testing.T) {
 		{pod: "revoked", capabilities: "SYS_ADMIN", wantErr: true},
 	} {
 		if err := apply(step.annotations, step.pod, step.capabilities, step.allow); (err != nil) != step.wantErr {
-			t.Errorf("%+v: error = %v", step, err)
+			t.Errorf("step %+v: Apply() = %v, want an error only if wantErr is set", step, err)
 		}
 	}
 }

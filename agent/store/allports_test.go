@@ -35,9 +35,9 @@ func TestHeadlessComposeServiceIsConverted(t *testing.T) {
 	s.cfg.Format = nil
 	addr := apply(allPorts).Spec.ClusterIP
 	if !strings.HasPrefix(addr, "10.96.") {
-		t.Fatalf("clusterIP = %q after the conversion", addr)
+		t.Fatalf("clusterIP = %q after the conversion, want an address in the Service range", addr)
 	}
-	for _, text := range []string{headless, headless, allPorts} { // an older CLI applies the first
+	for _, text := range []string{headless, headless, allPorts} { // an older CLI applies the headless form
 		if got := apply(text); got.Spec.ClusterIP != addr || !networking.AllPorts(got) {
 			t.Errorf("clusterIP = %q, annotations = %v; want %s with all ports", got.Spec.ClusterIP, got.Annotations, addr)
 		}

@@ -20,8 +20,8 @@ type ApplyOptions struct {
 	DryRun bool // do not commit
 	Diff   bool // like DryRun, and report differences and conflicts
 	Allow  bool // grant namespaces the host access that their Pods request
-	// Prune, if not nil, selects by label the objects to delete among those that earlier manifests
-	// created and these manifests omit.
+	// Prune, if not nil, deletes objects that earlier manifests created and that these manifests
+	// omit. Only objects whose labels it returns true for are deleted.
 	Prune func(labels map[string]string) bool
 }
 
@@ -44,7 +44,7 @@ type applySet struct {
 	// The remaining fields are recomputed each time the transaction is rebuilt.
 	txn           *logv1.Txn
 	out           *Applied
-	conflicts     []*manifest.Error  // fields set by others that would be overwritten
+	conflicts     []*manifest.Error  // fields that other writers have set and that would be overwritten
 	changedConfig map[state.Key]bool // ConfigMaps and Secrets whose contents change
 	resolver      *sites.Resolver    // created for the first Ingress
 }
@@ -93,8 +93,8 @@ func (s *Store) Apply(ctx context.Context, by Writer, manifests []manifest.Manif
 	if set.DryRun {
 		return set.out, nil
 	}
-	followers, err := s.followers(set.changedConfig, set.contains)
-	set.out.Results = append(set.out.Results, followers...)
+	affected, err := s.affectedDeployments(set.changedConfig, set.contains)
+	set.out.Results = append(set.out.Results, affected...)
 	return set.out, err
 }
 
@@ -186,7 +186,7 @@ type objectPlan struct {
 	old, next object.Object // Secret values unencrypted; old is nil for a new object
 	op        *logv1.Op     // nil if there is nothing to write
 	result    Result
-	conflicts []*manifest.Error // fields set by others that would be overwritten
+	conflicts []*manifest.Error // fields that other writers have set and that would be overwritten
 }
 
 // planObject plans the change to one object. It records conflicts but does not fail on them.
@@ -243,9 +243,9 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 	return out, err
 }
 
-// planUpdate applies m to an existing object. claimed reports that the manifest took over fields
-// that another command had set to the same values. The values do not change, but the next manifest
-// can change them without a conflict.
+// planUpdate applies m to an existing object. claimed is true if the manifest took over fields that
+// another command had set to the same values. The values do not change in that case, but the next
+// manifest can change them without a conflict.
 func (s *Store) planUpdate(by Writer, m *manifest.Manifest, row *state.Row, out *objectPlan) (action string, claimed bool, err error) {
 	unsealed, err := s.Unsealed(row)
 	if err != nil {
@@ -267,7 +267,7 @@ func (s *Store) planUpdate(by Writer, m *manifest.Manifest, row *state.Row, out 
 }
 
 // prune adds deletions for objects that earlier manifests created, that match the selector and that
-// the set omits. It only looks in the set's namespaces. Namespaces are never pruned, since that
+// the set omits. It looks only in the set's namespaces. Namespaces are never pruned, because that
 // would delete their contents.
 func (s *Store) prune(set *applySet) error {
 	if set.Prune == nil {

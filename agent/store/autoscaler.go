@@ -37,8 +37,8 @@ func (s *Store) findAutoscaler(workload state.Key) (*autoscalingv2.HorizontalPod
 	return first, nil
 }
 
-// deferToAutoscaler makes m keep the live replica count if the workload has an autoscaler; the
-// manifest's count is only the initial value. It returns a warning if the counts differ.
+// deferToAutoscaler makes m keep the live replica count if the workload has an autoscaler. The
+// manifest's count is then only the initial value. It returns a warning if the two counts differ.
 func (s *Store) deferToAutoscaler(m *manifest.Manifest, row *state.Row) ([]string, error) {
 	a, err := s.findAutoscaler(row.Key)
 	if a == nil || err != nil {
@@ -85,8 +85,8 @@ func (s *Store) warnAutoscaler(set *applySet, i int) ([]string, error) {
 	return append(out, prefixAutoscaler(a, objects)...), err
 }
 
-// missingObjects names the objects of Object metrics that are neither stored nor applied
-// with the autoscaler.
+// missingObjects returns a warning for each object that an autoscaler's Object metrics refer to
+// and that is neither stored nor applied together with the autoscaler.
 func (s *Store) missingObjects(a *autoscalingv2.HorizontalPodAutoscaler, set []object.Object) []string {
 	var out []string
 	for _, m := range a.Spec.Metrics {
@@ -116,7 +116,7 @@ func (s *Store) warnScaleTarget(set *applySet, a *autoscalingv2.HorizontalPodAut
 	}
 	if other != nil && other.Name != a.Name {
 		inactive := a.Name
-		if autoscaling.Compare(other, a) > 0 { // created within the same second
+		if autoscaling.Compare(other, a) > 0 { // both were created within the same second
 			inactive = other.Name
 		}
 		return prefixAutoscaler(a, []string{fmt.Sprintf("horizontalpodautoscaler/%s also scales %s/%s; %s is inactive until you delete one of them", other.Name, kind.Singular, key.Name, inactive)}), nil

@@ -59,7 +59,7 @@ func (s *Store) warnReusedData(all *applySet, i int) ([]string, error) {
 		if v == nil || err != nil || obj.Spec.VolumeName != "" {
 			return nil, err
 		}
-		if stock, err := s.stock(all.out.Objects); err != nil || stock.SkipsRetained(obj) {
+		if inventory, err := s.storageInventory(all.out.Objects); err != nil || inventory.SkipsRetained(obj) {
 			return nil, err
 		}
 		return []string{fmt.Sprintf("persistentvolumeclaim/%s reuses the data of a deleted claim with the same name, %s; to "+
@@ -80,8 +80,8 @@ func (s *Store) warnScaleUpData(prev, next object.Object) ([]string, error) {
 }
 
 // reusedDataWarnings warns about existing data that a StatefulSet's Pods will reuse, starting with
-// the Pod at index from. scaleFlags holds the "skein scale" flags that remove those Pods again; if
-// it is empty, the StatefulSet must be deleted instead.
+// the Pod at index from. scaleFlags holds the "skein scale" flags that remove those Pods again. If
+// scaleFlags is empty, the warning suggests deleting the StatefulSet instead.
 func (s *Store) reusedDataWarnings(set *appsv1.StatefulSet, from int, scaleFlags string) ([]string, error) {
 	const maxListed = 5
 	start := 0

@@ -71,7 +71,7 @@ func TestRecreatedClaimWarning(t *testing.T) {
 		}
 		done, err := s.Apply(t.Context(), Writer{}, manifests(t, again), ApplyOptions{DryRun: true})
 		if err != nil || strings.Contains(strings.Join(done.Results[0].Warnings, ""), "last used 3 days ago") == discarded {
-			t.Errorf("discarded %v: %q, %v", discarded, done.Results[0].Warnings, err)
+			t.Errorf("discarded = %v: Apply() = %q, %v; want a reuse warning only if the data was not discarded", discarded, done.Results[0].Warnings, err)
 		}
 	}
 }
@@ -92,11 +92,12 @@ func TestClaimRetentionWhenDeleted(t *testing.T) {
 		_, others := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: DefaultNamespace, Name: "data-dbs-0"})
 		row, kept := s.state().Get(object.KeyOf(v))
 		if exists == wantDeleted || !others || !kept {
-			t.Errorf("%s: claim exists = %v, unrelated claim exists = %v, volume exists = %v", when, exists, others, kept)
+			t.Errorf("%s: claim exists = %v, unrelated claim exists = %v, volume exists = %v; want only the "+
+				"StatefulSet's claim deleted, and only with Delete", when, exists, others, kept)
 			continue
 		}
 		if got, err := object.Decode[corev1.PersistentVolume](row); err != nil || storage.Discarded(got) != wantDeleted {
-			t.Errorf("%s: discarded = %v, error = %v", when, storage.Discarded(got), err)
+			t.Errorf("%s: discarded = %v, error = %v; want the volume discarded only with Delete", when, storage.Discarded(got), err)
 		}
 	}
 }
@@ -113,7 +114,7 @@ func TestClaimTemplateCanOnlyGrow(t *testing.T) {
 	} {
 		_, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(text, change.old, change.next, 1)), ApplyOptions{})
 		if (err == nil) != (change.wantErr == "") || err != nil && !strings.Contains(err.Error(), change.wantErr) {
-			t.Errorf("%q instead of %q: %v", change.next, change.old, err)
+			t.Errorf("%q instead of %q: Apply() = %v, want error %q", change.next, change.old, err, change.wantErr)
 		}
 		if manifestErr := new(manifest.Error); err != nil && (!errors.As(err, &manifestErr) || manifestErr.Hint == "") {
 			t.Errorf("%q: error %v has no hint", change.next, err)

@@ -21,8 +21,9 @@ func (s *Store) warnChanged(set *applySet, i int) ([]string, error) {
 	return append(unleased, warnSize(set.out.Objects[i])...), err
 }
 
-// warnUnleased warns if a claim asks for automatic failover while a Pod uses it without a lease.
-// A Pod gets its lease when it is scheduled, and without one it may keep writing on a lost node.
+// warnUnleased warns if a claim requests automatic failover while a Pod without a lease uses the
+// claim. A Pod gets its lease when it is scheduled. A Pod without a lease may keep writing on a
+// lost node.
 func (s *Store) warnUnleased(obj object.Object) ([]string, error) {
 	claim, ok := obj.(*corev1.PersistentVolumeClaim)
 	if !ok {
@@ -39,7 +40,7 @@ func (s *Store) warnUnleased(obj object.Object) ([]string, error) {
 		if _, err := core.PodVolumeOf(pod, claim.Name); err != nil || core.PodFinished(pod) || core.HasLeasedVolume(pod.Annotations) {
 			continue
 		}
-		restart := fmt.Sprintf("restart it with \"skein delete pod %s%s\"", pod.Name, namespaceFlag(pod.Namespace))
+		restart := fmt.Sprintf(`restart the Pod with "skein delete pod %s%s"`, pod.Name, namespaceFlag(pod.Namespace))
 		if metav1.GetControllerOfNoCopy(pod) == nil {
 			restart = "delete pod " + pod.Name + " and apply it again"
 		}

@@ -25,7 +25,7 @@ func TestCopyAfterWarnsAboutPodsWithoutALease(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := strings.Join(done.Results[0].Warnings, "\n"); strings.Contains(got, "restarted") == leased {
-			t.Errorf("leased %t: got warnings %q", leased, got)
+			t.Errorf("leased = %t: warnings = %q, want a restart warning only without a lease", leased, got)
 		}
 	}
 }

@@ -56,6 +56,6 @@ func TestResumeCronJobWarning(t *testing.T) {
 	}
 	out, _, err := s.Update(t.Context(), by, kind, DefaultNamespace, "nightly", UpdateOptions{}, resume)
 	if got := strings.Join(out.Warnings, "; "); err != nil || !strings.Contains(got, "12 scheduled times passed while it was suspended") {
-		t.Errorf("patch: warnings = %q, error = %v", got, err)
+		t.Errorf("patch: warnings = %q, error = %v; want a warning about the 12 missed times", got, err)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Delete deletes an object and everything it owns. grace is the termination grace period for Pods
-// in seconds; if negative, each Pod's own period applies.
+// Delete deletes an object and everything it owns. grace is the termination grace period for Pods,
+// in seconds. If grace is negative, each Pod's own grace period applies.
 func (s *Store) Delete(ctx context.Context, kind object.Kind, namespace, name string, grace int64) (Result, error) {
 	out := Result{Key: state.Key{Kind: kind.Name, Namespace: namespace, Name: name}, Action: Deleted, Settles: true}
 	var err error
@@ -31,7 +31,7 @@ func (s *Store) Delete(ctx context.Context, kind object.Kind, namespace, name st
 			if err != nil {
 				return nil, err
 			}
-			out.Settles = user == "" // otherwise it stays until its last Pod is gone, possibly forever
+			out.Settles = user == "" // a claim in use stays until its last Pod is deleted, which may never happen
 		}
 		return s.deleteTxn(row, grace)
 	})
@@ -134,8 +134,8 @@ func (s *Store) deleteOwned(owner *state.Row, grace int64) ([]*logv1.Op, error) 
 	return ops, nil
 }
 
-// checkForceDelete rejects force-deleting a Pod that may still be running on a lost node, if only
-// that node can confirm that the Pod has stopped.
+// checkForceDelete rejects force-deleting a Pod that may still be running on a lost node. The check
+// applies to Pods for which only the node can confirm that they have stopped.
 func (s *Store) checkForceDelete(row *state.Row) error {
 	pod, err := object.Decode[corev1.Pod](row)
 	if err != nil || !core.StaysWithNode(pod) || core.PodFinished(pod) {
@@ -154,14 +154,15 @@ func (s *Store) checkForceDelete(row *state.Row) error {
 }
 
 // deletePod marks a Pod for deletion so that its node stops it. An unscheduled Pod is removed
-// immediately. So is a Pod with a grace period of 0, unless it must run at most once.
+// immediately. A Pod with a grace period of 0 is also removed immediately, unless two instances of
+// it must never run at once.
 func deletePod(row *state.Row, grace int64, now time.Time) (*logv1.Op, error) {
 	pod, err := object.Decode[corev1.Pod](row)
 	if err != nil {
 		return nil, err
 	}
 	owner := metav1.GetControllerOf(pod)
-	atMostOnce := core.Exclusive(pod.Annotations) || owner != nil && owner.Kind == object.KindStatefulSet // its node must confirm the stop, or its lease expire
+	atMostOnce := core.Exclusive(pod.Annotations) || owner != nil && owner.Kind == object.KindStatefulSet // its node must confirm that it stopped, or its lease must expire
 	if pod.Spec.NodeName == "" || grace == 0 && !atMostOnce {
 		return object.Delete(row.Key, row.Version), nil
 	}

@@ -120,7 +120,7 @@ func (s *Store) addressOwners() (map[netip.Addr]string, error) {
 	return out, nil
 }
 
-// podAddresses returns the candidates that are in use by Pods in the namespace.
+// podAddresses returns the addresses in candidates that Pods in the namespace use.
 func (s *Store) podAddresses(namespace string, candidates []string) ([]string, error) {
 	if !slices.ContainsFunc(candidates, func(text string) bool {
 		a, err := netip.ParseAddr(text)
@@ -142,8 +142,8 @@ func (s *Store) podAddresses(namespace string, candidates []string) ([]string, e
 	return slices.Compact(out), nil
 }
 
-// notePodAddresses records on user-written endpoints which of their addresses belong to Pods in the
-// same namespace. The leader removes entries that become stale.
+// notePodAddresses annotates user-written endpoints with those of their addresses that belong to
+// Pods in the same namespace. The leader removes entries that become stale.
 func (s *Store) notePodAddresses(obj object.Object) error {
 	service, addrs := networking.UserDefinedAddresses(obj)
 	if service == "" {
@@ -156,9 +156,9 @@ func (s *Store) notePodAddresses(obj object.Object) error {
 	return err
 }
 
-// selectedEndpoints returns the Endpoints of Services with a selector, or only of the named
-// Service. Kubernetes stores them next to the EndpointSlices; skein derives them from the slices on
-// each read.
+// selectedEndpoints returns the Endpoints of all Services that have a selector, or only of the
+// named Service. Kubernetes stores both Endpoints and EndpointSlices. skein derives the Endpoints
+// from the slices on each read.
 func (s *Store) selectedEndpoints(namespace, name string) (out []*state.Row) {
 	v := s.state()
 	services := v.List(object.KindService, namespace, "")

@@ -68,7 +68,7 @@ func TestManualEndpointsRejectClusterAddresses(t *testing.T) {
 	row, _ := s.state().Get(state.Key{Kind: object.KindEndpoints, Namespace: "default", Name: "db"})
 	e, err := object.Decode[object.Endpoints](row)
 	if err != nil || e.Annotations[networking.AnnotationPodAddresses] != "10.64.0.4" {
-		t.Errorf("Pod address not recorded: %v, %v", e.Annotations, err)
+		t.Errorf("annotations = %v, error %v; want the Pod address 10.64.0.4 recorded", e.Annotations, err)
 	}
 }
 
@@ -88,7 +88,7 @@ func TestGeneratedEndpointSlicesAreReadOnly(t *testing.T) {
 	_, deleted := s.Delete(t.Context(), kind, "default", "web-1", -1)
 	for verb, err := range map[string]error{"apply": applied, "delete": deleted} {
 		if err == nil || !strings.Contains(err.Error(), "is generated from service/web") {
-			t.Errorf("%s: %v", verb, err)
+			t.Errorf("%s: got %v, want an error that the slice is generated", verb, err)
 		}
 	}
 }
@@ -101,7 +101,7 @@ func TestManualEndpointsRequireFormat(t *testing.T) {
 		"{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: db-1, labels: {kubernetes.io/service-name: db}}, endpoints: [{addresses: [198.51.100.7]}]}",
 	} {
 		if _, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "requires stored format 9") {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("Apply(%s) = %v, want a stored format error", text, err)
 		}
 	}
 }
@@ -114,7 +114,7 @@ func TestEndpointsWithoutServiceWarning(t *testing.T) {
 			t.Fatal(err)
 		}
 		if warnings := done.Results[0].Warnings; len(warnings) != want || want > 0 && !strings.Contains(warnings[0], `until a Service "lost"`) {
-			t.Errorf("with %q: warnings = %q", more, warnings)
+			t.Errorf("with %q: warnings = %q, want one only if the Service is missing", more, warnings)
 		}
 	}
 }

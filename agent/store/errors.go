@@ -31,7 +31,7 @@ type Error struct {
 	Field   string // path of the offending field; may be empty
 	Hint    string // suggested fix; may be empty
 	Message string
-	Why     string // the cause alone, without the outcome of the request; may be empty
+	Why     string // the cause only, without a suffix such as "nothing was changed"; may be empty
 }
 
 func (e *Error) Error() string { return e.Message }
@@ -42,7 +42,7 @@ func errorf(reason Reason, hint, format string, args ...any) error {
 
 // withField sets the offending field of err if it is an *Error.
 func withField(field string, err error) error {
-	if e, ok := err.(*Error); ok { //nolint:errorlint // never wrapped: the caller just created it
+	if e, ok := err.(*Error); ok { //nolint:errorlint // err is never wrapped, because the caller just created it
 		e.Field = field
 	}
 	return err

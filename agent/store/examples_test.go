@@ -23,13 +23,14 @@ var (
 	secretKeyRE    = regexp.MustCompile(`--(?:random|from-literal) ([^\s=]+)`)
 )
 
-// All examples must apply together in one namespace. The only expected warnings are about exposed
-// ports, the Secret that the header tells the user to create, and two writers where the header
-// mentions them. That Secret must have all keys that the example reads.
+// All examples must apply together in one namespace. Only three warnings are expected: about
+// exposed ports, about the Secret that the example's header tells the user to create, and about two
+// writers if the header mentions them. The Secret in the header must have all keys that the example
+// reads.
 func TestExamplesApply(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(examples, "*.yaml"))
 	if err != nil || len(files) < 9 {
-		t.Fatalf("found %q, %v", files, err)
+		t.Fatalf("Glob() = %q, %v; want at least 9 examples", files, err)
 	}
 	page, err := os.ReadFile(examplesPage)
 	if err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// A host network Pod listens like any other program, but the only way to stop it is to delete it.
+// A host network Pod listens on a port like any other program, but the hint must tell the user to
+// delete the Pod.
 func TestPortConflictNamesHostNetworkPod(t *testing.T) {
 	for program, want := range map[string][2]string{
 		"sshd":           {"sshd is listening on it on node n1", "stop that program"},
@@ -24,7 +25,7 @@ func TestPortConflictNamesHostNetworkPod(t *testing.T) {
 		_, err := s.Apply(t.Context(), Writer{}, manifests(t, balancedWeb), ApplyOptions{})
 		var storeErr *Error
 		if !errors.As(err, &storeErr) || !strings.Contains(err.Error(), want[0]) || !strings.Contains(storeErr.Hint, want[1]) {
-			t.Errorf("%s: %v, hint %+v", program, err, storeErr)
+			t.Errorf("%s: Apply() = %v (%+v), want error %q with hint %q", program, err, storeErr, want[0], want[1])
 		}
 	}
 }

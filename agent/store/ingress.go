@@ -17,7 +17,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// resolver returns a Resolver for the stored objects, and the IngressClasses and Router in set.
+// resolver returns a Resolver for the stored objects, in which the IngressClasses and the Router in
+// set replace their stored versions.
 func (s *Store) resolver(set []manifest.Manifest) *sites.Resolver {
 	var settings []object.Object
 	for i := range set {
@@ -28,9 +29,11 @@ func (s *Store) resolver(set []manifest.Manifest) *sites.Resolver {
 	return sites.New(s.state(), s.cfg.Sealer, s.cfg.Now()).Assume(settings...)
 }
 
-// admitAppliedIngress is like admitIngress for the result of a manifest. It also gives the default
-// class to a new Ingress that names none. A lenient manifest is not rejected: its rules then answer
-// with status 503, whereas skipping it could leave its paths to another Ingress.
+// admitAppliedIngress is like admitIngress, for an Ingress that comes from a manifest. It also sets
+// the default class on a new Ingress that has no class.
+//
+// A lenient manifest is accepted despite errors, and the router responds to its rules with status
+// 503. Skipping the manifest instead could let another Ingress serve its paths.
 func (s *Store) admitAppliedIngress(set *applySet, m *manifest.Manifest, plan *objectPlan) error {
 	ing, ok := plan.next.(*networkingv1.Ingress)
 	if !ok {
@@ -48,7 +51,8 @@ func (s *Store) admitAppliedIngress(set *applySet, m *manifest.Manifest, plan *o
 	return nil
 }
 
-// admitUpdatedIngress is like admitIngress for any other change. It returns the warnings.
+// admitUpdatedIngress is like admitIngress, for a change that does not come from a manifest. It
+// returns the warnings for the change.
 func (s *Store) admitUpdatedIngress(obj object.Object) ([]string, error) {
 	if ing, ok := obj.(*networkingv1.Ingress); ok {
 		if errs := s.admitIngress(s.resolver(nil), ing); len(errs) > 0 {
@@ -58,8 +62,9 @@ func (s *Store) admitUpdatedIngress(obj object.Object) ([]string, error) {
 	return s.ingressWarnings(obj)[0], nil
 }
 
-// admitIngress records the claims of an Ingress, and returns the annotations for which it must be
-// rejected. Those that the stored Ingress already has do not block other changes to it.
+// admitIngress records the host claims of an Ingress, and returns the annotation errors for which
+// the Ingress must be rejected. Errors that the stored Ingress already has do not block other
+// changes.
 func (s *Store) admitIngress(r *sites.Resolver, ing *networkingv1.Ingress) []schema.Problem {
 	if r.RecordClaims(ing, s.cfg.Now()); !r.Accepts(ing) {
 		return nil
@@ -72,10 +77,10 @@ func (s *Store) admitIngress(r *sites.Resolver, ing *networkingv1.Ingress) []sch
 	return errs
 }
 
-// A claimRestorer records the claims of the Ingresses in one transaction of a restore.
+// A claimRestorer records the host claims of the Ingresses in one transaction of a restore.
 type claimRestorer struct {
 	resolver *sites.Resolver
-	restored map[state.Key]bool // the prerequisites of the whole restore, which include its Ingresses
+	restored map[state.Key]bool // the prerequisites of the whole restore, including all its Ingresses
 	now      time.Time
 }
 
@@ -87,7 +92,7 @@ func (s *Store) newClaimRestorer(prerequisites []manifest.Manifest) *claimRestor
 	return c
 }
 
-// restore records the claims of obj, if it is an Ingress, and returns warnings.
+// restore records the host claims of obj, if it is an Ingress, and returns warnings.
 func (c *claimRestorer) restore(obj object.Object, saved *manifest.Saved) (out []string) {
 	if ing, ok := obj.(*networkingv1.Ingress); ok {
 		for _, host := range c.resolver.RestoreClaims(ing, ingress.ClaimsOf(saved.Original()), c.restored, c.now) {
@@ -127,7 +132,7 @@ func (s *Store) ingressWarnings(objects ...object.Object) [][]string {
 			continue
 		}
 		check := r.Diagnose
-		if newPolicy[key.Namespace] { // it is not resolved yet, and may admit the router
+		if newPolicy[key.Namespace] { // the new NetworkPolicy is not resolved yet, and may allow the router's traffic
 			check = r.Check
 		}
 		for _, issue := range check(key).Issues {
@@ -137,7 +142,8 @@ func (s *Store) ingressWarnings(objects ...object.Object) [][]string {
 	return out
 }
 
-// classWarnings describes the Ingresses that a class takes from the router. after includes the class.
+// classWarnings warns about the Ingresses that the router stops serving because of an IngressClass.
+// The resolver after already includes the class.
 func (s *Store) classWarnings(after *sites.Resolver, class *networkingv1.IngressClass) (out []string) {
 	if class.Spec.Controller == ingress.Controller {
 		return nil
@@ -151,8 +157,8 @@ func (s *Store) classWarnings(after *sites.Resolver, class *networkingv1.Ingress
 		}
 	}
 	if len(lost) > 0 {
-		out = append(out, fmt.Sprintf("%sthe router stops serving the Ingresses of this class (%s), because it belongs to the controller %s; "+
-			"delete the IngressClass to undo that", prefix, kind.ClipTo(strings.Join(lost, ", "), 200), class.Spec.Controller))
+		out = append(out, fmt.Sprintf("%sthe router stops serving the Ingresses of this class (%s), because the class belongs to "+
+			"the controller %s; delete the IngressClass to undo that", prefix, kind.ClipTo(strings.Join(lost, ", "), 200), class.Spec.Controller))
 	}
 	if after.DefaultClass() == class.Name {
 		out = append(out, prefix+"it is the default class, so the router will not serve new Ingresses that name no class")
@@ -161,14 +167,15 @@ func (s *Store) classWarnings(after *sites.Resolver, class *networkingv1.Ingress
 }
 
 // SkipUnavailable removes the Ingresses and IngressClasses that cannot be written, and returns a
-// message for each. Releases without these kinds let any user skip them on request.
+// message for each. This is for compatibility: releases that do not support these kinds let any
+// user skip them on request.
 func (s *Store) SkipUnavailable(by Writer, all []manifest.Manifest) (kept []manifest.Manifest, skipped []string) {
 	for _, m := range all {
 		why := ""
 		switch {
 		case !object.Optional(m.Kind.Name):
 		case s.cfg.Format != nil && s.cfg.Format() < m.Kind.Since:
-			why = "a node is down or runs a version that does not support it"
+			why = "a node is down or runs a version that does not support this kind"
 		case m.Kind.Writer == object.RoleAdmin && by.Denied != nil:
 			why = "only an administrator may write it"
 		}

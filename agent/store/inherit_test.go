@@ -30,7 +30,7 @@ func TestLabelsDefaultToTemplate(t *testing.T) {
 			for _, action := range []string{manifest.Created, manifest.Unchanged, manifest.Unchanged} {
 				done, err := s.Apply(t.Context(), Writer{Name: "me"}, manifests(t, tt.text), ApplyOptions{})
 				if err != nil || done.Results[0].Action != action {
-					t.Fatalf("got %+v, %v; want %s", done, err, action)
+					t.Fatalf("Apply() = %+v, %v; want %s", done, err, action)
 				}
 				row, _ := s.state().Get(done.Results[0].Key)
 				if diff := cmp.Diff(tt.want, object.Labels(row)); diff != "" {
@@ -49,6 +49,6 @@ func TestStoredJobWithoutLabelsIsUnchanged(t *testing.T) {
 	}
 	old.SetLabels(nil)
 	if _, action, err := m.Update(objecttest.Row(t, old, 1)); err != nil || action != manifest.Unchanged {
-		t.Errorf("got %s, %v; want unchanged", action, err)
+		t.Errorf("Update() = %s, %v; want unchanged", action, err)
 	}
 }

@@ -15,12 +15,13 @@ import (
 
 const migrate = "{apiVersion: batch/v1, kind: Job, metadata: {name: migrate}, spec: {ttlSecondsAfterFinished: 100, template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}"
 
-// If the file is applied every two minutes, the migration runs each time, so apply must warn.
+// If the file is applied every two minutes, the Job has expired in between and the migration runs
+// each time, so apply must warn.
 func TestExpiredJobRerunWarning(t *testing.T) {
 	s, by := newStore(), Writer{Name: "anna"}
 	first, err := s.Apply(t.Context(), by, manifests(t, migrate), ApplyOptions{})
 	if err != nil || len(first.Results[0].Warnings) > 0 {
-		t.Fatalf("first apply: %v, %v", first, err)
+		t.Fatalf("first Apply() = %v, %v; want no warnings and no error", first, err)
 	}
 	job, _ := object.Lookup("job")
 	if _, err := s.Delete(t.Context(), job, DefaultNamespace, "migrate", -1); err != nil {
@@ -43,6 +44,6 @@ func TestExpiredJobRerunWarning(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := strings.Join(again.Results[0].Warnings, "; "); got != "job/migrate will run again: it ended at 10:04" {
-		t.Errorf("warnings = %q", got)
+		t.Errorf("second Apply(): warnings = %q, want one that the Job will run again", got)
 	}
 }

@@ -69,8 +69,9 @@ func (s *Store) warnIneffective(set *applySet) {
 	}
 }
 
-// nodeLabels returns an iterator that reads the nodes once, on first use. It skips nodes that
-// cannot be decoded, since that is no reason to reject a workload.
+// nodeLabels returns an iterator over the labels of all nodes. The nodes are read once, on first
+// use. Nodes that cannot be decoded are skipped, because such a node is no reason to reject a
+// workload.
 func (s *Store) nodeLabels() podspec.NodeLabels {
 	read := sync.OnceValue(func() (all []map[string]string) {
 		for _, row := range s.state().List(object.KindNode, "", "") {
@@ -95,7 +96,8 @@ func ineffective(obj object.Object, nodes podspec.NodeLabels) (out []string) {
 	return out
 }
 
-// warnMillibytes warns about requests such as "memory: 256m". Validation rejects such limits.
+// warnMillibytes warns about requests such as "memory: 256m", where "m" means millibytes. Limits
+// with such values are rejected by validation.
 func warnMillibytes(spec *corev1.PodSpec) (out []string) {
 	all := slices.Concat(spec.InitContainers, spec.Containers)
 	for i := range all {

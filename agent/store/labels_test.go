@@ -37,7 +37,7 @@ func TestLabelClashWarnings(t *testing.T) {
 		warnings := strings.Join(done.Results[0].Warnings, "\n")
 		for _, want := range strings.Split(c.want, "|") {
 			if !strings.Contains(warnings, want) || c.want == "" && warnings != "" {
-				t.Errorf("%s: %q, want %q", done.Results[0].Key, warnings, want)
+				t.Errorf("%s: warnings = %q, want %q", done.Results[0].Key, warnings, want)
 			}
 		}
 	}

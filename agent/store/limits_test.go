@@ -71,7 +71,7 @@ func TestLimitRangeSatisfiesQuota(t *testing.T) {
 		t.Errorf("quota in the same file: got %q, want %q", got, want)
 	}
 	if got := apply(t, s, limitRange("{type: Container, default: {memory: 512Mi}}"), deployment("web", "requests: {cpu: 1}")); len(got) != 0 {
-		t.Errorf("with a default limit: %q", got)
+		t.Errorf("with a default limit: warnings = %q, want none", got)
 	}
 }
 
@@ -92,19 +92,19 @@ func TestLimitRangeRejectsPodsAndClaims(t *testing.T) {
 		_, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
 		var storeErr *Error
 		if !errors.As(err, &storeErr) || storeErr.Reason != Forbidden || storeErr.Message != want {
-			t.Errorf("%v, want %s", err, want)
+			t.Errorf("Apply() = %v, want %s", err, want)
 		}
 	}
 	apply(t, s, pod("requests: {memory: 1Gi}"))
 	row, _ := s.state().Get(state.Key{Kind: object.KindPod, Namespace: DefaultNamespace, Name: "one"})
 	p, err := object.Decode[corev1.Pod](row)
 	if err != nil || p.Spec.Containers[0].Resources.Limits.Memory().String() != "1Gi" || quota.LimitedBy(p, "c", "limits.memory") != "team" {
-		t.Errorf("Pod without a limit: got %v, %v", p.Spec.Containers[0].Resources, err)
+		t.Errorf("Pod without a limit: resources = %v, error %v; want a memory limit of 1Gi from the LimitRange", p.Spec.Containers[0].Resources, err)
 	}
 	apply(t, s, limitRange("{type: Container, max: {memory: 512Mi}}")) // affects only new Pods
 	done, err := s.Apply(t.Context(), Writer{}, manifests(t, pod("requests: {memory: 1Gi}")), ApplyOptions{})
 	if err != nil || done.Results[0].Action != manifest.Unchanged {
-		t.Errorf("second apply: %v, %v", done, err)
+		t.Errorf("second Apply() = %v, %v; want unchanged", done, err)
 	}
 }
 
@@ -120,6 +120,6 @@ func TestMissingPriorityClassWarning(t *testing.T) {
 	}
 	class := "{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: high}, value: 10}"
 	if got := append(apply(t, s, web("system-node-critical")), apply(t, s, class, web("high"))...); len(got) != 0 {
-		t.Errorf("existing classes: got warnings %q", got)
+		t.Errorf("existing classes: warnings = %q, want none", got)
 	}
 }

@@ -22,8 +22,8 @@ import (
 // programKey returns the allocation key for a port that a host process listens on.
 func programKey(port int32, p corev1.Protocol) string { return "program " + portKey(port, p) }
 
-// hintPort suggests how to choose a different port. alternatives is appended, except for Compose
-// services.
+// hintPort suggests how to choose a different port. It appends alternatives to the hint, except for
+// Compose services.
 func hintPort(svc *corev1.Service, p *corev1.ServicePort, alternatives string) string {
 	if networking.ComposePorts(svc) {
 		return fmt.Sprintf(`publish a different host port in the Compose file: "PORT:%s" instead of "%d:%s"`, p.TargetPort.String(), p.Port, p.TargetPort.String())
@@ -31,12 +31,12 @@ func hintPort(svc *corev1.Service, p *corev1.ServicePort, alternatives string) s
 	return "use a different port" + alternatives
 }
 
-// awaitedKey returns the allocation key for a port that a Service is waiting for. Later Services
-// wait behind it.
+// awaitedKey returns the allocation key for a port that a Service is waiting for. Services that
+// request the port later must queue behind that Service.
 func awaitedKey(port string) string { return "awaited " + port }
 
-// portOwner returns the owner of a port on the nodes, or a Service that is already waiting for it.
-// It returns "" if svc can use the port.
+// portOwner returns the owner of a port on the nodes, or a Service that is already waiting for the
+// port. It returns "" if svc can use the port.
 func (a *serviceIPs) portOwner(key, self string, svc *corev1.Service) string {
 	if owner := a.owner(key, self); owner != "" || slices.Contains(a.allocated.held[object.KeyOf(svc)].keys, key) {
 		return owner
@@ -45,8 +45,8 @@ func (a *serviceIPs) portOwner(key, self string, svc *corev1.Service) string {
 }
 
 // awaitPorts makes a Service wait for ports that another Service or the router uses, and reports
-// whether it waits. A Service that is already reachable from outside never waits, because an update
-// must not take it offline.
+// whether the Service must wait. A Service that is already reachable from outside the cluster never
+// waits, because an update must not take it offline.
 func (a *serviceIPs) awaitPorts(svc *corev1.Service, self string) bool {
 	if !a.canAwaitPorts || networking.ComposePorts(svc) || len(svc.Status.LoadBalancer.Ingress) > 0 {
 		return false
@@ -76,8 +76,8 @@ func (a *serviceIPs) awaitPorts(svc *corev1.Service, self string) bool {
 }
 
 // openPorts reserves the ports of a LoadBalancer Service on every node, and rejects ports that are
-// in use. The Service keeps the ports it already has, even if something else started using them
-// later.
+// in use. The Service keeps the ports that it already has, even if a program or a Pod has since
+// started to use them.
 func (a *serviceIPs) openPorts(svc *corev1.Service, self string) error {
 	if a.awaitPorts(svc, self) {
 		return nil
@@ -224,7 +224,7 @@ func (a *serviceIPs) podPorts() (map[string]string, error) {
 }
 
 // warnExposed warns about ports that become publicly reachable, because users tend to assume that
-// the nodes' firewalls apply to them.
+// the nodes' firewalls protect those ports.
 func (s *Store) warnExposed(set *applySet, i int) ([]string, error) {
 	svc, ok := set.out.Objects[i].(*corev1.Service)
 	if !ok || set.out.Results[i].Action == manifest.Unchanged || !networking.Balanced(svc) {

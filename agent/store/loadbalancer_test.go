@@ -60,7 +60,8 @@ func TestLoadBalancerPortConflicts(t *testing.T) {
 	}
 }
 
-// Published applications commonly each include a Service on port 80.
+// Many published applications include a Service on port 80, so a second such Service must wait for
+// the port instead of being rejected.
 func TestLoadBalancerWaitsForPort(t *testing.T) {
 	s := newStore()
 	named := func(name, port string) string {
@@ -102,7 +103,8 @@ func TestLoadBalancerWaitsForPort(t *testing.T) {
 	}
 }
 
-// Compose users expect Docker's behavior, and cannot set the fields of a Service.
+// Compose users expect a port conflict to fail as it does in Docker. They cannot set the fields of
+// a Service, so the messages must not suggest any.
 func TestComposePortConflict(t *testing.T) {
 	s := newStore()
 	compose := strings.NewReplacer("name: web", "name: shop, annotations: {compose.skein.dev/ports: 'true'}", "{port: 80}", "{port: 80, targetPort: 8080}").Replace(balancedWeb)
@@ -111,14 +113,14 @@ func TestComposePortConflict(t *testing.T) {
 		t.Fatal(err)
 	}
 	if warnings := strings.Join(done.Results[0].Warnings, "; "); !strings.Contains(warnings, `"127.0.0.1:81:8080" in the Compose file`) || strings.Contains(warnings, "spec.") {
-		t.Errorf("exposed port: warnings = %q", warnings)
+		t.Errorf("exposed port: warnings = %q, want advice for the Compose file and no Service field", warnings)
 	}
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, balancedWeb), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	_, err = s.Apply(t.Context(), Writer{}, manifests(t, compose), ApplyOptions{})
 	if err == nil || !strings.Contains(err.Error(), "port 80/TCP is not available on the nodes: service default/web uses it") || !strings.Contains(errorHint(err), `"PORT:8080" instead of "80:8080"`) || strings.Contains(errorHint(err), "NodePort") {
-		t.Errorf("port in use: got %v (%s)", err, errorHint(err))
+		t.Errorf("port in use: Apply() = %v (hint: %s), want a conflict with advice for the Compose file", err, errorHint(err))
 	}
 }
 
@@ -138,12 +140,12 @@ func TestAllocateLoadBalancerNodePorts(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := done.Objects[0].(*corev1.Service).Spec.Ports[0].NodePort; got > 0 != want {
-			t.Errorf("%s: node port %d", text, got)
+			t.Errorf("%s: node port = %d, want one unless allocateLoadBalancerNodePorts is false", text, got)
 		}
 	}
 }
 
-// A Compose file moves a published port to another of its services.
+// A Compose file moves a published port from one of its services to another.
 func TestPruneReleasesPort(t *testing.T) {
 	s := newStore()
 	published := func(name string) string {

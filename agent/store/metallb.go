@@ -31,9 +31,10 @@ func metalLBAddress(svc *corev1.Service) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// honorMetalLB copies the address in MetalLB's annotation to spec.loadBalancerIP, if it is a free
-// pool address and the request does not set a different one. It never fails, because earlier
-// releases accepted any value; warnMetalLB reports ignored annotations.
+// honorMetalLB copies the address in MetalLB's annotation to spec.loadBalancerIP, if the address is
+// a free pool address and the request does not set a different one. It never fails, because earlier
+// releases accepted any value in the annotation. warnMetalLB reports the annotations that are
+// ignored.
 func (a *serviceIPs) honorMetalLB(svc *corev1.Service, self string, pools map[netip.Addr]string) {
 	addr, ok := metalLBAddress(svc)
 	if !ok || !networking.Balanced(svc) || pools[addr] == "" || a.owner(addr.String(), self) != "" {

@@ -14,7 +14,8 @@ import (
 )
 
 // warnMissingConfig warns about required Secrets and ConfigMaps that neither exist nor are in the
-// set. Each is reported once; for a Secret, the warning includes all keys that the set reads.
+// set. Each object is reported once. The warning for a Secret lists all the keys that the set's
+// workloads read from it.
 func (s *Store) warnMissingConfig(set *applySet) {
 	missing := map[state.Key]int{} // index of the result that gets the warning
 	keys := map[state.Key][]string{}

@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// systemNamespaces always exist in Kubernetes, so published manifests do not create them. skein
-// creates each one on first use.
+// systemNamespaces lists the namespaces that always exist in Kubernetes. Published manifests do not
+// create them, so skein creates each one on first use.
 var systemNamespaces = []string{"kube-system", "kube-public", "kube-node-lease"}
 
 // withSystemNamespaces prepends manifests for the missing system namespaces that list uses.

@@ -15,12 +15,12 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// annotationNamespaceSettings is on the PersistentVolumes of a deleted namespace. Its value is
-// namespaceSettings as JSON, which "skein volume undelete" reads. It is outside the skein.dev prefix
-// because older builds reject unknown annotations there.
+// annotationNamespaceSettings is set on the PersistentVolumes of a deleted namespace. Its value is
+// a namespaceSettings in JSON, and "skein volume undelete" reads it. The key does not use the
+// skein.dev prefix because older builds reject unknown annotations with that prefix.
 const annotationNamespaceSettings = "volume.skein.dev/namespace"
 
-// maxNamespaceLabels limits the bytes of labels that are copied to each volume.
+// maxNamespaceLabels is the maximum size, in bytes, of the labels that are copied to each volume.
 const maxNamespaceLabels = 4 << 10
 
 type namespaceSettings struct {
@@ -52,8 +52,8 @@ func newNamespaceSettings(ns *corev1.Namespace) namespaceSettings {
 	return out
 }
 
-// saveNamespaceSettings returns the operations that record the settings of a namespace that is being
-// deleted on its volumes, which outlive it.
+// saveNamespaceSettings returns the operations that copy the settings of a namespace to its
+// volumes. It is called when the namespace is deleted, because the volumes outlive the namespace.
 func (s *Store) saveNamespaceSettings(row *state.Row) (ops []*logv1.Op, err error) {
 	ns, err := object.Decode[corev1.Namespace](row)
 	if err != nil {

@@ -10,8 +10,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// releasePorts records the published ports that the Compose services of a transaction give up, so
-// that its other Services can take them regardless of their order.
+// releasePorts records the published ports that the Compose services in a transaction no longer
+// use. Other Services in the transaction can then take those ports, regardless of the order of the
+// manifests.
 func (a *serviceIPs) releasePorts(manifests []manifest.Manifest) error {
 	a.released = map[string]string{}
 	for i := range manifests {

@@ -58,7 +58,8 @@ func planSystemClass(key state.Key) (*objectPlan, error) {
 	return &objectPlan{old: class, next: class, result: Result{Key: key, Action: manifest.Unchanged}}, err
 }
 
-// warnDefaultClass reports which PriorityClass applies if several set globalDefault.
+// warnDefaultClass warns if several PriorityClasses set globalDefault, and names the one that
+// applies.
 func (s *Store) warnDefaultClass(set *applySet, i int) ([]string, error) {
 	if set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
@@ -66,8 +67,8 @@ func (s *Store) warnDefaultClass(set *applySet, i int) ([]string, error) {
 	return s.otherDefaults(set.out.Objects[i], set.out.Objects)
 }
 
-// otherDefaults implements warnDefaultClass for obj. batch holds the objects that are written with
-// it.
+// otherDefaults implements warnDefaultClass for obj. batch holds the objects that are written
+// together with obj.
 func (s *Store) otherDefaults(obj object.Object, batch []object.Object) ([]string, error) {
 	class, ok := obj.(*schedulingv1.PriorityClass)
 	if !ok || !class.GlobalDefault {

@@ -29,10 +29,10 @@ func TestListSystemPriorityClasses(t *testing.T) {
 		values[c.Name] = c.Value
 	}
 	if len(values) != 3 || values["high"] != 10 || values["system-cluster-critical"] != 2000000000 || values["system-node-critical"] != 2000001000 {
-		t.Errorf("list: got %v", values)
+		t.Errorf("List() = %v, want high and the two system classes", values)
 	}
 	if rows, _ = s.List(k, "", "system-node-critical", all); len(rows) != 1 || rows[0].Key.Name != "system-node-critical" {
-		t.Errorf("list by name: got %v", rows)
+		t.Errorf("List() by name = %v, want only system-node-critical", rows)
 	}
 }
 
@@ -44,7 +44,7 @@ func TestApplySystemPriorityClasses(t *testing.T) {
 	}
 	done, err := s.Apply(t.Context(), Writer{}, manifests(t, string(listed)), ApplyOptions{})
 	if err != nil || len(done.Results) != 2 || done.Results[0].Action != manifest.Unchanged || len(s.state().List(object.KindPriorityClass, "", "")) > 0 {
-		t.Errorf("%+v, %v; want both unchanged, and nothing stored", done, err)
+		t.Errorf("Apply() = %+v, %v; want both unchanged, and nothing stored", done, err)
 	}
 	changed := strings.Replace(string(listed), "2000001000", "5", 1)
 	if _, _, _, err := manifest.ParseApplied("pc.yaml", []byte(changed), nil, DefaultNamespace); err == nil {

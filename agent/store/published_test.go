@@ -13,11 +13,12 @@ import (
 	"github.com/skein-dev/skein/agent/object/objecttest"
 )
 
-// The files resemble the volumes, claims and classes that applications and cloud providers publish.
+// The test files resemble the volumes, claims and classes that applications and cloud providers
+// publish.
 func TestPublishedStorageManifests(t *testing.T) {
 	files, err := filepath.Glob("testdata/published/*.yaml")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("found %d files, %v", len(files), err)
+		t.Fatalf("Glob() found %d files, error %v; want at least one file", len(files), err)
 	}
 	var b strings.Builder
 	for _, file := range files {

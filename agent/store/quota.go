@@ -73,7 +73,8 @@ func sum(c quota.Count, rows map[state.Key]*state.Row) (n int64) {
 }
 
 // CheckCounts rejects operations that would exceed an object count quota. It returns guard
-// operations to add to the transaction, so that only one of two concurrent transactions can commit.
+// operations to add to the transaction. The guards ensure that only one of two concurrent
+// transactions can commit.
 func CheckCounts(store *state.Store, ops []*logv1.Op) (guards []*logv1.Op, err error) {
 	touched := map[string]map[string]bool{} // kinds by namespace
 	for _, op := range ops {
@@ -98,7 +99,7 @@ func CheckCounts(store *state.Store, ops []*logv1.Op) (guards []*logv1.Op, err e
 			if !grows || changes {
 				continue
 			}
-			op, err := object.Put(q, row.Version) // unchanged; only bumps the version
+			op, err := object.Put(q, row.Version) // the quota is unchanged; the write only increments its version
 			if err != nil {
 				return nil, err
 			}

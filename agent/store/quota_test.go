@@ -42,7 +42,7 @@ func TestCountQuota(t *testing.T) {
 	}
 	claim := "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 4Gi}}}}"
 	if _, err = s.Apply(t.Context(), Writer{}, manifests(t, claim), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "limits requests.storage to 3Gi, but this request would raise it to 4Gi (currently 0)") {
-		t.Errorf("oversized claim: got %v", err)
+		t.Errorf("oversized claim: Apply() = %v, want a quota error", err)
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindResourceQuota, Namespace: DefaultNamespace, Name: "team"})
 	q, err := object.Decode[corev1.ResourceQuota](s.WithUsage(row))
@@ -88,7 +88,7 @@ func TestQuotaMissingLimitWarning(t *testing.T) {
 	}
 	limited := strings.Replace(web, "image: i", "image: i, resources: {limits: {memory: 1Gi}}", 1)
 	if done, err = s.Apply(t.Context(), Writer{}, manifests(t, limited), ApplyOptions{}); err != nil || len(done.Results[0].Warnings) != 0 {
-		t.Errorf("with a limit: %q, %v", done.Results[0].Warnings, err)
+		t.Errorf("with a limit: Apply() = %q, %v; want no warnings", done.Results[0].Warnings, err)
 	}
 }
 
@@ -141,7 +141,7 @@ func TestIgnoredQuotaEntryWarning(t *testing.T) {
 		"replicationcontrollers: 1, count/replicationcontrollers: 2": "duplicates count/replicationcontrollers",
 	} {
 		if _, err := manifest.Parse("t.yaml", []byte(quotaManifest(hard)), DefaultNamespace); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", hard, err, want)
+			t.Errorf("%s: Parse() = %v, want %q", hard, err, want)
 		}
 	}
 }

@@ -106,8 +106,8 @@ func (r *rejections) err() error {
 	return &out
 }
 
-// Precheck returns the reasons, other than manifest errors, for which the objects would be
-// rejected, or nil. The manifests may be only partly parsed, so it reports no field errors.
+// Precheck returns the reasons for which the objects would be rejected, or nil if there are none.
+// It ignores errors in the manifests' fields, because the manifests may be only partly parsed.
 func (s *Store) Precheck(by Writer, manifests []manifest.Manifest, opt ApplyOptions) error {
 	manifests, err := s.withSystemNamespaces(manifests)
 	if err != nil {

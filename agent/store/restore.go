@@ -23,9 +23,9 @@ func IsPrerequisite(saved *manifest.Saved) bool {
 	}, saved.Kind.Name)
 }
 
-// Restore writes objects of a snapshot or backup in one transaction. prerequisites are all objects
-// of the restore for which IsPrerequisite holds. They count as existing, because they may be in the
-// same transaction, and a dry run does not write them.
+// Restore writes objects from a snapshot or backup in one transaction. prerequisites holds all
+// objects of the whole restore for which IsPrerequisite is true. They are treated as if they
+// existed, because they may be written in the same transaction, or not at all in a dry run.
 func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved, prerequisites []manifest.Manifest, dryRun bool) ([]Result, error) { //nolint:revive // dryRun mirrors the request
 	var out []Result
 	by.restoring = true
@@ -110,7 +110,8 @@ func describeKey(key state.Key) string {
 }
 
 // dropUnavailable removes the addresses and node ports that a restored Service cannot have, so that
-// it gets others and does not block the restore. It describes those that outside clients use.
+// the Service is assigned new ones and does not block the restore. It returns a description of each
+// removed value that external clients use.
 func (a *serviceIPs) dropUnavailable(svc *corev1.Service) ([]string, error) {
 	pools, err := a.pools()
 	if err != nil {

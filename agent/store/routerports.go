@@ -19,7 +19,7 @@ import (
 // routerOwner is the ownerName of the Router.
 const routerOwner = "the router"
 
-// routerAlternatives follows the advice to use a different port.
+// routerAlternatives is appended to a hint that suggests using a different port.
 const routerAlternatives = ", put the application behind the router with an Ingress, or " + routernet.MoveRouter
 
 // allocates reports whether writing a kind may allocate addresses or ports.
@@ -33,8 +33,8 @@ func movesRouter(manifests []manifest.Manifest) bool {
 	})
 }
 
-// routerHolds reports whether the router has a port that svc requests on the nodes. A Service that
-// has the port, or is already first in line for it, keeps its place.
+// routerHolds reports whether the router uses a port that svc requests on the nodes. It returns
+// false if svc already has the port or is first in line for it.
 func (a *serviceIPs) routerHolds(svc *corev1.Service, port int32, protocol corev1.Protocol) bool {
 	if !routernet.IsPort(port, protocol) || a.routerYields {
 		return false
@@ -98,7 +98,8 @@ func (a *serviceIPs) reserveRouterAddress(r *ingress.Router) error {
 	return nil
 }
 
-// reservedFor returns what the nodes' networks need an address for, or "".
+// reservedFor returns the purpose for which addr is reserved in the nodes' networks, or "" if it is
+// not reserved.
 func (a *serviceIPs) reservedFor(addr netip.Addr) (string, error) {
 	var nodes []*corev1.Node
 	for _, row := range a.store().List(object.KindNode, "", "") {
@@ -111,8 +112,8 @@ func (a *serviceIPs) reservedFor(addr netip.Addr) (string, error) {
 	return networking.ReservedAddresses(nodes)[addr], nil
 }
 
-// checkRouterHostPorts rejects a Pod or workload that newly requests a host port that the router
-// has. Nodes give the port to any Pod that requests it, so this is the only protection.
+// checkRouterHostPorts rejects a Pod or workload that adds a host port that the router uses. Nodes
+// give a host port to any Pod that requests it, so nothing else protects the router's ports.
 func (s *Store) checkRouterHostPorts(obj object.Object, before *state.Row, set []manifest.Manifest) error {
 	template, ok := object.PodTemplateOf(obj)
 	if !ok {
@@ -144,7 +145,8 @@ func (s *Store) checkRouterHostPorts(obj object.Object, before *state.Row, set [
 	return nil
 }
 
-// warnRouterPorts warns, once for a set, that the router cannot have a port that its Ingresses need.
+// warnRouterPorts warns, once per set, if the router cannot get a port that the set's Ingresses
+// need.
 func (s *Store) warnRouterPorts(set *applySet) {
 	at := slices.IndexFunc(set.out.Results, func(r Result) bool { return r.Key.Kind == object.KindIngress })
 	if at < 0 || movesRouter(set.manifests) {

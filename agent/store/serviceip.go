@@ -19,17 +19,17 @@ import (
 )
 
 // serviceIPs allocates Service addresses and node ports. To prevent duplicates, a writer holds mu
-// from reading the existing allocations until its own are committed. A leader that is deposed in
-// between cannot commit.
+// from the time it reads the existing allocations until it has committed its new ones. A leader
+// that loses leadership in between cannot commit.
 type serviceIPs struct {
 	mu            sync.Mutex
 	allocated     allocations
 	pending       map[string]string     // allocations of the current transaction; nil outside of one
-	leaving       []string              // ownerName of each Service that it deletes, whose allocations are free
-	released      map[string]string     // ports that it releases, with their previous owner
+	leaving       []string              // ownerName of each Service that the transaction deletes; their allocations are free
+	released      map[string]string     // ports that the transaction releases, with their previous owners
 	hostPorts     map[string]string     // host ports of Pods, loaded on first use in each transaction
 	applied       []*object.AddressPool // pools that the transaction writes
-	routerYields  bool                  // it gives the router a pool address, or restores all of its Ingresses
+	routerYields  bool                  // the transaction gives the router a pool address, or restores all of its Ingresses
 	behindRouter  map[state.Key]bool    // restored Services that were waiting for the router's port
 	store         func() *state.Store
 	now           func() time.Time

@@ -9,13 +9,13 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Limits on the JSON of a spec, in bytes.
+// Limits on the size of a spec as JSON, in bytes.
 const (
-	// maxWorkloadSpec lets the first step of a workload fit into a transaction. That step writes the
-	// template three times: in the workload, a Revision and a Pod.
+	// maxWorkloadSpec is small enough for the transaction that starts a workload. That transaction
+	// writes the template three times: in the workload, a Revision and a Pod.
 	maxWorkloadSpec = consensus.MaxTxnBytes * 5 / 16
-	// safeWorkloadSpec lets every step of an update fit, which can write the template seven times:
-	// in the workload, three Revisions and three Pods.
+	// safeWorkloadSpec is small enough for every transaction of an update. Such a transaction can
+	// write the template seven times: in the workload, three Revisions and three Pods.
 	safeWorkloadSpec = consensus.MaxTxnBytes / 8
 	// maxPodSpec leaves room for the status, and for other Pods in the same transaction.
 	maxPodSpec = consensus.MaxTxnBytes / 2

@@ -29,8 +29,8 @@ func (s *Store) deleteManual(v *corev1.PersistentVolume, row *state.Row) (*logv1
 	return object.Put(v, row.Version)
 }
 
-// deleteClaim deletes a claim immediately, or marks it for deletion after the last Pod that uses it
-// is gone.
+// deleteClaim deletes a claim immediately if no Pod uses it. Otherwise it marks the claim, which is
+// then deleted after the last such Pod is gone.
 func (s *Store) deleteClaim(row *state.Row) (*logv1.Op, error) {
 	user, err := s.podUsingClaim(row.Key)
 	if err != nil {
@@ -61,8 +61,9 @@ func (s *Store) podUsingClaim(claim state.Key) (string, error) {
 	return "", nil
 }
 
-// stock returns the volumes and classes that are available to claims once set is applied.
-func (s *Store) stock(set []object.Object) (*storage.Inventory, error) {
+// storageInventory returns the volumes and classes that are available to claims once set is
+// applied.
+func (s *Store) storageInventory(set []object.Object) (*storage.Inventory, error) {
 	out := &storage.Inventory{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
 	all := slices.Clone(set)
 	for _, name := range []string{object.KindPersistentVolume, object.KindStorageClass} {
@@ -97,23 +98,23 @@ func (s *Store) warnStorage(applied *applySet, i int) ([]string, error) {
 		if retained, err := s.volumeFor(object.KeyOf(o)); err != nil || retained != nil && !storage.Shared(o) {
 			return nil, err // warnReusedData covers this case
 		}
-		stock, err := s.stock(set)
+		inventory, err := s.storageInventory(set)
 		if err != nil {
 			return nil, err
 		}
-		return s.claimWarnings(o, stock, "persistentvolumeclaim/"+o.Name)
+		return s.claimWarnings(o, inventory, "persistentvolumeclaim/"+o.Name)
 	case *appsv1.StatefulSet:
 		if len(o.Spec.VolumeClaimTemplates) == 0 {
 			return nil, nil
 		}
-		stock, err := s.stock(set)
+		inventory, err := s.storageInventory(set)
 		if err != nil {
 			return nil, err
 		}
 		var out []string
 		for i := range o.Spec.VolumeClaimTemplates {
 			c := o.Spec.VolumeClaimTemplates[i].DeepCopy()
-			warnings, err := s.claimWarnings(c, stock, "statefulset/"+o.Name+": claim template "+c.Name)
+			warnings, err := s.claimWarnings(c, inventory, "statefulset/"+o.Name+": claim template "+c.Name)
 			if err != nil {
 				return nil, err
 			}
@@ -128,10 +129,10 @@ func (s *Store) warnStorage(applied *applySet, i int) ([]string, error) {
 	return nil, nil
 }
 
-// claimWarnings explains what a new claim gets if no existing volume matches. subject names the
-// claim in the warnings.
-func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, stock *storage.Inventory, subject string) ([]string, error) {
-	offer := stock.Offer(c)
+// claimWarnings explains which kind of volume a new claim gets if no existing volume matches.
+// subject names the claim in the warnings.
+func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, inventory *storage.Inventory, subject string) ([]string, error) {
+	offer := inventory.Offer(c)
 	switch {
 	case len(offer.Volumes) > 0:
 		return nil, nil
@@ -147,8 +148,8 @@ func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, stock *storage.In
 				subject, storage.FormatLocalShared, s.cfg.Format()))
 		}
 		out = append(out, subject+": "+storage.LocalSharedWarning(c))
-		for _, name := range slices.Sorted(maps.Keys(stock.Volumes)) {
-			if v := stock.Volumes[name]; v.Spec.NFS != nil && v.Spec.ClaimRef == nil {
+		for _, name := range slices.Sorted(maps.Keys(inventory.Volumes)) {
+			if v := inventory.Volumes[name]; v.Spec.NFS != nil && v.Spec.ClaimRef == nil {
 				return append(out, fmt.Sprintf("%s does not match persistentvolume %s, which %s", subject, name, storage.Mismatch(v, c, offer.Class))), nil
 			}
 		}
@@ -156,7 +157,7 @@ func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, stock *storage.In
 	if offer.Class != "" && offer.Found == nil {
 		out = append(out, fmt.Sprintf("%s: StorageClass %q does not exist; the claim gets a local volume on the node of its first Pod", subject, offer.Class))
 	}
-	if v := matchIgnoringClass(c, stock); v != nil && storage.Similar(v, c) {
+	if v := matchIgnoringClass(c, inventory); v != nil && storage.Similar(v, c) {
 		out = append(out, fmt.Sprintf("%s gets a new volume instead of persistentvolume %s; to use that volume, set storageClassName: %q", subject, v.Name, v.Spec.StorageClassName))
 	}
 	return out, nil
@@ -164,8 +165,8 @@ func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, stock *storage.In
 
 // matchIgnoringClass returns a user-created volume that would match the claim if their classes were
 // equal.
-func matchIgnoringClass(c *corev1.PersistentVolumeClaim, stock *storage.Inventory) (first *corev1.PersistentVolume) {
-	for _, v := range stock.Volumes {
+func matchIgnoringClass(c *corev1.PersistentVolumeClaim, inventory *storage.Inventory) (first *corev1.PersistentVolume) {
+	for _, v := range inventory.Volumes {
 		if storage.IsManual(v) && storage.Mismatch(v, c, v.Spec.StorageClassName) == "" && (first == nil || v.Name < first.Name) {
 			first = v
 		}
@@ -211,7 +212,7 @@ func warnStorageClass(c *storagev1.StorageClass) (out []string) {
 }
 
 // checkGrowth rejects expanding a claim if its class forbids expansion, or if the new size exceeds
-// the user-created volume or the node's disk.
+// the capacity of the user-created volume or of the node's disk.
 func (s *Store) checkGrowth(obj object.Object, before *state.Row) error {
 	c, ok := obj.(*corev1.PersistentVolumeClaim)
 	if !ok || before == nil {
@@ -225,17 +226,17 @@ func (s *Store) checkGrowth(obj object.Object, before *state.Row) error {
 	if size.Cmp(oldSize) <= 0 {
 		return nil
 	}
-	stock, err := s.stock(nil)
+	inventory, err := s.storageInventory(nil)
 	if err != nil {
 		return err
 	}
 	const field = "spec.resources.requests.storage"
-	if class := stock.Classes[stock.ClassOf(c)]; !storage.AllowsExpansion(class) {
+	if class := inventory.Classes[inventory.ClassOf(c)]; !storage.AllowsExpansion(class) {
 		return withField(field, errorf(Refused, "an administrator can set allowVolumeExpansion: true on the StorageClass",
 			"persistentvolumeclaim %q cannot grow from %s to %s: StorageClass %s does not allow "+
 				"expansion; nothing was changed", c.Name, oldSize.String(), size.String(), class.Name))
 	}
-	v := stock.Volumes[old.Spec.VolumeName]
+	v := inventory.Volumes[old.Spec.VolumeName]
 	if v != nil && !storage.IsManual(v) {
 		return withField(field, s.checkDisk(c, storage.VolumeNode(v)))
 	}

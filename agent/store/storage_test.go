@@ -101,10 +101,10 @@ func TestDeleteClaimInUse(t *testing.T) {
 		return c.DeletionTimestamp != nil
 	}
 	if _, err := s.Delete(t.Context(), kind, DefaultNamespace, "data", -1); err != nil || !terminating() {
-		t.Fatalf("delete while in use: terminating = %v, error = %v", terminating(), err)
+		t.Fatalf("delete while in use: terminating = %v, error = %v; want true, nil", terminating(), err)
 	}
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, dataClaim), ApplyOptions{}); err != nil || terminating() {
-		t.Errorf("apply after delete: terminating = %v, error = %v", terminating(), err)
+		t.Errorf("apply after delete: terminating = %v, error = %v; want false, nil", terminating(), err)
 	}
 	pod.Status.Phase = corev1.PodSucceeded
 	row, _ := s.state().Get(object.KeyOf(pod))
@@ -140,13 +140,13 @@ func TestClaimExpansion(t *testing.T) {
 		t.Errorf("grow to the volume's capacity: %v", err)
 	}
 	if err := grow("6Gi"); err == nil || !strings.Contains(err.Error(), "persistentvolume nas has a capacity of 5Gi") {
-		t.Errorf("grow beyond the volume's capacity: got %v", err)
+		t.Errorf("grow beyond the volume's capacity: got %v, want an error that names the capacity", err)
 	}
 	const fixed = "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: fixed, annotations: {storageclass.kubernetes.io/is-default-class: 'true'}}, provisioner: x, allowVolumeExpansion: false}"
 	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, fixed), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := grow("7Gi"); err == nil || !strings.Contains(err.Error(), "StorageClass fixed does not allow expansion") {
-		t.Errorf("grow with expansion disabled: got %v", err)
+		t.Errorf("grow with expansion disabled: got %v, want an error that names the StorageClass", err)
 	}
 }

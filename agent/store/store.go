@@ -1,7 +1,8 @@
 // Package store reads and writes the cluster's objects and enforces the rules that apply to every
 // client: admission, address allocation and cascading deletion. It is independent of any protocol.
-// Each API translates its requests to Store methods, and their errors to its own. The caller is
-// responsible for authorization and for routing writes to the leader.
+// Each API translates its requests into calls of Store methods, and translates the returned errors
+// into its own error format. The caller is responsible for authorization and for routing writes to
+// the leader.
 package store
 
 import (
@@ -49,7 +50,7 @@ type Writer struct {
 	// writer is an administrator.
 	Denied error
 
-	restoring bool // the object may predate the LimitRanges of its namespace
+	restoring bool // set during a restore, where an object may predate the LimitRanges of its namespace
 }
 
 // A Result is the outcome of a request for one object.
@@ -61,7 +62,7 @@ type Result struct {
 	Generation int64
 	Settles    bool     // the change takes effect asynchronously
 	Diff       string   // set only if a diff was requested
-	Conflicts  []string // with a diff: fields set by others that would be overwritten
+	Conflicts  []string // fields that other writers have set and that would be overwritten; set only with a diff
 	Warnings   []string // effects that the user may not intend
 	// Object is the result of an Update, including a dry run. Secret values are unencrypted.
 	Object object.Object
@@ -77,7 +78,8 @@ const (
 // maxCommitAttempts limits the attempts of a read-modify-write.
 const maxCommitAttempts = 10
 
-// Commit calls plan and commits the transaction that it returns, retrying both on conflict.
+// Commit calls plan and commits the transaction that plan returns. After a conflict, it calls plan
+// again and retries.
 func (s *Store) Commit(ctx context.Context, plan func() (*logv1.Txn, error)) (uint64, error) {
 	if !s.cfg.Log.IsLeader() {
 		return 0, consensus.ErrNotLeader
@@ -92,7 +94,7 @@ func (s *Store) Commit(ctx context.Context, plan func() (*logv1.Txn, error)) (ui
 		if err != nil {
 			return 0, err
 		}
-		if len(guards) > 0 && !locked { // serialize, since each of these writes updates the quota
+		if len(guards) > 0 && !locked { // serialize these writes, because each one updates the quota and they would conflict
 			s.quotaMu.Lock()
 			defer s.quotaMu.Unlock()
 			locked = true

@@ -16,8 +16,9 @@ func IsSystem(key state.Key) bool {
 	return key.Namespace == ingress.SystemNamespace || key.Kind == object.KindNamespace && key.Name == ingress.SystemNamespace
 }
 
-// checkSystemNamespace must run before an existing object is read, because the result of a write
-// that changes nothing still contains a Secret's values.
+// checkSystemNamespace rejects a write to the system namespace by a writer that is not an
+// administrator. It must run before the existing object is read, because even a write that changes
+// nothing returns a Secret's values.
 func checkSystemNamespace(by Writer, key state.Key) error {
 	if IsSystem(key) {
 		return by.Denied
@@ -26,7 +27,8 @@ func checkSystemNamespace(by Writer, key state.Key) error {
 }
 
 // checkKeyPair rejects a TLS Secret whose key does not match its certificate. Earlier releases
-// stored such Secrets, so they can still be restored, and changed in other ways.
+// stored such Secrets, so restoring one is allowed, as is a change that leaves the key and the
+// certificate as they are.
 func (s *Store) checkKeyPair(by Writer, secret *corev1.Secret, before *state.Row) error {
 	if secret.Type != corev1.SecretTypeTLS || by.restoring || !ingress.KeyMismatch(secret.Data) {
 		return nil

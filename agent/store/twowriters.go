@@ -14,11 +14,12 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// ReadWriteOnce means one node, not one Pod. A rolling update therefore runs the old and the new Pod
-// on the same files, even with maxSurge 0 while the old one terminates. That corrupts most databases.
+// ReadWriteOnce limits a volume to one node, not to one Pod. A rolling update therefore runs the
+// old and the new Pod on the same files. This happens even with maxSurge 0, while the old Pod
+// terminates. Two writers corrupt most databases.
 
-// warnTwoWriters returns the warnings for a changed Deployment of a set, or for a new claim that a
-// stored Deployment uses.
+// warnTwoWriters warns if two Pods of a Deployment would write to one claim. It checks a changed
+// Deployment in the set, or a new claim that a stored Deployment uses.
 func (s *Store) warnTwoWriters(set *applySet, i int) (out []string, err error) {
 	if set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
@@ -43,7 +44,8 @@ func (s *Store) warnTwoWriters(set *applySet, i int) (out []string, err error) {
 	return out, nil
 }
 
-// newTwoWriters returns the warnings that a change of one object introduces.
+// newTwoWriters is like warnTwoWriters for an update of one object. It warns only if the update
+// changes which claims are affected.
 func (s *Store) newTwoWriters(old, next object.Object) ([]string, error) {
 	before, ok := old.(*appsv1.Deployment)
 	after, _ := next.(*appsv1.Deployment)

@@ -20,8 +20,8 @@ type UpdateOptions struct {
 	DryRun bool   // run all checks but do not commit
 }
 
-// Update applies change to one object, for a patch or a dedicated command. It also returns results
-// for the Deployments that roll out because they use the object.
+// Update applies change to one object. It is used by patches and by commands that change specific
+// fields. It also returns results for the Deployments that roll out because they use the object.
 func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespace, name string, opt UpdateOptions, change Change) (Result, []Result, error) {
 	var (
 		out           Result
@@ -126,6 +126,6 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 	if out.Action != manifest.Unchanged {
 		out.Version = index
 	}
-	followers, err := s.followers(changedConfig, func(state.Key) bool { return false })
-	return out, followers, err
+	affected, err := s.affectedDeployments(changedConfig, func(state.Key) bool { return false })
+	return out, affected, err
 }

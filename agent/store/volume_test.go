@@ -35,7 +35,7 @@ func TestDeleteVolume(t *testing.T) {
 	kind, _ := object.Lookup("pv")
 	var storeErr *Error
 	if _, err := s.Delete(t.Context(), kind, "", v.Name, -1); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Hint, "skein delete pvc data") {
-		t.Fatalf("delete bound volume: got %v", err)
+		t.Fatalf("Delete() of a bound volume = %v, want a hint to delete the claim", err)
 	}
 	row, _ := s.state().Get(object.KeyOf(v))
 	storage.ReleaseVolume(v, s.cfg.Now().Add(storage.KeepDeleted))
@@ -55,7 +55,7 @@ func TestDeleteVolume(t *testing.T) {
 		}
 		got := read()
 		if until, _ := storage.KeptUntil(got); got.DeletionTimestamp != nil || !storage.Discarded(got) || until.Sub(s.cfg.Now()) < storage.KeepDeleted-time.Hour {
-			t.Errorf("after delete: retained until %s, deletionTimestamp %v, annotations %v", until, got.DeletionTimestamp, got.Annotations)
+			t.Errorf("after delete: retained until %s, deletionTimestamp %v, annotations %v; want the volume discarded but retained", until, got.DeletionTimestamp, got.Annotations)
 		}
 	}
 	if _, err := s.Delete(t.Context(), kind, "", v.Name, 0); err != nil {
@@ -85,7 +85,7 @@ func TestDeleteRetainedVolume(t *testing.T) {
 	}
 	until, _ := storage.KeptUntil(got)
 	if remaining := until.Sub(s.cfg.Now()); got.DeletionTimestamp != nil || remaining < storage.KeepDeleted-time.Hour || remaining > storage.KeepDeleted+time.Hour || got.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
-		t.Errorf("retained until %s with policy %s", until, got.Spec.PersistentVolumeReclaimPolicy)
+		t.Errorf("retained until %s with policy %s, want the default retention period and policy Delete", until, got.Spec.PersistentVolumeReclaimPolicy)
 	}
 }
 
@@ -116,6 +116,6 @@ func TestVolumeAnnotationsAreReadOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	if p, _ := get(); p.Labels["a"] != "b" || !core.UsesVolume(p, "real") {
-		t.Errorf("after update: labels = %v, annotations = %v", p.Labels, p.Annotations)
+		t.Errorf("after update: labels = %v, annotations = %v; want the new label and the leader's volume annotation", p.Labels, p.Annotations)
 	}
 }

@@ -22,8 +22,8 @@ type RemovedVolume struct {
 }
 
 // RemoveVolume deletes a claim and discards its data, so the next claim with that name starts
-// empty. The data is still retained for a while, unless now is set. In that case the data of
-// earlier claims with that name is deleted too.
+// empty. The data is still retained for a while. If now is set, the data is deleted immediately,
+// together with the data of earlier claims with that name.
 func (s *Store) RemoveVolume(ctx context.Context, namespace, name string, now bool) (out RemovedVolume, err error) {
 	_, err = s.Commit(ctx, func() (*logv1.Txn, error) {
 		out = RemovedVolume{Claim: name}
@@ -75,7 +75,7 @@ func (s *Store) RemoveVolume(ctx context.Context, namespace, name string, now bo
 }
 
 // checkUnused rejects removing a claim that a Pod uses. As in Kubernetes, unscheduled Pods do not
-// count: they may be waiting for this very data.
+// count, because they may be waiting for the data that is to be removed.
 func (s *Store) checkUnused(namespace, claim string) error {
 	for _, row := range s.state().List(object.KindPod, namespace, "") {
 		pod, err := object.Decode[corev1.Pod](row)
@@ -91,7 +91,7 @@ func (s *Store) checkUnused(namespace, claim string) error {
 
 // deleteVolume discards the data of a released PersistentVolume. The data is still retained for a
 // while, but only a claim that names the volume can bind to it. If grace is 0, the data is deleted
-// immediately, and the leader removes the object once the node has done so.
+// immediately, and the leader removes the PersistentVolume once the node has deleted the data.
 func (s *Store) deleteVolume(row *state.Row, grace int64) (*logv1.Op, error) {
 	v, err := object.Decode[corev1.PersistentVolume](row)
 	if err != nil || v.DeletionTimestamp != nil {

@@ -51,7 +51,7 @@ func TestRemoveVolume(t *testing.T) {
 	put(t, s, placed, row.Version)
 	var storeErr *Error
 	if _, err := s.RemoveVolume(t.Context(), DefaultNamespace, "data", false); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Message, "in use by pod/db") {
-		t.Fatalf("remove volume in use: got %v", err)
+		t.Fatalf("RemoveVolume() of a claim in use = %v, want an error that names pod/db", err)
 	}
 	kind, _ := object.Lookup("pod")
 	if _, err := s.Delete(t.Context(), kind, DefaultNamespace, "db", 0); err != nil {
@@ -59,7 +59,7 @@ func TestRemoveVolume(t *testing.T) {
 	}
 	got, err := s.RemoveVolume(t.Context(), DefaultNamespace, "data", false)
 	if err != nil || got.Volume != first.Name || got.Until.Sub(s.cfg.Now()) < storage.KeepDeleted-time.Hour {
-		t.Fatalf("remove: got %+v, %v", got, err)
+		t.Fatalf("RemoveVolume() = %+v, %v; want the first volume, retained for the default period", got, err)
 	}
 	if v := read(first); !storage.Discarded(v) || v.DeletionTimestamp != nil {
 		t.Errorf("volume annotations = %v, want discarded but not deleted", v.Annotations)
@@ -73,7 +73,7 @@ func TestRemoveVolume(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err = s.RemoveVolume(t.Context(), DefaultNamespace, "data", true); err != nil || got.Volume != second.Name || !got.Until.IsZero() {
-		t.Fatalf("remove now: got %+v, %v", got, err)
+		t.Fatalf("RemoveVolume() with now = %+v, %v; want the second volume, not retained", got, err)
 	}
 	for _, key := range []state.Key{first, second} {
 		if v := read(key); v.DeletionTimestamp == nil {

@@ -24,15 +24,15 @@ import (
 type Restore struct {
 	Namespace, Node string
 	Volumes         []RestoredVolume
-	// Replace restarts the Pods that use the claims. Without it, the restore fails if there are
-	// any.
+	// Replace restarts the Pods that use the claims. Without Replace, the restore fails if any Pod
+	// uses them.
 	Replace bool
 	// NodeIsOff is the user's confirmation that lost nodes no longer run those Pods.
 	NodeIsOff bool
 }
 
-// group returns the consistency group of the restored volumes. Recording it keeps them together in
-// backups and replicas until a Pod uses them.
+// group returns the consistency group of the restored volumes. Recording the group keeps the
+// volumes together in backups and replicas until a Pod uses them.
 func (r *Restore) group() (names []string) {
 	if len(r.Volumes) < 2 {
 		return nil
@@ -47,7 +47,7 @@ func (r *Restore) group() (names []string) {
 // A RestoredVolume is a volume with the data of a backup.
 type RestoredVolume struct {
 	Claim, ID string
-	// With is set if the user named another claim of the group.
+	// With is set if the volume is restored only because the user named another claim in its group.
 	With *storage.GroupRestore
 	// The remaining fields come from the backup, and are used if the claim must be created.
 	Size, Class string
@@ -65,12 +65,13 @@ type RestoreResult struct {
 // A RestoredClaim reports the effect of a Restore on one claim.
 type RestoredClaim struct {
 	Created bool   // the claim was created
-	Guessed bool   // the backup did not record its access mode
-	Old     string // its previous volume, which is kept like that of a deleted claim
+	Guessed bool   // the claim's access mode was guessed, because the backup did not record it
+	Old     string // the claim's previous volume, which is retained like the volume of a deleted claim
 }
 
 // CheckRestore returns the error that BindRestored would return now for the claims and their Pods,
-// so that a restore can fail before it transfers data. It also returns the stranded Pods.
+// so that a restore can fail before it transfers data. It also returns the Pods that could not be
+// replaced because their node is lost.
 func (s *Store) CheckRestore(r Restore) (stranded []*corev1.Pod, err error) {
 	var out RestoreResult
 	_, err = s.prepareRestore(&r, &out)
@@ -93,8 +94,8 @@ func (s *Store) prepareRestore(r *Restore, out *RestoreResult) ([]*logv1.Op, err
 	return s.restartUsers(r, out)
 }
 
-// checkReplaceable rejects a claim that is being deleted. It also rejects one whose volume was
-// created manually, because the application would silently lose its directory.
+// checkReplaceable rejects a claim that is being deleted. It also rejects a claim whose volume was
+// created manually, because the application would silently stop using that volume's directory.
 func (s *Store) checkReplaceable(namespace, name string) error {
 	row, exists := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name})
 	if !exists {
@@ -118,8 +119,8 @@ func (s *Store) checkReplaceable(namespace, name string) error {
 	return err
 }
 
-// BindRestored binds all claims of a restore, creates those that do not exist, and restarts their
-// Pods, in one transaction.
+// BindRestored completes a restore in one transaction. It creates the claims that do not exist,
+// binds all claims to their restored volumes, and restarts the Pods that use them.
 func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult, err error) {
 	format := uint32(object.FormatNewest)
 	if s.cfg.Format != nil {
@@ -131,7 +132,7 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 		if err != nil {
 			return nil, err
 		}
-		stock, err := s.stock(nil)
+		inventory, err := s.storageInventory(nil)
 		if err != nil {
 			return nil, err
 		}
@@ -147,7 +148,7 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 				result.Old = claim.Spec.VolumeName
 			}
 			pv := s.restoredVolume(claim, v.ID, r.Node)
-			if class := stock.Classes[stock.ClassOf(claim)]; class != nil && class.ReclaimPolicy != nil {
+			if class := inventory.Classes[inventory.ClassOf(claim)]; class != nil && class.ReclaimPolicy != nil {
 				pv.Spec.PersistentVolumeReclaimPolicy = *class.ReclaimPolicy
 			}
 			storage.BindClaim(claim, pv)
@@ -172,7 +173,8 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 }
 
 // DiscardRestored records the volumes of a failed restore as deleted, so that their node removes
-// the data. It skips volumes that exist: a BindRestored that timed out may have been committed.
+// the data. It skips volumes that already have a PersistentVolume, because a BindRestored call that
+// timed out may still have been committed.
 func (s *Store) DiscardRestored(ctx context.Context, r Restore) error {
 	_, err := s.Commit(ctx, func() (*logv1.Txn, error) {
 		txn := &logv1.Txn{}
@@ -201,8 +203,8 @@ func (s *Store) restoredVolume(claim *corev1.PersistentVolumeClaim, id, node str
 	return pv
 }
 
-// hasVolume reports whether the volume that a claim names exists and belongs to the claim. It does
-// not if the claim came from another cluster's snapshot.
+// hasVolume reports whether the volume that a claim names exists and belongs to the claim. That is
+// not the case if the claim was restored from another cluster's snapshot.
 func (s *Store) hasVolume(claim *corev1.PersistentVolumeClaim) bool {
 	row, exists := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
 	if !exists {
@@ -230,8 +232,8 @@ func (s *Store) claimFor(namespace string, v *RestoredVolume) (*corev1.Persisten
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{
 		Namespace: namespace, Name: v.Claim, UID: types.UID(s.cfg.UID()), Generation: 1, CreationTimestamp: metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy(),
 	}}
-	// The access mode is immutable, so choose the one that a later apply most likely uses.
-	// Directories mounted by a Compose file use it too.
+	// The access mode is immutable, so choose the mode that a later apply most likely uses. Claims
+	// for the directories that a Compose file mounts use this mode too.
 	claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: size}
 	if v.Class != "" {
@@ -241,8 +243,9 @@ func (s *Store) claimFor(namespace string, v *RestoredVolume) (*corev1.Persisten
 	return claim, 0, nil
 }
 
-// restartUsers returns the operations that delete the Pods of a restore, and records the Pods in
-// out. It ignores unscheduled Pods, which get the new volumes when they are placed.
+// restartUsers returns the operations that delete the Pods that use a restore's claims, and records
+// the Pods in out. It ignores unscheduled Pods, because they get the new volumes when they are
+// placed.
 func (s *Store) restartUsers(r *Restore, out *RestoreResult) (ops []*logv1.Op, err error) {
 	inUse, hint := "", "stop the Pods first, for example with \"skein scale\" to 0 replicas, or use --replace to "+
 		"restart them with the restored data"
@@ -259,11 +262,11 @@ func (s *Store) restartUsers(r *Restore, out *RestoreResult) (ops []*logv1.Op, e
 		stranded := core.StaysWithNode(pod) && s.nodeIsLost(pod.Spec.NodeName)
 		switch {
 		case !r.Replace:
-			if stranded { // scaling down would not delete it
+			if stranded { // scaling down would not delete the Pod
 				hint = "node " + pod.Spec.NodeName + " is lost; if it is powered off and will stay off, add --replace --node-is-off"
 			}
 		case metav1.GetControllerOf(pod) == nil:
-			return nil, errorf(Refused, "delete it first, and recreate it after the restore", "pod/%s uses persistentvolumeclaim %q and has no controller to recreate it; nothing was changed", pod.Name, r.Volumes[i].Claim)
+			return nil, errorf(Refused, "delete the Pod first, and recreate it after the restore", "pod/%s uses persistentvolumeclaim %q and has no controller to recreate it; nothing was changed", pod.Name, r.Volumes[i].Claim)
 		case stranded && r.NodeIsOff:
 			ops = append(ops, object.Delete(row.Key, row.Version))
 		default:

@@ -32,12 +32,12 @@ func TestBindRestored(t *testing.T) {
 	restore := Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}}
 	out, err := s.BindRestored(t.Context(), restore)
 	if err != nil || !out.Claims[0].Created || out.Claims[0].Old != "" || getClaim().Spec.VolumeName != "pvc-1" || getClaim().Status.Phase != corev1.ClaimBound {
-		t.Fatalf("%+v, %v: the claim is %+v", out, err, getClaim())
+		t.Fatalf("BindRestored() = %+v, %v with claim %+v; want a new claim that is bound to pvc-1", out, err, getClaim())
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: "pvc-1"})
 	v, err := object.Decode[corev1.PersistentVolume](row)
 	if err != nil || storage.VolumeNode(v) != "n2" || v.Annotations[storage.AnnotationVolumeNew] != "" {
-		t.Errorf("the volume is on %s, annotations %v, %v", storage.VolumeNode(v), v.Annotations, err)
+		t.Errorf("the volume is on %s with annotations %v, error %v; want it on n2 and not marked as new", storage.VolumeNode(v), v.Annotations, err)
 	}
 
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: "db", UID: "db"}}
@@ -49,7 +49,7 @@ func TestBindRestored(t *testing.T) {
 		t.Helper()
 		var storeErr *Error
 		if _, err := s.BindRestored(t.Context(), restore); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Message, "pod/db") || !strings.Contains(storeErr.Hint, hint) {
-			t.Errorf("BindRestored with a running Pod: got %v", err)
+			t.Errorf("BindRestored() with a running Pod = %v, want an error that names pod/db, with a hint", err)
 		}
 		if _, err := s.CheckRestore(restore); !errors.As(err, &storeErr) {
 			t.Errorf("CheckRestore: got %v, want an *Error", err)
@@ -57,14 +57,14 @@ func TestBindRestored(t *testing.T) {
 	}
 	wantRejected("--replace")
 	restore.Replace = true
-	wantRejected("delete it first")
+	wantRejected("delete the Pod first")
 	controls := true
 	pod.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindRevision, Name: "db-1", Controller: &controls}}
 	row, _ = s.state().Get(object.KeyOf(pod))
 	put(t, s, pod, row.Version)
 	out, err = s.BindRestored(t.Context(), restore)
 	if err != nil || out.Claims[0].Created || out.Claims[0].Old != "pvc-1" || !slices.Equal(out.Pods, []string{"db"}) || getClaim().Spec.VolumeName != "pvc-2" {
-		t.Errorf("replace: got %+v, %v", out, err)
+		t.Errorf("BindRestored() with Replace = %+v, %v; want pvc-1 replaced by pvc-2 and pod db restarted", out, err)
 	}
 	row, _ = s.state().Get(object.KeyOf(pod))
 	if got, err := object.Decode[corev1.Pod](row); err != nil || got.DeletionTimestamp == nil {
@@ -103,7 +103,8 @@ func TestBindRestoredRecreatesClaim(t *testing.T) {
 		t.Fatal(err)
 	}
 	retain := corev1.PersistentVolumeReclaimRetain
-	// Compose claims use this mode, and "apply" runs after their directories are copied.
+	// Compose claims use this mode, and "apply" runs after the directories of a Compose file are
+	// copied into them.
 	unknown := corev1.PersistentVolumeClaimSpec{AccessModes: []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}}
 	for name, tt := range map[string]struct {
 		manifest    []byte
@@ -120,7 +121,7 @@ func TestBindRestoredRecreatesClaim(t *testing.T) {
 			put(t, s, &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: class, UID: "c"}, ReclaimPolicy: &retain}, 0)
 			out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "new", ID: "pvc-1", Size: "3Gi", Class: class, Manifest: tt.manifest}}})
 			if err != nil || !out.Claims[0].Created || out.Claims[0].Guessed != tt.guessed {
-				t.Fatalf("%+v, %v", out, err)
+				t.Fatalf("BindRestored() = %+v, %v; want a new claim with Guessed = %t", out, err, tt.guessed)
 			}
 			row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: DefaultNamespace, Name: "new"})
 			got, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -128,13 +129,13 @@ func TestBindRestoredRecreatesClaim(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !slices.Equal(got.Spec.AccessModes, tt.want.AccessModes) || *got.Spec.StorageClassName != class || got.Spec.Resources.Requests.Storage().String() != "3Gi" || got.Spec.VolumeName != "pvc-1" {
-				t.Errorf("claim spec = %+v", got.Spec)
+				t.Errorf("claim spec = %+v, want the backup's access mode, class and size, bound to pvc-1", got.Spec)
 			}
 			if !maps.Equal(got.Annotations, tt.annotations) || got.UID == original.UID {
-				t.Errorf("annotations = %v, UID = %s", got.Annotations, got.UID)
+				t.Errorf("annotations = %v, UID = %s; want only the user's annotations and a new UID", got.Annotations, got.UID)
 			}
 			if v := s.volume(t, "pvc-1"); v.Spec.PersistentVolumeReclaimPolicy != retain || !slices.Equal(v.Spec.AccessModes, tt.want.AccessModes) {
-				t.Errorf("volume spec = %+v", v.Spec)
+				t.Errorf("volume spec = %+v, want the class's reclaim policy and the claim's access mode", v.Spec)
 			}
 		})
 	}
@@ -149,10 +150,10 @@ func TestBindRestoredMissingOldVolume(t *testing.T) {
 	put(t, s, claim, 0)
 	out, err := s.BindRestored(t.Context(), Restore{Namespace: DefaultNamespace, Node: "n2", Volumes: []RestoredVolume{{Claim: "data", ID: "pvc-1", Size: "1Gi"}}})
 	if err != nil || out.Claims[0].Created || out.Claims[0].Old != "" {
-		t.Errorf("got %+v, %v; want no old volume", out, err)
+		t.Errorf("BindRestored() = %+v, %v; want no old volume", out, err)
 	}
 	if v := s.volume(t, "pvc-1"); v.Spec.ClaimRef.Name != "data" {
-		t.Errorf("the volume belongs to %v", v.Spec.ClaimRef)
+		t.Errorf("the volume belongs to %v, want claim data", v.Spec.ClaimRef)
 	}
 }
 

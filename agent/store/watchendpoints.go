@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// watchEndpoints implements Watch for Endpoints. Most of them are derived from Services and
+// watchEndpoints implements Watch for Endpoints. Most Endpoints are derived from Services and
 // EndpointSlices on read, so it watches those kinds too.
 func (s *Store) watchEndpoints(ctx context.Context, kind object.Kind, namespace string, view View) iter.Seq2[Events, error] {
 	selectors := []state.Selector{

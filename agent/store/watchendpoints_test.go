@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// The Endpoints of a Service with a selector are not stored.
+// The Endpoints of a Service with a selector are not stored, but Watch must still report them.
 func TestWatchDerivedEndpoints(t *testing.T) {
 	s := withNetwork(t)
 	kind, _ := object.Lookup("endpoints")
@@ -51,7 +51,7 @@ func TestWatchDerivedEndpoints(t *testing.T) {
 			}
 		default:
 			if len(events.Deleted) != 1 || events.Deleted[0].Key.Name != "web" {
-				t.Errorf("after deleting the Service: %d deletes, %d puts", len(events.Deleted), len(events.Put))
+				t.Errorf("after deleting the Service: got %d deletes and %d puts, want the deletion of web", len(events.Deleted), len(events.Put))
 			}
 			return
 		}

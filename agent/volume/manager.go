@@ -29,8 +29,8 @@ type Config struct {
 	Peer func(node string) skeinv1connect.VolumePeerServiceClient
 	// ReportCopies sends the leader the state of the replicas of this node's volumes.
 	ReportCopies func(ctx context.Context, copies []*skeinv1.CopyReport) error
-	// ReportDisk sends the leader what is on this node's disk. It returns the generations of the
-	// volumes that other nodes own.
+	// ReportDisk sends the leader a list of the volumes on this node's disk. It returns the
+	// generations of the volumes that other nodes own.
 	ReportDisk func(ctx context.Context, req *skeinv1.PlaceVolumesRequest) (map[string]int64, error)
 	// Prepare pulls an image to this node.
 	Prepare func(ctx context.Context, reference, digest string) error
@@ -84,7 +84,8 @@ func (m *Manager) Receive(ctx context.Context, from, id string, generation int64
 	return m.copier.Receive(ctx, from, id, generation, images, conn)
 }
 
-// CopyNow makes the node that owns a volume update its replicas, and calls progress with updates.
+// CopyNow asks the node that owns a volume to update the volume's replicas, and passes each
+// progress update to progress.
 func (m *Manager) CopyNow(ctx context.Context, node, id string, progress func(*skeinv1.CopyVolumeResponse) error) error {
 	if node == m.cfg.Name {
 		if m.copier == nil {
@@ -111,8 +112,8 @@ func (m *Manager) CopyNow(ctx context.Context, node, id string, progress func(*s
 	}
 }
 
-// RemoveQuarantined deletes quarantined data that this node kept from when it owned a volume, and
-// notifies the leader.
+// RemoveQuarantined deletes quarantined data of a volume that this node used to own, and notifies
+// the leader.
 func (m *Manager) RemoveQuarantined(ctx context.Context, id, name string) error {
 	volumes := m.cfg.Store
 	if volumes == nil {
@@ -175,7 +176,7 @@ func (m *Manager) reportDisk(ctx context.Context, req *skeinv1.PlaceVolumesReque
 	}
 	req.Origins = origins
 	if req.Inventory, err = (placedVolumes{m.cfg.Store}).inventory(); err != nil {
-		m.cfg.Logger.Warn("cannot list the replicas on this node", "err", err) // the rest of the report is valid
+		m.cfg.Logger.Warn("cannot list the replicas on this node", "err", err) // the rest of the report is still valid
 	}
 	return m.cfg.ReportDisk(ctx, req)
 }

@@ -17,7 +17,7 @@ type Store interface {
 	volumecopy.Volumes
 	// Volumes lists the volumes on the disk, and whether the claim of each was deleted.
 	Volumes() (deleted map[string]bool, err error)
-	// Yield gives up the local volume in favor of the owner of a newer generation.
+	// Yield gives up the local volume because another node owns a newer generation of it.
 	Yield(ctx context.Context, id string, generation int64) error
 	// Replicas returns the store of replicas and quarantined data.
 	Replicas() Replicas
@@ -67,8 +67,8 @@ func (v placedVolumes) inventory() (*skeinv1.VolumeInventory, error) {
 	return out, nil
 }
 
-// origins returns, for each owned volume that was promoted from a replica, that replica's
-// generation and time.
+// origins returns an entry for each owned volume that was promoted from a replica. The entry has
+// the generation and time of that replica.
 func (v placedVolumes) origins(owned map[string]int64) (out []*skeinv1.VolumeOrigin, err error) {
 	for _, id := range slices.Sorted(maps.Keys(owned)) {
 		c, err := v.Replicas().Origin(id)
@@ -82,7 +82,8 @@ func (v placedVolumes) origins(owned map[string]int64) (out []*skeinv1.VolumeOri
 	return out, nil
 }
 
-// Asides lists the quarantined data, after removing what was quarantined before the given time.
+// Asides deletes the data that was quarantined before the given time, and lists the remaining
+// quarantined data.
 func (v placedVolumes) Asides(before time.Time) (out []*skeinv1.VolumeAside, err error) {
 	asides, err := v.Replicas().ListQuarantined()
 	if err != nil {

@@ -61,7 +61,7 @@ func TestOversizedRecordIsOmitted(t *testing.T) {
 	w := apitest.New(t)
 	w.Server.Cfg.Records = fakeRecords{"u-web": `{"runs":{"c":[{"output":["` + strings.Repeat("x", diagnose.MaxRecord) + `"]}]}}`}
 	putPod(w, "web", 80, true, nil)
-	wantExplanation(w, "pod", "web", "pod/web is running on n1", "Could not get its history from n1", "larger than 1 MB")
+	wantExplanation(w, "pod", "web", "pod/web is running on n1", "Could not get the Pod's history from n1", "larger than 1 MiB")
 }
 
 func TestExplainUnschedulablePod(t *testing.T) {

@@ -58,7 +58,7 @@ func TestNoAutomaticFailoverForPartialGroup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text := strings.Join(strings.Fields(status.GetText()), " "); strings.Contains(text, "it fails over automatically") || !strings.Contains(text, "--node-is-off") {
+	if text := strings.Join(strings.Fields(status.GetText()), " "); strings.Contains(text, "volume fails over automatically") || !strings.Contains(text, "--node-is-off") {
 		t.Errorf("want status to suggest a manual failover, not announce an automatic one: %s", text)
 	}
 }

@@ -62,8 +62,8 @@ func FuzzHinted(f *testing.F) {
 	})
 }
 
-// Filters locate a blob that no tracker or node status lists, even without a registry and when
-// other nodes advertise it falsely.
+// Filters can locate a blob that no tracker or node status lists. This works even without a
+// registry, and even if other nodes falsely advertise the blob.
 func TestSourceUsesFilters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFakeCluster(t, 12)
@@ -79,7 +79,7 @@ func TestSourceUsesFilters(t *testing.T) {
 		m = w.nodes["n2"]
 		start := time.Now()
 		if _, err := m.fetch(NewSource(m, &registry{w: w}, nil)); err != nil || time.Since(start) > 4*time.Second {
-			t.Errorf("with a registry: %v after %v", err, time.Since(start))
+			t.Errorf("with a registry: fetch() = %v after %v, want nil within 4s", err, time.Since(start))
 		}
 	})
 }

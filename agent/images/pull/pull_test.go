@@ -252,7 +252,7 @@ func TestBlobIsPulledOnce(t *testing.T) {
 		for _, m := range w.nodes {
 			wg.Go(func() {
 				if from, err := m.fetch(NewSource(m, origin, nil)); err != nil {
-					t.Errorf("%s: %v, from %v", m.name, err, from)
+					t.Errorf("%s: fetch() failed: %v; sources: %v", m.name, err, from)
 				}
 			})
 		}
@@ -279,7 +279,7 @@ func TestFetchingNodeDies(t *testing.T) {
 			wg.Go(func() {
 				m := w.nodes[name]
 				if from, err := m.fetch(NewSource(m, origin, nil)); err != nil {
-					t.Errorf("%s: %v, from %v", name, err, from)
+					t.Errorf("%s: fetch() failed: %v; sources: %v", name, err, from)
 				}
 			})
 		}
@@ -319,7 +319,7 @@ func TestPeerServesWhileRegistryIsDown(t *testing.T) {
 		}
 		third := w.nodes["n3"] // the tracker now lists both holders
 		if from, err := third.fetch(NewSource(third, &registry{w: w, down: true}, nil)); err != nil || len(from) != 1 {
-			t.Errorf("fetched from %v, %v", from, err)
+			t.Errorf("fetch() = %v, %v; want one source and no error", from, err)
 		}
 	})
 }
@@ -336,7 +336,7 @@ func TestBlobUnavailable(t *testing.T) {
 		// The grant from the failed attempt must not delay other nodes.
 		start := time.Now()
 		if _, err := w.nodes["n2"].fetch(NewSource(w.nodes["n2"], &registry{w: w}, nil)); err != nil || time.Since(start) > 4*time.Second {
-			t.Errorf("%v after %v", err, time.Since(start))
+			t.Errorf("fetch() = %v after %v, want nil within 4s", err, time.Since(start))
 		}
 	})
 }
@@ -348,7 +348,7 @@ func TestDeadPeerFallsBackToRegistry(t *testing.T) {
 		w.nodes["n2"].tracker = nil
 		w.kill("n2")
 		if from, err := m.fetch(NewSource(m, &registry{w: w}, []string{"n2"})); err != nil || !slices.Equal(from, []string{"registry.example"}) {
-			t.Errorf("fetched from %v, %v", from, err)
+			t.Errorf("fetch() = %v, %v; want one source and no error", from, err)
 		}
 	})
 }

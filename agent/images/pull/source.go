@@ -89,7 +89,7 @@ const (
 
 // Read opens a blob. It tries, in order, the nodes that have the whole image, the nodes that
 // advertise the blob, the nodes known to the blob's tracker, and the registry. If another node is
-// already fetching the blob from the registry, Read streams it from that node as it arrives.
+// already fetching the blob from the registry, Read streams the data from that node as it arrives.
 func (s *Source) Read(ctx context.Context, p Blob, offset int64) (io.ReadCloser, error) {
 	if r := s.fromAny(ctx, p, offset, s.holders, maxFailures); r != nil {
 		return r, nil
@@ -114,11 +114,11 @@ func (s *Source) Read(ctx context.Context, p Blob, offset int64) (io.ReadCloser,
 			return s.fromOrigin(ctx, p, offset, tracker)
 		}
 		if len(result.Holders) > 0 {
-			// The next query reports the nodes that have reached maxFailures to the tracker.
+			// The next query tells the tracker which nodes have reached maxFailures.
 			if r := s.fromAny(ctx, p, offset, result.Holders, 1); r != nil {
 				return r, nil
 			}
-		} else if r := s.fromAny(ctx, p, offset, []string{result.Fetching}, 0); r != nil { // no penalty: it may be about to start
+		} else if r := s.fromAny(ctx, p, offset, []string{result.Fetching}, 0); r != nil { // no penalty: the node may be about to start its download
 			return r, nil
 		}
 		select {
@@ -135,9 +135,9 @@ func (s *Source) ask(ctx context.Context, tracker, digest string, state State) (
 	return s.cluster.Ask(ctx, tracker, FindRequest{Digest: digest, State: state, Failed: s.failed(digest)})
 }
 
-// fromAny opens a blob on one of nodes, or returns nil. It tries nodes in the same zone first,
-// otherwise in random order. missingPenalty is added to the failure count of a node that lacks the
-// blob.
+// fromAny opens a blob on one of nodes, or returns nil. It tries the nodes in random order,
+// starting with those in this node's zone. missingPenalty is added to the failure count of a node
+// that lacks the blob.
 func (s *Source) fromAny(ctx context.Context, p Blob, offset int64, nodes []string, missingPenalty int) io.ReadCloser {
 	nodes = slices.Clone(nodes)
 	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
@@ -172,7 +172,8 @@ func boolToInt(near bool) int {
 	return 0
 }
 
-// fromOrigin opens a blob in the registry, and renews the tracker's grant while it is read.
+// fromOrigin opens a blob in the registry. While the blob is being read, it renews the tracker's
+// grant to fetch the blob.
 func (s *Source) fromOrigin(ctx context.Context, p Blob, offset int64, tracker string) (io.ReadCloser, error) {
 	s.setLastSource(p.Digest, "")
 	r, err := s.origin.Read(ctx, p, offset)
@@ -313,7 +314,7 @@ func (g *originReader) renew() {
 		case <-g.ctx.Done():
 			return
 		case <-ticker.C:
-			_, _ = g.source.ask(g.ctx, g.tracker, g.digest, Fetching) // retried on the next tick; otherwise the grant expires
+			_, _ = g.source.ask(g.ctx, g.tracker, g.digest, Fetching) // retried on the next tick; if all attempts fail, the grant expires
 		}
 	}
 }

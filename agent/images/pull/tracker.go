@@ -1,11 +1,13 @@
-// Package pull decides where a node fetches each blob of an image from, another node or the
+// Package pull decides whether a node fetches each blob of an image from another node or from the
 // registry, so that the cluster downloads each blob from the registry only once.
 //
-// Each blob has a tracker on a node that all nodes compute independently. A node that needs a blob
-// queries the tracker. The result names the nodes that have the blob, or the node that is fetching
-// it and can forward what it has received so far, or tells the caller to fetch it from the
-// registry. Results are advisory: if nodes disagree about membership, a blob is fetched twice, and
-// if a node serves wrong data, the digest check catches it.
+// Each blob has a tracker. All nodes compute independently which node runs it. A node that needs a
+// blob queries the tracker, and gets one of three results: the nodes that have the blob, the node
+// that is fetching the blob and can forward what it has received so far, or a grant to fetch the
+// blob from the registry.
+//
+// Results are advisory. If nodes disagree about membership, a blob is fetched twice. If a node
+// serves wrong data, the digest check detects it.
 package pull
 
 import (

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// Container holds the requests and limits of one container. Unset values are 0, and Pods is unused.
+// Container holds the requests and limits of one container. Unset values are 0. The Pods entry of
+// Amounts is unused.
 type Container struct {
 	Name    string
 	Amounts Amounts
@@ -15,7 +16,7 @@ type Container struct {
 
 // Range bounds one resource of each container or Pod in a namespace. A zero field imposes no bound.
 type Range struct {
-	Resource      // the request resource; the range also covers its limit
+	Resource      // a request resource; the range also covers the corresponding limit
 	PerPod   bool // applies to the Pod's total, not to each container
 	Min, Max int64
 	Ratio    float64 // maximum ratio of limit to request
@@ -93,8 +94,8 @@ func (r *Range) refuse(p *Pod) string {
 	return ""
 }
 
-// check describes how amounts violate the range, or returns "". kind is "a Pod" or "a container",
-// and subject names what has the amounts.
+// check describes how amounts violate the range, or returns "". kind is "a Pod" or "a container".
+// subject names the container or containers that the amounts belong to.
 func (r *Range) check(kind, subject string, amounts *Amounts) string {
 	request, limit := amounts[r.Resource], amounts[r.limit()]
 	add := func(r Resource) string { return " sets none: add " + r.Field() }

@@ -48,7 +48,8 @@ type Amounts [resources]int64
 // Pod is a Pod's quota usage. Many Pods share one value, so it must not be modified.
 type Pod struct {
 	Amounts Amounts
-	// Unset names, for each resource, a container that does not specify it. It is empty if all do.
+	// Unset holds, for each resource, the name of a container that does not specify the resource.
+	// An entry is empty if all containers specify it.
 	Unset       [resources]string
 	Containers  []Container
 	BestEffort  bool   // no container has any request or limit
@@ -208,7 +209,7 @@ func (l *Ledger) Remedy(namespace string, p *Pod) string {
 		}
 		for _, b := range e.Bounds {
 			if p.Unset[b.Resource] != "" {
-				return "set it in the container, or add a LimitRange with a default to the namespace"
+				return "set the missing request or limit in the container, or add a LimitRange with a default to the namespace"
 			}
 			if need := p.Amounts[b.Resource]; need > 0 && e.used[b.Resource]+need > b.Hard {
 				raise = append(raise, b.String()+" of quota \""+e.Name+"\" to "+b.Text(e.used[b.Resource]+need))

@@ -1,6 +1,6 @@
-// Package backup backs up and restores this node's volumes, using a stream that the user stores or
-// an S3 bucket. Scheduling, authorization and the mapping from claims to volumes are handled
-// elsewhere.
+// Package backup backs up and restores this node's volumes. A backup goes either to a stream that
+// the user stores or to an S3 bucket. Scheduling, authorization and the mapping from claims to
+// volumes are handled elsewhere.
 //
 // In a bucket, each backup is one file, which is written atomically:
 //
@@ -40,8 +40,8 @@ type Snapshot struct {
 
 // Volumes provides access to this node's persistent volumes.
 type Volumes interface {
-	// Snapshot calls use with snapshots of a group of volumes from one point in time, in the order
-	// given, while their Pods keep running.
+	// Snapshot takes snapshots of a group of volumes at a single point in time, while their Pods
+	// keep running. It calls use with the snapshots in the order of volumes.
 	Snapshot(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) error
 	// Quarantined calls use with the named quarantined data of a volume.
 	Quarantined(ctx context.Context, id, name string, use func(context.Context, Snapshot) error) error
@@ -63,11 +63,11 @@ type Config struct {
 	Volumes Volumes
 	// Dir stores the index of each volume's last full backup.
 	Dir string
-	// Transport is used to reach buckets. If nil, the default refuses to connect to this host
-	// itself.
+	// Transport is used to reach buckets. If it is nil, a default transport is used that refuses to
+	// connect to this host.
 	Transport http.RoundTripper
-	// Compatible reports whether some node runs a build that reads only archive.CompatibleFormat.
-	// It may be nil.
+	// Compatible reports whether some node runs a build that can read only
+	// archive.CompatibleFormat. Compatible may be nil.
 	Compatible func() bool
 	Now        func() time.Time // defaults to time.Now
 	Logger     *slog.Logger

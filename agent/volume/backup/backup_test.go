@@ -79,8 +79,9 @@ func (m *fakeVolumes) read(t *testing.T, name string) string {
 	return string(body)
 }
 
-// world combines fake volumes with an S3 server on loopback, whose responses a test can override.
-type world struct {
+// fixture combines fake volumes with an S3 server on loopback. A test can override the server's
+// responses.
+type fixture struct {
 	*fakeVolumes
 	backups   *Backups
 	target    *skeinv1.BackupTarget
@@ -91,9 +92,9 @@ type world struct {
 // interceptor handles a request in place of the S3 server. It may be nil.
 type interceptor func(w http.ResponseWriter, r *http.Request, store http.Handler)
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	w := &world{fakeVolumes: &fakeVolumes{dir: t.TempDir(), at: time.Now(), room: 1 << 30}}
+	w := &fixture{fakeVolumes: &fakeVolumes{dir: t.TempDir(), at: time.Now(), room: 1 << 30}}
 	memory := s3mem.New(s3mem.WithTimeSource(w.fakeVolumes))
 	if err := memory.CreateBucket("kept"); err != nil {
 		t.Fatal(err)
@@ -117,7 +118,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) store(ctx context.Context, id string, full bool) (*skeinv1.StoreVolumeResponse, error) {
+func (w *fixture) store(ctx context.Context, id string, full bool) (*skeinv1.StoreVolumeResponse, error) {
 	w.at = timeOf(id)
 	return w.backups.Store(ctx, &skeinv1.StoreVolumeRequest{
 		Source: &skeinv1.BackupSource{Volume: "v1", Claim: "default/data", Size: "1Gi"}, Target: w.target, Id: id, Full: full,
@@ -141,7 +142,7 @@ func TestStoreAndRestore(t *testing.T) {
 		"passphrase":  func(b *skeinv1.BackupTarget) { b.Passphrase = "correct horse" },
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			seal(w.target)
 			if _, err := w.store(t.Context(), first, false); err != nil {
 				t.Fatal(err)
@@ -167,7 +168,7 @@ func TestStoreAndRestore(t *testing.T) {
 			for id, want := range map[string]string{first: "one", second: "two"} {
 				got, err := w.backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: "v" + id, Target: w.target, From: id}, nil)
 				if err != nil || got.GetSize() != "1Gi" {
-					t.Fatalf("%v, %v", got, err)
+					t.Fatalf("Fill() = %v, %v; want a volume of size 1Gi", got, err)
 				}
 				if text := w.read(t, "v"+id+"/f"); text != want {
 					t.Errorf("%s has %q, want %q", id, text, want)
@@ -183,7 +184,7 @@ func TestStoreAndRestore(t *testing.T) {
 
 func TestRestoreWithWrongKey(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.target.Passphrase = "correct horse"
 	if _, err := w.store(t.Context(), first, false); err != nil {
 		t.Fatal(err)
@@ -249,7 +250,7 @@ func TestStoreBucketFailures(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.intercept.Store(interceptor(tt.handler))
 			_, err := w.store(t.Context(), first, false)
 			hint := ""
@@ -267,28 +268,28 @@ func TestStoreBucketFailures(t *testing.T) {
 				t.Errorf("retry: %v", err)
 			}
 			if _, err := w.backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: "v2", Target: w.target, From: first}, nil); err != nil || w.read(t, "v2/f") != "one" {
-				t.Errorf("restored content after the retry = %q, %v", w.read(t, "v2/f"), err)
+				t.Errorf(`restored content after the retry = %q, %v; want "one"`, w.read(t, "v2/f"), err)
 			}
 		})
 	}
 }
 
 func TestArchiveAndFill(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	var body bytes.Buffer
 	saved, err := w.backups.Archive(t.Context(), &skeinv1.BackupSource{Volume: "v1", Claim: "default/data", Manifest: []byte(`{"spec":{}}`)}, &body)
 	if err != nil || saved.GetFiles() != 3 {
-		t.Fatalf("%v, %v", saved, err)
+		t.Fatalf("Archive() = %v, %v; want 3 files", saved, err)
 	}
 	if _, err := w.backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: "v2"}, []io.Reader{bytes.NewReader(body.Bytes()[:body.Len()/2])}); !errors.Is(err, archive.ErrDamaged) {
 		t.Errorf("Fill from a truncated archive = %v, want ErrDamaged", err)
 	}
 	filled, err := w.backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: "v2"}, []io.Reader{&body})
 	if err != nil || w.read(t, "v2/f") != "one" {
-		t.Errorf("restored content = %q, %v", w.read(t, "v2/f"), err)
+		t.Errorf(`restored content = %q, %v; want "one"`, w.read(t, "v2/f"), err)
 	}
 	if got := strings.Join(strings.Fields(string(filled.GetManifest())), ""); got != `{"spec":{}}` {
-		t.Errorf("restored manifest = %q", got)
+		t.Errorf("restored manifest = %q, want the one that was archived", got)
 	}
 }
 

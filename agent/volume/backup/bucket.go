@@ -16,7 +16,7 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// A bucket is one claim's directory in a bucket.
+// A bucket is the directory in an S3 bucket that holds one claim's backups.
 type bucket struct {
 	target *skeinv1.BackupTarget
 	client *s3bucket.Bucket
@@ -43,10 +43,10 @@ type stored struct {
 	key    string // object key of the archive
 	volume string
 	size   int64     // archive size in bytes
-	at     time.Time // by the store's clock
+	at     time.Time // by the S3 server's clock
 	// files has the modification times of the backup's objects, by suffix.
 	files  map[string]time.Time
-	record *record // nil if it is not loaded, or if an older build wrote the backup
+	record *record // nil if the record is not loaded, or if an older build wrote the backup
 }
 
 func (s *stored) has(suffix string) bool {
@@ -106,7 +106,7 @@ func (k *bucket) parseKey(key string) (volume string, n name, suffix string, ok 
 	return volume, n, suffix, ok && inDir
 }
 
-// find returns the committed backup with an ID, or nil.
+// find returns the committed backup with the given ID, or nil.
 func find(list []*stored, id string) *stored {
 	for _, s := range list {
 		if s.id == id && s.committed() {
@@ -116,7 +116,7 @@ func find(list []*stored, id string) *stored {
 	return nil
 }
 
-// findFull returns the committed full backup of a volume with an ID, or nil.
+// findFull returns a volume's committed full backup with the given ID, or nil.
 func findFull(list []*stored, volume, id string) *stored {
 	start, _ := slices.BinarySearchFunc(list, id, func(s *stored, id string) int { return strings.Compare(s.id, id) })
 	for _, s := range list[start:] {
@@ -130,7 +130,8 @@ func findFull(list []*stored, volume, id string) *stored {
 	return nil
 }
 
-// chainOf returns the archives that restore s, in order. The error is a *damageError.
+// chainOf returns the archives that are needed to restore s, in order. If one is missing, it
+// returns a *damageError.
 func chainOf(list []*stored, s *stored) ([]*stored, error) {
 	if s.base == "" {
 		return []*stored{s}, nil
@@ -142,7 +143,7 @@ func chainOf(list []*stored, s *stored) ([]*stored, error) {
 	return []*stored{full, s}, nil
 }
 
-// read opens the archives of a backup, decrypted. The caller must call end.
+// read opens and decrypts the archives of a backup. The caller must call end to close them.
 func (k *bucket) read(ctx context.Context, id string) (archives []io.Reader, end func(), err error) {
 	list, err := k.list(ctx)
 	if err != nil {
@@ -174,11 +175,12 @@ func (k *bucket) readSmall(ctx context.Context, key string) ([]byte, error) {
 
 // writeSmall writes one of the files next to the archive of s.
 func (k *bucket) writeSmall(ctx context.Context, s *stored, suffix string, data []byte) error {
-	s.files[suffix] = time.Time{} // it may exist even if the request fails
+	s.files[suffix] = time.Time{} // the object may exist even if the request fails
 	return k.client.Put(ctx, s.key+suffix, bytes.NewReader(data), 0)
 }
 
-// remove deletes the objects of a backup, starting with its checksum, which uncommits it.
+// remove deletes the objects of a backup. It deletes the checksum first, so that a partly deleted
+// backup is not committed.
 func (k *bucket) remove(ctx context.Context, s *stored) error {
 	for _, suffix := range suffixes {
 		if !s.has(suffix) {
@@ -191,7 +193,8 @@ func (k *bucket) remove(ctx context.Context, s *stored) error {
 	return nil
 }
 
-// isStoreError reports whether err is a failed request, which says nothing about a backup.
+// isStoreError reports whether err comes from a failed S3 request. Such an error does not mean that
+// a backup is damaged.
 func isStoreError(err error) bool {
 	var storeErr *s3bucket.Error
 	return errors.As(err, &storeErr)

@@ -14,21 +14,22 @@ import (
 )
 
 const (
-	// fullEvery is how long incremental backups build on the same full backup.
+	// fullEvery is how long incremental backups are based on the same full backup.
 	fullEvery = 7 * 24 * time.Hour
 	// rehashLimit is the size up to which a full backup is downloaded and hashed before every
-	// incremental one. For a larger one that would cost more than the incremental backup saves, so
-	// it is hashed only if its ETag has changed, and by verification.
+	// incremental backup. For a larger full backup, that would cost more than the incremental
+	// backup saves. A larger one is therefore hashed only during verification or if its ETag has
+	// changed.
 	rehashLimit = 64 << 20
 )
 
-// chooseBase returns the index of the full backup that the next backup of m can build on, or nil if
-// it must be a full one.
+// chooseBase returns the index of the full backup that the next backup of m can be based on, or nil
+// if the next backup must be a full one.
 func (b *Backups) chooseBase(ctx context.Context, m *member) *archive.Index {
 	volume := m.src.GetVolume()
 	index, err := b.readIndex(volume)
 	if err != nil {
-		if !errors.Is(err, fs.ErrNotExist) { // the last full backup was made on another node
+		if !errors.Is(err, fs.ErrNotExist) { // the index is missing if another node made the last full backup
 			b.log.Warn("cannot read the index of the last full backup", "volume", volume, "err", err)
 		}
 		return nil
@@ -47,7 +48,7 @@ func (b *Backups) chooseBase(ctx context.Context, m *member) *archive.Index {
 	if damage := asDamage(err); damage != nil {
 		m.response.Damage = damage.Error()
 	} else if err != nil {
-		m.notice("this is a full backup, because the last one could not be checked: " + err.Error())
+		m.notice("this is a full backup, because the previous full backup could not be checked: " + err.Error())
 	}
 	outgrown := slices.ContainsFunc(m.list, func(s *stored) bool {
 		return s.volume == volume && s.base == index.ID && s.committed() && s.size > full.size/2
@@ -97,8 +98,9 @@ func (k *bucket) checkBase(ctx context.Context, full *stored) (bool, error) {
 }
 
 // needsCommonFull reports whether a week has passed since all members of a group had a full backup
-// with the same ID. Retention keeps an ID for all members if one needs it, so chains that never
-// start together would keep each other forever.
+// with the same ID. If one member needs a backup, retention keeps the backups with that ID for all
+// members. Unless the members sometimes start their chains together, overlapping chains would
+// prevent each other from ever expiring.
 func needsCommonFull(members []*member, now time.Time) bool {
 	if len(members) == 1 {
 		return false

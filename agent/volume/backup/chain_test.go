@@ -28,20 +28,21 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// newChainWorld has a volume that is large enough for small changes to be stored incrementally.
-func newChainWorld(t *testing.T) *world {
-	w := newWorld(t)
+// newChainFixture returns a fixture whose volume is large enough for small changes to be stored
+// incrementally.
+func newChainFixture(t *testing.T) *fixture {
+	w := newFixture(t)
 	w.addBulk(t, "v1")
 	return w
 }
 
-func (w *world) addBulk(t *testing.T, volume string) {
+func (w *fixture) addBulk(t *testing.T, volume string) {
 	data := make([]byte, 32<<10)
 	rand.Read(data)
 	w.write(t, volume+"/bulk", string(data))
 }
 
-func (w *world) mustStore(t *testing.T, id string) *skeinv1.StoreVolumeResponse {
+func (w *fixture) mustStore(t *testing.T, id string) *skeinv1.StoreVolumeResponse {
 	t.Helper()
 	out, err := w.store(t.Context(), id, false)
 	if err != nil {
@@ -50,7 +51,7 @@ func (w *world) mustStore(t *testing.T, id string) *skeinv1.StoreVolumeResponse 
 	return out
 }
 
-func (w *world) verify(t *testing.T, id string) *skeinv1.VerifyBackupResponse {
+func (w *fixture) verify(t *testing.T, id string) *skeinv1.VerifyBackupResponse {
 	t.Helper()
 	out, err := w.backups.Verify(t.Context(), &skeinv1.VerifyStoredRequest{Target: w.target, Id: id})
 	if err != nil {
@@ -60,7 +61,7 @@ func (w *world) verify(t *testing.T, id string) *skeinv1.VerifyBackupResponse {
 }
 
 // good returns the IDs that are listed without a problem, oldest first.
-func (w *world) good(t *testing.T, target *skeinv1.BackupTarget) (ids []string) {
+func (w *fixture) good(t *testing.T, target *skeinv1.BackupTarget) (ids []string) {
 	t.Helper()
 	for _, b := range slices.Backward(must(w.backups.List(t.Context(), target))) {
 		if b.GetProblem() == "" && !b.GetUnchecked() {
@@ -71,7 +72,7 @@ func (w *world) good(t *testing.T, target *skeinv1.BackupTarget) (ids []string) 
 }
 
 // rewrite replaces an object of a backup. If change returns nil, the object is deleted.
-func (w *world) rewrite(t *testing.T, id, suffix string, change func([]byte) []byte) {
+func (w *fixture) rewrite(t *testing.T, id, suffix string, change func([]byte) []byte) {
 	t.Helper()
 	dir := must(w.backups.open(w.target))
 	key := find(must(dir.list(t.Context())), id).key + suffix
@@ -95,7 +96,7 @@ func flipped(b []byte) []byte   { b[len(b)/2] ^= 1; return b }
 type damageCase struct {
 	suffix string
 	change func([]byte) []byte
-	silent bool // a listing need not notice it
+	silent bool // List is not required to detect the damage
 }
 
 var damages = map[string]damageCase{
@@ -105,15 +106,15 @@ var damages = map[string]damageCase{
 	"flipped":     {archiveSuffix, flipped, true},
 }
 
-func testDamagedBase(t *testing.T, w *world, tt damageCase) {
+func testDamagedBase(t *testing.T, w *fixture, tt damageCase) {
 	w.addBulk(t, "v1")
 	w.mustStore(t, first)
 	if base := w.mustStore(t, second).GetBackup().GetBase(); base != first {
-		t.Fatalf("the base of an intact chain is %q", base)
+		t.Fatalf("the base of an intact chain is %q, want the first backup", base)
 	}
 	w.rewrite(t, first, tt.suffix, tt.change)
 	if good := w.good(t, w.target); len(good) > 0 && !tt.silent {
-		t.Errorf("%q are listed as good", good)
+		t.Errorf("%q are listed as good after their base was damaged, want none", good)
 	}
 	w.write(t, "v1/f", "three")
 	if out := w.mustStore(t, third); out.GetBackup().GetBase() != "" || !strings.Contains(out.GetDamage(), first) {
@@ -123,24 +124,24 @@ func testDamagedBase(t *testing.T, w *world, tt damageCase) {
 		t.Errorf("good backups (-want +got):\n%s", diff)
 	}
 	if out := w.verify(t, second); !strings.Contains(out.GetProblem(), first) {
-		t.Errorf("verification of the damaged chain: %v", out)
+		t.Errorf("Verify() of the damaged chain = %v, want a problem that names the first backup", out)
 	}
 	if out := w.verify(t, third); out.GetProblem() != "" || out.GetNotRestored() != "" || out.GetFiles() != 4 {
-		t.Errorf("verification of the new chain: %v", out)
+		t.Errorf("Verify() of the new chain = %v, want 4 restored files and no problem", out)
 	}
 }
 
 func TestDamagedBaseIsNotExtended(t *testing.T) {
 	t.Parallel()
 	for name, tt := range damages {
-		t.Run(name, func(t *testing.T) { testDamagedBase(t, newWorld(t), tt) })
+		t.Run(name, func(t *testing.T) { testDamagedBase(t, newFixture(t), tt) })
 	}
 }
 
 func TestNewKeyStartsNewChain(t *testing.T) {
 	t.Parallel()
 	a, b := must(age.GenerateX25519Identity()), must(age.GenerateX25519Identity())
-	w := newChainWorld(t)
+	w := newChainFixture(t)
 	for i, step := range []struct {
 		passphrase string
 		keys       []*age.X25519Identity
@@ -168,15 +169,15 @@ func TestNewKeyStartsNewChain(t *testing.T) {
 			continue // scrypt is slow
 		}
 		if out := w.verify(t, id); out.GetProblem() != "" || out.GetNoKey() {
-			t.Errorf("step %d: %v", i, out)
+			t.Errorf("step %d: Verify() = %v, want no problem and a usable key", i, out)
 		}
 	}
 }
 
-// Released builds wrote the archive and its checksum, and no record.
+// Released builds write only the archive and its checksum, without a record.
 func TestChainWithoutRecords(t *testing.T) {
 	t.Parallel()
-	w := newChainWorld(t)
+	w := newChainFixture(t)
 	for _, id := range []string{first, second} {
 		w.mustStore(t, id)
 	}
@@ -184,10 +185,10 @@ func TestChainWithoutRecords(t *testing.T) {
 		w.rewrite(t, id, recordSuffix, deleted)
 	}
 	if good, out := w.good(t, w.target), w.verify(t, second); len(good) != 2 || out.GetProblem() != "" {
-		t.Errorf("good backups are %q; verification: %v", good, out)
+		t.Errorf("good backups = %q, Verify() = %v; want two good backups and no problem", good, out)
 	}
 	if out := w.mustStore(t, second); out.GetBackup().GetId() != second || w.writes.Load() != 2 {
-		t.Errorf("a repeated request returned %v after %d uploads", out, w.writes.Load())
+		t.Errorf("a repeated request returned %v after %d uploads, want the second backup after 2 uploads", out, w.writes.Load())
 	}
 	if out := w.mustStore(t, third); out.GetBackup().GetBase() != "" {
 		t.Errorf("a chain with an unknown key was extended: %v", out)
@@ -200,19 +201,19 @@ func TestChainWithoutRecords(t *testing.T) {
 
 func TestIDIsSnapshotTime(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	req := &skeinv1.StoreVolumeRequest{Source: &skeinv1.BackupSource{Volume: "v1"}, Target: w.target, Id: first}
 	delayed := timeOf(second).Add(999 * time.Millisecond)
 	for _, now := range []time.Time{delayed, timeOf(third)} { // the second request is a retry
 		w.at = now
 		b := must(w.backups.Store(t.Context(), req)).GetBackup()
 		if b.GetId() != second || b.GetMomentUnixMs() != delayed.UnixMilli() || w.writes.Load() != 1 {
-			t.Errorf("stored %v after %d uploads", b, w.writes.Load())
+			t.Errorf("Store() = %v after %d uploads, want the snapshot time as the ID after 1 upload", b, w.writes.Load())
 		}
 	}
 	w.at, req.OnDemand = delayed, true
 	if b := must(w.backups.Store(t.Context(), req)).GetBackup(); b.GetId() <= second || len(w.good(t, w.target)) != 2 {
-		t.Errorf("a backup on demand within the same second is %v", b)
+		t.Errorf("on-demand backup within the same second = %v, want a new backup with a later ID", b)
 	}
 }
 
@@ -230,21 +231,21 @@ func TestVerify(t *testing.T) {
 		"without room":    {key.String(), 8 << 10, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newChainWorld(t)
+			w := newChainFixture(t)
 			w.target.Recipients, w.target.Identity, w.room = []string{key.Recipient().String()}, tt.identity, tt.room
 			w.mustStore(t, first)
 			w.mustStore(t, second)
 			for _, id := range []string{first, second} {
 				w.rewrite(t, id, archiveSuffix, flipped)
 				if out := w.verify(t, second); !strings.Contains(out.GetProblem(), id+" does not match its checksum") {
-					t.Errorf("with %s damaged: %v", id, out)
+					t.Errorf("Verify() with %s damaged = %v, want a checksum mismatch", id, out)
 				}
 				w.rewrite(t, id, archiveSuffix, flipped)
 				if good := w.good(t, w.target); slices.Contains(good, second) {
 					t.Errorf("%q are listed as good after a failed verification", good)
 				}
 				if out := w.verify(t, second); out.GetProblem() != "" || (out.GetNotRestored() == "") != tt.restored {
-					t.Errorf("with %s repaired: %v", id, out)
+					t.Errorf("Verify() with %s repaired = %v, want no problem, and a restore if there are a key and room", id, out)
 				}
 				if good := w.good(t, w.target); len(good) != 2 {
 					t.Errorf("only %q are listed as good after the repair", good)
@@ -259,7 +260,7 @@ func TestVerify(t *testing.T) {
 
 func TestUnreachableStoreIsNotDamage(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.mustStore(t, first)
 	w.intercept.Store(interceptor(func(rw http.ResponseWriter, r *http.Request, store http.Handler) {
 		if !strings.HasSuffix(r.URL.Path, archiveExt) {
@@ -271,7 +272,7 @@ func TestUnreachableStoreIsNotDamage(t *testing.T) {
 		io.WriteString(rw, "half")
 	}))
 	if out, err := w.backups.Verify(t.Context(), &skeinv1.VerifyStoredRequest{Target: w.target, Id: first}); !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("Verify = %v, %v", out, err)
+		t.Errorf("Verify() = %v, %v; want io.ErrUnexpectedEOF", out, err)
 	}
 	if w.intercept.Store(interceptor(nil)); len(w.good(t, w.target)) != 1 {
 		t.Error("the backup was marked as damaged")
@@ -279,7 +280,7 @@ func TestUnreachableStoreIsNotDamage(t *testing.T) {
 }
 
 // groupRequest backs up v1 and v2 as the claims data and wal.
-func (w *world) groupRequest(id string) *skeinv1.StoreVolumeRequest {
+func (w *fixture) groupRequest(id string) *skeinv1.StoreVolumeRequest {
 	wal := proto.CloneOf(w.target)
 	wal.Prefix = "p/default/wal/"
 	w.at = timeOf(id)
@@ -291,10 +292,10 @@ func (w *world) groupRequest(id string) *skeinv1.StoreVolumeRequest {
 
 func TestGroupCommitsWhenAllAreStored(t *testing.T) {
 	t.Parallel()
-	// The upload of this object of the second member fails once.
+	// The second member's upload of the object with this suffix fails once.
 	for suffix, resumes := range map[string]bool{archiveExt: false, recordSuffix: false, sumSuffix: true} {
 		t.Run(suffix, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.write(t, "v2/log", "entry")
 			w.intercept.Store(interceptor(func(rw http.ResponseWriter, r *http.Request, store http.Handler) {
 				if strings.Contains(r.URL.Path, "/wal/") && strings.HasSuffix(r.URL.Path, suffix) {
@@ -308,7 +309,7 @@ func TestGroupCommitsWhenAllAreStored(t *testing.T) {
 				t.Fatal("the backup succeeded without one member")
 			}
 			if left := must(must(w.backups.open(w.target)).list(t.Context())); len(left) > 0 && !resumes {
-				t.Errorf("the first member has %v", left)
+				t.Errorf("the first member has backups %v after the failure, want none", left)
 			}
 			w.intercept.Store(interceptor(nil))
 			w.at, w.freezes = timeOf(second), 0
@@ -319,7 +320,8 @@ func TestGroupCommitsWhenAllAreStored(t *testing.T) {
 			}
 			data, wal := out.GetBackup(), out.GetOthers()[0].GetBackup()
 			if w.freezes != freezes || data.GetId() != want || wal.GetId() != want || data.GetGroup()[0] != "wal" || wal.GetGroup()[0] != "data" {
-				t.Errorf("stored %v with %d freezes", out, w.freezes)
+				t.Errorf("Store() = %v with %d freezes, want one ID for both members, and a new freeze only if the "+
+					"backup was not resumed", out, w.freezes)
 			}
 			for _, target := range []*skeinv1.BackupTarget{w.target, req.GetOthers()[0].GetTarget()} {
 				if diff := cmp.Diff([]string{want}, w.good(t, target)); diff != "" {
@@ -330,10 +332,11 @@ func TestGroupCommitsWhenAllAreStored(t *testing.T) {
 	}
 }
 
-// The members start new chains on different days. They must keep the same IDs, and not all of them.
+// The members start new chains on different days. Both must keep the same backup IDs, and old
+// backups must still expire.
 func TestGroupExpiresTogether(t *testing.T) {
 	t.Parallel()
-	w := newChainWorld(t)
+	w := newChainFixture(t)
 	w.addBulk(t, "v2")
 	var ids []string
 	for day := range 16 {
@@ -351,13 +354,13 @@ func TestGroupExpiresTogether(t *testing.T) {
 		}
 	}
 	if oldest := timeOf(ids[0]); w.at.Sub(oldest) > fullEvery+2*24*time.Hour {
-		t.Errorf("kept %q", ids)
+		t.Errorf("kept %q, want none older than one chain plus the retention period", ids)
 	}
 }
 
 func TestStoreAbortsLeftoverUploads(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	for _, file := range []string{"v1/" + first + "-full.tar.zst", "v1/unrelated"} {
 		must(http.Post(w.target.GetEndpoint()+"/kept/"+w.target.GetPrefix()+file+"?uploads", "", nil)).Body.Close()
 	}
@@ -367,6 +370,6 @@ func TestStoreAbortsLeftoverUploads(t *testing.T) {
 		left = append(left, key)
 		return false
 	}); err != nil || len(left) != 1 || !strings.HasSuffix(left[0], "unrelated") {
-		t.Errorf("unfinished uploads are %q, %v", left, err)
+		t.Errorf("unfinished uploads = %q, %v; want only the unrelated one", left, err)
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// A damageError reports that an archive, and any backup that needs it, cannot be restored.
+// A damageError reports that an archive cannot be restored. Neither can any backup that is based on
+// it.
 type damageError struct {
 	backup *stored
 	reason string // a predicate, such as "is missing"
@@ -27,7 +28,8 @@ func asDamage(err error) *damageError {
 	return damage
 }
 
-// checkSize compares the listing of an archive with its record, if that is loaded.
+// checkSize compares the listed size of an archive with the size in its record, if the record is
+// loaded.
 func checkSize(s *stored) error {
 	switch {
 	case !s.has(archiveSuffix):
@@ -55,7 +57,7 @@ func (k *bucket) checkMark(ctx context.Context, s *stored) error {
 	return &damageError{s, fmt.Sprintf("%.300s", strings.ToValidUTF8(strings.TrimSpace(string(reason)), "?"))}
 }
 
-// mark records damage in the bucket, so that it outlasts the cluster.
+// mark records damage in the bucket, so that the information survives the loss of the cluster.
 func (k *bucket) mark(ctx context.Context, damage *damageError) error {
 	return k.writeSmall(ctx, damage.backup, damageSuffix, []byte(damage.reason+"\n"))
 }
@@ -67,7 +69,8 @@ func (k *bucket) checkSum(ctx context.Context, s *stored) error {
 	return d.checkSum()
 }
 
-// checkSum reads the rest of the archive and compares all of it with its checksum.
+// checkSum reads the rest of the archive and compares the hash of the whole archive with the stored
+// checksum.
 func (d *download) checkSum() error {
 	got, err := d.sum()
 	if err != nil {

@@ -25,13 +25,14 @@ type diskVolumes struct {
 	reserved map[string]chan struct{} // by volume; closed when its backup ends
 }
 
-// DiskVolumes returns the Volumes of a store on disk. pods is first called during a backup.
+// DiskVolumes returns the Volumes of a store on disk. The pods function is not called until a
+// backup runs.
 func DiskVolumes(store *volume.Store, pods func() freeze.Pods, log *slog.Logger) Volumes {
 	return &diskVolumes{pods: pods, log: log, store: store, local: store.ReplicaStore.Local(), reserved: map[string]chan struct{}{}}
 }
 
-// Snapshot replicates a group of volumes to the local disk and calls use with the replicas, which
-// are removed afterwards.
+// Snapshot replicates a group of volumes to the local disk, calls use with the replicas, and then
+// removes the replicas.
 func (v *diskVolumes) Snapshot(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) (err error) {
 	ids := make([]string, len(volumes))
 	for i, m := range volumes {
@@ -62,7 +63,7 @@ func (v *diskVolumes) Snapshot(ctx context.Context, volumes []replication.Member
 	return v.read(ctx, ids, nil, use)
 }
 
-// read calls use while it holds the local replicas of all volumes.
+// read calls use while holding the local replicas of all the volumes open for reading.
 func (v *diskVolumes) read(ctx context.Context, ids []string, held []Snapshot, use func(context.Context, []Snapshot) error) error {
 	if len(ids) == 0 {
 		return use(ctx, held)
@@ -76,8 +77,8 @@ func (v *diskVolumes) read(ctx context.Context, ids []string, held []Snapshot, u
 	})
 }
 
-// reserve waits until no other backup uses any of the volumes. A volume has one local replica,
-// and the backup that ends first would remove it under the other.
+// reserve waits until no other backup uses any of the volumes. A volume has only one local replica,
+// so the backup that ends first would remove the replica while the other is still reading it.
 func (v *diskVolumes) reserve(ctx context.Context, ids []string) error {
 	for {
 		v.mu.Lock()

@@ -8,8 +8,8 @@ import (
 	"io"
 )
 
-// A download reads and decrypts one archive. It sends its request on the first Read, so that the
-// connection is not idle while an earlier archive is read.
+// A download reads and decrypts one archive. It does not send its request until the first Read, so
+// that the connection does not sit idle while an earlier archive is being read.
 type download struct {
 	ctx    context.Context
 	from   *bucket

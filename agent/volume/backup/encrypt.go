@@ -14,7 +14,7 @@ import (
 )
 
 // workFactor sets the cost of one passphrase attempt to 2^15 scrypt iterations and 32 MB of memory.
-// The default needs 256 MB, which is too much for a small node.
+// The age default needs 256 MB, which is too much for a small node.
 const workFactor = 15
 
 // maxWorkFactor limits the memory that decrypting a file can require to 256 MB.
@@ -75,8 +75,9 @@ func encrypt(w io.Writer, to []age.Recipient) (io.Writer, func() error, error) {
 	return sealed, sealed.Close, nil
 }
 
-// keyLabel identifies how a target encrypts the backup with an ID. All passphrases have the same
-// label, because a fast hash would make guessing cheap; checkBase decrypts a header instead.
+// keyLabel identifies how a target encrypts the backup with the given ID. All passphrases have the
+// same label, because storing a fast hash of a passphrase would make it cheap to guess. To compare
+// passphrases, checkBase decrypts a header instead.
 func keyLabel(t *skeinv1.BackupTarget, id string) string {
 	switch {
 	case t.GetPassphrase() != "":

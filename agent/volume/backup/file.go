@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/archive"
 )
 
-// Archive writes a snapshot of a volume to w. With other volumes, it snapshots all of them in one
-// freeze and writes a group archive whose main member is src.
+// Archive writes a snapshot of a volume to w. If others is not empty, it snapshots all the volumes
+// in one freeze and writes a group archive whose main member is src.
 func (b *Backups) Archive(ctx context.Context, src *skeinv1.BackupSource, w io.Writer, others ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
 	sources := append([]*skeinv1.BackupSource{src}, others...)
 	var out *skeinv1.SavedVolume

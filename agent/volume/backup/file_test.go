@@ -35,11 +35,11 @@ func TestGroupArchiveRestoresEachVolume(t *testing.T) {
 	var file bytes.Buffer
 	saved, err := backups.Archive(t.Context(), &skeinv1.BackupSource{Volume: "v1", Claim: "default/data"}, &file, &skeinv1.BackupSource{Volume: "v2", Claim: "default/wal"})
 	if sum := sha256.Sum256(file.Bytes()); err != nil || !bytes.Equal(saved.GetSha256(), sum[:]) || saved.GetBytes() != 4 || len(saved.GetOthers()) != 1 {
-		t.Fatalf("got %v, %v", saved, err)
+		t.Fatalf("Archive() = %v, %v; want the file's checksum, 4 bytes and one other claim", saved, err)
 	}
 	r, err := grouparchive.NewReader(&file)
 	if err != nil || len(r.Members()) != 2 {
-		t.Fatalf("got %v, %v", r, err)
+		t.Fatalf("NewReader() = %v, %v; want two members", r, err)
 	}
 	for _, member := range r.Members() {
 		archive, err := r.Open(member)
@@ -48,7 +48,7 @@ func TestGroupArchiveRestoresEachVolume(t *testing.T) {
 		}
 		filled, err := backups.Fill(t.Context(), &skeinv1.FillVolumeStart{Volume: member.Name()}, []io.Reader{archive})
 		if err != nil || filled.GetClaim() != member.Claim || m.read(t, member.Name()+"/f") != member.Name() {
-			t.Errorf("restore %s: %v, %v", member.Claim, filled, err)
+			t.Errorf("Fill() of %s = %v, %v; want that claim's data", member.Claim, filled, err)
 		}
 	}
 }

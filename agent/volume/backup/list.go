@@ -21,15 +21,16 @@ const (
 // listHashTimeout limits how long one listing hashes archives.
 const listHashTimeout = 30 * time.Second
 
-// A finding is what a listing has learned about one archive.
+// A finding is the result of checking one archive during a listing.
 type finding struct {
 	damage    *damageError
 	unchecked bool
 }
 
 // List returns the backups of a claim, newest first, with the problems that would make a restore
-// fail. It compares sizes with the records. It hashes archives that have no record or were modified
-// after their commit, within a budget, and reports the rest of those as unchecked.
+// fail. It compares the size of each archive with its record. Archives that have no record, or were
+// modified after their commit, are also hashed. Those that exceed the download budget are reported
+// as unchecked instead.
 func (b *Backups) List(ctx context.Context, target *skeinv1.BackupTarget) ([]*skeinv1.StoredBackup, error) {
 	dir, err := b.open(target)
 	if err != nil {
@@ -75,7 +76,7 @@ func (k *bucket) inspect(ctx context.Context, list []*stored) (map[*stored]*find
 		group.Go(func() error {
 			err, f := k.checkRecord(groupCtx, s), findings[s]
 			f.damage = asDamage(err)
-			f.unchecked = errors.Is(err, fs.ErrNotExist) // retention has removed it since the listing
+			f.unchecked = errors.Is(err, fs.ErrNotExist) // retention removed the backup after it was listed
 			if f.damage != nil || f.unchecked {
 				return nil //nolint:nilerr // recorded in the finding
 			}
@@ -96,7 +97,8 @@ func (k *bucket) inspect(ctx context.Context, list []*stored) (map[*stored]*find
 			findings[s].unchecked = true
 		}
 	}
-	// An archive that cannot be read now, such as one in cold storage, must not hide the others.
+	// An archive that cannot be read now, such as one in cold storage, must not make the whole
+	// listing fail.
 	hashCtx, cancel := context.WithTimeout(ctx, listHashTimeout)
 	defer cancel()
 	for _, s := range suspects {

@@ -7,7 +7,7 @@ import (
 
 // name is the parsed file name of a backup.
 type name struct {
-	id, base string // base is the ID of an incremental backup's full backup
+	id, base string // for an incremental backup, base is the ID of the full backup that it is based on
 	sealed   bool   // encrypted
 }
 
@@ -19,7 +19,7 @@ const (
 	encryptedExt    = ".age"
 )
 
-// The objects of a backup have the key of its archive, followed by one of these.
+// The key of each object of a backup is the key of the archive, followed by one of these suffixes.
 const (
 	archiveSuffix = ""
 	sumSuffix     = ".sha256"
@@ -27,7 +27,7 @@ const (
 	damageSuffix  = ".damaged"
 )
 
-// suffixes is in the order of removal.
+// suffixes lists the suffixes in the order in which the objects are removed.
 var suffixes = []string{sumSuffix, archiveSuffix, recordSuffix, damageSuffix}
 
 // formatID returns the ID of a backup taken at the given time.

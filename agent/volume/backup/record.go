@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// A record describes an archive as it was stored. It is kept next to the archive, unencrypted.
+// A record describes an archive as it was stored. The record is kept next to the archive and is not
+// encrypted.
 type record struct {
 	Moment    time.Time `json:"moment"`
 	Due       string    `json:"due,omitempty"` // the scheduled time, in the format of an ID
@@ -21,8 +22,8 @@ type record struct {
 	Group     []string  `json:"group,omitempty"` // the other claims that have a backup with this ID
 }
 
-// loadRecord sets s.record. A record that is missing or unreadable leaves it nil: the archive can be
-// restored without it.
+// loadRecord sets s.record. If the record is missing or unreadable, s.record stays nil. That is not
+// an error, because the archive can be restored without a record.
 func (k *bucket) loadRecord(ctx context.Context, s *stored) error {
 	if s.record != nil || !s.has(recordSuffix) {
 		return nil

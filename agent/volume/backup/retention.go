@@ -10,7 +10,7 @@ import (
 	"github.com/skein-dev/skein/internal/s3bucket"
 )
 
-// prune removes the expired backups of a group whose new backup is committed.
+// prune removes the expired backups of a group. The group's new backup must be committed.
 func prune(ctx context.Context, members []*member, keep time.Duration) error {
 	if keep <= 0 {
 		return nil
@@ -27,11 +27,11 @@ func prune(ctx context.Context, members []*member, keep time.Duration) error {
 			dirOf[s] = m.dir
 		}
 	}
-	// Newest first, so that no backup outlives its base.
-	doomed := expiredInGroup(lists, keep)
-	slices.SortStableFunc(doomed, func(a, b *stored) int { return strings.Compare(b.id, a.id) })
+	// Remove the newest first, so that no incremental backup outlives its base.
+	toRemove := expiredInGroup(lists, keep)
+	slices.SortStableFunc(toRemove, func(a, b *stored) int { return strings.Compare(b.id, a.id) })
 	removed, locked := map[*stored]bool{}, map[string]bool{}
-	for _, s := range doomed {
+	for _, s := range toRemove {
 		if locked[s.id] {
 			locked[s.base] = true
 			continue
@@ -53,8 +53,8 @@ func prune(ctx context.Context, members []*member, keep time.Duration) error {
 	return nil
 }
 
-// purge frees deleted versions of backups from before a time. A deleted backup that retention would
-// have kept stays recoverable.
+// purge permanently deletes the object versions of removed backups that were taken before the given
+// time. A backup that was deleted although retention would have kept it stays recoverable.
 func (k *bucket) purge(ctx context.Context, kept []*stored, before time.Time) error {
 	needed := map[string]bool{}
 	for _, s := range kept {
@@ -69,16 +69,18 @@ func (k *bucket) purge(ctx context.Context, kept []*stored, before time.Time) er
 }
 
 // expiredInGroup returns the backups that can be removed from the directories of a group's claims.
-// An ID that one claim keeps is kept for all, with the full backups that it needs.
+// If one claim keeps the backup with some ID, all claims keep their backups with that ID, and the
+// full backups that those are based on.
 func expiredInGroup(lists [][]*stored, keep time.Duration) []*stored {
-	var doomed []*stored
+	var toRemove []*stored
 	isExpired := map[*stored]bool{}
 	for _, list := range lists {
 		for _, s := range expired(list, keep) {
-			doomed, isExpired[s] = append(doomed, s), true
+			toRemove, isExpired[s] = append(toRemove, s), true
 		}
 	}
-	// A base is older than its dependents, so one pass from the newest finds all.
+	// A base is older than the backups that depend on it, so one pass from newest to oldest finds
+	// all bases to keep.
 	all := slices.Concat(lists...)
 	slices.SortFunc(all, func(a, b *stored) int { return strings.Compare(b.id, a.id) })
 	kept := map[string]bool{}
@@ -90,13 +92,13 @@ func expiredInGroup(lists [][]*stored, keep time.Duration) []*stored {
 			kept[s.base] = true
 		}
 	}
-	return slices.DeleteFunc(doomed, func(s *stored) bool { return s.committed() && kept[s.id] })
+	return slices.DeleteFunc(toRemove, func(s *stored) bool { return s.committed() && kept[s.id] })
 }
 
-// expired returns the backups of one claim that are older than keep, ignoring that others may need
-// them as a base. Ages are by the store's clock and count from the newest backup, so a clock jump
-// removes nothing. Each volume keeps its last backup. An uncommitted backup expires once its volume
-// has a newer committed one.
+// expired returns the backups of one claim that are older than keep, even if other backups need
+// them as a base. Ages use the S3 server's timestamps and are relative to the newest backup, so a
+// clock jump removes nothing. The last backup of each volume never expires. An uncommitted backup
+// expires once its volume has a newer committed backup.
 func expired(list []*stored, keep time.Duration) []*stored {
 	var newest time.Time
 	last := map[string]*stored{}

@@ -14,8 +14,8 @@ func TestRealServer(t *testing.T) {
 	server := s3test.Start(t)
 	server.CreateBucket(t, "plain")
 	server.CreateLockedBucket(t, "locked")
-	connect := func(t *testing.T, bucket, prefix string) *world {
-		w := newWorld(t)
+	connect := func(t *testing.T, bucket, prefix string) *fixture {
+		w := newFixture(t)
 		w.target.Endpoint, w.target.Bucket, w.target.Prefix = server.URL, bucket, prefix+"/default/data/"
 		w.target.AccessKey, w.target.SecretKey = s3test.AccessKey, s3test.SecretKey
 		return w

@@ -16,12 +16,14 @@ import (
 )
 
 const (
-	// staleUpload is the age from which an unfinished upload of another volume of the claim is
-	// aborted. A cluster that was restored from a backup may share the directory.
+	// staleUpload is the age at which an unfinished upload is aborted if it belongs to another
+	// volume of the claim. A newer upload may still be in progress, because a cluster that was
+	// restored from a backup may use the same directory.
 	staleUpload = 24 * time.Hour
-	// discardTimeout limits the cleanup after a failed backup. Retention removes the rest.
+	// discardTimeout limits the cleanup after a failed backup. Retention removes whatever is left.
 	discardTimeout = 15 * time.Second
-	// recentBackups is how many backups are searched for the one that a repeated request created.
+	// recentBackups is the number of backups that resume searches for the result of an earlier
+	// attempt.
 	recentBackups = 4
 )
 
@@ -31,7 +33,7 @@ type member struct {
 	src        *skeinv1.BackupSource
 	dir        *bucket
 	recipients []age.Recipient
-	list       []*stored      // before this backup
+	list       []*stored      // the backups that existed before this one
 	base       *archive.Index // nil for a full backup
 	backup     *stored        // set when the upload starts
 	index      *archive.Index // index of the new backup
@@ -40,8 +42,9 @@ type member struct {
 
 func (m *member) notice(text string) { m.response.Notices = append(m.response.Notices, text) }
 
-// Store backs up a volume and the others of its group from one freeze, and reads the archives back.
-// No backup is committed until all are stored. A repeated request returns the existing backup.
+// Store backs up a volume and the other volumes in its group from a single freeze, and reads the
+// archives back to check them. No backup is committed until all are stored. A repeated request
+// returns the existing backup.
 func (b *Backups) Store(ctx context.Context, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
 	if !isID(req.GetId()) {
 		return nil, fmt.Errorf("invalid backup ID %q", req.GetId())
@@ -105,8 +108,8 @@ func (b *Backups) prepare(ctx context.Context, req *skeinv1.StoreVolumeRequest) 
 	return m, nil
 }
 
-// resume looks for the backup that an earlier attempt at req has stored for all members. If there is
-// one, it commits the members that the attempt did not get to.
+// resume looks for a backup that an earlier attempt at req has stored for all members. If there is
+// one, resume commits it for the members that the earlier attempt did not commit.
 func resume(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) (exists bool, err error) {
 	if req.GetOnDemand() {
 		return false, nil
@@ -166,7 +169,8 @@ func (b *Backups) create(ctx context.Context, members []*member, req *skeinv1.St
 		discard(ctx, members)
 		return err
 	}
-	// From here on all data is stored. If a commit fails, the next attempt resumes.
+	// All data is stored at this point. If a commit fails, the next attempt completes the remaining
+	// commits.
 	for _, m := range members {
 		if err := m.dir.commit(ctx, m.backup); err != nil {
 			return err
@@ -228,7 +232,7 @@ func discard(ctx context.Context, members []*member) {
 	defer cancel()
 	for _, m := range members {
 		if m.backup != nil {
-			_ = m.dir.remove(ctx, m.backup) // it is uncommitted, and retention tries again
+			_ = m.dir.remove(ctx, m.backup) // the backup is uncommitted, so retention removes it if this fails
 		}
 	}
 }

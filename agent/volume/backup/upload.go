@@ -42,7 +42,7 @@ func (m *member) upload(ctx context.Context, id string, moment Snapshot) error {
 	}()
 	err := m.dir.client.Put(ctx, s.key, reader, moment.Bytes)
 	_ = reader.CloseWithError(cmp.Or(err, io.ErrClosedPipe)) // always nil
-	if err = cmp.Or(err, <-written); err != nil {            // Put returns the writer's error as it is
+	if err = cmp.Or(err, <-written); err != nil {            // Put returns the writer's error unchanged
 		return err
 	}
 	s.files[archiveSuffix], s.size = time.Time{}, count.n
@@ -83,8 +83,8 @@ func (c *counter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// readBack downloads a new archive and checks all its files. recorder has its key if it is
-// encrypted.
+// readBack downloads a new archive and checks all its files. If the archive is encrypted, recorder
+// has the file key.
 func (k *bucket) readBack(ctx context.Context, s *stored, recorder *keyRecorder) error {
 	d := k.downloadOne(ctx, s)
 	defer d.close()
@@ -100,7 +100,7 @@ func (k *bucket) readBack(ctx context.Context, s *stored, recorder *keyRecorder)
 	}
 	sum, err := d.sum()
 	if err == nil && sum != s.record.SHA256 {
-		return errors.New("it differs from what was written")
+		return errors.New("the stored data differs from what was written")
 	}
 	return err
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/archive"
 )
 
-// Verify restores a backup from a bucket into scratch space, and compares the archives and all files
-// with their checksums. It records the result in the bucket. Damage is a result; an error means that
-// nothing was learned.
+// Verify restores a backup from a bucket into scratch space, and compares the archives and all
+// files with their checksums. It records the result in the bucket. Damage is reported in the
+// response. An error means that the verification could not be completed.
 func (b *Backups) Verify(ctx context.Context, req *skeinv1.VerifyStoredRequest) (*skeinv1.VerifyBackupResponse, error) {
 	dir, err := b.open(req.GetTarget())
 	if err != nil {
@@ -39,7 +39,7 @@ func (b *Backups) Verify(ctx context.Context, req *skeinv1.VerifyStoredRequest) 
 		}
 	}
 	out.Backup = s.proto()
-	if damage := asDamage(err); damage != nil { // every listing finds this, so it needs no mark
+	if damage := asDamage(err); damage != nil { // every listing detects this damage, so there is no need to mark it
 		out.Problem = damage.Error()
 		return out, nil
 	}
@@ -129,7 +129,7 @@ func (b *Backups) verifyChain(ctx context.Context, dir *bucket, chain []*stored,
 	case asDamage(err) != nil || isStoreError(err) || ctx.Err() != nil:
 		return err
 	}
-	// The checksums show which archive is damaged, and explain errors of decryption.
+	// The checksums show which archive is damaged, and whether damage caused a decryption error.
 	if err := checkSums(); err != nil {
 		return err
 	}
@@ -157,8 +157,9 @@ func (b *Backups) VerifyArchives(ctx context.Context, archives []io.Reader) (*sk
 // errDiscard makes Volumes.Fill remove a volume that was restored successfully.
 var errDiscard = errors.New("the volume was only restored as a test")
 
-// restoreToScratch restores archives as a real restore does, and removes the result. It uses at most
-// half of the available space, so that Pods keep some. need is the expected size, or 0.
+// restoreToScratch restores archives as a real restore does, and removes the result. It uses at
+// most half of the available disk space, to leave room for Pods. need is the expected size, or 0 if
+// it is unknown.
 func (b *Backups) restoreToScratch(ctx context.Context, need int64, archives []io.Reader) (res *archive.Result, err error) {
 	err = b.cfg.Volumes.Fill("verify-"+rand.Text(), func(dir string, room int64) (err error) {
 		if need > room/2 {

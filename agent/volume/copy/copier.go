@@ -25,7 +25,7 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// Replica is the node's local state: its copy of the rows that concern it.
+// Replica is the node's local state: its copy of the rows that are relevant to the node.
 type Replica interface {
 	Store() *state.Store
 	// SyncedC returns a channel that is closed once the local state has caught up since the agent
@@ -49,8 +49,9 @@ type Volumes interface {
 	Owned() (map[string]int64, error)
 	// Mounted reports whether any container has the volume mounted, regardless of its Pod's state.
 	Mounted(id string) (bool, error)
-	// Adopt promotes the local replica of a volume, or the quarantined data named aside, to the
-	// given generation. It does nothing if the volume already exists or there is no local data.
+	// Adopt promotes the local replica of a volume to the given generation. If aside is not empty,
+	// it promotes the quarantined data with that name instead. Adopt does nothing if the volume
+	// already exists or there is no local data.
 	Adopt(ctx context.Context, id string, generation int64, aside string) error
 	// Moved records that all of a volume's data has been sent to its next owner.
 	Moved(id string, generation int64, at time.Time) error
@@ -64,8 +65,8 @@ type Pods interface {
 	// VolumesFreed returns a channel that is signaled when containers have exited, which may change
 	// the result of VolumeUsed.
 	VolumesFreed() <-chan struct{}
-	// VolumeImages returns the images of the Pods that use a volume, as pinned digests by
-	// reference. The digest is "" if the Pod does not pin the image.
+	// VolumeImages returns the images of the Pods that use a volume, as a map from reference to
+	// pinned digest. The digest is "" if the Pod does not pin the image.
 	VolumeImages(id string) (map[string]string, error)
 }
 
@@ -82,7 +83,7 @@ type Config struct {
 	// Prepare pulls an image to this node.
 	Prepare func(ctx context.Context, reference, digest string) error
 	// Report sends the state of replicas to the leader. After an error, the leader may or may not
-	// have received it.
+	// have received the report.
 	Report func(ctx context.Context, copies []*skeinv1.CopyReport) error
 	// DiskUsed returns the used fraction of the disk that stores replicas, from 0 to 1.
 	DiskUsed func() float64
@@ -99,8 +100,8 @@ type Copier struct {
 	cfg     Config
 	log     *slog.Logger
 	reports *reports
-	// Semaphores that allow one initial transfer, which may take hours, and one incremental
-	// transfer at a time.
+	// These semaphores allow one initial transfer and one incremental transfer at a time. They are
+	// separate because an initial transfer may take hours.
 	initialSem, incrementalSem chan struct{}
 
 	mu         sync.Mutex
@@ -221,7 +222,7 @@ func (c *Copier) volume(id string) (v storage.NodeVolume, ok bool) {
 	return v, ok
 }
 
-// desiredJobs returns the members of each job that an assignment calls for, sorted by ID.
+// desiredJobs returns the jobs that an assignment requires, each with its members sorted by ID.
 func desiredJobs(assignment map[string]storage.NodeVolume) map[jobKey][]member {
 	type target struct{ group, node string }
 	groups := map[target][]member{}

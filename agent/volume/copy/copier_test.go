@@ -26,8 +26,8 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// world simulates node n1, its volumes, and a leader that receives the reports.
-type world struct {
+// fixture simulates node n1, its volumes, and a leader that receives the reports.
+type fixture struct {
 	t      *testing.T
 	store  *state.Store
 	index  uint64
@@ -58,10 +58,10 @@ type world struct {
 	prepared    []string // images
 }
 
-func inWorld(t *testing.T, test func(*world)) {
+func withFixture(t *testing.T, test func(*fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, store: state.New(), synced: make(chan struct{}), owned: map[string]int64{}, fails: map[string]error{}, used: true, freed: make(chan struct{}, 1)}
+		w := &fixture{t: t, store: state.New(), synced: make(chan struct{}), owned: map[string]int64{}, fails: map[string]error{}, used: true, freed: make(chan struct{}, 1)}
 		close(w.synced)
 		w.copier = New(Config{
 			Name: "n1", Replica: w, Copies: w, Volumes: w, Pods: w, Connect: w.connect, Report: w.report, Prepare: w.prepare,
@@ -80,7 +80,7 @@ func inWorld(t *testing.T, test func(*world)) {
 }
 
 // assign sets the volume assignment of node n1.
-func (w *world) assign(volumes map[string]storage.NodeVolume) {
+func (w *fixture) assign(volumes map[string]storage.NodeVolume) {
 	w.t.Helper()
 	op, err := object.Put(&storage.VolumeAssignment{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "1"}, Volumes: volumes}, object.AnyVersion)
 	if err != nil {
@@ -93,17 +93,17 @@ func (w *world) assign(volumes map[string]storage.NodeVolume) {
 }
 
 // own makes n1 the owner of a volume with replicas on the given nodes.
-func (w *world) own(id string, copies ...string) {
+func (w *fixture) own(id string, copies ...string) {
 	w.mu.Lock()
 	w.owned[id] = 1
 	w.mu.Unlock()
 	w.assign(map[string]storage.NodeVolume{id: {Claim: "default/" + id, Generation: 1, Replicas: copies}})
 }
 
-func (w *world) Store() *state.Store      { return w.store }
-func (w *world) SyncedC() <-chan struct{} { return w.synced }
+func (w *fixture) Store() *state.Store      { return w.store }
+func (w *fixture) SyncedC() <-chan struct{} { return w.synced }
 
-func (w *world) connect(_ context.Context, node, _ string, _ int64, images map[string]string) (io.ReadWriteCloser, error) {
+func (w *fixture) connect(_ context.Context, node, _ string, _ int64, images map[string]string) (io.ReadWriteCloser, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.imageCounts = append(w.imageCounts, len(images))
@@ -122,7 +122,7 @@ type link struct {
 
 func (l *link) Close() error { return errors.Join(l.Conn.Close(), l.remote.Close()) }
 
-func (w *world) Send(ctx context.Context, conns []io.ReadWriteCloser, src replication.Group) (r []replication.Report, err error) {
+func (w *fixture) Send(ctx context.Context, conns []io.ReadWriteCloser, src replication.Group) (r []replication.Report, err error) {
 	var at time.Time
 	if src.Await != nil {
 		if err := src.Await(ctx); err != nil {
@@ -158,31 +158,31 @@ func (w *world) Send(ctx context.Context, conns []io.ReadWriteCloser, src replic
 	return r, nil
 }
 
-func (w *world) Receive(_ context.Context, _ io.ReadWriteCloser, t replication.Target) (replication.Replica, error) {
+func (w *fixture) Receive(_ context.Context, _ io.ReadWriteCloser, t replication.Target) (replication.Replica, error) {
 	return replication.Replica{ID: t.ID, Generation: t.Generation}, nil
 }
 
-func (w *world) Replicas() ([]replication.Replica, error) {
+func (w *fixture) Replicas() ([]replication.Replica, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.kept, nil
 }
 
-func (w *world) Remove(_ context.Context, id string) error {
+func (w *fixture) Remove(_ context.Context, id string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.removed, w.kept = append(w.removed, id), nil
 	return nil
 }
 
-func (w *world) Verify(_ context.Context, id string) (replication.Replica, error) {
+func (w *fixture) Verify(_ context.Context, id string) (replication.Replica, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.verified++
 	return replication.Replica{ID: id, Damaged: 1}, nil
 }
 
-func (w *world) Owned() (map[string]int64, error) {
+func (w *fixture) Owned() (map[string]int64, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := map[string]int64{}
@@ -192,7 +192,7 @@ func (w *world) Owned() (map[string]int64, error) {
 	return out, nil
 }
 
-func (w *world) Adopt(_ context.Context, id string, generation int64, _ string) error {
+func (w *fixture) Adopt(_ context.Context, id string, generation int64, _ string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.adoptable[id] {
@@ -201,48 +201,48 @@ func (w *world) Adopt(_ context.Context, id string, generation int64, _ string) 
 	return nil
 }
 
-func (w *world) Moved(string, int64, time.Time) error {
+func (w *fixture) Moved(string, int64, time.Time) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.moved++
 	return nil
 }
 
-func (w *world) Mounted(string) (bool, error) { return false, nil }
+func (w *fixture) Mounted(string) (bool, error) { return false, nil }
 
-func (w *world) VolumeUsed(context.Context, string) (bool, error) {
+func (w *fixture) VolumeUsed(context.Context, string) (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.used, nil
 }
 
-func (w *world) VolumesFreed() <-chan struct{} { return w.freed }
+func (w *fixture) VolumesFreed() <-chan struct{} { return w.freed }
 
-func (w *world) FreezeVolumes(ctx context.Context, _ []string, _ time.Duration, work func(context.Context) error) error {
+func (w *fixture) FreezeVolumes(ctx context.Context, _ []string, _ time.Duration, work func(context.Context) error) error {
 	return work(ctx)
 }
 
-func (*world) LockVolumes(context.Context, []string) (func(), error) { return func() {}, nil }
+func (*fixture) LockVolumes(context.Context, []string) (func(), error) { return func() {}, nil }
 
-func (w *world) VolumeHook(_ context.Context, _ []string, annotation string) (bool, error) {
+func (w *fixture) VolumeHook(_ context.Context, _ []string, annotation string) (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.hooks = append(w.hooks, annotation)
 	return true, w.hookErr
 }
 
-func (w *world) VolumeImages(string) (map[string]string, error) {
+func (w *fixture) VolumeImages(string) (map[string]string, error) {
 	return map[string]string{"app:v1": "sha256:1"}, nil
 }
 
-func (w *world) prepare(_ context.Context, reference, digest string) error {
+func (w *fixture) prepare(_ context.Context, reference, digest string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.prepared = append(w.prepared, reference+"@"+digest)
 	return errors.New("image not found")
 }
 
-func (w *world) report(_ context.Context, copies []*skeinv1.CopyReport) error {
+func (w *fixture) report(_ context.Context, copies []*skeinv1.CopyReport) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.leaderDown {
@@ -254,8 +254,8 @@ func (w *world) report(_ context.Context, copies []*skeinv1.CopyReport) error {
 }
 
 // advance advances time and returns the transfers and reports since the last call.
-func (w *world) advance(d time.Duration) (sent []string, reports []*skeinv1.CopyReport) {
-	w.mu.Lock()   // publish the test's writes to later lock holders
+func (w *fixture) advance(d time.Duration) (sent []string, reports []*skeinv1.CopyReport) {
+	w.mu.Lock()   // make the test's writes visible to goroutines that take the lock later
 	w.mu.Unlock() //nolint:staticcheck // see above
 	time.Sleep(d)
 	synctest.Wait()
@@ -267,7 +267,7 @@ func (w *world) advance(d time.Duration) (sent []string, reports []*skeinv1.Copy
 }
 
 func TestReplicationInterval(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.own("v1", "n2", "n3")
 		sent, reports := w.advance(time.Minute)
 		if len(sent) != 2 || len(reports) != 2 || reports[0].GetTimeMs() == 0 || reports[0].GetProblem() != "" || w.calls != 1 {
@@ -285,16 +285,16 @@ func TestReplicationInterval(t *testing.T) {
 		}
 		w.assign(map[string]storage.NodeVolume{})
 		if sent, _ := w.advance(time.Hour); len(sent) != 0 {
-			t.Errorf("without an assignment: sent %v", sent)
+			t.Errorf("without an assignment: sent %v, want nothing", sent)
 		}
 	})
 }
 
 func TestVolumeWithoutDataIsNotSent(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}}})
 		if sent, reports := w.advance(time.Hour); len(sent)+len(reports) > 0 {
-			t.Errorf("without data: sent %v and reported %v", sent, reports)
+			t.Errorf("without data: sent %v and reported %v, want nothing", sent, reports)
 		}
 		w.mu.Lock()
 		w.owned["v1"] = 1
@@ -306,20 +306,20 @@ func TestVolumeWithoutDataIsNotSent(t *testing.T) {
 }
 
 func TestUnusedMovedVolumeIsAdoptedAndSent(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.adoptable = map[string]bool{"v1": true}
 		move := &storage.VolumeMove{To: "n2", Since: time.Now(), Stopping: true}
 		w.used = false
 		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 2, Replicas: []string{"n2"}, Move: move}})
 		sent, reports := w.advance(time.Minute)
 		if len(sent) == 0 || len(reports) == 0 || !reports[0].GetStopped() || reports[0].GetTimeMs() == 0 {
-			t.Errorf("sent %v and reported %v", sent, reports)
+			t.Errorf("sent %v and reported %v, want a transfer and a final report", sent, reports)
 		}
 	})
 }
 
 func TestInitialTransferDoesNotBlockIncrementals(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.own("v1", "n2")
 		w.advance(time.Minute)
 		w.mu.Lock()
@@ -331,13 +331,13 @@ func TestInitialTransferDoesNotBlockIncrementals(t *testing.T) {
 		w.took = time.Second // for transfers that start from now on
 		w.mu.Unlock()
 		if sent, _ := w.advance(30 * time.Minute); len(sent) < 5 || strings.Contains(strings.Join(sent, " "), "v2") {
-			t.Errorf("during an hour-long initial transfer: sent %v", sent)
+			t.Errorf("during an hour-long initial transfer: sent %v, want at least 5 incremental transfers of v1", sent)
 		}
 	})
 }
 
 func TestTransientFailuresAreReportedLate(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.fails["n2"] = fmt.Errorf("dial node n2: %w", &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded})
 		w.fails["n3"] = replication.ErrFull
 		w.fails["n4"] = connect.NewError(connect.CodeUnimplemented, "404")
@@ -351,33 +351,33 @@ func TestTransientFailuresAreReportedLate(t *testing.T) {
 		}
 		_, reports := w.advance(time.Minute)
 		if got := problems(reports); len(reports) != 2 || !strings.Contains(got, "disk of node n3 does not have enough free space") || !strings.Contains(got, "n4 runs an older build") {
-			t.Errorf("problems in the first minute: %s", got)
+			t.Errorf("problems in the first minute = %s, want only those of n3 and n4", got)
 		}
 		if _, reports = w.advance(time.Hour); len(reports) != 1 || problems(reports) != "node n2 is unreachable" {
-			t.Errorf("problems after an hour: %s", problems(reports))
+			t.Errorf("problems after an hour = %s, want only that n2 is unreachable", problems(reports))
 		}
 		w.mu.Lock()
 		clear(w.fails)
 		w.mu.Unlock()
 		if _, reports = w.advance(maxBackoff + time.Minute); len(reports) < 3 || problems(reports[len(reports)-3:]) != "; ; " {
-			t.Errorf("problems after recovery: %s", problems(reports))
+			t.Errorf("problems after recovery = %s, want three reports without a problem", problems(reports))
 		}
 	})
 }
 
 func TestFailedBeforeCopyHookPreventsTransfer(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.hookErr = errors.New("the password was changed")
 		w.own("v1", "n2")
 		sent, reports := w.advance(time.Minute)
 		if len(sent) > 0 || len(reports) != 1 || !strings.Contains(reports[0].GetProblem(), "skein.dev/before-copy: the password was changed") {
-			t.Errorf("sent %v and reported %v", sent, reports)
+			t.Errorf("sent %v and reported %v, want no transfer and one report of the hook error", sent, reports)
 		}
 	})
 }
 
 func TestNow(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.own("v1", "n2", "n3")
 		w.fails["n3"] = replication.ErrFull
 		w.advance(time.Minute)
@@ -392,7 +392,7 @@ func TestNow(t *testing.T) {
 			return nil
 		})
 		if err != nil || len(results) != 2 || results["n2"].GetTimeMs() < start.UnixMilli() || !strings.Contains(results["n3"].GetProblem(), "not have enough free space") {
-			t.Errorf("Now returned %v, %v", results, err)
+			t.Errorf("Now() = %v, %v; want a new replica on n2 and a full disk on n3", results, err)
 		}
 		if err := w.copier.Now(w.t.Context(), "v2", nil); !errors.Is(err, ErrNoCopies) {
 			t.Errorf("Now for a volume without replicas = %v, want ErrNoCopies", err)
@@ -402,7 +402,7 @@ func TestNow(t *testing.T) {
 
 // The assignment can arrive after the request if the agent has just restarted or the claim is new.
 func TestNowWaitsForAssignment(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		time.AfterFunc(5*time.Second, func() { w.own("v1", "n2") })
 		done := false
 		err := w.copier.Now(w.t.Context(), "v1", func(p *skeinv1.CopyVolumeResponse) error {
@@ -417,7 +417,7 @@ func TestNowWaitsForAssignment(t *testing.T) {
 
 func TestNowWaitsForLeader(t *testing.T) {
 	for outage, unknown := range map[time.Duration]bool{0: false, 10 * time.Second: false, time.Hour: true} {
-		inWorld(t, func(w *world) {
+		withFixture(t, func(w *fixture) {
 			w.own("v1", "n2")
 			w.advance(time.Minute)
 			w.mu.Lock()
@@ -444,7 +444,7 @@ func TestNowWaitsForLeader(t *testing.T) {
 }
 
 func TestFinalTransferWaitsForPodExit(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.own("v1", "n2")
 		w.advance(time.Minute)
 		move := storage.NodeVolume{Generation: 1, Replicas: []string{"n2"}, Move: &storage.VolumeMove{To: "n2"}}
@@ -455,7 +455,7 @@ func TestFinalTransferWaitsForPodExit(t *testing.T) {
 		move.Move.Stopping = true
 		w.assign(map[string]storage.NodeVolume{"v1": move})
 		if sent, reports := w.advance(time.Minute); len(sent) > 0 || len(reports) > 0 {
-			t.Errorf("while a Pod uses the volume: sent %v and reported %v", sent, reports)
+			t.Errorf("while a Pod uses the volume: sent %v and reported %v, want nothing", sent, reports)
 		}
 		time.Sleep(time.Second) // between two polls
 		w.mu.Lock()
@@ -467,13 +467,13 @@ func TestFinalTransferWaitsForPodExit(t *testing.T) {
 			t.Errorf("after the Pod exited: sent %v, reported %v, and called Moved %d times; want one of each", sent, reports, w.moved)
 		}
 		if sent, reports = w.advance(time.Minute); len(sent) > 0 || len(reports) < 10 {
-			t.Errorf("until the move completes: sent %v and reported %d times", sent, len(reports))
+			t.Errorf("until the move completes: sent %v and reported %d times, want no transfers and at least 10 reports", sent, len(reports))
 		}
 	})
 }
 
 func TestFinalTransferRetriesQuickly(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.own("v1", "n2")
 		w.advance(time.Minute)
 		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true}}})
@@ -487,13 +487,13 @@ func TestFinalTransferRetriesQuickly(t *testing.T) {
 		clear(w.fails)
 		w.mu.Unlock()
 		if sent, reports := w.advance(100 * time.Millisecond); len(sent) != 1 || len(reports) != 1 || !reports[0].GetStopped() {
-			t.Errorf("shortly after a failure: sent %v and reported %v", sent, reports)
+			t.Errorf("shortly after a failure: sent %v and reported %v, want one final transfer and its report", sent, reports)
 		}
 	})
 }
 
 func TestUnusedVolumeMovesWithoutData(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.used = false
 		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}, Move: &storage.VolumeMove{To: "n2", Stopping: true, Since: time.Unix(1, 0)}}})
 		if sent, reports := w.advance(time.Second); len(sent) > 0 || len(reports) != 1 || !reports[0].GetStopped() || reports[0].GetMoveNs() != 1e9 || reports[0].GetProblem() != "" {
@@ -503,7 +503,7 @@ func TestUnusedVolumeMovesWithoutData(t *testing.T) {
 }
 
 func TestReportsWaitForLeader(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.leaderDown = true
 		w.own("v1", "n2")
 		w.advance(17 * time.Minute)
@@ -517,7 +517,7 @@ func TestReportsWaitForLeader(t *testing.T) {
 }
 
 func TestReceiveOnlyFromOwner(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 2, Owner: "n2"}})
 		w.advance(time.Second)
 		if err := w.copier.Receive(w.t.Context(), "n2", "v1", 2, nil, nil); err != nil {
@@ -528,7 +528,7 @@ func TestReceiveOnlyFromOwner(t *testing.T) {
 			generation int64
 		}{{"n3", "v1", 2}, {"n2", "v1", 1}, {"n2", "v2", 2}} {
 			if err := w.copier.Receive(w.t.Context(), c.from, c.id, c.generation, nil, nil); !errors.Is(err, ErrNotAssigned) {
-				t.Errorf("%+v: %v, want %v", c, err, ErrNotAssigned)
+				t.Errorf("Receive(%+v) = %v, want %v", c, err, ErrNotAssigned)
 			}
 		}
 	})
@@ -536,7 +536,7 @@ func TestReceiveOnlyFromOwner(t *testing.T) {
 
 // A failover must not have to wait for images.
 func TestTransferPullsPodImages(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.own("v1", "n2")
 		w.advance(time.Minute)
 		w.mu.Lock()
@@ -571,7 +571,7 @@ func TestTransferPullsPodImages(t *testing.T) {
 }
 
 func TestReplicasAreVerifiedDaily(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.kept = []replication.Replica{{ID: "v1", Number: 1}, {ID: "v2", Number: 3}, {ID: "v3"}}
 		w.advance(3*verifyInterval + time.Hour)
 		if w.verified != 6 {
@@ -581,7 +581,7 @@ func TestReplicasAreVerifiedDaily(t *testing.T) {
 }
 
 func TestUnassignedReplicasAreRemoved(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.kept = []replication.Replica{{ID: "old"}}
 		w.advance(48 * time.Hour)
 		if w.removed != nil {

@@ -27,8 +27,8 @@ var (
 	errStalled = errors.New("the transfer has stalled")
 )
 
-// stallTimeout is how long a transfer may make no progress. It is long because the receiver may
-// have a lot to write to disk.
+// stallTimeout is how long a transfer may make no progress before it is aborted. The timeout is
+// long because the receiver may have a lot of data to write to disk.
 const stallTimeout = 15 * time.Minute
 
 // copy replicates the members once. An urgent transfer does not wait for other jobs.
@@ -71,13 +71,14 @@ func (j *job) copy(ctx context.Context, members []member, urgent bool) outcome {
 	return o
 }
 
-// present returns the members that have data. Those that no Pod has used yet are left out. If any
-// other is absent it fails, because replicating the rest would make the replicas inconsistent. The
-// result is empty only for the final transfer of a move.
+// present returns the members that have data. It omits members that no Pod has used yet. It fails
+// if any other member is absent, because replicating the rest would make the replicas inconsistent.
+// The result is empty only for the final transfer of a move.
 func (j *job) present(ctx context.Context, members []member, p phase) (present []replication.Member, err error) {
 	c := j.copier
 	for _, m := range members {
-		// The volume may have moved here and still be a replica, if no Pod has used it since.
+		// If the volume has moved here and no Pod has used it since, its data is still stored as a
+		// replica.
 		if err := c.cfg.Volumes.Adopt(ctx, m.id, m.Generation, m.Quarantined); err != nil {
 			return nil, err
 		}
@@ -105,7 +106,8 @@ func (j *job) present(ctx context.Context, members []member, p phase) (present [
 	return present, nil
 }
 
-// sendFinal sends what the last Pod has left, for a move.
+// sendFinal performs the final transfer of a move. It sends the data as it is after the last Pod
+// has exited.
 func (j *job) sendFinal(ctx context.Context, present []replication.Member, p phase) outcome {
 	c := j.copier
 	reports, err := j.send(ctx, present, replication.Group{Await: func(ctx context.Context) error { return j.awaitExit(ctx, p) }})
@@ -123,8 +125,9 @@ func (j *job) sendFinal(ctx context.Context, present []replication.Member, p pha
 	return outcome{reports: reports, stopped: true}
 }
 
-// used reports whether anything can still write to any of the volumes. A Pod that is deleted
-// without a grace period leaves the log before its containers exit.
+// used reports whether anything can still write to any of the volumes. It checks mounts too,
+// because a Pod that is deleted without a grace period disappears from the store before its
+// containers exit.
 func (c *Copier) used(ctx context.Context, ids ...string) (bool, error) {
 	for _, id := range ids {
 		if used, err := c.cfg.Pods.VolumeUsed(ctx, id); err != nil || used {
@@ -141,7 +144,8 @@ const (
 	// exitTimeout is how long the receiver waits for the last Pod to exit. After that, the transfer
 	// is retried.
 	exitTimeout = time.Minute
-	// exitPollInterval is how often to check for that exit, in case no signal arrives.
+	// exitPollInterval is how often to check whether the last Pod has exited, in case no signal
+	// arrives.
 	exitPollInterval = 200 * time.Millisecond
 )
 
@@ -188,7 +192,7 @@ func (j *job) send(ctx context.Context, members []replication.Member, g replicat
 	for _, m := range members {
 		var images map[string]string
 		var err error
-		if g.Await == nil { // stopped Pods must not wait for images
+		if g.Await == nil { // skip the images in a final transfer, so that stopped Pods do not wait for pulls
 			if images, err = c.cfg.Pods.VolumeImages(m.ID); err != nil {
 				return nil, err
 			}
@@ -217,8 +221,8 @@ func (j *job) send(ctx context.Context, members []replication.Member, g replicat
 
 func (j *job) failed(err error) outcome { return outcome{err: err, problem: explain(j.node, err)} }
 
-// isTransient reports whether an error usually resolves itself, because nodes restart and learn of
-// changes at different times.
+// isTransient reports whether an error usually resolves itself. Such errors occur because nodes
+// restart, and learn of changes at different times.
 func isTransient(err error) bool {
 	for _, target := range []error{errAbsent, errUsed, replication.ErrBusy, replication.ErrOwned, replication.ErrGeneration} {
 		if errors.Is(err, target) {
@@ -245,15 +249,15 @@ func isUnreachable(err error) bool {
 // maxProblem bounds the length of a reported failure, in bytes.
 const maxProblem = 300
 
-// explain describes why replication to a node failed. The same failure always has the same text, so
-// that it is stored only once.
+// explain describes why replication to a node failed. The same failure always produces the same
+// text, so that the leader stores it only once.
 func explain(node string, err error) string {
 	switch {
 	case errors.Is(err, replication.ErrFull):
 		return "the disk of node " + node + " does not have enough free space for the replica"
 	case errors.Is(err, replication.ErrFreeze):
-		return fmt.Sprintf("its Pods would be frozen for more than %s while the last changes are read; set the "+
-			"annotation %s on them to a command that makes the files safe to read while they run",
+		return fmt.Sprintf("the volume's Pods would be frozen for more than %s while the last changes are read; set "+
+			"the annotation %s on them to a command that makes the files safe to read while the Pods run",
 			replication.DefaultMaxFreeze, storage.AnnotationBeforeCopy)
 	case errors.Is(err, errAbsent):
 		return "the volume has no data on its node: no Pod has used it yet, or the data is lost"

@@ -16,20 +16,20 @@ import (
 // Replication intervals.
 const (
 	interval            = 5 * time.Minute
-	largeVolumeInterval = 10 * time.Minute // for a volume with many files, which is slow to scan
+	largeVolumeInterval = 10 * time.Minute // for a volume with many files, because scanning it is slow
 	manyFiles           = 50_000
 	// hookIntervalFactor is the minimum ratio of the interval between transfers to the time spent
 	// in hooks.
 	hookIntervalFactor = 20
-	maxHookInterval    = 25 * time.Minute // upper bound of that interval
+	maxHookInterval    = 25 * time.Minute // upper bound on an interval that was extended because of hooks
 
 	initialDelay = 15 * time.Second // after a volume is created or the agent starts
-	shortRetry   = 10 * time.Second // recheck of a volume without data; also for transient errors
+	shortRetry   = 10 * time.Second // delay before retrying a volume without data, or after a transient error
 	moveInterval = 5 * time.Second  // during a move
 	// finalRetry is the initial backoff for the final transfer of a move.
 	finalRetry     = 50 * time.Millisecond
 	maxBackoff     = 10 * time.Minute // the backoff starts at one minute
-	transientGrace = 10 * time.Minute // before a transient failure is reported
+	transientGrace = 10 * time.Minute // how long a transient failure lasts before it is reported
 )
 
 // A member is one volume of a job.
@@ -53,7 +53,7 @@ type job struct {
 	ids    []string // member IDs, sorted
 	stop   context.CancelFunc
 	ended  chan struct{} // closed when run has returned
-	after  []*job        // jobs with some of the same members, which must end first
+	after  []*job        // jobs that share members with this one and must end before it starts
 	woken  notify.Signal
 	freed  notify.Signal // containers have exited
 
@@ -62,11 +62,11 @@ type job struct {
 	waiters  []chan<- outcome // callers waiting for a transfer that starts after their request
 	progress replication.Progress
 
-	// Only run uses these.
+	// The following fields are used only by run.
 	due          time.Time
 	completed    bool                  // this job or a predecessor has completed a transfer
 	failingSince time.Time             // start of the current series of failures
-	tries        int                   // length of that series
+	tries        int                   // number of consecutive failures
 	stopped      []*skeinv1.CopyReport // reports of a move's final transfer
 }
 
@@ -74,9 +74,9 @@ type job struct {
 type outcome struct {
 	reports  map[string]replication.Report // by volume; members without data have none
 	err      error
-	problem  string          // err, or the failure of the after-copy hook, for users
+	problem  string          // user-facing text for err, or for a failure of the after-copy hook
 	hooks    time.Duration   // time spent in hooks
-	stopped  bool            // no container had the volumes, and none will get them
+	stopped  bool            // no container was using the volumes, and none will start to
 	recorded <-chan struct{} // closed when the leader has recorded a requested transfer
 }
 
@@ -87,8 +87,8 @@ func newJob(c *Copier, node string, members []member, stop context.CancelFunc) *
 	}
 }
 
-// inherit makes a new job the successor of a stopped one, if the two share a member. Until the new
-// job has run, the group's replicas are from different times, so it runs at once.
+// inherit makes a new job the successor of a stopped job if the two share a member. The new job
+// then runs immediately, because the group's replicas are from different times until it has run.
 func (j *job) inherit(old *job) {
 	if old.node == j.node && slices.ContainsFunc(old.ids, j.has) {
 		j.after, j.due = append(j.after, old), time.Now()
@@ -126,7 +126,7 @@ func (j *job) setProgress(p replication.Progress) {
 	j.progress = p
 }
 
-// take returns the members, and the requests for a transfer.
+// take returns the members, and removes and returns the pending requests for a transfer.
 func (j *job) take() ([]member, []chan<- outcome) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -135,7 +135,7 @@ func (j *job) take() ([]member, []chan<- outcome) {
 	return j.members, waiters
 }
 
-// A phase is the state of a move of a job's members to the job's node.
+// A phase is the state of a volume move, for a job whose members are moving to the job's node.
 type phase struct {
 	moving   bool
 	stopping bool  // the Pods are being stopped, so the next transfer is the final one
@@ -155,8 +155,9 @@ func (j *job) phaseOf(members []member) phase {
 	return p
 }
 
-// outdated reports whether a change of the assignment calls for a transfer now: the target has lost
-// a replica, or a member that had no data has gained some since the last transfer.
+// outdated reports whether a change in the assignment requires an immediate transfer. That is the
+// case if the target node has lost a replica, or if a member that had no data at the last transfer
+// now has data.
 func (j *job) outdated(before, now []member) bool {
 	for i, m := range now {
 		if slices.Contains(m.Lost, j.node) && (before == nil || !slices.Contains(before[i].Lost, j.node)) {
@@ -193,7 +194,7 @@ func (j *job) run(ctx context.Context) {
 		before, phaseBefore = members, p
 		switch wait := time.Until(j.due); {
 		case j.stopped != nil && len(waiters) == 0:
-			if wait <= 0 { // the report may be lost, and the leader may change
+			if wait <= 0 { // repeat the report, because it may have been lost or the leader may have changed
 				j.copier.reports.add(true, j.stopped...)
 				j.due = time.Now().Add(moveInterval)
 			}
@@ -216,8 +217,9 @@ func (j *job) run(ctx context.Context) {
 	}
 }
 
-// finish schedules the next transfer and reports this one to the leader. For a successful transfer
-// that was requested, it returns a channel that is closed when the leader has recorded it.
+// finish schedules the next transfer and reports the current one to the leader. If the transfer was
+// requested and succeeded, finish returns a channel that is closed when the leader has recorded the
+// transfer.
 func (j *job) finish(members []member, o outcome, requested bool) (recorded <-chan struct{}) {
 	now, p, reports := time.Now(), j.phaseOf(members), j.buildReports(members, o)
 	if o.err != nil {
@@ -226,7 +228,7 @@ func (j *job) finish(members []member, o outcome, requested bool) (recorded <-ch
 			j.failingSince = now
 		}
 		j.due = now.Add(j.backoff(p, o.err))
-		// A Pod that needs an absent volume reports that itself.
+		// An absent volume is not reported here, because a Pod that needs the volume reports it.
 		if (!isTransient(o.err) || now.Sub(j.failingSince) >= transientGrace) && !errors.Is(o.err, errAbsent) {
 			j.copier.reports.add(false, reports...)
 		}
@@ -264,9 +266,10 @@ func (j *job) buildReports(members []member, o outcome) []*skeinv1.CopyReport {
 		if moving {
 			out[i].MoveNs = m.Move.Since.UnixNano()
 		}
-		// After a failure the report of a single volume has its previous replica. In a group some
-		// members may have the new time already, although the others will catch up when they are
-		// used, so the leader keeps the times that it has.
+		// After a failure, the report for a single volume describes its previous replica. For a
+		// group, some members may already have the new time, while the others catch up only when
+		// they are used. The report then omits the times, so that the leader keeps the ones that it
+		// has.
 		if r := o.reports[m.id]; r.Replica.Number > 0 && (o.err == nil || len(members) == 1) {
 			out[i].TimeMs, out[i].Bytes, out[i].Files = r.Replica.At.UnixMilli(), r.Replica.Bytes, r.Replica.Files
 			if o.err == nil {

@@ -8,18 +8,18 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// ErrNoCopies is returned if the leader has not assigned any replicas of a volume, or not yet.
+// ErrNoCopies is returned if the leader has not, or not yet, assigned any replicas of a volume.
 var ErrNoCopies = errors.New("no node is assigned a replica of the volume")
 
 const (
-	progressInterval  = 500 * time.Millisecond // between progress updates
-	recordTimeout     = 30 * time.Second       // wait for the leader to record a transfer
-	assignmentTimeout = 10 * time.Second       // wait for the volume's assignment
+	progressInterval  = 500 * time.Millisecond // time between progress updates
+	recordTimeout     = 30 * time.Second       // how long to wait for the leader to record a transfer
+	assignmentTimeout = 10 * time.Second       // how long to wait for the volume's assignment
 )
 
-// Now updates the replicas of a local volume immediately. It calls progress periodically for each
-// replica, and always with its final result. A transfer is final once the leader has recorded it,
-// so that a failover can find it.
+// Now updates the replicas of a local volume immediately. For each replica, it calls progress
+// periodically and once more with the final result. The final result is sent after the leader has
+// recorded the transfer, so that a failover can find the replica.
 func (c *Copier) Now(ctx context.Context, id string, progress func(*skeinv1.CopyVolumeResponse) error) error {
 	type nodeResult struct {
 		node string
@@ -62,8 +62,8 @@ func (c *Copier) Now(ctx context.Context, id string, progress func(*skeinv1.Copy
 	return nil
 }
 
-// request runs a job now and returns the outcome. If the job is replaced meanwhile, because its
-// group has changed, request asks the job that has volume id from then on.
+// request runs a job immediately and returns the outcome. If the job is replaced in the meantime
+// because its group has changed, request retries with the new job for volume id.
 func (c *Copier) request(ctx context.Context, j *job, id string) outcome {
 	for {
 		result := make(chan outcome, 1)
@@ -83,8 +83,8 @@ func (c *Copier) request(ctx context.Context, j *job, id string) outcome {
 	}
 }
 
-// awaitJobs returns the jobs of a volume by target node. It waits briefly, because the assignment
-// may arrive after the request if the agent has just started or the volume is new.
+// awaitJobs returns the jobs of a volume by target node. It waits briefly for them, because the
+// assignment may arrive after the request if the agent has just started or the volume is new.
 func (c *Copier) awaitJobs(ctx context.Context, id string) map[string]*job {
 	timer := time.NewTimer(assignmentTimeout)
 	defer timer.Stop()

@@ -11,21 +11,21 @@ import (
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
-// ErrNotAssigned is returned if the leader has not assigned a replica to this node, or not yet.
+// ErrNotAssigned is returned if the leader has not, or not yet, assigned a replica to this node.
 var ErrNotAssigned = errors.New("no replica of the volume is assigned to this node")
 
 const (
 	// lowDiskThreshold is the disk usage at which unassigned replicas are removed immediately.
 	lowDiskThreshold = 0.8
-	// unassignedRetention is how long they are kept otherwise. They may be needed again after a
-	// mistake, or after the cluster is restored from an old snapshot.
+	// unassignedRetention is how long unassigned replicas are kept below that threshold. They may
+	// be needed again after a mistake, or after the cluster is restored from an old snapshot.
 	unassignedRetention = 24 * time.Hour
 	cleanInterval       = time.Minute
 	verifyInterval      = 24 * time.Hour // replicas are read back to detect disk corruption
 )
 
 // Receive receives a replica of a volume from another node. It first pulls the images of the
-// volume's Pods, which may soon fail over to this node.
+// volume's Pods, because those Pods may soon fail over to this node.
 func (c *Copier) Receive(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
 	v, ok := c.volume(id)
 	if !ok || v.Owner != from || v.Generation != generation {
@@ -44,7 +44,7 @@ const imageTimeout = stallTimeout * 2 / 3
 // transfer.
 func (c *Copier) prepare(ctx context.Context, images map[string]string) {
 	if c.cfg.DiskUsed() >= lowDiskThreshold {
-		return // garbage collection would delete them first
+		return // garbage collection would delete these images first
 	}
 	ctx, cancel := context.WithTimeout(ctx, imageTimeout)
 	defer cancel()
@@ -71,8 +71,8 @@ func (c *Copier) clean(ctx context.Context) error {
 	}
 }
 
-// verifyOne verifies one replica that is due. verified holds the times of the last checks, and
-// starts empty when the agent restarts.
+// verifyOne verifies one replica that is due for a check. verified holds the time of each replica's
+// last check, and is empty after the agent restarts.
 func (c *Copier) verifyOne(ctx context.Context, verified map[string]time.Time, now time.Time) error {
 	copies, err := c.cfg.Copies.Replicas()
 	for _, replica := range copies {
@@ -98,7 +98,7 @@ func (c *Copier) verifyOne(ctx context.Context, verified map[string]time.Time, n
 }
 
 // removeUnassigned removes replicas that are not in the assignment. unassigned records when each
-// was first missing from it.
+// replica was first found to be missing from the assignment.
 func (c *Copier) removeUnassigned(ctx context.Context, unassigned map[string]time.Time, now time.Time) error {
 	c.mu.Lock()
 	assignment, deleted := c.assignment, maps.Clone(c.deleted)

@@ -36,8 +36,8 @@ func newReports(send func(context.Context, []*skeinv1.CopyReport) error) *report
 	return &reports{send: send, woken: notify.New(), pending: map[copyKey]*skeinv1.CopyReport{}, acked: map[copyKey]*skeinv1.CopyReport{}}
 }
 
-// add queues reports, which reach the leader in one call. Urgent reports are sent at once, even if
-// the leader already has them.
+// add queues reports to be sent to the leader in one call. Urgent reports are sent immediately,
+// even if the leader already has them.
 func (r *reports) add(urgent bool, reports ...*skeinv1.CopyReport) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,5 +1,6 @@
 // Package freeze reads a group of volumes at one point in time while their Pods keep running. It
-// runs the Pods' before-copy and after-copy hooks and provides the freeze for the last pass.
+// runs the Pods' before-copy and after-copy hooks, and freezes the Pods during the last pass over
+// the files.
 package freeze
 
 import (
@@ -14,11 +15,12 @@ import (
 
 // Pods are the Pods of this node.
 type Pods interface {
-	// FreezeVolumes pauses all Pods that use any of the volumes, calls work, and resumes them, at
-	// the latest after limit. It fails if another Pod starts to use a volume meanwhile.
+	// FreezeVolumes pauses all Pods that use any of the volumes, calls work, and resumes the Pods.
+	// The Pods are resumed after limit even if work has not returned. FreezeVolumes fails if
+	// another Pod starts to use one of the volumes in the meantime.
 	FreezeVolumes(ctx context.Context, ids []string, limit time.Duration, work func(context.Context) error) error
-	// VolumeHook runs the command that Pods using the volumes have in an annotation, and reports
-	// whether there was one.
+	// VolumeHook runs the command in the given annotation of the Pods that use the volumes, and
+	// reports whether any Pod had the annotation.
 	VolumeHook(ctx context.Context, ids []string, annotation string) (ran bool, err error)
 	// LockVolumes waits until no other caller holds any of the volumes. unlock may be called twice.
 	LockVolumes(ctx context.Context, ids []string) (unlock func(), err error)
@@ -31,15 +33,16 @@ type Hooks struct {
 	AfterErr error
 }
 
-// afterGrace is how long the after-copy hook may still run once the caller has canceled.
+// afterGrace is how long the after-copy hook may keep running after the caller's context is
+// canceled.
 const afterGrace = 2 * time.Minute
 
-// Run calls read between the hooks. If the Pods would be frozen for too long and a before-copy
-// hook has prepared the files, it calls read again with a nil Freezer.
+// Run calls read between the hooks. If the Pods would be frozen for too long and a before-copy hook
+// has prepared the files, Run calls read again with a nil Freezer.
 //
-// The after-copy hook also runs after an error or a cancellation, because it may have to release
-// a lock that the before-copy hook took. Calls that run hooks for the same volume take turns:
-// otherwise the first to finish would release that lock while the second still reads.
+// The after-copy hook runs even after an error or a cancellation, because it may have to release a
+// lock that the before-copy hook took. Calls that run hooks for the same volume are serialized.
+// Otherwise the first call to finish would release that lock while the second is still reading.
 func Run(ctx context.Context, pods Pods, ids []string, read func(replication.Freezer) error) (hooks Hooks, err error) {
 	unlock, err := pods.LockVolumes(ctx, ids)
 	if err != nil {

@@ -69,7 +69,7 @@ func TestAfterHookAlwaysRuns(t *testing.T) {
 					return ctx.Err()
 				})
 				if (err != nil) != tt.wantErr || tt.app.locked != tt.wantLocked || (hooks.AfterErr != nil) != tt.wantLocked {
-					t.Errorf("got error %v, after-copy error %v, locked %t", err, hooks.AfterErr, tt.app.locked)
+					t.Errorf("Run() = %v, after-copy error %v, locked %t; want error %t, locked %t", err, hooks.AfterErr, tt.app.locked, tt.wantErr, tt.wantLocked)
 				}
 			})
 		})

@@ -32,9 +32,10 @@ type Volumes interface {
 	Owned() (map[string]int64, error)
 	// Mounted reports whether any container has the volume mounted.
 	Mounted(id string) (bool, error)
-	// Yield gives up the local volume in favor of the owner of a newer generation.
+	// Yield gives up the local volume because another node owns a newer generation of it.
 	Yield(ctx context.Context, id string, generation int64) error
-	// Asides lists the quarantined data, after removing what was quarantined before the given time.
+	// Asides deletes the data that was quarantined before the given time, and lists the remaining
+	// quarantined data.
 	Asides(before time.Time) ([]*skeinv1.VolumeAside, error)
 }
 
@@ -102,7 +103,8 @@ func (r *Reconciler) Run(ctx context.Context) error {
 	}
 }
 
-// await returns when this node's assignment differs from before, or after next.
+// await returns when this node's assignment differs from before, or when the duration next has
+// elapsed.
 func (r *Reconciler) await(ctx context.Context, changed *state.Watch, before map[string]storage.NodeVolume, next time.Duration) error {
 	timer := time.NewTimer(next)
 	defer timer.Stop()
@@ -120,8 +122,8 @@ func (r *Reconciler) await(ctx context.Context, changed *state.Watch, before map
 	}
 }
 
-// keepsAll reports whether the leader requests that some quarantined data be kept regardless of its
-// age. All quarantined data is kept then.
+// keepsAll reports whether the leader has requested that any quarantined data be kept regardless of
+// its age. In that case, all quarantined data on this node is kept.
 func (r *Reconciler) keepsAll() bool {
 	assigned, err := r.assigned()
 	for _, v := range assigned {
@@ -137,8 +139,8 @@ func (r *Reconciler) assigned() (map[string]storage.NodeVolume, error) {
 	return a.Volumes, err
 }
 
-// sync reports the local volumes to the leader and yields those that have a newer owner. It reports
-// whether it changed anything.
+// sync reports the local volumes to the leader and gives up those for which another node owns a
+// newer generation. It reports whether it changed anything.
 func (r *Reconciler) sync(ctx context.Context) (changed bool, err error) {
 	owned, err := r.cfg.Volumes.Owned()
 	if err != nil {

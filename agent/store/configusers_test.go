@@ -25,7 +25,7 @@ func TestRestartNeededWarning(t *testing.T) {
 		{workloads + secret, "b", ""},
 		{secret, "b", ""},
 		{secret, "c", restart},
-		{strings.Replace(workloads, "i:v1", "i:v2", 1) + secret, "d", ""}, // the new image restarts it
+		{strings.Replace(workloads, "i:v1", "i:v2", 1) + secret, "d", ""}, // the new image restarts the StatefulSet anyway
 	} {
 		warnings, _ := s.apply(ApplyOptions{}, step.text, step.value)
 		if got := strings.Join(warnings, "\n"); got != step.want {
@@ -39,8 +39,8 @@ func TestInUseWarning(t *testing.T) {
 	s.apply(ApplyOptions{}, "%s", strings.ReplaceAll(strings.ReplaceAll(shopWorkloads, "secretRef", "configMapRef"), "secret: {secretName", "configMap: {name"))
 	for _, tt := range []struct{ name, deleting, want string }{
 		{"other", "", ""},
-		{"shop", "", `configmap "shop" is still in use: containers of statefulset/db, statefulset/files cannot restart until it is recreated; deployment/web will keep running with a copy but cannot roll out changes until it is recreated`},
-		{"shop", "db files", `configmap "shop" is still in use: deployment/web will keep running with a copy but cannot roll out changes until it is recreated`},
+		{"shop", "", `configmap "shop" is still in use: containers of statefulset/db, statefulset/files cannot restart until the configmap is recreated; deployment/web will keep running with a copy but cannot roll out changes until the configmap is recreated`},
+		{"shop", "db files", `configmap "shop" is still in use: deployment/web will keep running with a copy but cannot roll out changes until the configmap is recreated`},
 		{"shop", "db files web", ""},
 	} {
 		got, err := s.InUseWarning(state.Key{Kind: object.KindConfigMap, Namespace: DefaultNamespace, Name: tt.name}, func(key state.Key) bool {

@@ -17,10 +17,10 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// followers returns a result for each Deployment that gets a new revision because a ConfigMap or
-// Secret in changed has new contents, except for those in the request. This lets the user follow
-// the rollouts that a configuration change causes.
-func (s *Store) followers(changed map[state.Key]bool, inRequest func(state.Key) bool) ([]Result, error) {
+// affectedDeployments returns a result for each Deployment that gets a new revision because a
+// ConfigMap or Secret in changed has new contents. Deployments that are in the request are omitted.
+// The results let the user follow the rollouts that a configuration change causes.
+func (s *Store) affectedDeployments(changed map[state.Key]bool, inRequest func(state.Key) bool) ([]Result, error) {
 	namespaces := make(map[string]bool)
 	var hints []object.Hint
 	for key, isChanged := range changed {
@@ -40,14 +40,14 @@ func (s *Store) followers(changed map[state.Key]bool, inRequest func(state.Key) 
 				return nil, err
 			}
 			if !inRequest(row.Key) && slices.ContainsFunc(object.ConfigKeys(d), func(key state.Key) bool { return changed[key] }) {
-				out = append(out, s.follower(d, row.Version))
+				out = append(out, s.affectedResult(d, row.Version))
 			}
 		}
 	}
 	return out, nil
 }
 
-func (s *Store) follower(d *appsv1.Deployment, version uint64) Result {
+func (s *Store) affectedResult(d *appsv1.Deployment, version uint64) Result {
 	out := Result{Key: object.KeyOf(d), Action: Follows, Generation: d.Generation, Version: version, Settles: true}
 	if missing := object.DesiredRevisionOf(d, s.state().Get, object.ContentHash(s.cfg.Sealer)).Missing; len(missing) > 0 {
 		out.Action, out.Settles = "still lacks "+missing[0].Kind+" "+strconv.Quote(missing[0].Name), false
@@ -55,9 +55,9 @@ func (s *Store) follower(d *appsv1.Deployment, version uint64) Result {
 	return out
 }
 
-// readers returns the workloads and standalone Pods whose templates require the given ConfigMap or
-// Secret.
-func (s *Store) readers(key state.Key) (out []object.Object, err error) {
+// configUsers returns the workloads and standalone Pods whose templates require the given ConfigMap
+// or Secret.
+func (s *Store) configUsers(key state.Key) (out []object.Object, err error) {
 	hint := object.ConfigHint(key.Kind, key.Name)
 	for _, kind := range object.Kinds() {
 		if kind.PodTemplate == nil || !kind.Manifest {
@@ -94,8 +94,8 @@ func reads(spec *corev1.PodSpec, key state.Key) (found bool) {
 	return found
 }
 
-// startupSpec returns spec with only the volumes that are mounted with a subPath. Like environment
-// variables, these are read only when a container starts.
+// startupSpec returns a copy of spec that keeps only the volumes that are mounted with a subPath.
+// Like environment variables, those volumes are read only when a container starts.
 func startupSpec(spec *corev1.PodSpec) *corev1.PodSpec {
 	out := *spec
 	out.Volumes = slices.DeleteFunc(slices.Clone(spec.Volumes), func(v corev1.Volume) bool {
@@ -123,9 +123,9 @@ func (s *Store) warnRestartNeeded(set *applySet, i int) ([]string, error) {
 
 // restartWarnings returns a restart hint for each workload that does not pick up a changed
 // ConfigMap or Secret automatically. Workloads whose template changes in the same request are
-// omitted, since they restart anyway.
+// omitted, because they restart anyway.
 func (s *Store) restartWarnings(key state.Key, changed []object.Object) (out []string, err error) {
-	all, err := s.readers(key)
+	all, err := s.configUsers(key)
 	if err != nil {
 		return nil, err
 	}
@@ -152,12 +152,13 @@ func (s *Store) restartWarnings(key state.Key, changed []object.Object) (out []s
 }
 
 // InUseWarning describes how deleting a ConfigMap or Secret affects the workloads that use it. It
-// returns "" if there are none. Workloads for which deleting returns true are ignored.
+// returns "" if no workload does. A workload is ignored if the deleting function returns true for
+// its key.
 func (s *Store) InUseWarning(key state.Key, deleting func(state.Key) bool) (string, error) {
 	if key.Kind != object.KindSecret && key.Kind != object.KindConfigMap {
 		return "", nil
 	}
-	all, err := s.readers(key)
+	all, err := s.configUsers(key)
 	if err != nil {
 		return "", err
 	}
@@ -175,10 +176,10 @@ func (s *Store) InUseWarning(key state.Key, deleting func(state.Key) bool) (stri
 	}
 	var effects []string
 	if len(blocked) > 0 {
-		effects = append(effects, "containers of "+joinFew(blocked)+" cannot restart until it is recreated")
+		effects = append(effects, "containers of "+joinFew(blocked)+" cannot restart until the "+strings.ToLower(key.Kind)+" is recreated")
 	}
 	if len(copied) > 0 {
-		effects = append(effects, joinFew(copied)+" will keep running with a copy but cannot roll out changes until it is recreated")
+		effects = append(effects, joinFew(copied)+" will keep running with a copy but cannot roll out changes until the "+strings.ToLower(key.Kind)+" is recreated")
 	}
 	if len(effects) == 0 {
 		return "", nil

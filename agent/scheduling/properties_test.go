@@ -77,12 +77,12 @@ func TestNoOvercommit(t *testing.T) {
 		got := Choose(v, waiting)
 		for i, c := range got {
 			if (c.Node == "") == (c.Refused == nil) {
-				t.Fatalf("%s: node %q and refusal %v", waiting[i].Key, c.Node, c.Refused)
+				t.Fatalf("%s: got node %q and refusal %v, want exactly one of them", waiting[i].Key, c.Node, c.Refused)
 			}
 		}
 		for _, n := range nodes {
 			var cpu, memory, disk, pods int64
-			var given bool
+			var gotNewPod bool
 			ports := map[Port]int{}
 			tally := func(p Pod) {
 				cpu, memory, disk, pods = cpu+p.Shape.CPU, memory+p.Shape.Memory, disk+p.Shape.Disk, pods+1
@@ -99,7 +99,7 @@ func TestNoOvercommit(t *testing.T) {
 				if got[i].Node != n.Name {
 					continue
 				}
-				given = true
+				gotNewPod = true
 				tally(p)
 				if !n.Ready || n.Cordoned || p.Shape.Users && !n.Users || len(p.Shape.Selector) > 0 && n.Labels["disk"] != p.Shape.Selector["disk"] {
 					t.Fatalf("%s was placed on %s, which fails a filter", p.Key, n.Name)
@@ -113,7 +113,7 @@ func TestNoOvercommit(t *testing.T) {
 					}
 				}
 			}
-			if given && pods > n.Pods {
+			if gotNewPod && pods > n.Pods {
 				t.Fatalf("%s allows %d Pods but has %d", n.Name, n.Pods, pods)
 			}
 		}
@@ -182,9 +182,9 @@ func TestOrderDoesNotMatter(t *testing.T) {
 	})
 }
 
-// Among identical nodes, the numbers of an owner's Pods differ by at most one. The same holds for
-// zones of equal size.
-func TestSpreadDiffersByOneAtMostAmongEquals(t *testing.T) {
+// On identical nodes, the number of an owner's Pods per node differs by at most one. The same holds
+// for the number per zone if the zones are of equal size.
+func TestSpreadIsEvenOnIdenticalNodes(t *testing.T) {
 	testtier.Check(t, func(t *rapid.T) {
 		zones := rapid.IntRange(1, 4).Draw(t, "zones")
 		each := rapid.IntRange(1, 4).Draw(t, "nodes in a zone")

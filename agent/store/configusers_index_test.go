@@ -13,7 +13,8 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-func TestConfigUsersAreFoundWithAndWithoutHints(t *testing.T) {
+// Rows that an older build wrote have no index entries for their ConfigMaps, and must be found too.
+func TestConfigUsersIncludeUnindexedRows(t *testing.T) {
 	t.Parallel()
 	txn := &logv1.Txn{}
 	for _, row := range []struct {
@@ -40,12 +41,12 @@ func TestConfigUsersAreFoundWithAndWithoutHints(t *testing.T) {
 	s := New(Config{Log: fakeLog{rows}, Now: time.Now})
 	key := state.Key{Kind: object.KindConfigMap, Namespace: DefaultNamespace, Name: "settings"}
 
-	readers, err := s.readers(key)
-	if err != nil || len(readers) != 2 || readers[0].GetName() != "new" || readers[1].GetName() != "old" {
-		t.Errorf("readers = %v, %v, want new and old", readers, err)
+	users, err := s.configUsers(key)
+	if err != nil || len(users) != 2 || users[0].GetName() != "new" || users[1].GetName() != "old" {
+		t.Errorf("configUsers() = %v, %v; want new and old", users, err)
 	}
-	followers, err := s.followers(map[state.Key]bool{key: true}, func(state.Key) bool { return false })
-	if err != nil || len(followers) != 2 || followers[0].Key.Name != "new" || followers[1].Key.Name != "old" {
-		t.Errorf("followers = %v, %v, want new and old", followers, err)
+	affected, err := s.affectedDeployments(map[state.Key]bool{key: true}, func(state.Key) bool { return false })
+	if err != nil || len(affected) != 2 || affected[0].Key.Name != "new" || affected[1].Key.Name != "old" {
+		t.Errorf("affectedDeployments() = %v, %v; want new and old", affected, err)
 	}
 }
