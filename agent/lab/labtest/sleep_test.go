@@ -4,6 +4,7 @@ package labtest
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -33,7 +34,7 @@ func TestScaleToZero(t *testing.T) {
 	awaitSleep()
 	l.skein("status")
 	l.skein("rollout", "status", "deploy/shop")
-	for _, target := range []string{"deploy/shop", "https://shop.test"} {
+	for _, target := range []string{"deploy/shop", "svc/shop", "https://shop.test"} {
 		if got := l.try("explain", target).out; !strings.Contains(got, "is sleeping") {
 			t.Errorf("explain %s:\n%s", target, got)
 		}
@@ -52,15 +53,34 @@ func TestScaleToZero(t *testing.T) {
 		awaitSleep()
 	}
 
-	conn, err := l.onHost("n1").Dial(t.Context(), "tcp", clusterIP)
-	l.check(err)
-	pod := l.onlyPod("shop")
-	time.Sleep(4 * time.Second)
-	if got := l.skein("get", "deploy/shop"); strings.Contains(got, "Sleeping") || l.onlyPod("shop") != pod {
-		t.Errorf("the Pod was stopped during a silent connection:\n%s", got)
+	for name, open := range map[string]func() (io.Closer, error){
+		"connection": func() (io.Closer, error) { return l.onHost("n1").Dial(t.Context(), "tcp", clusterIP) },
+		"WebSocket": func() (io.Closer, error) {
+			req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://shop.test/ws", http.NoBody)
+			l.check(err)
+			req.Header = http.Header{
+				"Connection": {"Upgrade"}, "Upgrade": {"websocket"}, "Sec-Websocket-Version": {"13"}, "Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="},
+			}
+			res, err := routed.Transport.RoundTrip(req) //nolint:bodyclose // the caller closes it
+			if err != nil {
+				return nil, err
+			}
+			if res.StatusCode != http.StatusSwitchingProtocols {
+				t.Errorf("WebSocket handshake: status %d", res.StatusCode)
+			}
+			return res.Body, nil
+		},
+	} {
+		conn, err := open()
+		l.check(err)
+		pod := l.onlyPod("shop")
+		time.Sleep(4 * time.Second)
+		if got := l.skein("get", "deploy/shop"); strings.Contains(got, "Sleeping") || l.onlyPod("shop") != pod {
+			t.Errorf("the Pod was stopped during a silent %s:\n%s", name, got)
+		}
+		l.check(conn.Close())
+		awaitSleep()
 	}
-	l.check(conn.Close())
-	awaitSleep()
 
 	l.skein("scale", "deploy/shop", "--replicas", "0")
 	for url, client := range map[string]*http.Client{"http://" + clusterIP: direct, "https://shop.test/": routed} {

@@ -23,7 +23,7 @@ const (
 	// Deployment with zero replicas is off, and requests do not start it.
 	AnnotationAsleep = "skein.dev/asleep"
 	// AnnotationOnDemand is set by the cluster on the Services of Deployments that may sleep.
-	AnnotationOnDemand = "skein.dev/on-demand"
+	AnnotationOnDemand = networking.AnnotationOnDemand
 )
 
 // Values of AnnotationOnDemand.

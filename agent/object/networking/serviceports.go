@@ -14,6 +14,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
+// AnnotationOnDemand is set by the cluster on the Services of Deployments that may sleep.
+const AnnotationOnDemand = "skein.dev/on-demand"
+
 // MissingTargetPorts returns a message for each Service port whose target port none of the selected
 // Pods declares. Containers can listen on undeclared ports, so a numeric target port is only
 // reported if the Pods declare other ports.
@@ -136,6 +139,8 @@ func explainService(e *kind.Explanation, s *corev1.Service, facts kind.Facts) {
 		e.Add("port", e.Now, "Connections fail: "+why)
 	}
 	switch worst := core.WorstPod(pods); {
+	case len(pods) == 0 && s.Annotations[AnnotationOnDemand] != "":
+		e.Add("asleep", e.Now, "Why it has no Pods: its Deployment is sleeping; the next request starts it")
 	case len(pods) == 0:
 		e.Add("empty", e.Now, "The Service delivers no traffic: no Pod matches its selector")
 	case worst != nil:
