@@ -9,9 +9,9 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// acks reports the latest applied log index to the leader.
+// acks reports to the leader the latest log index that this node has applied.
 type acks struct {
-	before func(ctx context.Context) // may be nil
+	before func(ctx context.Context) // called before a new index is sent; may be nil
 	send   func(ctx context.Context, index uint64) error
 	log    *slog.Logger
 	wake   notify.Signal
@@ -33,8 +33,8 @@ func (a *acks) reached(index uint64) {
 	a.wake.Notify()
 }
 
-// passed records index without sending it, for changes that the leader does not wait for. The next
-// acknowledgement includes it.
+// passed records that everything up to index is in effect, but sends no acknowledgement. It is used
+// for changes that the leader does not wait for. The next acknowledgement covers them.
 func (a *acks) passed(index uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

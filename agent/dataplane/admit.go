@@ -18,11 +18,12 @@ func (t *DataPlane) Admit(ctx context.Context, pod *corev1.Pod, addr netip.Addr)
 		return ctx.Err()
 	case <-t.ready:
 	}
-	now := newLocalPod(pod, addr)
-	return t.submit(ctx, &podChange{uid: string(pod.UID), pod: &now})
+	local := newLocalPod(pod, addr)
+	return t.submit(ctx, &podChange{uid: string(pod.UID), pod: &local})
 }
 
-// Dismiss removes a Pod from the network once it has been cleaned up on this node.
+// Dismiss removes a Pod from the network. It is called after the Pod has been cleaned up on this
+// node.
 func (t *DataPlane) Dismiss(ctx context.Context, uid string) error {
 	return t.submit(ctx, &podChange{uid: uid})
 }
@@ -89,7 +90,7 @@ func (t *DataPlane) applyPodChanges(ctx context.Context, batch []*podChange) err
 		}
 		if p.pod == nil {
 			delete(t.localPods, p.uid)
-			// Reset connections to its host ports and its address.
+			// Reset connections to the Pod's host ports and to its address.
 			removed = append(removed, removedEndpoint{addr: old.Addr, dead: true, lazy: len(old.hostPorts) == 0})
 		} else {
 			t.localPods[p.uid] = *p.pod
@@ -104,8 +105,8 @@ func (t *DataPlane) applyPodChanges(ctx context.Context, batch []*podChange) err
 	if len(before) == 0 || !t.initialized {
 		return nil
 	}
-	here, aliases := t.pods(), t.aliases()
-	change := loadbalancer.Change{LocalPods: &here, Aliases: &aliases, Put: map[loadbalancer.Frontend]loadbalancer.Service{}}
+	pods, aliases := t.pods(), t.aliases()
+	change := loadbalancer.Change{LocalPods: &pods, Aliases: &aliases, Put: map[loadbalancer.Frontend]loadbalancer.Service{}}
 	if len(t.model.policies) > 0 {
 		policy := t.policy()
 		change.Policy = &policy

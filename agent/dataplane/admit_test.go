@@ -16,7 +16,7 @@ import (
 )
 
 func TestAdmitBatchesTableUpdates(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	<-w.dp.ready
 	const n = 50
 	runBatch := func(fn func(i int) error) int {

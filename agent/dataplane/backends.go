@@ -19,8 +19,8 @@ import (
 )
 
 // suspectDownAfter is how long a node must stay suspect before the router cancels the requests in
-// progress on it. A false suspicion is refuted sooner, and a true one becomes a verdict sooner
-// unless there is no leader.
+// progress on that node. It rarely elapses: a healthy node refutes the suspicion sooner, and the
+// leader, if there is one, declares a failed node lost sooner.
 const suspectDownAfter = 5 * time.Second
 
 // backendFeed tracks the Service ports that the HTTP router uses. It is guarded by the DataPlane's
@@ -31,15 +31,15 @@ type backendFeed struct {
 	changed      notify.Signal
 	version      uint64               // see BackendsVersion
 	suspectSince map[string]time.Time // by node
-	recheck      *time.Timer          // set while a suspicion has yet to reach suspectDownAfter
+	recheck      *time.Timer          // pending while a node has been suspect for less than suspectDownAfter
 }
 
 // A watchedBackend is one Service port that the router uses.
 type watchedBackend struct {
 	port string          // name or number
 	last *router.Backend // the result that Backends last returned
-	// nodes holds the node of each endpoint. The leader may delete the endpoints of a lost node in
-	// the same batch as the verdict, so they must be remembered.
+	// nodes maps each endpoint to its node. The leader may delete a node's endpoints in the same
+	// batch that declares the node lost, and the router must still mark them as down.
 	nodes map[netip.AddrPort]string
 }
 
@@ -75,7 +75,8 @@ func (f *backendFeed) observe(b state.Batch) {
 	}
 }
 
-// CaughtUp reports whether every object in the local state has been applied. It scans them all.
+// CaughtUp reports whether every watched object in the local state has been applied. It scans all
+// of those objects.
 func (t *DataPlane) CaughtUp() bool {
 	t.mu.Lock()
 	index := t.index
@@ -92,8 +93,8 @@ func (t *DataPlane) CaughtUp() bool {
 func (t *DataPlane) BackendsChanged() <-chan struct{} { return t.backends.changed }
 
 // Backends starts watching the backends in add and stops watching those in drop. It returns the
-// watched backends that are new or have changed since the previous call. The keys are those of
-// route.Rule.Backend.
+// watched backends that are new or have changed since the previous call. Backends are identified by
+// the keys that route.Rule.Backend uses.
 func (t *DataPlane) Backends(add, drop []string) map[string]*router.Backend {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -149,9 +150,9 @@ func (t *DataPlane) touchAllBackends() {
 	t.touchBackends(slices.Collect(maps.Keys(t.backends.watched))...)
 }
 
-// backend computes the router's view of one port of s, which is nil if the Service does not exist.
-// An ExternalName Service has no endpoints: the router would connect from the node, to an address
-// that the Service's author controls.
+// backend computes the router's view of one port of s. s is nil if the Service does not exist. An
+// ExternalName Service gets no endpoints, because the router would otherwise connect from the node
+// to an address that the Service's author controls.
 func (t *DataPlane) backend(s *service, w *watchedBackend) *router.Backend {
 	b, nodes := &router.Backend{}, map[netip.AddrPort]string{}
 	if s != nil && s.Spec.Type != corev1.ServiceTypeExternalName {
@@ -159,7 +160,7 @@ func (t *DataPlane) backend(s *service, w *watchedBackend) *router.Backend {
 		targets := func(list []candidate) []netip.AddrPort { return t.backendTargets(s, port, w.port, list) }
 		ready, fallback := t.targets(s)
 		b.Endpoints = t.model.admitted(s, orFallback(targets(ready), targets(fallback)))
-		b.Wakeable = t.wakeable(s) && (len(ready) == 0 || len(b.Endpoints) > 0) // waiting does not help against a policy
+		b.Wakeable = t.wakeable(s) && (len(ready) == 0 || len(b.Endpoints) > 0) // do not wait if a policy blocks all ready Pods
 		if port != nil && port.AppProtocol != nil {
 			b.Protocol = appProtocols[strings.ToLower(*port.AppProtocol)]
 		}
@@ -209,7 +210,8 @@ func servicePort(s *service, port string) *corev1.ServicePort {
 }
 
 // backendTargets returns the sorted addresses at which the router reaches the candidates. If port
-// is nil, only a Service that forwards all ports has any, at the given port number.
+// is nil, the result is empty unless the Service forwards all ports, in which case number is used
+// as the target port.
 func (t *DataPlane) backendTargets(s *service, port *corev1.ServicePort, number string, list []candidate) []netip.AddrPort {
 	var out []netip.AddrPort
 	if port != nil {

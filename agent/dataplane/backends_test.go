@@ -16,7 +16,7 @@ import (
 const webBackend = "default/web:80"
 
 // expectBackend checks the change that Backends reports for webBackend.
-func (w *world) expectBackend(desc, want string) {
+func (w *fixture) expectBackend(desc, want string) {
 	w.Helper()
 	synctest.Wait()
 	signaled := len(w.dp.BackendsChanged()) > 0
@@ -34,26 +34,26 @@ func (w *world) expectBackend(desc, want string) {
 
 func TestBackendFollowsEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		synctest.Wait()
 		if b := w.dp.Backends([]string{webBackend}, nil)[webBackend]; b == nil || len(b.Endpoints) > 0 {
-			t.Fatalf("missing Service: got %v, want an empty backend", b)
+			t.Fatalf("backend of a missing Service = %v, want an empty backend", b)
 		}
 		first, second := testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2", unready: true}
 		w.put(web(), slice(first, second))
-		w.expectBackend("one is ready", "[10.64.0.1:8080] down []")
+		w.expectBackend("one endpoint is ready", "[10.64.0.1:8080] down []")
 		w.put(slice(first))
-		w.expectBackend("the unready one is deleted", "unchanged")
+		w.expectBackend("the unready endpoint is deleted", "unchanged")
 		first.terminating, first.serving = true, true
 		w.put(slice(first, second))
-		w.expectBackend("only a terminating one serves", "unchanged")
+		w.expectBackend("only a terminating endpoint is serving", "unchanged")
 		second.unready = false
 		w.put(slice(first, second))
-		w.expectBackend("its replacement is ready", "[10.64.1.1:8080] down []")
+		w.expectBackend("the replacement is ready", "[10.64.1.1:8080] down []")
 		w.remove(web())
 		w.expectBackend("the Service is deleted", "[] down []")
 		w.put(testNode("n2", "192.0.2.2", "10.64.1.0/24"))
-		w.eventually("version", w.index-1, func() any { return w.dp.BackendsVersion() })
+		w.expectEqual("version", w.index-1, func() any { return w.dp.BackendsVersion() })
 		w.dp.Backends(nil, []string{webBackend})
 		w.put(web())
 		w.expectBackend("no longer watched", "unchanged")
@@ -81,12 +81,12 @@ func TestBackendPorts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
+				w := newFixture(t)
 				s, endpoints := web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"})
 				s.Spec.Ports[0].Name, *endpoints.Ports[0].Name = "http", "http"
 				tt.edit(s)
 				w.put(s, endpoints)
-				w.eventually("backend", tt.want, func() any {
+				w.expectEqual("backend", tt.want, func() any {
 					key := "default/web:" + tt.port
 					b := w.dp.Backends([]string{key}, nil)[key]
 					return fmt.Sprintf("%v%s", b.Endpoints, b.Protocol)
@@ -98,7 +98,7 @@ func TestBackendPorts(t *testing.T) {
 
 func TestBackendOmitsHostAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		synctest.Wait()
 		w.dp.Backends([]string{webBackend}, nil)
 		var endpoints []testEndpoint
@@ -114,7 +114,7 @@ func TestBackendOmitsHostAddresses(t *testing.T) {
 
 func TestBackendMarksUnreachableEndpointsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		synctest.Wait()
 		w.dp.Backends([]string{webBackend}, nil)
 		local, remote := testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}
@@ -139,7 +139,7 @@ func TestBackendMarksUnreachableEndpointsDown(t *testing.T) {
 
 		n2.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: object.ReasonNodeLost}}
 		w.put(n2, slice(local))
-		w.expectBackend("verdict and deletion in one batch", down)
+		w.expectBackend("node is lost and its endpoint is deleted in one batch", down)
 	})
 }
 
@@ -156,7 +156,7 @@ func TestAckWaitsForRouter(t *testing.T) {
 		if len(sent) > 0 {
 			t.Fatal("acknowledged before the router applied the change")
 		}
-		a.passed(9) // the router may not have seen this
+		a.passed(9) // the router may not have applied this index
 		close(applied)
 		if got := <-sent; got != 7 {
 			t.Errorf("acknowledged index %d, want 7", got)

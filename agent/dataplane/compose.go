@@ -20,13 +20,14 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// labelService names the Compose service of a Pod, and is the selector of its Service.
+// labelService is the label that names a Pod's Compose service. The Service selects on it.
 const labelService = "app"
 
 // dockerResolver is redirected to Resolver inside the Pods of a Compose project.
 var dockerResolver = netip.MustParseAddr("127.0.0.11")
 
-// An attachment describes a local Pod on Compose networks. It is empty for other Pods.
+// An attachment describes how a local Pod is attached to Compose networks. It is empty for a Pod
+// that is not on any.
 type attachment struct {
 	networks  []string
 	links     map[string]string
@@ -70,14 +71,15 @@ func (t *DataPlane) dnsClients() map[netip.Addr]dns.Client {
 	return out
 }
 
-// isCompose reports whether a Service accepts connections before its Pods are healthy, as the
-// name and the published ports of a Docker container do.
+// isCompose reports whether a Service accepts connections before its Pods are healthy. Services of
+// Compose projects do, because Docker makes a container reachable by name and on its published
+// ports regardless of its health.
 func isCompose(s *service) bool {
 	return networking.AllPorts(s.Service) || networking.ComposePorts(s.Service)
 }
 
-// members returns the endpoints of a Service on nodes that are not lost, ready or not, in the
-// order of their Pods' names.
+// members returns a Service's endpoints, ready or not, except those on lost nodes. The running
+// endpoints are sorted by Pod name.
 func (t *DataPlane) members(s *service) (running, terminating []candidate) {
 	for _, slice := range s.slices {
 		for i := range slice.Endpoints {
@@ -96,8 +98,8 @@ func (t *DataPlane) members(s *service) (running, terminating []candidate) {
 	return running, terminating
 }
 
-// targets returns the endpoints that get new connections, and those to use if there are none. A
-// Compose service prefers healthy Pods, and falls back to unhealthy ones as a last resort.
+// targets returns the endpoints that get new connections, and the fallback endpoints to use if none
+// is ready. A Compose service prefers healthy Pods, and uses unhealthy ones as a last resort.
 func (t *DataPlane) targets(s *service) (ready, fallback []candidate) {
 	ready, fallback = t.candidates(s), t.terminatingEndpoints(s)
 	if t.wakeable(s) { // clients wait for a new Pod rather than use one that is about to stop
@@ -109,7 +111,7 @@ func (t *DataPlane) targets(s *service) (ready, fallback []candidate) {
 	if !isCompose(s) {
 		return ready, fallback
 	}
-	// With publishNotReadyAddresses, which an older CLI sets, terminating endpoints are ready.
+	// An older CLI sets publishNotReadyAddresses, which marks terminating endpoints as ready.
 	ready = slices.DeleteFunc(ready, func(c candidate) bool { return isTrue(c.Conditions.Terminating) })
 	if len(fallback) == 0 {
 		fallback, _ = t.members(s)
@@ -117,8 +119,9 @@ func (t *DataPlane) targets(s *service) (ready, fallback []candidate) {
 	return ready, fallback
 }
 
-// addAllPorts adds the frontends of a Service with all ports: its cluster IP, and an address for
-// each replica. The address of a replica that gets no connections leads to the others.
+// addAllPorts adds the frontends of a Service that forwards all ports: one for its cluster IP and
+// one for each replica's address. If a replica is not a target for new connections, traffic to its
+// address goes to the other replicas.
 func (t *DataPlane) addAllPorts(out map[loadbalancer.Frontend]loadbalancer.Service, s *service, vip netip.Addr) {
 	targets, fallback := t.targets(s)
 	if len(targets) == 0 {
@@ -138,7 +141,8 @@ func (t *DataPlane) addAllPorts(out map[loadbalancer.Frontend]loadbalancer.Servi
 	}
 }
 
-// replicaAddrs returns the stable addresses of a Compose service's replicas, or nil if it has only one.
+// replicaAddrs returns the stable addresses of a Compose service's replicas, or nil if the service
+// has only one replica.
 func replicaAddrs(s *service, replicas int) []netip.Addr {
 	vip, err := netip.ParseAddr(s.Spec.ClusterIP)
 	if err != nil || len(s.networks) == 0 || replicas < 2 || replicas > loadbalancer.MaxReplicas {
@@ -159,7 +163,7 @@ func candidateAddrs(list []candidate) []netip.Addr {
 	return out
 }
 
-// addComposeNames adds the names of a Service with all ports to its DNS entry.
+// addComposeNames adds the Compose names of a Service that forwards all ports to its DNS entry.
 func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 	running, _ := t.members(s)
 	for _, c := range running { // the DNS server uses these to find a Pod's namespace
@@ -171,7 +175,8 @@ func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 	scope := &dns.Scope{Namespace: s.Namespace, Service: s.Spec.Selector[labelService]}
 	members := candidateAddrs(running)
 	prefix, replicas := s.Annotations[networking.AnnotationReplicaPrefix], replicaAddrs(s, len(running))
-	// The second Pod of a rolling update does not make this a scaled service while it is starting.
+	// Resolve to the replica addresses only if several Pods get connections. A Pod that is still
+	// starting during a rolling update does not turn the service into a scaled one.
 	addrs := e.Addrs
 	if ready, fallback := t.targets(s); len(replicas) > 0 && (len(ready) > 1 || len(ready) == 0 && len(fallback) > 1) {
 		addrs = replicas
@@ -187,7 +192,7 @@ func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 		}
 		add(dns.Record{Name: "tasks." + m.Names[0], Addrs: members})
 		for _, c := range running {
-			add(dns.Record{Name: c.TargetRef.Name, Addrs: []netip.Addr{c.addr}}) // its default host name
+			add(dns.Record{Name: c.TargetRef.Name, Addrs: []netip.Addr{c.addr}}) // the Pod's default hostname
 		}
 		switch {
 		case len(replicas) == 0:
@@ -206,9 +211,9 @@ func (t *DataPlane) addComposeNames(e *dns.Entry, s *service) {
 }
 
 // aliases computes the address at which each local Pod reaches each service on its Compose
-// networks. Connections from a service with one replica come from that address too, so that an
-// allowlist of names works. Replicas keep their own addresses, which they use to identify each
-// other. The caller holds mu.
+// networks. If a service has one replica, its outgoing connections appear to come from that same
+// address, so that an allowlist of service names works. If it has several, each replica keeps its
+// own source address, because replicas identify each other by address. The caller holds mu.
 func (t *DataPlane) aliases() []loadbalancer.Alias {
 	var pods []localPod
 	for _, l := range t.localPods {
@@ -233,7 +238,7 @@ func (t *DataPlane) aliases() []loadbalancer.Alias {
 			sources = candidateAddrs(append(running, terminating...))
 		}
 		for _, l := range pods {
-			from := sources // apply to the first shared network, whose address DNS returns
+			from := sources // only for the first shared network, whose address DNS returns
 			for _, network := range l.networks {
 				m, shared := s.networks[network]
 				if !shared {
@@ -253,7 +258,7 @@ func (t *DataPlane) aliases() []loadbalancer.Alias {
 	return out
 }
 
-// affectsAliases reports whether a change of these Services may change the result of aliases. It
+// affectsAliases reports whether a change to these Services may change the result of aliases. It
 // must be called before their frontends are updated.
 func (t *DataPlane) affectsAliases(services []state.Key) bool {
 	return slices.ContainsFunc(services, func(key state.Key) bool {

@@ -25,40 +25,40 @@ func composeService() *corev1.Service {
 func TestAllPortsServicePrefersHealthyPods(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		endpoints := w.endpointsOf(loadbalancer.Frontend{Addr: vip.Addr})
 		starting := testEndpoint{addr: "10.64.0.2", node: "n1", unready: true}
 		w.put(composeService())
-		w.eventually("without Pods", "[]", endpoints)
+		w.expectEqual("without Pods", "[]", endpoints)
 		w.put(slice(starting))
-		w.eventually("only an unhealthy Pod", "[10.64.0.2:0]", endpoints)
+		w.expectEqual("only an unhealthy Pod", "[10.64.0.2:0]", endpoints)
 		w.put(slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, starting))
-		w.eventually("a healthy Pod", "[10.64.0.1:0]", endpoints)
+		w.expectEqual("a healthy Pod", "[10.64.0.1:0]", endpoints)
 		w.put(slice(testEndpoint{addr: "10.64.0.1", node: "n1", terminating: true}, starting))
-		w.eventually("the healthy Pod has stopped", "[10.64.0.2:0]", endpoints)
+		w.expectEqual("the healthy Pod has stopped", "[10.64.0.2:0]", endpoints)
 	})
 }
 
 func TestReplicasHaveStableAddresses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		s := composeService()
 		name := func() any { return w.names.Entries()[object.KeyOf(s).String()].Scope.Records[0].Addrs }
 		second := w.endpointsOf(loadbalancer.Frontend{Addr: loadbalancer.ReplicaAddr(vip.Addr, 2)})
 		w.put(s, slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.0.2", node: "n1"}))
-		w.eventually("two replicas", "[240.1.0.7 240.2.0.7]", name)
-		w.eventually("the second address", "[10.64.0.2:0]", second)
+		w.expectEqual("two replicas", "[240.1.0.7 240.2.0.7]", name)
+		w.expectEqual("the second address", "[10.64.0.2:0]", second)
 		w.put(slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.0.3", node: "n1", unready: true}))
-		w.eventually("one healthy replica", "[10.96.0.7]", name)
-		w.eventually("the second address falls back to the Service", "nothing", second)
+		w.expectEqual("one healthy replica", "[10.96.0.7]", name)
+		w.expectEqual("the second address falls back to the Service", "nothing", second)
 	})
 }
 
 func TestAliasesFollowPodsAndServices(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		aliases := func() any { return w.table.Config().Aliases }
 		s := composeService()
 		w.put(s, slice(testEndpoint{addr: "10.64.1.1", node: "n2"}))
@@ -69,12 +69,12 @@ func TestAliasesFollowPodsAndServices(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		w.eventually("DNS clients", 2, func() any { return len(w.names.Clients()) })
-		w.eventually("one replica", "[{10.64.0.5 10.96.0.7 10.96.0.7 [10.64.1.1]}]", aliases)
+		w.expectEqual("DNS clients", 2, func() any { return len(w.names.Clients()) })
+		w.expectEqual("one replica", "[{10.64.0.5 10.96.0.7 10.96.0.7 [10.64.1.1]}]", aliases)
 		s.Annotations[networking.AnnotationNetworkAddresses] = "front/172.20.0.5"
 		w.put(s, slice(testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.1.2", node: "n2"}))
-		w.eventually("two replicas and a fixed address", "[{10.64.0.5 10.96.0.7 172.20.0.5 []}]", aliases)
+		w.expectEqual("two replicas and a fixed address", "[{10.64.0.5 10.96.0.7 172.20.0.5 []}]", aliases)
 		w.remove(s)
-		w.eventually("after the Service is deleted", "[]", aliases)
+		w.expectEqual("after the Service is deleted", "[]", aliases)
 	})
 }

@@ -14,8 +14,8 @@ import (
 // probeInterval is the interval at which an address that this node holds is probed again.
 const probeInterval = 30 * time.Second
 
-// A conflictProber checks whether other hosts answer for this node's pool addresses. Probes run in
-// the background, because they take longer than a lease renewal may be delayed.
+// A conflictProber checks whether other hosts respond to probes for this node's pool addresses.
+// Probes run in the background, because waiting for one would delay lease renewals for too long.
 type conflictProber struct {
 	host    Floating
 	log     *slog.Logger
@@ -30,7 +30,7 @@ type probe struct {
 	generation uint64
 	started    time.Time
 	done       bool   // a probe of this generation has finished
-	conflict   string // the MAC address that answered it
+	conflict   string // MAC address of the host that responded, if any
 }
 
 // result returns the outcome of the latest finished probe for a claim.
@@ -43,8 +43,8 @@ func (p *conflictProber) result(c lease.Claim) (conflict string, done bool) {
 	return "", false
 }
 
-// startIfDue probes an address unless it was probed recently. The node must have been granted the
-// address, or else its previous holder might answer.
+// startIfDue probes an address unless it was probed recently. This node must already have been
+// granted the address. Otherwise the previous holder might respond to the probe.
 func (p *conflictProber) startIfDue(c lease.Claim) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

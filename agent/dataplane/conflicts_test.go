@@ -72,7 +72,7 @@ func TestNewAddressIsProbedBeforeUse(t *testing.T) {
 				link.mu.Lock()
 				defer link.mu.Unlock()
 				if link.held != held || link.conflict != conflict {
-					t.Errorf("%s, %s the probe: held %t with conflict %q, want %t and %q", name, when, link.held, link.conflict, held, conflict)
+					t.Errorf("%s, %s the probe: got held = %t, conflict = %q; want %t, %q", name, when, link.held, link.conflict, held, conflict)
 				}
 			}
 			time.Sleep(500 * time.Millisecond)

@@ -94,7 +94,7 @@ type Names interface {
 	Run(ctx context.Context) error
 }
 
-// A Readiness is a node's own report on the readiness of its Pods.
+// A Readiness is a node's report on the readiness of its own Pods.
 type Readiness interface {
 	// Ready reports whether a Pod is ready, given its committed readiness.
 	Ready(uid types.UID, committed bool) bool
@@ -124,8 +124,8 @@ type Config struct {
 	// Listeners lists the ports that host programs listen on, like network.Listeners. If it is nil,
 	// no ports are reported.
 	Listeners func(without ...netip.Addr) ([]network.Listening, error)
-	// PortUsers lists the programs on some TCP ports, like network.Listeners.OnPorts. If it is nil,
-	// the router's ports are treated like any other.
+	// PortUsers lists the programs that listen on the given TCP ports, like
+	// network.Listeners.OnPorts. If it is nil, the router's ports get no special treatment.
 	PortUsers func(ports ...uint16) ([]network.Listening, error)
 	// Listen opens a TCP listener on a loopback address. If it is nil, loopback ports are not
 	// proxied.
@@ -137,16 +137,17 @@ type Config struct {
 	RepairPod func(uid string)
 	// Floating is nil if this node does not hold pool addresses.
 	Floating Floating
-	// LeaseAddresses requests leases on pool addresses from the leader and reports the released
-	// ones. It returns the addresses that were granted.
+	// LeaseAddresses requests leases on pool addresses from the leader, and reports the addresses
+	// that this node has released. It returns the addresses that were granted.
 	LeaseAddresses func(ctx context.Context, claims, released []lease.Claim) ([]netip.Addr, error)
 	// Suspects returns the nodes that are missing heartbeats. SuspectsChanged returns a channel
 	// that is closed when that set changes.
 	Suspects        func() []string
 	SuspectsChanged func() <-chan struct{}
-	// ReadinessReports returns each node's current report on its own Pods, which is gossiped while
-	// the leader cannot be reached. A changed report compares unequal to the previous one.
-	ReadinessReports func() (words map[string]Readiness, changed <-chan struct{})
+	// ReadinessReports returns each node's current report on its own Pods. Nodes gossip these
+	// reports while they cannot reach the leader. A changed report compares unequal to the previous
+	// one.
+	ReadinessReports func() (reports map[string]Readiness, changed <-chan struct{})
 	// Ack sends the leader the log index up to which this node has applied endpoints. LeaderChanged
 	// returns a channel that is closed when the leader changes.
 	Ack           func(ctx context.Context, index uint64) error
@@ -238,7 +239,7 @@ func (t *DataPlane) Run(ctx context.Context) error {
 	group.Go(func() error { return t.floating.run(ctx) })
 	group.Go(func() error { return t.serveDemands(ctx) })
 	group.Go(func() error {
-		select { // the resolver address exists once the overlay is set up
+		select { // the resolver address exists only after the overlay is set up
 		case <-ctx.Done():
 			return nil
 		case <-t.ready:
@@ -358,7 +359,7 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 	if diff.nodes || diff.probes {
 		t.updateTopology()
 	}
-	withdrawn := slices.ContainsFunc(diff.removed, func(d removedEndpoint) bool { return !d.dead }) // its Pod may be terminating
+	withdrawn := slices.ContainsFunc(diff.removed, func(d removedEndpoint) bool { return !d.dead }) // the endpoint's Pod may be terminating
 	if diff.endpoints && (t.model.terminating > 0 || withdrawn) {
 		t.acks.reached(b.Index)
 	} else {

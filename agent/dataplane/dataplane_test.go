@@ -28,8 +28,8 @@ import (
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 )
 
-// A world is a test fixture with a store and one node's data plane.
-type world struct {
+// A fixture holds a store and one node's data plane.
+type fixture struct {
 	*testing.T
 	store   *state.Store
 	index   uint64
@@ -43,20 +43,20 @@ type world struct {
 	reports     map[string]Readiness
 	changed     chan struct{}
 	acked       uint64
-	brokenLinks chan loadbalancer.Pod // reports broken links and addresses
+	brokenLinks chan loadbalancer.Pod // broken links and addresses for Config.Links to report
 	repaired    []string              // UIDs passed to RepairPod
 }
 
-func (w *world) Store() *state.Store      { return w.store }
-func (w *world) Synced() bool             { return true }
-func (w *world) SyncedC() <-chan struct{} { c := make(chan struct{}); close(c); return c }
+func (w *fixture) Store() *state.Store      { return w.store }
+func (w *fixture) Synced() bool             { return true }
+func (w *fixture) SyncedC() <-chan struct{} { c := make(chan struct{}); close(c); return c }
 
-func newWorld(t *testing.T, sandboxes ...container.Sandbox) *world {
-	return newWorldWithStore(t, state.New(), 0, sandboxes...)
+func newFixture(t *testing.T, sandboxes ...container.Sandbox) *fixture {
+	return newFixtureWithStore(t, state.New(), 0, sandboxes...)
 }
 
-func newWorldWithStore(t *testing.T, store *state.Store, index uint64, sandboxes ...container.Sandbox) *world {
-	w := &world{T: t, store: store, index: index, table: &dataplanetest.Table{}, overlay: &dataplanetest.Fabric{}, names: &dataplanetest.Names{}, changed: make(chan struct{}), brokenLinks: make(chan loadbalancer.Pod)}
+func newFixtureWithStore(t *testing.T, store *state.Store, index uint64, sandboxes ...container.Sandbox) *fixture {
+	w := &fixture{T: t, store: store, index: index, table: &dataplanetest.Table{}, overlay: &dataplanetest.Fabric{}, names: &dataplanetest.Names{}, changed: make(chan struct{}), brokenLinks: make(chan loadbalancer.Pod)}
 	w.dp = New(Config{
 		Node: "n1", Address: netip.MustParseAddr("192.0.2.1"), Port: 30021, Replica: w, Table: w.table, Overlay: w.overlay, Names: w.names,
 		Sandboxes: func(context.Context) ([]container.Sandbox, error) { return sandboxes, nil },
@@ -114,7 +114,7 @@ func newWorldWithStore(t *testing.T, store *state.Store, index uint64, sandboxes
 	return w
 }
 
-func (w *world) commit(ops ...*logv1.Op) {
+func (w *fixture) commit(ops ...*logv1.Op) {
 	w.Helper()
 	w.index++
 	if err := w.store.Apply(w.index, &logv1.Txn{Ops: ops}); err != nil {
@@ -122,7 +122,7 @@ func (w *world) commit(ops ...*logv1.Op) {
 	}
 }
 
-func (w *world) put(objects ...object.Object) {
+func (w *fixture) put(objects ...object.Object) {
 	w.Helper()
 	var ops []*logv1.Op
 	for _, obj := range objects {
@@ -142,13 +142,13 @@ func (w *world) put(objects ...object.Object) {
 	w.commit(ops...)
 }
 
-func (w *world) remove(obj object.Object) {
+func (w *fixture) remove(obj object.Object) {
 	w.Helper()
 	row, _ := w.store.Get(object.KeyOf(obj))
 	w.commit(object.Delete(row.Key, row.Version))
 }
 
-func (w *world) suspect(names ...string) {
+func (w *fixture) suspect(names ...string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.suspects = names
@@ -159,12 +159,12 @@ func (w *world) suspect(names ...string) {
 // A fakeReadiness is a node's readiness report.
 type fakeReadiness struct{ ready, unready []types.UID }
 
-func (s *fakeReadiness) Ready(uid types.UID, committed bool) bool {
-	return slices.Contains(s.ready, uid) || committed && !slices.Contains(s.unready, uid)
+func (r *fakeReadiness) Ready(uid types.UID, committed bool) bool {
+	return slices.Contains(r.ready, uid) || committed && !slices.Contains(r.unready, uid)
 }
 
 // reportReadiness makes a node report which of its Pods are ready and which are not.
-func (w *world) reportReadiness(node string, ready, unready []types.UID) {
+func (w *fixture) reportReadiness(node string, ready, unready []types.UID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	reports := map[string]Readiness{node: &fakeReadiness{ready, unready}}
@@ -178,8 +178,8 @@ func (w *world) reportReadiness(node string, ready, unready []types.UID) {
 	w.changed = make(chan struct{})
 }
 
-// eventually waits until all goroutines are blocked, then compares got with want.
-func (w *world) eventually(desc string, want any, got func() any) {
+// expectEqual waits until all goroutines are blocked, then compares got with want.
+func (w *fixture) expectEqual(desc string, want any, got func() any) {
 	w.Helper()
 	synctest.Wait()
 	if actual := fmt.Sprint(got()); actual != fmt.Sprint(want) {
@@ -187,7 +187,7 @@ func (w *world) eventually(desc string, want any, got func() any) {
 	}
 }
 
-func (w *world) flushed() any {
+func (w *fixture) flushed() any {
 	entries := w.table.Flushes()
 	slices.SortFunc(entries, func(a, b dataplanetest.Flush) int {
 		return cmp.Or(a.Addr.Compare(b.Addr), strings.Compare(a.Only, b.Only))
@@ -195,7 +195,7 @@ func (w *world) flushed() any {
 	return entries
 }
 
-func (w *world) endpointsOf(f loadbalancer.Frontend) func() any {
+func (w *fixture) endpointsOf(f loadbalancer.Frontend) func() any {
 	return func() any {
 		s, ok := w.table.Config().Frontends[f]
 		if !ok {
@@ -263,56 +263,56 @@ var (
 
 func TestServiceRoutesToReadyEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.1.2", node: "n2", unready: true}))
-		w.eventually("ClusterIP endpoints", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
-		w.eventually("node port endpoints", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(port))
-		w.eventually("DNS entry", "[10.96.0.7]", func() any { return w.names.Entries()[object.KeyOf(web()).String()].Addrs })
+		w.expectEqual("ClusterIP endpoints", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
+		w.expectEqual("node port endpoints", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(port))
+		w.expectEqual("DNS entry", "[10.96.0.7]", func() any { return w.names.Entries()[object.KeyOf(web()).String()].Addrs })
 		w.put(slice(testEndpoint{addr: "10.64.1.2", node: "n2"}))
-		w.eventually("after an update", at("10.64.1.2"), w.endpointsOf(vip))
+		w.expectEqual("after an update", at("10.64.1.2"), w.endpointsOf(vip))
 		time.Sleep(2 * flushDelay)
-		w.eventually("flushed UDP flows", "[{10.64.0.1 udp} {10.64.1.1 udp}]", w.flushed)
+		w.expectEqual("flushed UDP flows", "[{10.64.0.1 udp} {10.64.1.1 udp}]", w.flushed)
 		w.put(slice(testEndpoint{addr: "10.64.1.2", node: "n2", terminating: true}))
-		w.eventually("terminating endpoint", at(), w.endpointsOf(vip))
+		w.expectEqual("terminating endpoint", at(), w.endpointsOf(vip))
 		w.put(slice())
 		time.Sleep(2 * flushDelay)
-		w.eventually("flushed connections", "[{10.64.0.1 udp} {10.64.1.1 udp} {10.64.1.2 }]", w.flushed)
+		w.expectEqual("flushed connections", "[{10.64.0.1 udp} {10.64.1.1 udp} {10.64.1.2 }]", w.flushed)
 		local := web()
 		policy := corev1.ServiceInternalTrafficPolicyLocal
 		local.Spec.InternalTrafficPolicy, local.Spec.ExternalTrafficPolicy = &policy, corev1.ServiceExternalTrafficPolicyLocal
 		w.put(local, slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}))
-		w.eventually("Local traffic policy", at("10.64.0.1"), w.endpointsOf(vip))
+		w.expectEqual("Local traffic policy", at("10.64.0.1"), w.endpointsOf(vip))
 		if s := w.table.Config().Frontends[port]; !s.PreserveSource || !s.Silent {
-			t.Errorf("client address is not preserved: %+v", s)
+			t.Errorf("node port with the Local policy = %+v, want PreserveSource and Silent", s)
 		}
 		w.remove(local)
-		w.eventually("ClusterIP after deletion", "nothing", w.endpointsOf(vip))
-		w.eventually("node port after deletion", "nothing", w.endpointsOf(port))
-		w.eventually("DNS entry", "0", func() any { return len(w.names.Entries()) })
+		w.expectEqual("ClusterIP after deletion", "nothing", w.endpointsOf(vip))
+		w.expectEqual("node port after deletion", "nothing", w.endpointsOf(port))
+		w.expectEqual("DNS entry", "0", func() any { return len(w.names.Entries()) })
 	})
 }
 
 func TestSuspectNodeEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.2.1", node: "n3"}))
-		w.eventually("all", at("10.64.0.1", "10.64.1.1", "10.64.2.1"), w.endpointsOf(vip))
+		w.expectEqual("all", at("10.64.0.1", "10.64.1.1", "10.64.2.1"), w.endpointsOf(vip))
 		w.suspect("n2")
-		w.eventually("n2 is suspect", at("10.64.0.1", "10.64.2.1"), w.endpointsOf(vip))
-		w.suspect("n2", "n3") // gossip is advisory, so half of the suspect endpoints stay
-		w.eventually("n2 and n3 are suspect", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
+		w.expectEqual("n2 is suspect", at("10.64.0.1", "10.64.2.1"), w.endpointsOf(vip))
+		w.suspect("n2", "n3") // gossip is advisory, so at least half of the endpoints stay
+		w.expectEqual("n2 and n3 are suspect", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
 		w.suspect()
-		w.eventually("no suspects", at("10.64.0.1", "10.64.1.1", "10.64.2.1"), w.endpointsOf(vip))
+		w.expectEqual("no suspects", at("10.64.0.1", "10.64.1.1", "10.64.2.1"), w.endpointsOf(vip))
 		lost := testNode("n3", "192.0.2.3", "10.64.2.0/24")
 		lost.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown, Reason: object.ReasonNodeLost}}
 		w.put(lost)
-		w.eventually("n3 is lost", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
+		w.expectEqual("n3 is lost", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
 	})
 }
 
 func TestReadinessReportOverridesStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		headless := web()
 		headless.Name, headless.Spec.ClusterIP, headless.Spec.Type = "all", corev1.ClusterIPNone, corev1.ServiceTypeClusterIP
 		headless.Spec.Ports[0].NodePort = 0
@@ -321,28 +321,28 @@ func TestReadinessReportOverridesStore(t *testing.T) {
 		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.1.2", node: "n2", unready: true}), headless, all)
 		dnsAddrs := func() any { return w.names.Entries()[object.KeyOf(headless).String()].Addrs }
 		w.reportReadiness("n2", nil, []types.UID{"10.64.1.1"})
-		w.eventually("Pod reported unready", at("10.64.0.1"), w.endpointsOf(vip))
-		w.eventually("DNS addresses", "[10.64.0.1]", dnsAddrs)
+		w.expectEqual("Pod reported unready", at("10.64.0.1"), w.endpointsOf(vip))
+		w.expectEqual("DNS addresses", "[10.64.0.1]", dnsAddrs)
 		w.reportReadiness("n2", []types.UID{"10.64.1.2"}, []types.UID{"10.64.1.1"})
-		w.eventually("Pod reported ready", at("10.64.0.1", "10.64.1.2"), w.endpointsOf(vip))
+		w.expectEqual("Pod reported ready", at("10.64.0.1", "10.64.1.2"), w.endpointsOf(vip))
 		w.reportReadiness("n1", nil, []types.UID{"10.64.1.2"}) // the Pod is on another node
-		w.eventually("report from the wrong node", at("10.64.0.1", "10.64.1.2"), w.endpointsOf(vip))
+		w.expectEqual("report from the wrong node", at("10.64.0.1", "10.64.1.2"), w.endpointsOf(vip))
 		w.reportReadiness("n2", nil, nil)
-		w.eventually("empty report", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
-		w.eventually("DNS addresses", "[10.64.0.1 10.64.1.1]", dnsAddrs)
+		w.expectEqual("empty report", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
+		w.expectEqual("DNS addresses", "[10.64.0.1 10.64.1.1]", dnsAddrs)
 		w.reportReadiness("n2", []types.UID{"10.64.1.1"}, nil)
 		w.put(slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2", terminating: true}))
-		w.eventually("terminating Pod reported ready", at("10.64.0.1"), w.endpointsOf(vip))
+		w.expectEqual("terminating Pod reported ready", at("10.64.0.1"), w.endpointsOf(vip))
 	})
 }
 
 func TestEndpointRemovalIsAcknowledged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.put(web(), slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}))
 		w.put(slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2", terminating: true}))
 		index := w.index
-		w.eventually("acknowledged index", index, func() any {
+		w.expectEqual("acknowledged index", index, func() any {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			return w.acked
@@ -352,7 +352,7 @@ func TestEndpointRemovalIsAcknowledged(t *testing.T) {
 		}
 		w.remove(web())
 		w.remove(slice())
-		w.eventually("acknowledged index after deleting a Service with a live endpoint", w.index, func() any {
+		w.expectEqual("acknowledged index after deleting a Service with a live endpoint", w.index, func() any {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			return w.acked
@@ -362,22 +362,22 @@ func TestEndpointRemovalIsAcknowledged(t *testing.T) {
 
 func TestPeersFollowNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.put(testNode("n2", "192.0.2.2", "10.64.1.0/24"))
-		w.eventually("peers", "n2 192.0.2.2 [10.64.1.0/24]", func() any {
+		w.expectEqual("peers", "n2 192.0.2.2 [10.64.1.0/24]", func() any {
 			cfg := w.overlay.Config()
 			if len(cfg.Peers) != 1 || len(cfg.Self.Blocks) != 1 {
 				return cfg
 			}
 			return fmt.Sprint(cfg.Peers[0].Name, " ", cfg.Peers[0].Addr, " ", cfg.Peers[0].Blocks)
 		})
-		w.eventually("node addresses", "[192.0.2.1 192.0.2.2]", func() any { return w.table.Config().Nodes })
+		w.expectEqual("node addresses", "[192.0.2.1 192.0.2.2]", func() any { return w.table.Config().Nodes })
 		encrypted, key := testNode("n2", "192.0.2.2", "10.64.1.0/24"), [32]byte{1, 2, 3}
 		encrypted.Annotations[object.AnnotationTunnelKey] = base64.StdEncoding.EncodeToString(key[:])
 		w.put(encrypted)
-		w.eventually("peer key", key, func() any { return w.overlay.Config().Peers[0].Key })
+		w.expectEqual("peer key", key, func() any { return w.overlay.Config().Peers[0].Key })
 		w.remove(testNode("n2", "", ""))
-		w.eventually("node addresses", "[192.0.2.1]", func() any { return w.table.Config().Nodes })
+		w.expectEqual("node addresses", "[192.0.2.1]", func() any { return w.table.Config().Nodes })
 	})
 }
 
@@ -392,8 +392,8 @@ func pod(name string, labels map[string]string) *corev1.Pod {
 
 func TestAdmitAppliesPolicies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, container.Sandbox{Pod: "old", Address: netip.MustParseAddr("10.64.0.9")})
-		w.eventually("Pods from the previous agent", "[10.64.0.9]", func() any { return podAddrs(w.table.Config().LocalPods) })
+		w := newFixture(t, container.Sandbox{Pod: "old", Address: netip.MustParseAddr("10.64.0.9")})
+		w.expectEqual("Pods from the previous agent", "[10.64.0.9]", func() any { return podAddrs(w.table.Config().LocalPods) })
 		w.put(&object.ResolvedNetworkPolicy{
 			ObjectMeta: metav1.ObjectMeta{Name: "fence", Namespace: "default"},
 			Spec: object.ResolvedNetworkPolicySpec{
@@ -403,7 +403,7 @@ func TestAdmitAppliesPolicies(t *testing.T) {
 		})
 		web, free := pod("web", map[string]string{"app": "web"}), pod("free", nil)
 		addr := netip.MustParseAddr("10.64.0.1")
-		w.eventually("number of policies", 1, func() any {
+		w.expectEqual("number of policies", 1, func() any {
 			w.dp.mu.Lock()
 			defer w.dp.mu.Unlock()
 			return len(w.dp.model.policies)
@@ -415,7 +415,7 @@ func TestAdmitAppliesPolicies(t *testing.T) {
 		}
 		cfg := w.table.Config()
 		if got := fmt.Sprint(podAddrs(cfg.LocalPods)); got != "[10.64.0.1 10.64.0.2 10.64.0.9]" {
-			t.Errorf("unexpected local Pods %s", got)
+			t.Errorf("local Pods = %s, want both admitted Pods and the adopted one", got)
 		}
 		want := []loadbalancer.Rule{{Peers: []netip.Addr{netip.MustParseAddr("10.64.1.1")}, Ports: []loadbalancer.PortRange{{Protocol: loadbalancer.TCP, First: 8080, Last: 8080}}}}
 		if diff := gocmp.Diff(fmt.Sprint(want), fmt.Sprint(cfg.Policy.Ingress[addr].Rules)); diff != "" || len(cfg.Policy.Ingress) != 1 || len(cfg.Policy.Egress) != 0 {
@@ -441,14 +441,14 @@ func TestPoliciesSurviveAgentRestart(t *testing.T) {
 		old := pod("web", map[string]string{"app": "web"})
 		old.Spec.NodeName = "n1"
 		store := state.New()
-		w := &world{T: t, store: store}
+		w := &fixture{T: t, store: store}
 		none := []object.ResolvedRule{}
 		w.put(old, &object.ResolvedNetworkPolicy{
 			ObjectMeta: metav1.ObjectMeta{Name: "fence", Namespace: "default"},
 			Spec:       object.ResolvedNetworkPolicySpec{PodSelector: metav1.LabelSelector{}, Ingress: &none},
 		})
 		addr := netip.MustParseAddr("10.64.0.9")
-		restarted := newWorldWithStore(t, store, w.index, container.Sandbox{Pod: "default/web", Address: addr, Namespace: "default"})
+		restarted := newFixtureWithStore(t, store, w.index, container.Sandbox{Pod: "default/web", Address: addr, Namespace: "default"})
 		synctest.Wait()
 		cfg := restarted.table.Config()
 		if _, isolated := cfg.Policy.Ingress[addr]; !isolated || len(cfg.LocalPods) != 1 {

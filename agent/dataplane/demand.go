@@ -16,14 +16,15 @@ import (
 )
 
 const (
-	// leaderTimeout is how long clients wait if the leader cannot be asked to start their Pod. It
-	// exceeds the time of an election.
+	// leaderTimeout is how long clients are kept waiting while wake requests to the leader fail. It
+	// is longer than an election takes.
 	leaderTimeout     = 15 * time.Second
 	wakeCallTimeout   = 2 * time.Second
 	wakeRetryInterval = 200 * time.Millisecond
 	// listenTimeout is how long a Pod without a readiness probe may take to open its port.
 	listenTimeout = time.Minute
-	// dialTimeout bounds one check of a port. A NetworkPolicy may drop it.
+	// dialTimeout limits one attempt to connect to a Pod's port, because a NetworkPolicy may drop
+	// the packets.
 	dialTimeout = 100 * time.Millisecond
 )
 
@@ -33,20 +34,21 @@ type demandPhase int
 const (
 	serving  demandPhase = iota
 	noPod                // no endpoint is ready
-	noSocket             // an endpoint has become ready, but may not listen yet
+	noSocket             // an endpoint is ready, but may not be listening yet
 )
 
 // A demand is the state of a Service whose workload may sleep. The DataPlane's mu guards it.
 type demand struct {
 	phase     demandPhase
-	held      map[loadbalancer.Frontend]uint16 // the destination port of the last held connection
-	requested bool                             // the leader has to be asked to start the workload
-	noLeader  bool                             // asking has failed for leaderTimeout
-	// These are set while the corresponding goroutine runs.
+	held      map[loadbalancer.Frontend]uint16 // destination port of the last held connection, by frontend
+	requested bool                             // a wake request must be sent to the leader
+	noLeader  bool                             // wake requests have failed for leaderTimeout
+	// waking and probing are true while wake and awaitSocket, respectively, are running.
 	waking, probing bool
 }
 
-// wakeable reports whether the clients of s wait for an endpoint. The caller holds mu.
+// wakeable reports whether clients of s should wait for a ready endpoint instead of being refused.
+// The caller holds mu.
 func (t *DataPlane) wakeable(s *service) bool {
 	if s.Annotations[autoscaling.AnnotationOnDemand] == "" {
 		return false
@@ -55,8 +57,8 @@ func (t *DataPlane) wakeable(s *service) bool {
 	return d == nil || !d.noLeader
 }
 
-// holdFrontends updates the demand of s, and sets Hold on its frontends as required. The caller
-// holds mu.
+// holdFrontends updates the demand phase of s, and sets Hold on its frontends if new connections
+// must be held. The caller holds mu.
 func (t *DataPlane) holdFrontends(s *service, frontends map[loadbalancer.Frontend]loadbalancer.Service) {
 	if s.Annotations[autoscaling.AnnotationOnDemand] == "" {
 		delete(t.demands, object.KeyOf(s.Service))
@@ -95,7 +97,8 @@ func (t *DataPlane) WakeBackend(name string) {
 	}
 }
 
-// connectionHeld starts the workload behind a frontend.
+// connectionHeld is called when a connection to a frontend is held. It records the port and, if no
+// Pod is ready, requests a start of the workload.
 func (t *DataPlane) connectionHeld(f loadbalancer.Frontend, port uint16) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -107,7 +110,8 @@ func (t *DataPlane) connectionHeld(f loadbalancer.Frontend, port uint16) {
 	}
 }
 
-// serveDemands runs the goroutines that the on-demand Services need.
+// serveDemands starts the goroutines that hold connections, wake workloads and wait for new Pods to
+// listen, as on-demand Services need them.
 func (t *DataPlane) serveDemands(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -162,8 +166,8 @@ func (t *DataPlane) HoldError() error {
 	return nil
 }
 
-// wake asks the leader to start the workload of a Service, until that succeeds. After leaderTimeout,
-// the Service's clients are no longer held.
+// wake asks the leader to start the workload of a Service, and retries until the request succeeds.
+// If it keeps failing for leaderTimeout, the Service's connections are no longer held.
 func (t *DataPlane) wake(ctx context.Context, key state.Key, d *demand) {
 	for start := time.Now(); ; {
 		t.mu.Lock()
@@ -193,8 +197,8 @@ func (t *DataPlane) wake(ctx context.Context, key state.Key, d *demand) {
 	t.demandChanged.Notify()
 }
 
-// awaitSocket releases the held connections once the new Pod listens. A Pod without a readiness
-// probe is ready as soon as it runs, and would reset them.
+// awaitSocket releases the held connections once the new Pod is listening. A Pod without a
+// readiness probe is ready as soon as it runs, and would reset connections that arrive too early.
 func (t *DataPlane) awaitSocket(ctx context.Context, key state.Key, d *demand) {
 	for start, delay := time.Now(), time.Duration(0); time.Since(start) < listenTimeout; {
 		t.mu.Lock()
@@ -202,7 +206,7 @@ func (t *DataPlane) awaitSocket(ctx context.Context, key state.Key, d *demand) {
 		if t.demands[key] == d && d.phase == noSocket {
 			targets = probeTargets(t.model.services[key], d)
 		}
-		needAll := len(d.held) > 0 // otherwise the ports that the Pod really opens are unknown
+		needAll := len(d.held) > 0 // without held connections, any one open port is enough
 		t.mu.Unlock()
 		refused := slices.DeleteFunc(slices.Clone(targets), func(at netip.AddrPort) bool { return !t.refuses(ctx, at) })
 		if len(refused) == 0 || !needAll && len(refused) < len(targets) {
@@ -221,8 +225,8 @@ func (t *DataPlane) awaitSocket(ctx context.Context, key state.Key, d *demand) {
 	}
 }
 
-// probeTargets returns an endpoint for each frontend with a held connection, or for each frontend if
-// there is no such connection.
+// probeTargets returns one endpoint for each frontend that has a held connection. If no connection
+// is held, it returns one for every TCP frontend.
 func probeTargets(s *service, d *demand) []netip.AddrPort {
 	var out []netip.AddrPort
 	for f, svc := range s.frontends {

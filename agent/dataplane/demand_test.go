@@ -19,9 +19,9 @@ import (
 	"github.com/skein-dev/skein/runtime/router"
 )
 
-// A demandWorld has the on-demand Service web, without endpoints.
-type demandWorld struct {
-	*world
+// A demandFixture starts with an on-demand Service named web that has no endpoints.
+type demandFixture struct {
+	*fixture
 	frontend         loadbalancer.Frontend
 	backend          *router.Backend
 	wakes            atomic.Int32
@@ -34,8 +34,8 @@ func onDemand(value string) *corev1.Service {
 	return s
 }
 
-func newDemandWorld(t *testing.T) *demandWorld {
-	w := &demandWorld{world: newWorld(t)}
+func newDemandFixture(t *testing.T) *demandFixture {
+	w := &demandFixture{fixture: newFixture(t)}
 	w.frontend = loadbalancer.Frontend{Addr: netip.MustParseAddr(web().Spec.ClusterIP), Protocol: loadbalancer.TCP, Port: 80}
 	synctest.Wait()
 	w.dp.cfg.Wake = func(context.Context, state.Key) error {
@@ -57,7 +57,7 @@ func newDemandWorld(t *testing.T) *demandWorld {
 	return w
 }
 
-func (w *demandWorld) expect(desc, want string) {
+func (w *demandFixture) expect(desc, want string) {
 	w.Helper()
 	time.Sleep(time.Second)
 	synctest.Wait()
@@ -73,7 +73,7 @@ func (w *demandWorld) expect(desc, want string) {
 
 func TestConnectionWaitsForPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newDemandWorld(t)
+		w := newDemandFixture(t)
 		w.table.Connect(w.frontend)
 		w.expect("a connection arrives", "hold true, wakeable true, endpoints 0, wakes 1")
 		w.closed.Store(true)
@@ -96,7 +96,7 @@ func TestConnectionWaitsForPod(t *testing.T) {
 
 func TestWaitIsBoundedWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newDemandWorld(t)
+		w := newDemandFixture(t)
 		w.noLeader.Store(true)
 		w.table.Connect(w.frontend)
 		time.Sleep(leaderTimeout - 2*time.Second)

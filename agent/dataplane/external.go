@@ -71,8 +71,8 @@ func (t *DataPlane) serviceAt(f loadbalancer.Frontend) string {
 	return ""
 }
 
-// restoreServicePorts returns the host ports that a Pod releases to the Services that are waiting
-// for them. The caller holds mu.
+// restoreServicePorts hands the host ports that a Pod releases back to the Services that are
+// waiting for them. The caller holds mu.
 func (t *DataPlane) restoreServicePorts(change *loadbalancer.Change) {
 	for _, f := range slices.Clone(change.Delete) {
 		for _, key := range t.model.all() {
@@ -109,8 +109,9 @@ func samePeers(a, b []loadbalancer.Peer) bool {
 	})
 }
 
-// NodeAddresses returns the extra entries of this node's status.addresses: its subnets and gateways,
-// whether it accepts returned replies, and the ports that its programs listen on.
+// NodeAddresses returns the extra entries for this node's status.addresses. They list the node's
+// subnets and gateways, its support for sending replies back through other nodes, and the ports
+// that host programs listen on.
 func (t *DataPlane) NodeAddresses() []corev1.NodeAddress {
 	out := t.floating.networks.list()
 	t.mu.Lock()

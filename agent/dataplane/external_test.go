@@ -19,7 +19,7 @@ import (
 )
 
 // externalFrontends formats the frontends for external clients, with their endpoints.
-func (w *world) externalFrontends() any {
+func (w *fixture) externalFrontends() any {
 	var out []string
 	for f, s := range w.table.Config().Frontends {
 		if s.External || f.Addr.IsValid() && !object.ServiceRange.Contains(f.Addr) {
@@ -42,62 +42,62 @@ func loadBalancerService(addrs ...string) *corev1.Service {
 
 func TestExternalFrontends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.put(loadBalancerService(), slice(testEndpoint{addr: "10.64.0.5", node: "n1"}, testEndpoint{addr: "10.64.1.5", node: "n2"}))
 		all := "[10.64.0.5:8080 10.64.1.5:8080]"
-		w.eventually("on this node's addresses", "invalid IP 80 "+all+"[] false", w.externalFrontends)
+		w.expectEqual("on this node's addresses", "invalid IP 80 "+all+"[] false", w.externalFrontends)
 
 		w.put(loadBalancerService("192.0.2.1", "192.0.2.2"))
-		w.eventually("shortcut for other nodes' addresses", "192.0.2.2 80 "+all+"[] false, invalid IP 80 "+all+"[] false", w.externalFrontends)
+		w.expectEqual("shortcut for other nodes' addresses", "192.0.2.2 80 "+all+"[] false, invalid IP 80 "+all+"[] false", w.externalFrontends)
 
 		s := loadBalancerService("192.0.2.1")
 		s.Spec.ExternalTrafficPolicy, s.Spec.LoadBalancerSourceRanges = corev1.ServiceExternalTrafficPolicyLocal, []string{" 203.0.113.7/24"}
 		w.put(s)
-		w.eventually("Local policy with source ranges", "invalid IP 80 [10.64.0.5:8080][203.0.113.0/24] true", w.externalFrontends)
+		w.expectEqual("Local policy with source ranges", "invalid IP 80 [10.64.0.5:8080][203.0.113.0/24] true", w.externalFrontends)
 
 		class := "example.com/other"
 		s = loadBalancerService()
 		s.Spec.LoadBalancerClass = &class
 		w.put(s)
-		w.eventually("foreign load balancer class", "", w.externalFrontends)
+		w.expectEqual("foreign load balancer class", "", w.externalFrontends)
 	})
 }
 
 func TestHostProcessKeepsPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		node := testNode("n1", "192.0.2.1", "10.64.0.0/24")
 		taken := networking.Listener{Port: 80, Protocol: corev1.ProtocolTCP, Program: "nginx"}.Address()
 		node.Status.Addresses = []corev1.NodeAddress{taken}
 		w.put(node, loadBalancerService(), slice(testEndpoint{addr: "10.64.0.5", node: "n1"}))
-		w.eventually("process had the port first", "", w.externalFrontends)
+		w.expectEqual("process had the port first", "", w.externalFrontends)
 		w.put(testNode("n1", "192.0.2.1", "10.64.0.0/24"))
 		open := "invalid IP 80 [10.64.0.5:8080][] false"
-		w.eventually("process exited", open, w.externalFrontends)
+		w.expectEqual("process exited", open, w.externalFrontends)
 		w.put(loadBalancerService("192.0.2.1"))
 		w.put(node)
-		w.eventually("Service had the port first", open, w.externalFrontends)
+		w.expectEqual("Service had the port first", open, w.externalFrontends)
 		node = testNode("n1", "192.0.2.1", "10.64.0.0/24")
 		node.Labels = map[string]string{corev1.LabelNodeExcludeBalancers: ""}
 		w.put(node)
-		w.eventually("node is excluded from load balancers", "", w.externalFrontends)
+		w.expectEqual("node is excluded from load balancers", "", w.externalFrontends)
 	})
 }
 
 func TestHostPortConflictsWithService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.put(loadBalancerService())
 		synctest.Wait()
 		pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 80, HostPort: 80}}}}}}
 		pod.UID = "p"
 		if err := w.dp.CheckHostPorts(pod); err == nil || !strings.Contains(err.Error(), "Service default/web") {
-			t.Errorf("got %v, want a conflict with the Service", err)
+			t.Errorf("CheckHostPorts = %v, want a conflict with the Service", err)
 		}
 		w.remove(web())
 		synctest.Wait()
 		if err := w.dp.CheckHostPorts(pod); err != nil {
-			t.Errorf("after deleting the Service: %v", err)
+			t.Errorf("CheckHostPorts after deleting the Service = %v, want nil", err)
 		}
 		if err := w.dp.Admit(t.Context(), pod, netip.MustParseAddr("10.64.0.9")); err != nil {
 			t.Fatal(err)
@@ -116,11 +116,11 @@ func TestHostPortConflictsWithService(t *testing.T) {
 
 func TestReturnPathPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		other, third := testNode("n2", "192.0.2.2", "10.64.1.0/24"), testNode("n3", "192.0.2.3", "10.64.2.0/24")
 		other.Status.Addresses = []corev1.NodeAddress{{Type: networking.AddressReturn, Address: "10.64.1.0"}}
 		w.put(other, third)
-		w.eventually("peers", "[{10.64.1.0 [[2 0 192 0 2 2]] [10.64.1.0/24]} {10.64.2.0 [[2 0 192 0 2 3]] []}]", func() any { return w.table.Config().Peers })
+		w.expectEqual("peers", "[{10.64.1.0 [[2 0 192 0 2 2]] [10.64.1.0/24]} {10.64.2.0 [[2 0 192 0 2 3]] []}]", func() any { return w.table.Config().Peers })
 		want := []corev1.NodeAddress{{Type: networking.AddressReturn, Address: "10.64.0.0"}}
 		if got := w.dp.NodeAddresses(); !slices.Equal(got, want) {
 			t.Errorf("got node addresses %v, want %v", got, want)
@@ -130,7 +130,7 @@ func TestReturnPathPeers(t *testing.T) {
 
 func TestListenerIsAttributedToPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		pod, err := object.Put(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "proxy", Namespace: "shop", UID: "u-1"}, Spec: corev1.PodSpec{NodeName: "n1", HostNetwork: true}}, 0)
 		if err != nil {
 			t.Fatal(err)
@@ -156,11 +156,11 @@ func TestListenerIsAttributedToPod(t *testing.T) {
 
 func TestSourceRangesApplyToTheNodePort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		s := loadBalancerService()
 		s.Spec.Ports[0].NodePort, s.Spec.LoadBalancerSourceRanges = 30080, []string{"203.0.113.0/24"}
 		w.put(s)
-		w.eventually("the node port is restricted", "[203.0.113.0/24]", func() any {
+		w.expectEqual("the node port is restricted", "[203.0.113.0/24]", func() any {
 			return fmt.Sprint(w.table.Config().Frontends[loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: 30080}].Sources)
 		})
 	})

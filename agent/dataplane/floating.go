@@ -12,12 +12,12 @@ import (
 	"github.com/skein-dev/skein/internal/notify"
 )
 
-// announceAfter lists the delays at which a new or refreshed address is announced. Announcements
+// announceAfter lists the delays after which a new or refreshed address is announced. Announcements
 // are repeated because neighbors can miss frames, and switches take a while to start forwarding.
 var announceAfter = []time.Duration{0, 100 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second, 4 * time.Second}
 
 const (
-	// leaseRetryInterval is the delay before requesting an address again that was not granted.
+	// leaseRetryInterval is the delay before retrying a lease request that was not granted.
 	leaseRetryInterval = 50 * time.Millisecond
 	// sweepInterval is how often the host is checked for leftover pool addresses.
 	sweepInterval = time.Minute
@@ -69,7 +69,7 @@ func (f *floating) set(s addressAssignment) {
 	f.wake.Notify()
 }
 
-// reannounce announces this node's addresses again, after its link was down or has changed.
+// reannounce announces this node's addresses again. It is called after a link goes down or changes.
 func (f *floating) reannounce() {
 	f.networks.invalidate()
 	f.mu.Lock()
@@ -80,8 +80,8 @@ func (f *floating) reannounce() {
 	f.wake.Notify()
 }
 
-// run maintains the addresses until ctx is canceled. They then expire unless the next agent renews
-// them in time.
+// run maintains the addresses until ctx is canceled. After that, the addresses expire unless a
+// restarted agent renews them in time.
 func (f *floating) run(ctx context.Context) error {
 	if f.host == nil || f.requestLeases == nil {
 		return nil
@@ -157,7 +157,8 @@ func (f *floating) step(ctx context.Context, assigned addressAssignment) time.Du
 }
 
 // mayHold reports whether a granted address may be configured, and starts a probe if one is due. A
-// new address waits for its probe. One that is in service does not, so that failover stays fast.
+// new address may be configured only after it passes a probe. An address that is already in service
+// is configured immediately, so that failover stays fast.
 func (f *floating) mayHold(assigned addressAssignment, c lease.Claim) bool {
 	if assigned.unprobed[c.Addr] {
 		return true
@@ -167,8 +168,8 @@ func (f *floating) mayHold(assigned addressAssignment, c lease.Claim) bool {
 	return !assigned.unverified[c.Addr] || done && conflict == ""
 }
 
-// release removes the addresses that are no longer assigned to this node, and returns the claims
-// that it still held.
+// release removes the addresses that are no longer assigned to this node. It returns claims for
+// those whose leases had not expired yet.
 func (f *floating) release(assigned addressAssignment) []lease.Claim {
 	var released []lease.Claim
 	for addr := range f.held {
@@ -177,7 +178,7 @@ func (f *floating) release(assigned addressAssignment) []lease.Claim {
 			continue
 		}
 		if !f.drop(addr) {
-			continue // it expires in the kernel soon
+			continue // the kernel expires the address soon
 		}
 		if held := f.leases.Held(f.since(), addr); foreign && held > 0 {
 			released = append(released, lease.Claim{Addr: addr, Generation: generation, Held: held})

@@ -9,7 +9,7 @@ import (
 
 func TestPodHostnameResolvesBeforeReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		db := web()
 		db.Spec.ClusterIP = "None"
 		endpoints := slice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2", unready: true})
@@ -25,6 +25,6 @@ func TestPodHostnameResolvesBeforeReady(t *testing.T) {
 			}
 			return []any{e.Addrs, hosts}
 		}
-		w.eventually("ready Service addresses and all Pod hostnames", "[[10.64.0.1] map[db-0:10.64.0.1 db-1:10.64.1.1]]", entry)
+		w.expectEqual("ready Service addresses and all Pod hostnames", "[[10.64.0.1] map[db-0:10.64.0.1 db-1:10.64.1.1]]", entry)
 	})
 }

@@ -17,7 +17,7 @@ import (
 // A Report describes a node's view of the network and the results of its connectivity checks.
 type Report struct {
 	Index     uint64   // last log index in effect
-	Names     string   // hash of Services and their ready endpoints; equal on all nodes
+	Names     string   // hash of Services and their ready endpoints; should match on all nodes
 	Services  int      // number of Services
 	MTU       int      // Pod MTU, in bytes
 	Wrong     []string // differences between the kernel state and what was written

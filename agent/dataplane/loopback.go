@@ -20,7 +20,7 @@ import (
 // Instead, the agent listens on the TCP ports that lead to Pods and proxies the connections. A
 // program that already uses such a port keeps it, and one that binds it later gets EADDRINUSE.
 const (
-	maxLoopbackPorts      = 512 // maximum number of ports
+	maxLoopbackPorts      = 512 // maximum number of proxied ports
 	loopbackRetryInterval = 5 * time.Second
 	loopbackDialTimeout   = 2 * time.Minute // timeout for connecting to a Pod, which may be asleep
 )
@@ -39,7 +39,8 @@ func newLoopback(listen func(context.Context, netip.AddrPort) (net.Listener, err
 }
 
 // update records the ports that c adds and deletes, and removes the loopback-only frontends from c.
-// self is the node's address, on which all other ports are served.
+// The proxy forwards those directly to their endpoint, and all other ports to self, the node's
+// address.
 func (l *loopback) update(c *loadbalancer.Change, self netip.Addr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -62,7 +63,8 @@ func (l *loopback) update(c *loadbalancer.Change, self netip.Addr) {
 	l.wake.Notify()
 }
 
-// loopbackAddr returns the listen address for a frontend on all addresses or on a loopback address.
+// loopbackAddr returns the address at which the proxy listens for f. f must have either a loopback
+// address or no address.
 func loopbackAddr(f loadbalancer.Frontend) netip.AddrPort {
 	if f.Addr.IsValid() {
 		return netip.AddrPortFrom(f.Addr, f.Port)
@@ -103,7 +105,7 @@ func (l *loopback) run(ctx context.Context) error {
 			if _, ok := active[at]; ok || len(active) >= maxLoopbackPorts {
 				continue
 			}
-			if ln, err := l.listen(ctx, at); err == nil { // otherwise another program uses the port
+			if ln, err := l.listen(ctx, at); err == nil { // on error, assume the port is in use and retry later
 				active[at] = listener{ln, to}
 				wg.Go(func() { serveLoopback(ctx, ln, to) })
 			}

@@ -83,7 +83,7 @@ func TestLoopbackProxy(t *testing.T) {
 	}}
 	l.update(&c, self)
 	if _, ok := c.Put[private]; ok || len(c.Put) != 4 {
-		t.Errorf("unexpected frontends left for the kernel: %v", c.Put)
+		t.Errorf("frontends left for the kernel = %v, want all but the loopback-only one", c.Put)
 	}
 	for range 3 {
 		<-opened

@@ -24,20 +24,20 @@ func manualSlice(addrs ...string) *discoveryv1.EndpointSlice {
 
 func TestSelectorlessServiceUsesManualEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		svc := web()
 		svc.Spec.Selector = nil
 		w.put(svc, manualSlice("198.51.100.7", "198.51.100.8"))
-		w.eventually("ClusterIP endpoints", at("198.51.100.7", "198.51.100.8"), w.endpointsOf(vip))
-		w.eventually("node port endpoints", at("198.51.100.7", "198.51.100.8"), w.endpointsOf(port))
+		w.expectEqual("ClusterIP endpoints", at("198.51.100.7", "198.51.100.8"), w.endpointsOf(vip))
+		w.expectEqual("node port endpoints", at("198.51.100.7", "198.51.100.8"), w.endpointsOf(port))
 
 		w.put(testNode("n2", "198.51.100.8", "10.64.1.0/24"))
-		w.eventually("address now belongs to a node", at("198.51.100.7"), w.endpointsOf(vip))
+		w.expectEqual("address now belongs to a node", at("198.51.100.7"), w.endpointsOf(vip))
 
 		pods := manualSlice("198.51.100.7", "10.64.1.4", "10.64.1.5")
 		networking.SetPodAddresses(pods, []string{"10.64.1.5"})
 		w.put(pods)
-		w.eventually("only Pod addresses from the same namespace", at("10.64.1.5", "198.51.100.7"), w.endpointsOf(vip))
+		w.expectEqual("only Pod addresses from the same namespace", at("10.64.1.5", "198.51.100.7"), w.endpointsOf(vip))
 
 		headless := svc.DeepCopy()
 		headless.Name, headless.Spec.Type, headless.Spec.ClusterIP, headless.Spec.Ports = "all", corev1.ServiceTypeClusterIP, corev1.ClusterIPNone, nil
@@ -45,9 +45,9 @@ func TestSelectorlessServiceUsesManualEndpoints(t *testing.T) {
 		host := "db-0"
 		named.Name, named.Labels[object.LabelServiceName], named.Endpoints[1].Hostname = "all-1", "all", &host
 		w.put(headless, named)
-		w.eventually("DNS addresses of a headless Service", "[198.51.100.7 198.51.100.9]", func() any { return w.names.Entries()[object.KeyOf(headless).String()].Addrs })
+		w.expectEqual("DNS addresses of a headless Service", "[198.51.100.7 198.51.100.9]", func() any { return w.names.Entries()[object.KeyOf(headless).String()].Addrs })
 
 		w.put(web())
-		w.eventually("after adding a selector", at(), w.endpointsOf(vip))
+		w.expectEqual("after adding a selector", at(), w.endpointsOf(vip))
 	})
 }

@@ -20,7 +20,8 @@ const (
 	maxNetworks = 64
 )
 
-// hostNetworks lists this host's subnets and gateways, so that pools can leave their addresses out.
+// hostNetworks lists this host's subnets and gateways, so that pools do not allocate the addresses
+// that these reserve.
 type hostNetworks struct {
 	host Floating // nil if pool addresses are not supported
 	log  *slog.Logger

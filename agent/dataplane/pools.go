@@ -44,8 +44,8 @@ func parseServiceKey(text string) state.Key {
 	return state.Key{Kind: object.KindService, Namespace: namespace, Name: name}
 }
 
-// uses returns the pool addresses of a Service. Like floating it omits unverified addresses, whose
-// traffic may be meant for another host.
+// uses returns the pool addresses of a Service. Like model.floating, it omits unverified addresses,
+// because their traffic may be meant for another host.
 func (m *model) uses(key state.Key) []object.AddressUse {
 	var out []object.AddressUse
 	for _, p := range m.pools {

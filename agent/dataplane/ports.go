@@ -16,7 +16,8 @@ import (
 )
 
 // isAgentPort reports whether a frontend is a host port that the agent needs. Such ports are never
-// redirected, whatever the store says, because the node would lose contact with the cluster.
+// redirected, even if a stored object requests it, because the node would lose contact with the
+// cluster.
 func (t *DataPlane) isAgentPort(f loadbalancer.Frontend) bool {
 	if f.Addr.IsValid() && f.Addr != t.cfg.Address {
 		return false
@@ -24,12 +25,12 @@ func (t *DataPlane) isAgentPort(f loadbalancer.Frontend) bool {
 	return f.Port == t.cfg.Port || f.Protocol == loadbalancer.UDP && (f.Port == object.TunnelPort || f.Port == object.WireGuardPort && t.cfg.Key != nil)
 }
 
-// CheckHostPorts returns an error that names the current user of a host port that the Pod requests.
-// It must be called before Admit, after which packets go to the Pod and no longer reach host
-// programs.
+// CheckHostPorts returns an error if a host port that the Pod requests is in use. The error names
+// what is using the port. CheckHostPorts must be called before Admit, which redirects the port's
+// traffic from host programs to the Pod.
 func (t *DataPlane) CheckHostPorts(pod *corev1.Pod) error {
 	if pod.Spec.HostNetwork {
-		return t.awaitRouter(pod) // for other owners, its own bind fails
+		return t.awaitRouter(pod) // any other conflict makes the Pod's own bind fail
 	}
 	ports := newLocalPod(pod, netip.Addr{}).hostPorts
 	for _, f := range slices.SortedFunc(maps.Keys(ports), compareFrontends) {
@@ -44,7 +45,7 @@ func (t *DataPlane) CheckHostPorts(pod *corev1.Pod) error {
 			return err
 		}
 		if owner != "" {
-			return fmt.Errorf("port %d/%s on this node is in use by %s: stop it, or choose another hostPort or node", f.Port, f.Protocol, owner)
+			return fmt.Errorf("port %d/%s on this node is in use by %s: stop that program, or choose another hostPort or node", f.Port, f.Protocol, owner)
 		}
 	}
 	return nil
@@ -56,7 +57,7 @@ func (t *DataPlane) listener(f loadbalancer.Frontend) (string, error) {
 		return "", nil
 	}
 	if own, err := t.routerListens(f.Protocol, f.Port); own || err != nil {
-		return "", err // the router gives up the port
+		return "", err // the router will release the port
 	}
 	addr := f.Addr
 	if !addr.IsValid() {
@@ -73,7 +74,7 @@ func compareFrontends(a, b loadbalancer.Frontend) int {
 type nodePort struct {
 	loadbalancer.Frontend
 	service state.Key
-	closed  bool // not opened here, because a host program had it first
+	closed  bool // not opened on this node because a host program was using it
 }
 
 // nodePorts returns the node ports of all Services. The caller holds mu.
@@ -109,7 +110,7 @@ func (t *DataPlane) portConflicts(list []nodePort) []string {
 		case p.closed:
 			out = append(out, fmt.Sprintf("port %d/%s of Service %s is unavailable on this node because %s was already using it", p.Port, p.Protocol, service, owner))
 		default:
-			out = append(out, fmt.Sprintf("%s listens on port %d/%s but receives no traffic: that is the node port of Service %s", owner, p.Port, p.Protocol, service))
+			out = append(out, fmt.Sprintf("%s listens on port %d/%s but receives no traffic, because that port is the node port of Service %s", owner, p.Port, p.Protocol, service))
 		}
 	}
 	return out

@@ -23,7 +23,7 @@ func podWithHostPorts(name string, list ...corev1.ContainerPort) *corev1.Pod {
 
 func TestCheckHostPorts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		for name, tt := range map[string]struct {
 			port corev1.ContainerPort
 			want string
@@ -32,7 +32,7 @@ func TestCheckHostPorts(t *testing.T) {
 			"agent port":                  {corev1.ContainerPort{HostPort: 30021}, "port 30021/tcp is used by the agent on this node: choose another hostPort"},
 			"tunnel port":                 {corev1.ContainerPort{HostPort: 4789, Protocol: corev1.ProtocolUDP}, "port 4789/udp is used by the agent on this node: choose another hostPort"},
 			"tunnel port number over TCP": {corev1.ContainerPort{HostPort: 4789}, ""},
-			"used by a process":           {corev1.ContainerPort{HostPort: 22}, `port 22/tcp on this node is in use by "sshd" (process 7): stop it, or choose another hostPort or node`},
+			"used by a process":           {corev1.ContainerPort{HostPort: 22}, `port 22/tcp on this node is in use by "sshd" (process 7): stop that program, or choose another hostPort or node`},
 			"different host IP":           {corev1.ContainerPort{HostPort: 22, HostIP: "192.0.2.77"}, ""},
 		} {
 			err, got := w.dp.CheckHostPorts(podWithHostPorts("a", tt.port)), ""
@@ -48,7 +48,7 @@ func TestCheckHostPorts(t *testing.T) {
 
 func TestAgentPortIsNeverForwarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		s := web()
 		s.Spec.Ports = append(s.Spec.Ports, corev1.ServicePort{Name: "own", Port: 81, NodePort: 30021}, corev1.ServicePort{Name: "ssh", Port: 82, NodePort: 30022})
 		w.put(s)
@@ -70,7 +70,7 @@ func TestAgentPortIsNeverForwarded(t *testing.T) {
 		want := []string{
 			"node port 30021/tcp of Service default/web is unavailable on this node because the agent " +
 				"uses it; choose another port",
-			`"sshd" (process 7) listens on port 30022/tcp but receives no traffic: that is the node port of Service default/web`,
+			`"sshd" (process 7) listens on port 30022/tcp but receives no traffic, because that port is the node port of Service default/web`,
 		}
 		if diff := gocmp.Diff(want, report.Wrong); diff != "" || err != nil {
 			t.Errorf("problems (-want +got):\n%s%v", diff, err)

@@ -44,7 +44,7 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 		}
 		if nodeFrontend := (loadbalancer.Frontend{Protocol: protocol, Port: uint16(p.NodePort)}); p.NodePort > 0 && !t.isAgentPort(nodeFrontend) { //nolint:gosec // validated
 			external := svc
-			if networking.Balanced(s.Service) { // another load balancer connects from its own addresses
+			if networking.Balanced(s.Service) { // a third-party load balancer would connect from its own addresses
 				external.Sources = networking.SourceRanges(s.Service)
 			}
 			if s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
@@ -90,8 +90,8 @@ func (t *DataPlane) candidates(s *service) []candidate {
 			}
 		}
 	}
-	// Gossip is only advisory. Until the leader declares the nodes lost, remove at most half of a
-	// Service's endpoints.
+	// Gossip is only advisory. Until the leader declares the suspect nodes lost, remove at most
+	// half of a Service's endpoints.
 	slices.SortFunc(suspect, func(a, b candidate) int { return a.addr.Compare(b.addr) })
 	for len(suspect) > len(out) {
 		out, suspect = append(out, suspect[0]), suspect[1:]
@@ -187,9 +187,9 @@ func (t *DataPlane) entry(s *service) dns.Entry {
 	return e
 }
 
-// notReady returns the Pods that have a hostname but are not in ready. The hostname resolves as
-// soon as the Pod has an address, because database members look each other up before they become
-// ready.
+// notReady returns the endpoints that have a hostname and are not listed in ready. A Pod's hostname
+// resolves as soon as the Pod has an address, because members of a database cluster look each other
+// up before they become ready.
 func (t *DataPlane) notReady(s *service, ready []dns.Host) (out []dns.Host) {
 	for _, slice := range s.slices {
 		for i := range slice.Endpoints {

@@ -42,7 +42,7 @@ func (t *DataPlane) repairLoop(ctx context.Context, changed <-chan struct{}) err
 				t.log.Error("failed to repair Service table", "err", err)
 				wait = repairRetryInterval
 			} else if repaired {
-				t.log.Warn("Service table was modified externally; rewrote it")
+				t.log.Warn("Service table was modified by another program and has been restored")
 			}
 			if peers := t.returnPeers(); !samePeers(peers, t.peers) {
 				t.peers = peers

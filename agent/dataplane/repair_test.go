@@ -12,7 +12,7 @@ import (
 
 func TestBrokenLinkTriggersPodRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		synctest.Wait()
 		for uid, addr := range map[string]string{"a": "10.64.0.1", "b": "10.64.0.2"} {
 			if err := w.dp.Admit(t.Context(), pod(uid, nil), netip.MustParseAddr(addr)); err != nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// routerSource returns the address that Pods see for this node's router, or the zero value if the
-// node has no block yet.
+// routerSource returns the source address that Pods see for connections from this node's router, or
+// the zero value if the node has no address block yet.
 func (m *model) routerSource() netip.Addr {
 	if blocks := m.nodes[m.self].blocks; len(blocks) > 0 {
 		return routernet.SourceAddr(blocks[0])
@@ -27,7 +27,7 @@ func (m *model) routerSource() netip.Addr {
 
 // routerPeers returns the source addresses that policies see for the routers of all nodes.
 func (m *model) routerPeers() []netip.Addr {
-	out := []netip.Addr{routernet.LocalAddr} // the local router is checked before its address is translated
+	out := []netip.Addr{routernet.LocalAddr} // policies see the local router's address before translation
 	for _, n := range m.nodes {
 		if len(n.blocks) > 0 {
 			out = append(out, routernet.SourceAddr(n.blocks[0]))
@@ -50,8 +50,9 @@ func (m *model) routerAddresses() []netip.Addr {
 	return out
 }
 
-// routerFrontends returns the frontends that lead from the pool address to the local router. Like a
-// Service's, they exist on every node, so local clients do not depend on the node that holds it.
+// routerFrontends returns the frontends that forward the router's pool address to the local router.
+// Like a Service's frontends, they exist on every node, so that local clients do not depend on the
+// node that holds the address.
 func (m *model) routerFrontends() map[loadbalancer.Frontend]loadbalancer.Service {
 	out := map[loadbalancer.Frontend]loadbalancer.Service{}
 	for _, addr := range m.routerAddresses() {
@@ -64,14 +65,14 @@ func (m *model) routerFrontends() map[loadbalancer.Frontend]loadbalancer.Service
 	return out
 }
 
-// changeRouterFrontends adds the router's frontends to a change, and reports whether they differ
-// from the written ones. The caller holds mu.
+// changeRouterFrontends adds the router's frontends to change if they differ from those in the
+// table, and reports whether they do. The caller holds mu.
 func (t *DataPlane) changeRouterFrontends(change *loadbalancer.Change) bool {
 	next := t.model.routerFrontends()
 	if maps.EqualFunc(next, t.routerFrontends, func(_, _ loadbalancer.Service) bool { return true }) {
 		return false
 	}
-	change.Delete = slices.AppendSeq(change.Delete, maps.Keys(t.routerFrontends)) // except those that are put again
+	change.Delete = slices.AppendSeq(change.Delete, maps.Keys(t.routerFrontends)) // an entry in Put overrides the deletion
 	if change.Put == nil {
 		change.Put = map[loadbalancer.Frontend]loadbalancer.Service{}
 	}
@@ -80,8 +81,9 @@ func (t *DataPlane) changeRouterFrontends(change *loadbalancer.Change) bool {
 	return true
 }
 
-// poolListenerRules returns the additions to an egress rule that allows the router's pool address.
-// Rules are evaluated after translation, so they must allow the router's listeners too.
+// poolListenerRules returns the extra rules that are needed if the egress rule r allows the
+// router's pool address. Rules are evaluated after address translation, so the router's listener
+// addresses must be allowed too.
 func (m *model) poolListenerRules(r *object.ResolvedRule) []loadbalancer.Rule {
 	var out []loadbalancer.Rule
 	for _, addr := range m.routerAddresses() {
@@ -97,14 +99,14 @@ func (m *model) poolListenerRules(r *object.ResolvedRule) []loadbalancer.Rule {
 }
 
 // admitted removes the endpoints of s that the router must not use. The kernel enforces policies
-// too, but it drops packets, so clients would wait for a timeout.
+// too, but it drops packets, which would leave clients waiting for a timeout.
 func (m *model) admitted(s *service, endpoints []netip.AddrPort) []netip.AddrPort {
 	access := routernet.NewAccess(s.Namespace, slices.Collect(maps.Values(m.policies)))
 	return slices.DeleteFunc(endpoints, func(at netip.AddrPort) bool { return access.Check(at, len(s.Spec.Selector) > 0) != nil })
 }
 
-// touchIsolatedBackends schedules the backends that changed policies may affect for recomputation.
-// The caller holds mu.
+// touchIsolatedBackends schedules a recomputation of the backends that may be affected by policy
+// changes in the given namespaces. The caller holds mu.
 func (t *DataPlane) touchIsolatedBackends(namespaces map[string]bool) {
 	if len(namespaces) == 0 {
 		return
@@ -130,14 +132,16 @@ func (t *DataPlane) routerListens(protocol loadbalancer.Protocol, port uint16) (
 }
 
 // awaitRouter returns an error until the router has closed the ports that a host-network Pod
-// declares. It does so as soon as it sees the Pod, but the Pod could otherwise start first and crash.
+// declares. The router closes them as soon as it sees the Pod, but without this check the Pod could
+// start first and crash.
 func (t *DataPlane) awaitRouter(pod *corev1.Pod) error {
 	for _, port := range routernet.HostPorts(&pod.Spec) {
 		listens, err := t.routerListens(loadbalancer.TCP, port)
 		if err != nil {
 			return err
 		}
-		// A Service's loopback proxy is the agent's too, but it does not give up its port.
+		// The listener may instead be the agent's loopback proxy for a Service. That proxy never
+		// releases its port, so there is nothing to wait for.
 		if listens && t.serviceAt(loadbalancer.Frontend{Protocol: loadbalancer.TCP, Port: port}) == "" {
 			return fmt.Errorf("waiting for the router to release port %d/TCP on this node", port)
 		}

@@ -21,7 +21,7 @@ import (
 func TestRouterUsesAdmittedEndpoints(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: "web", Namespace: "default"}}
 		svc.Spec.Ports = []corev1.ServicePort{{Port: 80}}
 		slice := &discoveryv1.EndpointSlice{
@@ -39,7 +39,7 @@ func TestRouterUsesAdmittedEndpoints(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			if b := w.dp.Backends(add, nil)["default/web:80"]; b == nil || fmt.Sprint(b.Endpoints) != want {
-				t.Errorf("got %v, want %s", b, want)
+				t.Errorf("got backend %v, want endpoints %s", b, want)
 			}
 		}
 		check([]string{"default/web:80"}, "[10.64.0.1:80 10.64.1.1:80 198.51.100.7:80]")
@@ -70,7 +70,7 @@ func TestRouterUsesAdmittedEndpoints(t *testing.T) {
 func TestRouterPoolAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		addr, local := netip.MustParseAddr("192.0.2.50"), netip.MustParseAddr("10.64.0.1")
 		policy := &object.ResolvedNetworkPolicy{ObjectMeta: metav1.ObjectMeta{Name: "fence", Namespace: "default"}}
 		policy.Spec.Egress = &[]object.ResolvedRule{{Blocks: []string{"192.0.2.0/24"}, Ports: []object.ResolvedPort{{Protocol: "TCP", Port: 443}}}}
@@ -88,11 +88,11 @@ func TestRouterPoolAddress(t *testing.T) {
 			cfg := w.table.Config()
 			front := cfg.Frontends[loadbalancer.Frontend{Addr: addr, Protocol: loadbalancer.TCP, Port: 443}]
 			if got := slices.Contains(front.Endpoints, routernet.PoolListener(443)); got != used {
-				t.Errorf("address in use: %v, but got the frontend %+v", used, front)
+				t.Errorf("pool address in use = %v: got frontend %+v, want the router as its endpoint only while in use", used, front)
 			}
 			rules := cfg.Policy.Egress[local].Rules
 			if got := len(rules) == 2 && rules[1].Ports[0].First == routernet.PoolListener(443).Port(); got != used {
-				t.Errorf("address in use: %v, but got the egress rules %+v", used, rules)
+				t.Errorf("pool address in use = %v: got egress rules %+v, want one for the router only while in use", used, rules)
 			}
 		}
 	})
@@ -101,7 +101,7 @@ func TestRouterPoolAddress(t *testing.T) {
 func TestRouterSocketIsNotAHostProgram(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		synctest.Wait()
 		sockets := []network.Listening{{Protocol: 6, Port: 80, Program: "skein-router", Own: true}, {Protocol: 6, Port: 443, Program: "nginx"}}
 		w.dp.cfg.PortUsers = func(...uint16) ([]network.Listening, error) { return sockets, nil }
@@ -117,7 +117,7 @@ func TestRouterSocketIsNotAHostProgram(t *testing.T) {
 			p := &corev1.Pod{Spec: corev1.PodSpec{HostNetwork: tt.hostNetwork}}
 			p.Spec.Containers = []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: tt.port, HostPort: tt.port}}}}
 			if err := w.dp.CheckHostPorts(p); (err != nil) != tt.waits {
-				t.Errorf("%+v: got %v", tt, err)
+				t.Errorf("CheckHostPorts(%+v) = %v, want an error only if waits is true", tt, err)
 			}
 		}
 	})

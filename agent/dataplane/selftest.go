@@ -65,9 +65,10 @@ func (t *DataPlane) updateTopology() {
 	})
 }
 
-// fallsBack reports whether a pair of nodes uses VXLAN although direct routing is possible. Both
-// evaluate it on their published modes, so they switch with the same log entry. A peer that
-// publishes no mode, or is configured to route directly, would not answer through the tunnel.
+// fallsBack reports whether a pair of nodes uses VXLAN even though direct routing is possible. Both
+// nodes decide from their published modes, so they switch at the same log entry. A node does not
+// fall back for a peer that publishes no mode or is configured to route directly, because that peer
+// would not reply through the tunnel.
 func fallsBack(self, peer core.PodNetworkMode) bool {
 	return peer == core.PodNetworkFallback || self == core.PodNetworkFallback && peer != "" && peer != core.PodNetworkDirect
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// nodeInMode returns ready Node number i. An empty mode simulates an older build.
+// nodeInMode returns the ready Node with number i. An empty mode simulates an older build.
 func nodeInMode(i int, mode core.PodNetworkMode) *corev1.Node {
 	n := testNode(fmt.Sprint("n", i), fmt.Sprint("192.0.2.", i), fmt.Sprintf("10.64.%d.0/24", i-1))
 	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
@@ -23,18 +23,18 @@ func nodeInMode(i int, mode core.PodNetworkMode) *corev1.Node {
 
 func TestFallbackTunnelsOnlyToPeersThatFollow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		tunneled := func() any { return w.table.Config().Tunneled }
 		w.put(nodeInMode(1, core.PodNetworkAuto), nodeInMode(2, core.PodNetworkAuto), nodeInMode(3, core.PodNetworkAuto), nodeInMode(4, ""), nodeInMode(5, core.PodNetworkDirect))
-		w.eventually("tunneled nodes", "[]", tunneled)
+		w.expectEqual("tunneled nodes", "[]", tunneled)
 		if err := w.dp.Admit(t.Context(), pod("a", nil), netip.MustParseAddr("10.64.0.1")); err != nil {
 			t.Fatal(err)
 		}
 		w.put(nodeInMode(2, core.PodNetworkFallback))
-		w.eventually("after a peer's fallback", "[192.0.2.2]", tunneled)
-		w.eventually("Pods that get the new MTU", "[a]", func() any { return w.repaired })
+		w.expectEqual("after a peer's fallback", "[192.0.2.2]", tunneled)
+		w.expectEqual("Pods that get the new MTU", "[a]", func() any { return w.repaired })
 		w.put(nodeInMode(1, core.PodNetworkFallback))
-		w.eventually("after its own fallback", "[192.0.2.2 192.0.2.3]", tunneled)
+		w.expectEqual("after this node's fallback", "[192.0.2.2 192.0.2.3]", tunneled)
 	})
 }
 
@@ -47,7 +47,7 @@ func TestOnlyNodesThatCanAnswerAreProbed(t *testing.T) {
 	}
 	for n, want := range map[*corev1.Node]bool{nodeInMode(2, core.PodNetworkAuto): true, noDNS: true, nodeInMode(2, ""): false, lost: false, blocked: false} {
 		if got := newNode(n).answersProbes; got != want {
-			t.Errorf("answersProbes = %t for %+v and %+v", got, n.Status.Addresses, n.Status.Conditions)
+			t.Errorf("answersProbes = %t, want %t, for addresses %+v and conditions %+v", got, want, n.Status.Addresses, n.Status.Conditions)
 		}
 	}
 }

@@ -99,7 +99,7 @@ func (t *DataPlane) flushConntrack(ctx context.Context) error {
 // A flush scans the whole conntrack table, which takes 10 ms or more, so removals are batched.
 const (
 	flushDelay        = 100 * time.Millisecond // delay after the first removal
-	lazyFlushInterval = 2 * time.Second        // interval while Pods exit in succession, as in Jobs
+	lazyFlushInterval = 2 * time.Second        // minimum interval between lazy flushes, as when Job Pods exit
 )
 
 // gatherRemoved waits until the next flush is due, and returns the endpoints that were removed in

@@ -15,7 +15,7 @@ import (
 
 func TestUDPFlowsAreRetargeted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		udp := corev1.ProtocolUDP
 		nodePort := loadbalancer.Frontend{Protocol: loadbalancer.UDP, Port: 30514}
 		targets := func(f loadbalancer.Frontend) func() any {
@@ -31,40 +31,40 @@ func TestUDPFlowsAreRetargeted(t *testing.T) {
 			return out
 		}
 		w.put(s, udpSlice(testEndpoint{addr: "10.64.0.1", node: "n1"}))
-		w.eventually("before the UDP port exists", "false []", targets(nodePort))
+		w.expectEqual("before the UDP port exists", "false []", targets(nodePort))
 		s = web()
 		s.Spec.Ports[0].Protocol, s.Spec.Ports[0].NodePort = udp, 30514
 		w.put(s)
-		w.eventually("after adding the UDP port", "true [10.64.0.1]", targets(nodePort))
+		w.expectEqual("after adding the UDP port", "true [10.64.0.1]", targets(nodePort))
 		w.put(udpSlice(testEndpoint{addr: "10.64.0.1", node: "n1"}, testEndpoint{addr: "10.64.1.1", node: "n2"}, testEndpoint{addr: "10.64.1.2", node: "n2", unready: true}))
-		w.eventually("second endpoint is ready", "true [10.64.0.1 10.64.1.1]", targets(nodePort))
+		w.expectEqual("second endpoint is ready", "true [10.64.0.1 10.64.1.1]", targets(nodePort))
 		w.suspect("n2")
-		w.eventually("one node is suspect", "true [10.64.0.1 10.64.1.1]", targets(nodePort))
+		w.expectEqual("one node is suspect", "true [10.64.0.1 10.64.1.1]", targets(nodePort))
 		w.suspect()
 		w.put(udpSlice(testEndpoint{addr: "10.64.1.1", node: "n2", unready: true}))
-		w.eventually("no ready endpoints", "true []", targets(nodePort))
+		w.expectEqual("no ready endpoints", "true []", targets(nodePort))
 		w.remove(s)
-		w.eventually("after deleting the Service", "true []", targets(nodePort))
+		w.expectEqual("after deleting the Service", "true []", targets(nodePort))
 
 		p := podWithHostPorts("a", corev1.ContainerPort{HostPort: 5514, Protocol: udp})
 		host := loadbalancer.Frontend{Protocol: loadbalancer.UDP, Port: 5514}
 		if err := w.dp.Admit(t.Context(), p, netip.MustParseAddr("10.64.0.5")); err != nil {
 			t.Fatal(err)
 		}
-		w.eventually("host port", "true [10.64.0.5]", targets(host))
+		w.expectEqual("host port", "true [10.64.0.5]", targets(host))
 		if err := w.dp.Dismiss(t.Context(), "a"); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * flushDelay)
 		if got := fmt.Sprint(w.flushed()); got != "[{10.64.0.1 udp} {10.64.0.5 } {10.64.1.2 udp}]" {
-			t.Errorf("after dismissing the Pod: unexpected flushed addresses %s", got)
+			t.Errorf("after dismissing the Pod: flushed %s, want the Pod's address and the two withdrawn UDP endpoints", got)
 		}
 	})
 }
 
 func TestConsecutivePodExitsShareFlush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		for i, step := range []struct {
 			name    string
 			pod     *corev1.Pod

@@ -10,32 +10,32 @@ import (
 
 func TestFallbackToTerminatingEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newFixture(t)
 		first, second := testEndpoint{addr: "10.64.0.1", node: "n1", terminating: true, serving: true}, testEndpoint{addr: "10.64.1.1", node: "n2"}
 		w.put(web(), slice(first, second))
-		w.eventually("second endpoint is ready", at("10.64.1.1"), w.endpointsOf(vip))
+		w.expectEqual("second endpoint is ready", at("10.64.1.1"), w.endpointsOf(vip))
 		second.terminating = true
 		w.put(slice(first, second))
-		w.eventually("one endpoint stopped serving", at("10.64.0.1"), w.endpointsOf(vip))
-		w.eventually("node port", at("10.64.0.1"), w.endpointsOf(port))
+		w.expectEqual("one endpoint stopped serving", at("10.64.0.1"), w.endpointsOf(vip))
+		w.expectEqual("node port", at("10.64.0.1"), w.endpointsOf(port))
 		second.serving = true
 		w.put(slice(first, second))
-		w.eventually("both endpoints are terminating", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
+		w.expectEqual("both endpoints are terminating", at("10.64.0.1", "10.64.1.1"), w.endpointsOf(vip))
 		w.suspect("n2")
-		w.eventually("one node is suspect", at("10.64.0.1"), w.endpointsOf(vip))
+		w.expectEqual("one node is suspect", at("10.64.0.1"), w.endpointsOf(vip))
 		w.suspect()
 		w.reportReadiness("n1", nil, []types.UID{"10.64.0.1"})
-		w.eventually("one Pod is reported unready", at("10.64.1.1"), w.endpointsOf(vip))
+		w.expectEqual("one Pod is reported unready", at("10.64.1.1"), w.endpointsOf(vip))
 		w.reportReadiness("n1", nil, nil)
 		local := web()
 		local.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 		second.terminating = false
 		w.put(local, slice(first, second))
-		w.eventually("node port with Local policy", at("10.64.0.1"), w.endpointsOf(port))
-		w.eventually("ClusterIP ignores the external policy", at("10.64.1.1"), w.endpointsOf(vip))
+		w.expectEqual("node port with Local policy", at("10.64.0.1"), w.endpointsOf(port))
+		w.expectEqual("ClusterIP ignores the external policy", at("10.64.1.1"), w.endpointsOf(vip))
 		w.put(slice(first, testEndpoint{addr: "10.64.1.2", node: "n2", unready: true}))
-		w.eventually("replacement is not ready yet", at("10.64.0.1"), w.endpointsOf(vip))
+		w.expectEqual("replacement is not ready yet", at("10.64.0.1"), w.endpointsOf(vip))
 		w.put(slice())
-		w.eventually("no endpoints", at(), w.endpointsOf(vip))
+		w.expectEqual("no endpoints", at(), w.endpointsOf(vip))
 	})
 }

@@ -100,7 +100,7 @@ func (*Table) Watch(ctx context.Context, _ func()) error {
 	return nil
 }
 
-// Hold passes the connections from Connect to held until ctx is canceled.
+// Hold calls held for each connection that Connect simulates. It blocks until ctx is canceled.
 func (t *Table) Hold(ctx context.Context, held func(loadbalancer.Frontend, uint16)) error {
 	t.mu.Lock()
 	t.held = held
@@ -123,7 +123,8 @@ func (t *Table) Connect(f loadbalancer.Frontend) bool {
 // Check reports no problems.
 func (*Table) Check(ctx context.Context) ([]string, error) { return nil, ctx.Err() }
 
-// A Flush records that an endpoint's conntrack entries were deleted, either all or only UDP.
+// A Flush records that an endpoint's conntrack entries were deleted, either for all protocols or
+// only for UDP.
 type Flush struct {
 	Addr netip.Addr
 	Only string // protocol, or empty for all

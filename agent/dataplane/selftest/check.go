@@ -2,36 +2,36 @@ package selftest
 
 import "time"
 
-// A failure is confirmed once every probe has been lost for both minFailures rounds and a timeout.
-// The rounds rule out packet loss and a stall of this agent; the timeout gives other nodes time to
-// apply a change. Local failures are confirmed first, so that peers learn of them and do not report
-// them too.
+// A failure is confirmed once every probe has been lost for at least minFailures rounds and for at
+// least a timeout. The rounds rule out random packet loss and a stall of this agent. The timeout
+// gives other nodes time to apply a change. Local failures have a shorter timeout than peer
+// failures, so that peers learn of a local failure before they would report it themselves.
 const (
 	minFailures = 5
 
-	fallbackTimeout = 4 * time.Second // no wait is needed for a peer that answers through VXLAN
+	fallbackTimeout = 4 * time.Second // short, because the peer already responds through VXLAN
 	localTimeout    = 7 * time.Second
 	peerTimeout     = 12 * time.Second
-	newPeerTimeout  = 18 * time.Second // for a peer that has not answered yet
+	newPeerTimeout  = 18 * time.Second // for a peer that has never responded
 )
 
 // A check tracks one kind of probe to one destination.
 type check struct {
 	sentAt   time.Time // zero outside a round
-	answered bool      // in this round
+	answered bool      // a reply arrived in this round
 	timeout  time.Duration
 
 	passedOnce bool
-	failures   int           // consecutive rounds
+	failures   int           // number of consecutive failed rounds
 	since      time.Time     // start of the first failed round
-	failedFor  time.Duration // until the end of the last failed round
+	failedFor  time.Duration // from since to the end of the last failed round
 }
 
 func (c *check) begin(timeout time.Duration) {
 	c.sentAt, c.answered, c.timeout = time.Now(), false, timeout
 }
 
-// finish ends the round, if there is one.
+// finish ends the current round, if there is one.
 func (c *check) finish() {
 	switch {
 	case c.sentAt.IsZero():

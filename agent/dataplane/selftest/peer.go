@@ -10,7 +10,8 @@ import (
 	"github.com/skein-dev/skein/runtime/netprobe"
 )
 
-// Paths to a peer, as overlay.Fabric.Path names them. The empty path means that there is no route.
+// These are the kinds of path to a peer that overlay.Fabric.Path returns. An empty path means that
+// there is no route.
 const (
 	PathDirect    = "direct"
 	PathVXLAN     = "vxlan"
@@ -20,16 +21,16 @@ const (
 // A Peer is another node with probe namespaces.
 type Peer struct {
 	Name   string
-	Addr   netip.Addr    // of the node
-	Probes [2]netip.Addr // by netprobe.Endpoint
+	Addr   netip.Addr    // the node's address
+	Probes [2]netip.Addr // indexed by netprobe.Endpoint
 	Path   string
 	Mode   core.PodNetworkMode
 }
 
-// SelectPeers returns the at most four peers that the node at self probes: its two neighbors in the
-// ring of all nodes, ordered by address, and those in the ring of the nodes that it routes to
-// directly. The first ring makes sure that every node is probed. The second keeps direct routing
-// under test for as long as any pair of nodes uses it.
+// SelectPeers returns the peers that the node with address self probes, at most four. They are its
+// two neighbors in each of two rings, both ordered by address. The first ring contains all nodes,
+// and ensures that every node is probed. The second contains the nodes that this node routes to
+// directly, and keeps direct routing under test for as long as any pair of nodes uses it.
 func SelectPeers(self netip.Addr, all []Peer) []Peer {
 	ring := slices.SortedFunc(slices.Values(all), func(a, b Peer) int {
 		return cmp.Or(a.Addr.Compare(b.Addr), cmp.Compare(a.Name, b.Name))
@@ -52,11 +53,12 @@ func neighbors(self netip.Addr, ring []Peer) []Peer {
 type peerState struct {
 	Peer
 	small, full check
-	// tunnelOnly counts the rounds in which a direct probe was lost and one through VXLAN answered.
+	// tunnelOnly counts the rounds in which the direct probe was lost but the probe through VXLAN
+	// got a reply.
 	tunnelOnly     check
-	tunnelAnswered bool // in this round
+	tunnelAnswered bool // a reply arrived in this round
 
-	size int // of a full-size probe: the Pod MTU, or a lower MTU reported by a router
+	size int // size of a full-size probe: the Pod MTU, or a lower one reported by a router
 	// While full-size probes are lost, the path MTU is at least maxPassed and presumably below
 	// minLost.
 	maxPassed, minLost int
@@ -86,7 +88,7 @@ func (t *Tester) probePeer(p *peerState) {
 	}
 	p.full.begin(peerTimeout)
 	t.transmit(netprobe.Probe{To: to, Size: p.size}, p.full.copies(), func(r netprobe.Reply) {
-		if r.MTU > 0 { // path MTU discovery works, so Pods adapt as well
+		if r.MTU > 0 { // path MTU discovery works, so Pods will also use the lower MTU
 			p.resize(r.MTU)
 		} else {
 			p.full.answered = true
@@ -119,13 +121,13 @@ func searchSizes(maxPassed, minLost int) []int {
 
 // finish ends the round.
 func (p *peerState) finish(alive func(string) bool) {
-	// A peer that is down is the failure detector's concern. A failure that was confirmed while it
-	// was up stays, so that a false suspicion does not clear the verdict.
+	// A peer that is down is left to the failure detector. However, a failure that was confirmed
+	// while the peer was up is kept, so that a false suspicion does not clear the verdict.
 	if !p.small.answered && !p.small.confirmed() && !alive(p.Name) {
 		p.small.reset()
 		p.tunnelOnly.reset()
 	}
-	// A large probe says nothing about the MTU unless the small one has arrived.
+	// The loss of a full-size probe indicates an MTU problem only if the small probe arrived.
 	if !p.small.answered && !p.full.answered {
 		p.full.sentAt = time.Time{}
 	}
@@ -144,7 +146,7 @@ func (p *peerState) finish(alive func(string) bool) {
 		p.full.reset()
 	}
 
-	p.minLost = p.size // also if every size has passed, because an earlier loss was accidental
+	p.minLost = p.size // restart the search if all sizes passed, since the earlier loss was random
 	if !p.full.failing() {
 		p.maxPassed = netprobe.MinSize
 	} else if i := slices.IndexFunc(p.searched, func(size int) bool { return size > p.maxPassed }); i >= 0 {

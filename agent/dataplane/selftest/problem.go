@@ -12,10 +12,10 @@ import (
 
 // A Problem is a failure of the self-test with its likely cause.
 type Problem struct {
-	Reason   string   // of the Node condition
+	Reason   string   // reason of the Node condition
 	Text     string   // complete sentences
 	Peers    []string // the other nodes involved
-	Commands []string // commands that fix it on this node
+	Commands []string // commands that fix the problem on this node
 }
 
 // Hint returns the sentence that asks the user to run the commands on the node, or "".
@@ -23,7 +23,8 @@ func Hint(node string, commands []string) string {
 	if len(commands) == 0 {
 		return ""
 	}
-	// Several fixes may share a command. Keep the last, as it may apply the ones before it.
+	// Several fixes may share a command. Keep its last occurrence, because it may be the command
+	// that activates the preceding ones.
 	var unique []string
 	for i, c := range commands {
 		if !slices.Contains(commands[i+1:], c) {
@@ -52,7 +53,8 @@ func newVerdict(node string, problems []Problem) Verdict {
 	return Verdict{Failed: true, Reason: problems[0].Reason, Message: message}
 }
 
-// problems explains the checks that have failed, the most fundamental cause first.
+// problems returns explanations for the checks that have failed, starting with the most fundamental
+// cause.
 func (t *Tester) problems(failed func(*check) bool) []Problem {
 	if !slices.ContainsFunc(t.allChecks(), failed) {
 		return nil
@@ -74,14 +76,15 @@ func (t *Tester) problems(failed func(*check) bool) []Problem {
 		out = append(out, blocked(core.ReasonDNSBlocked, host.AllowDNS(object.PodRange, resolver),
 			"Pods cannot resolve names", "their DNS queries to "+resolver.String(), "the agent's DNS server does not answer; check its log for another program on port 53"))
 	}
-	if !failed(&t.pod) { // otherwise the peers cannot be tested
+	if !failed(&t.pod) { // peers cannot be tested while local forwarding fails
 		out = append(out, t.unreachablePeers(failed, host)...)
 		out = append(out, t.smallMTU(failed)...)
 	}
 	return out
 }
 
-// blocked blames the host firewall for a symptom, or gives another cause if there is no firewall.
+// blocked returns a Problem that attributes the symptom to the host firewall, or to otherCause if
+// the host has no firewall.
 func blocked(reason string, fix firewall.Fix, symptom, traffic, otherCause string) Problem {
 	if len(fix.Managers) == 0 {
 		return Problem{Reason: reason, Text: symptom + ": " + otherCause + "."}
@@ -94,7 +97,7 @@ func blocked(reason string, fix firewall.Fix, symptom, traffic, otherCause strin
 	return Problem{Reason: reason, Text: text, Commands: fix.Commands}
 }
 
-// unreachablePeers returns one problem for each cause.
+// unreachablePeers returns the problems of the unreachable peers, grouped by cause.
 func (t *Tester) unreachablePeers(failed func(*check) bool, host firewall.Host) []Problem {
 	var out []Problem
 	for _, p := range t.peers {
@@ -116,12 +119,12 @@ func (t *Tester) unreachablePeers(failed func(*check) bool, host firewall.Host) 
 
 func (t *Tester) whyUnreachable(p *peerState, host firewall.Host) (cause string, commands []string) {
 	const (
-		openPort = " Open UDP port %d in the firewall of each node and in any between them, such as the provider's."
+		openPort = " Open UDP port %d in the firewall of each node and in any firewall between them, such as the provider's."
 		filtered = "direct routing fails, probably because the network drops Pod addresses, and "
 	)
 	switch {
 	case p.Path == "":
-		return "there is no route. Check that all nodes or none use --encrypt-pods, and see the agent's log.", nil
+		return "there is no route. Check that --encrypt-pods is set either on all nodes or on none, and see the agent's log.", nil
 	case p.Path == PathWireGuard:
 		return fmt.Sprintf("WireGuard packets are lost."+openPort, object.WireGuardPort), host.AllowUDP(object.WireGuardPort).Commands
 	case p.Path == PathVXLAN:
@@ -131,7 +134,7 @@ func (t *Tester) whyUnreachable(p *peerState, host firewall.Host) (cause string,
 	case p.Mode == core.PodNetworkDirect:
 		return filtered + "--pod-network direct on the other side rules out VXLAN. Restart the agent there without that flag.", nil
 	case p.tunnelOnly.failing():
-		return filtered + "VXLAN works. The nodes switch to it by themselves if the cluster has a leader.", nil
+		return filtered + "VXLAN works. The nodes switch to VXLAN automatically if the cluster has a leader.", nil
 	}
 	return fmt.Sprintf(filtered+"VXLAN packets are lost too."+openPort, object.TunnelPort), host.AllowUDP(object.TunnelPort).Commands
 }
@@ -139,7 +142,8 @@ func (t *Tester) whyUnreachable(p *peerState, host firewall.Host) (cause string,
 // overhead is how many bytes a path adds to a Pod's packet over IPv4.
 var overhead = map[string]int{PathVXLAN: 50, PathWireGuard: 60}
 
-// smallMTU returns the problem of the peers that receive small packets but not full-size ones.
+// smallMTU returns a single Problem that covers the peers that receive small packets but not
+// full-size ones, or nil if there are none.
 func (t *Tester) smallMTU(failed func(*check) bool) []Problem {
 	var names []string
 	var mtus []int

@@ -1,6 +1,7 @@
-// Package selftest continuously tests the Pod network from this node: cluster DNS, a local Pod, a
-// Service, and Pods on a few other nodes. It decides when a failure is real, explains it, and asks
-// for the fallback to VXLAN. The caller supplies the topology and publishes the verdicts.
+// Package selftest continuously tests the Pod network from this node. It probes cluster DNS, a
+// local Pod, a Service, and Pods on a few other nodes. It decides when a failure is real, explains
+// the failure, and requests a fallback to VXLAN if that would help. The caller supplies the
+// topology and publishes the verdicts.
 package selftest
 
 import (
@@ -17,22 +18,22 @@ import (
 )
 
 const (
-	// A round evaluates the probes of the previous round and sends new ones, so an idle agent wakes
-	// once per interval, and a stalled agent misses no reply.
+	// Each round evaluates the probes of the previous round and sends new ones. As a result, an
+	// idle agent wakes only once per interval, and a stalled agent misses no replies.
 	idleInterval  = 3 * time.Second
 	retryInterval = time.Second // while a failure is unconfirmed
-	// retryCopies is how many copies of a probe are sent after it was lost.
+	// retryCopies is the number of copies of a probe that are sent after a failed round.
 	retryCopies = 3
-	// replyTimeout is how long a late reply still counts.
+	// replyTimeout is how long after sending a probe its reply is still accepted.
 	replyTimeout = 5 * time.Second
 	// setupEvery is the number of failed rounds between two repairs of the probe namespaces.
 	setupEvery = 10
 )
 
-// checkWaits are the waits for replies in the rounds of Check.
+// checkWaits lists how long Check waits for replies in each of its rounds.
 var checkWaits = [...]time.Duration{50 * time.Millisecond, 200 * time.Millisecond, 400 * time.Millisecond, 850 * time.Millisecond}
 
-// A Prober sends probes; netprobe.Prober is the real one.
+// A Prober sends probes. It is implemented by netprobe.Prober.
 type Prober interface {
 	Setup(netprobe.Config) error
 	Send(netprobe.Probe) (id uint32, err error)
@@ -40,18 +41,18 @@ type Prober interface {
 	Close()
 }
 
-// Topology is what the node probes.
+// Topology describes the targets that the node probes.
 type Topology struct {
 	Local   netprobe.Config
-	Service netip.Addr // translated to the secondary namespace
-	Link    string     // the node's interface towards its peers
+	Service netip.Addr // Service address that leads to the secondary probe namespace
+	Link    string     // the interface through which the node reaches its peers
 	Peers   []Peer     // as returned by SelectPeers
 }
 
 // Config configures a Tester.
 type Config struct {
 	Node   string
-	Mode   core.PodNetworkMode // as configured
+	Mode   core.PodNetworkMode // the configured mode, before any fallback
 	Prober Prober
 	// Topology returns the current topology, or nil until the node's network is set up.
 	Topology func() *Topology
@@ -61,7 +62,7 @@ type Config struct {
 	// FallBack is called in each round in which VXLAN has proved to work where direct routing does
 	// not. It must not block.
 	FallBack func(peer string)
-	// Report is called with the first verdict and with every change. It must not block.
+	// Report is called with the first verdict and whenever the verdict changes. It must not block.
 	Report func(Verdict)
 	Logger *slog.Logger
 }
@@ -69,15 +70,15 @@ type Config struct {
 // A Tester runs the self-test of one node.
 type Tester struct {
 	cfg    Config
-	checks chan chan []Problem // requests of Check
+	checks chan chan []Problem // requests from Check
 
 	// These fields are owned by Run.
 	topology          Topology
 	ready             bool  // Prober is set up for topology.Local
-	setupErr          error // of the last attempt
+	setupErr          error // result of the last Prober.Setup
 	dns, pod, service check
 	peers             []*peerState
-	firewall          firewall.Host // as read before the last probes, if they may need explaining
+	firewall          firewall.Host // read before sending probes while a check is failing
 	inFlight          map[uint32]sentProbe
 	verdict           *Verdict // last reported
 
@@ -85,7 +86,7 @@ type Tester struct {
 	results map[string]bool
 }
 
-// A sentProbe waits for its reply.
+// A sentProbe is a probe whose reply has not arrived yet.
 type sentProbe struct {
 	at      time.Time
 	replied func(netprobe.Reply)
@@ -116,8 +117,8 @@ func (t *Tester) Run(ctx context.Context) error {
 	}
 }
 
-// Check probes immediately and returns the problems without waiting for confirmation. It takes 1.5
-// s if a probe fails.
+// Check probes immediately and returns the problems that it finds, without waiting for failures to
+// be confirmed. It takes 1.5 s if a probe fails.
 func (t *Tester) Check(ctx context.Context) ([]Problem, error) {
 	answer := make(chan []Problem, 1)
 	select {
@@ -129,7 +130,7 @@ func (t *Tester) Check(ctx context.Context) ([]Problem, error) {
 }
 
 func (t *Tester) checkNow(ctx context.Context) []Problem {
-	// Replies to earlier probes say nothing about the present.
+	// Replies to earlier probes may be out of date, so do not count them for this check.
 	t.receive()
 	for _, c := range t.allChecks() {
 		if c.answered {
@@ -211,8 +212,8 @@ func (t *Tester) send() {
 		return
 	}
 	t.adopt(topology)
-	// Read the rules before the probes, not after them: a firewall that is removed in between must
-	// still get the blame for this round.
+	// Read the firewall rules before sending the probes. If a firewall drops the probes and is then
+	// removed, it must still be reported as the cause for this round.
 	if slices.ContainsFunc(t.allChecks(), func(c *check) bool { return c.failures >= len(checkWaits)-1 }) {
 		var err error
 		if t.firewall, err = t.cfg.Firewall(); err != nil {
@@ -227,7 +228,7 @@ func (t *Tester) send() {
 	}
 }
 
-// adopt switches to the current topology. The state of a peer is kept unless its path has changed.
+// adopt switches to the given topology. The state of a peer is kept unless its path has changed.
 func (t *Tester) adopt(topology *Topology) {
 	// Another program may have removed a probe's link or route.
 	repair := t.pod.failures%setupEvery == 2
@@ -252,7 +253,7 @@ func (t *Tester) adopt(topology *Topology) {
 	t.topology = *topology
 }
 
-// probe sends a probe for c, which is confirmed as failed after timeout.
+// probe sends a probe for c. If probes keep failing for timeout, c is confirmed as failed.
 func (t *Tester) probe(c *check, timeout time.Duration, probe netprobe.Probe) {
 	c.begin(timeout)
 	t.transmit(probe, c.copies(), func(r netprobe.Reply) { c.answered = c.answered || r.MTU == 0 })
@@ -270,7 +271,8 @@ func (t *Tester) transmit(probe netprobe.Probe, copies int, replied func(netprob
 // updateVerdict reports the verdict if it has changed.
 func (t *Tester) updateVerdict() {
 	problems := t.problems((*check).confirmed)
-	// After a restart the previous agent's verdict stands until this one has evidence.
+	// After a restart, keep the previous agent's verdict until a problem is confirmed or every
+	// check has passed once.
 	if t.verdict == nil && len(problems) == 0 && slices.ContainsFunc(t.allChecks(), func(c *check) bool { return !c.passedOnce }) {
 		return
 	}

@@ -26,7 +26,7 @@ type faults struct {
 	dns, forward, service  bool // blocked
 	direct, tunnel         bool // blocked
 	peersDown              bool
-	blackHole, reportedMTU int // largest packet that reaches a peer; 0 is any
+	blackHole, reportedMTU int // largest packet that reaches a peer; 0 means no limit
 	loss                   float64
 }
 
@@ -52,7 +52,8 @@ func testPeer(i int, path string) Peer {
 	}
 }
 
-// start runs the Tester of n1, which has the peers n2 and n3, and ufw while there are faults.
+// start runs the Tester of n1, whose peers are n2 and n3. The host reports a ufw firewall while any
+// fault is set.
 func start(t *testing.T, mode core.PodNetworkMode, path string, f faults) *network {
 	n := &network{faults: f, random: rand.New(rand.NewPCG(1, 2)), topology: &Topology{
 		Local:   netprobe.Config{Addrs: testPeer(1, "").Probes, MTU: 1500 - overhead[path], Resolver: netip.MustParseAddr("169.254.53.53")},
@@ -150,18 +151,18 @@ func TestFaultIsReportedOnceAndCleared(t *testing.T) {
 		faults          faults
 		reason, message string
 	}{
-		"DNS":        {auto, PathDirect, faults{dns: true}, core.ReasonDNSBlocked, "Run as root on n1: ufw allow from 10.64.0.0/12 to 169.254.53.53 port 53"},
-		"forwarding": {auto, PathDirect, faults{forward: true}, core.ReasonForwardingBlocked, "forwarded packets. Run as root on n1: ufw route allow from 10.64.0.0/12 && ufw route allow to 10.64.0.0/12"},
-		"both":       {auto, PathDirect, faults{forward: true, dns: true}, core.ReasonForwardingBlocked, "ufw route allow to 10.64.0.0/12 && ufw allow from"},
-		"Service":    {auto, PathDirect, faults{service: true}, core.ReasonServiceUnreachable, "cannot reach Services"},
-		"setup":      {auto, PathDirect, faults{setup: errors.New("no veth")}, core.ReasonProbeSetupFailed, "no veth"},
-		"VXLAN":      {auto, PathVXLAN, faults{tunnel: true}, core.ReasonPeerUnreachable, "ufw allow 4789/udp"},
-		"WireGuard":  {auto, PathWireGuard, faults{tunnel: true}, core.ReasonPeerUnreachable, "ufw allow 51820/udp"},
-		"no path":    {auto, PathDirect, faults{direct: true, tunnel: true}, core.ReasonPeerUnreachable, "VXLAN packets are lost too"},
-		"explicit":   {core.PodNetworkDirect, PathDirect, faults{direct: true}, core.ReasonPeerUnreachable, "on n2, n3: direct routing fails, probably because the network drops Pod addresses, and --pod-network direct"},
-		"MTU":        {auto, PathDirect, faults{blackHole: 1399}, core.ReasonPathMTUTooSmall, "ip link set dev ens3 mtu 1399"},
-		"MTU, VXLAN": {auto, PathVXLAN, faults{blackHole: 1230}, core.ReasonPathMTUTooSmall, "ip link set dev ens3 mtu 1280"},
-		"MTU behind": {auto, PathDirect, faults{reportedMTU: 1450, blackHole: 1300}, core.ReasonPathMTUTooSmall, "mtu 1300"},
+		"DNS":                        {auto, PathDirect, faults{dns: true}, core.ReasonDNSBlocked, "Run as root on n1: ufw allow from 10.64.0.0/12 to 169.254.53.53 port 53"},
+		"forwarding":                 {auto, PathDirect, faults{forward: true}, core.ReasonForwardingBlocked, "forwarded packets. Run as root on n1: ufw route allow from 10.64.0.0/12 && ufw route allow to 10.64.0.0/12"},
+		"both":                       {auto, PathDirect, faults{forward: true, dns: true}, core.ReasonForwardingBlocked, "ufw route allow to 10.64.0.0/12 && ufw allow from"},
+		"Service":                    {auto, PathDirect, faults{service: true}, core.ReasonServiceUnreachable, "cannot reach Services"},
+		"setup":                      {auto, PathDirect, faults{setup: errors.New("no veth")}, core.ReasonProbeSetupFailed, "no veth"},
+		"VXLAN":                      {auto, PathVXLAN, faults{tunnel: true}, core.ReasonPeerUnreachable, "ufw allow 4789/udp"},
+		"WireGuard":                  {auto, PathWireGuard, faults{tunnel: true}, core.ReasonPeerUnreachable, "ufw allow 51820/udp"},
+		"no path":                    {auto, PathDirect, faults{direct: true, tunnel: true}, core.ReasonPeerUnreachable, "VXLAN packets are lost too"},
+		"explicit":                   {core.PodNetworkDirect, PathDirect, faults{direct: true}, core.ReasonPeerUnreachable, "on n2, n3: direct routing fails, probably because the network drops Pod addresses, and --pod-network direct"},
+		"MTU":                        {auto, PathDirect, faults{blackHole: 1399}, core.ReasonPathMTUTooSmall, "ip link set dev ens3 mtu 1399"},
+		"MTU, VXLAN":                 {auto, PathVXLAN, faults{blackHole: 1230}, core.ReasonPathMTUTooSmall, "ip link set dev ens3 mtu 1280"},
+		"MTU below the reported one": {auto, PathDirect, faults{reportedMTU: 1450, blackHole: 1300}, core.ReasonPathMTUTooSmall, "mtu 1300"},
 	}
 	for name, tt := range tests {
 		for _, healthyFor := range []time.Duration{0, time.Minute} {
@@ -179,7 +180,7 @@ func TestFaultIsReportedOnceAndCleared(t *testing.T) {
 						t.Fatalf("verdicts = %+v, want one %s with %q", got, tt.reason, tt.message)
 					}
 					if more, fallbacks := n.advance(10*time.Minute, tt.faults); len(more)+fallbacks > 0 {
-						t.Errorf("while nothing changed: verdicts %+v, %d fallbacks", more, fallbacks)
+						t.Errorf("with the fault unchanged: got verdicts %+v and %d fallbacks, want none", more, fallbacks)
 					}
 					if got, _ := n.advance(10*time.Second, faults{}); len(got) != 1 || got[0].Failed {
 						t.Errorf("verdicts after the repair = %+v, want one that passes", got)
@@ -213,7 +214,7 @@ func TestNoFalseAlarm(t *testing.T) {
 				during, fallbacks := n.advance(tt.duration, tt.faults)
 				after, more := n.advance(time.Minute, faults{})
 				if len(during)+len(after)+fallbacks+more > 0 {
-					t.Errorf("verdicts %+v, then %+v; %d fallbacks", during, after, fallbacks+more)
+					t.Errorf("got verdicts %+v during the fault, %+v after it, and %d fallbacks; want none", during, after, fallbacks+more)
 				}
 			})
 		})
@@ -226,7 +227,7 @@ func TestFallbackPrecedesFailure(t *testing.T) {
 		n := start(t, core.PodNetworkAuto, PathDirect, faults{})
 		n.advance(time.Minute, faults{})
 		if verdicts, fallbacks := n.advance(12*time.Second, faults{direct: true}); fallbacks == 0 || len(verdicts) > 0 {
-			t.Errorf("%d fallbacks and verdicts %+v, want a fallback only", fallbacks, verdicts)
+			t.Errorf("got %d fallbacks and verdicts %+v, want a fallback and no verdict", fallbacks, verdicts)
 		}
 	})
 }
@@ -246,7 +247,7 @@ func TestCheckReportsCurrentState(t *testing.T) {
 			t.Errorf("Check triggered an early verdict: %+v", verdicts)
 		}
 		if got, err := n.Check(t.Context()); err != nil || len(got) > 0 {
-			t.Errorf("Check() after the repair = %+v, %v", got, err)
+			t.Errorf("Check() after the repair = %+v, %v; want no problems", got, err)
 		}
 	})
 }
@@ -268,14 +269,14 @@ func TestSelectPeers(t *testing.T) {
 			}
 			selected := SelectPeers(testPeer(self, "").Addr, others)
 			if len(selected) > 4 {
-				t.Errorf("%d nodes: node %d probes %d peers", size, self, len(selected))
+				t.Errorf("%d nodes: node %d probes %d peers, want at most 4", size, self, len(selected))
 			}
 			for _, p := range selected {
 				probedBy[p.Name] = append(probedBy[p.Name], self)
 			}
 		}
 		if len(probedBy) != size {
-			t.Errorf("%d of %d nodes are probed", len(probedBy), size)
+			t.Errorf("%d of %d nodes are probed, want all", len(probedBy), size)
 		}
 		if !slices.Contains(probedBy["n0"], size/2) {
 			t.Errorf("%d nodes: the last direct route is not probed", size)

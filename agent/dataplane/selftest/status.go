@@ -19,7 +19,7 @@ import (
 
 // StatusConfig configures a Status.
 type StatusConfig struct {
-	Mode core.PodNetworkMode // as configured
+	Mode core.PodNetworkMode // the configured mode, before any fallback
 	// Marker is the file whose existence records the fallback to VXLAN.
 	Marker string
 	// Event records an Event about the node.
@@ -38,7 +38,8 @@ type Status struct {
 	condition *corev1.NodeCondition
 }
 
-// NewStatus restores the fallback of an earlier agent. An explicitly configured mode discards it.
+// NewStatus returns a Status. In auto mode, it restores a fallback to VXLAN that a previous agent
+// recorded. In any other mode, it discards that record.
 func NewStatus(cfg StatusConfig) (*Status, error) {
 	s := &Status{cfg: cfg, changed: notify.New(), mode: cfg.Mode}
 	_, err := os.Stat(cfg.Marker)
@@ -56,18 +57,19 @@ func NewStatus(cfg StatusConfig) (*Status, error) {
 	return s, nil
 }
 
-// FallBack switches from mode auto to VXLAN, because direct routing to peer has failed.
+// FallBack switches to VXLAN because direct routing to peer has failed. It does nothing unless the
+// mode is auto.
 func (s *Status) FallBack(peer string) {
 	s.mu.Lock()
-	switches := s.mode == core.PodNetworkAuto
-	if switches {
+	switched := s.mode == core.PodNetworkAuto
+	if switched {
 		s.mode = core.PodNetworkFallback
 	}
 	s.mu.Unlock()
-	if !switches {
+	if !switched {
 		return
 	}
-	message := "Direct routing to Pods on " + peer + " fails and VXLAN works. This node now uses VXLAN to reach other nodes."
+	message := "Direct routing to Pods on " + peer + " fails, but VXLAN works. This node now uses VXLAN to reach other nodes."
 	s.cfg.Logger.Warn("direct routing fails; falling back to VXLAN", "peer", peer)
 	s.cfg.Event(corev1.EventTypeWarning, "FellBackToVXLAN", message)
 	s.changed.Notify()
@@ -109,7 +111,7 @@ func (s *Status) Mode() core.PodNetworkMode {
 	return s.mode
 }
 
-// AddTo adds the mode to the node's status, and the verdict if there is one yet.
+// AddTo adds the mode to the node's status, and also the verdict once there is one.
 func (s *Status) AddTo(status *corev1.NodeStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,5 +121,6 @@ func (s *Status) AddTo(status *corev1.NodeStatus) {
 	}
 }
 
-// Changed signals a single receiver when the result of AddTo changes.
+// Changed returns a channel that is signaled when the result of AddTo changes. It supports a single
+// receiver.
 func (s *Status) Changed() <-chan struct{} { return s.changed }

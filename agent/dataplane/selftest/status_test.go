@@ -30,6 +30,6 @@ func TestFallbackPersistsUntilModeIsSet(t *testing.T) {
 	restart(core.PodNetworkDirect, core.PodNetworkDirect).FallBack("n2")
 	restart(core.PodNetworkAuto, core.PodNetworkAuto)
 	if events != 1 {
-		t.Errorf("%d Events, want 1", events)
+		t.Errorf("got %d Events, want 1", events)
 	}
 }
