@@ -51,8 +51,8 @@ type Controller struct {
 type autoscaler struct {
 	scaler       Scaler
 	lastWrite    time.Time // time of the last status write
-	unknownSince time.Time // since when missing metrics have blocked a decision, or zero
-	missingSince time.Time // wall time since when any metric has been missing, or zero
+	unknownSince time.Time // when missing metrics began to block decisions, or zero
+	missingSince time.Time // wall-clock time at which a metric went missing, or zero
 }
 
 // New returns a Controller that gets Pod usage from sampler.
@@ -137,7 +137,8 @@ func (c *Controller) load() (evals []*evaluation, errs []error) {
 	return evals, errs
 }
 
-// disableDuplicates disables all but the first autoscaler of each workload.
+// disableDuplicates disables all but one autoscaler of each workload. autoscaling.Compare decides
+// which one is kept.
 func disableDuplicates(evals []*evaluation) {
 	first := map[state.Key]*evaluation{}
 	for _, e := range evals {
@@ -147,13 +148,13 @@ func disableDuplicates(evals []*evaluation) {
 	}
 	for _, e := range evals {
 		if winner := first[e.target.key]; e.target.err == nil && winner != e {
-			e.target.err = fmt.Errorf("the target is also scaled by horizontalpodautoscaler/%s; delete one of them", winner.hpa.Name)
+			e.target.err = fmt.Errorf("the target is also scaled by horizontalpodautoscaler/%s; delete one of the two autoscalers", winner.hpa.Name)
 		}
 	}
 }
 
-// loadPods finds the ready Pods of all targets. It goes by ownership, because a selector may also
-// match other Pods.
+// loadPods finds the ready Pods of all targets. It matches Pods by owner, because a target's
+// selector may also match other Pods.
 func (c *Controller) loadPods(evals []*evaluation) {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()

@@ -39,10 +39,10 @@ type load struct {
 	used        map[string]time.Duration
 	lastSampled map[string]time.Time
 
-	arrivals map[string]float64 // connections per second by node; absent nodes run another build
+	arrivals map[string]float64 // connections per second by node; a missing node runs an older build
 	open     int64              // connections on each node
 
-	held map[string]map[string]int64 // open connections by node and address; absent nodes run another build
+	held map[string]map[string]int64 // open connections by node and address; a missing node runs an older build
 }
 
 func (l *load) set(app string, cores float64) {
@@ -177,7 +177,7 @@ func (l *load) replicas(name string, d time.Duration) []int32 {
 func (l *load) wantReplicas(name string, d time.Duration, want ...int32) {
 	l.T.Helper()
 	if got := l.replicas(name, d); !slices.Equal(got, want) {
-		l.T.Errorf("within %s the replicas of %s were %v, want %v\n%s", d, name, got, want, l.condition(name, autoscalingv2.AbleToScale))
+		l.T.Errorf("over %s, the replica counts of %s were %v, want %v\n%s", d, name, got, want, l.condition(name, autoscalingv2.AbleToScale))
 	}
 }
 
@@ -196,10 +196,10 @@ func TestReplicasFollowLoad(t *testing.T) {
 		}
 		last := l.autoscaler("web")
 		if d := autoscaling.Decisions(last); len(d) < 2 || d[0].To != 6 || !strings.HasPrefix(d[0].Why, "cpu: 290% per Pod (target 50%), needs 5.8 Pods") || d[len(d)-1].To != 1 {
-			t.Errorf("decisions %+v", d)
+			t.Errorf("recorded decisions = %+v, want them to start with the scale-up and its reason", d)
 		}
 		if last.Status.CurrentReplicas != 1 || last.Status.LastScaleTime == nil {
-			t.Errorf("status %+v", last.Status)
+			t.Errorf("status = %+v, want 1 current replica and a last scale time", last.Status)
 		}
 		l.set("web", 0)
 		l.wantReplicas("web", 5*time.Minute, 1)
@@ -214,7 +214,7 @@ func TestStartupCPUIgnored(t *testing.T) {
 			underLoad(t, []string{"n1", "n2", "n3"}, func(l *load) {
 				start := 30 * time.Second
 				if name == "probed" {
-					start = 100 * time.Millisecond // ready by then
+					start = 100 * time.Millisecond // the Pod is ready by then
 				}
 				l.ownCPU = func(_ *corev1.Pod, age time.Duration) float64 {
 					if age <= start {
@@ -301,7 +301,7 @@ func TestUnknownIsNotZero(t *testing.T) {
 		l.set("web", 0)
 		l.wantReplicas("web", 2*time.Minute, 10)
 		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.HasPrefix(got, "False FailedGetMetrics: ") {
-			t.Errorf("without metrics, ScalingActive is %q", got)
+			t.Errorf("without metrics, ScalingActive is %q, want False with FailedGetMetrics", got)
 		}
 		l.silence("n1", false)
 		l.silence("n2", false)
@@ -317,7 +317,7 @@ func TestMissingPodMetricsBlockScaleDown(t *testing.T) {
 		l.autoscale("web", "web", 1, 10)
 		l.wantReplicas("web", 3*time.Minute, 3)
 		if got := l.condition("web", autoscalingv2.AbleToScale); !strings.Contains(got, "no metrics from 1 Pod") {
-			t.Errorf("AbleToScale is %q", got)
+			t.Errorf("AbleToScale is %q, want it to report the missing metrics", got)
 		}
 	})
 }
@@ -342,7 +342,7 @@ func TestSecondAutoscalerDisabled(t *testing.T) {
 		l.autoscale("a", "web", 5, 5)
 		l.wantReplicas("web", time.Minute, 3)
 		if got := l.condition("a", autoscalingv2.AbleToScale); !strings.Contains(got, "also scaled by horizontalpodautoscaler/b") {
-			t.Errorf("AbleToScale of the second autoscaler is %q", got)
+			t.Errorf("AbleToScale of the second autoscaler is %q, want it to name the first", got)
 		}
 		l.Delete(state.Key{Kind: object.KindHorizontalPodAutoscaler, Namespace: "default", Name: "b"})
 		l.wantReplicas("web", 10*time.Second, 3, 5)
@@ -356,7 +356,7 @@ func TestScalingContinuesAfterLeaderChange(t *testing.T) {
 		l.Settle()
 		l.set("web", 0.78)
 		time.Sleep(2 * time.Second)
-		l.StopLeader() // before it decides to scale
+		l.StopLeader() // before the leader decides to scale
 		l.StartLeader()
 		l.wantReplicas("web", 12*time.Second, 2, 8)
 		l.set("web", 0.1)
@@ -374,7 +374,7 @@ func TestZeroReplicasDisablesScaling(t *testing.T) {
 		l.autoscale("web", "web", 2, 10)
 		l.wantReplicas("web", time.Minute, 0)
 		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.Contains(got, "False ScalingDisabled: disabled since ") {
-			t.Errorf("ScalingActive is %q", got)
+			t.Errorf("ScalingActive is %q, want False with ScalingDisabled", got)
 		}
 		l.Deploy("web", 1, "web:1")
 		l.wantReplicas("web", 10*time.Second, 1, 2)

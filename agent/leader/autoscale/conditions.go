@@ -17,14 +17,14 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// setConditions updates the status conditions. It returns false if it is too early to report
-// missing metrics.
+// setConditions updates the status conditions. It returns false if metrics are missing but
+// missingMetricsGrace has not elapsed yet.
 func (c *Controller) setConditions(e *evaluation, o outcome, s *autoscalingv2.HorizontalPodAutoscalerStatus) (settled bool) {
 	e.trackMissing(&o, c.Now())
 	set := func(t autoscalingv2.HorizontalPodAutoscalerConditionType, status metav1.ConditionStatus, reason Reason, text string) *autoscalingv2.HorizontalPodAutoscalerCondition {
 		since := c.Now()
 		if (reason == MetricsIncomplete || reason == FailedGetMetrics) && !e.missingSince.IsZero() {
-			since = e.missingSince // the condition is written with a delay
+			since = e.missingSince // the condition is written after a grace period
 		}
 		return setCondition(s, autoscalingv2.HorizontalPodAutoscalerCondition{
 			Type: t, Status: corev1.ConditionStatus(status), Reason: string(reason), Message: text, LastTransitionTime: controller.Stamp(since),
@@ -72,7 +72,7 @@ func (c *Controller) setConditions(e *evaluation, o outcome, s *autoscalingv2.Ho
 		limited = metav1.ConditionFalse
 	}
 	set(autoscalingv2.ScalingLimited, limited, d.Limited, limitMessages[d.Limited])
-	// Sorted last, as set returns a pointer into the list.
+	// Sort only at the end, because set returns pointers into the list.
 	slices.SortStableFunc(s.Conditions, func(a, b autoscalingv2.HorizontalPodAutoscalerCondition) int {
 		return slices.Index(conditionOrder, a.Type) - slices.Index(conditionOrder, b.Type)
 	})
@@ -84,7 +84,7 @@ var conditionOrder = []autoscalingv2.HorizontalPodAutoscalerConditionType{
 	autoscalingv2.AbleToScale, autoscalingv2.ScalingActive, autoscalingv2.ScalingLimited, autoscaling.ConditionIdle,
 }
 
-// trackMissing records when metrics started to be missing.
+// trackMissing records the time at which metrics went missing.
 func (a *autoscaler) trackMissing(o *outcome, now time.Time) {
 	switch {
 	case o.decision.Active == ScalingDisabled || o.decision.Active == Asleep,
@@ -118,7 +118,7 @@ func (o *outcome) ableText() string {
 	case ScaleDownStabilized:
 		text := "waiting to scale down until the load has stayed low for " + kind.FormatDuration(o.window)
 		if o.extended {
-			text += " (longer than usual, because recently removed replicas were soon needed again)"
+			text += " (longer than usual, because a recent scale-down was soon followed by a scale-up)"
 		}
 		return text
 	case ScaleUpStabilized:

@@ -10,8 +10,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// connectionCountTTL is how long planners may use a connection count. They remove Pods immediately
-// after a scale-down, and a later rollout must not use the stale counts.
+// connectionCountTTL is how long planners may use a connection count. It is short because planners
+// remove Pods immediately after a scale-down, and a later rollout must not use stale counts.
 const connectionCountTTL = 10 * time.Second
 
 // A countedPod is a Pod whose connection count is in the cache.
@@ -20,9 +20,9 @@ type countedPod struct {
 	at time.Time
 }
 
-// countConnections stores in the cache the connection counts of workloads that are about to scale
-// down. A connection is counted on the node where it entered, so all nodes are polled. If some do
-// not respond in time, the counts are lower bounds.
+// countConnections caches the connection counts of the Pods of workloads that are about to scale
+// down. A connection is counted on the node where it entered the cluster, so all nodes are polled.
+// If some nodes do not respond in time, the counts are lower bounds.
 func (c *Controller) countConnections(ctx context.Context, evals []*evaluation) {
 	var (
 		pods      []*cache.Pod
@@ -30,7 +30,7 @@ func (c *Controller) countConnections(ctx context.Context, evals []*evaluation) 
 	)
 	for _, e := range evals {
 		for _, p := range e.pods {
-			if p.Addr.IsValid() && e.target.key.Kind != object.KindStatefulSet { // always removes its highest ordinals
+			if p.Addr.IsValid() && e.target.key.Kind != object.KindStatefulSet { // a StatefulSet always removes its highest ordinals
 				pods, addresses = append(pods, p), append(addresses, p.Addr.String())
 			}
 		}

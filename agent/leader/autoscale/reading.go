@@ -16,19 +16,20 @@ import (
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
 
-// warmupPeriod is how long the usage of a Pod without a readiness probe is distrusted. Such a Pod
-// is ready as soon as it runs, so its early usage may be startup cost.
+// warmupPeriod is how long the usage of a Pod without a readiness probe is considered unreliable.
+// Such a Pod is ready as soon as it runs, so its early usage may reflect startup work instead of
+// load.
 const warmupPeriod = 30 * time.Second
 
-// sustainableCPUFraction is the fraction of its CPU limit that a container can use steadily. A
-// higher target would never be exceeded.
+// sustainableCPUFraction is the fraction of its CPU limit that a container can use steadily.
+// Targets are capped at this fraction, because usage would never exceed a higher one.
 const sustainableCPUFraction = 0.9
 
 // A container holds the resources of one container, taken from the Pod's own spec.
 type container struct {
-	name    string
-	granted map[corev1.ResourceName]float64 // basis for utilization; 0 if there is none
-	limit   corev1.ResourceList
+	name            string
+	utilizationBase map[corev1.ResourceName]float64 // basis for utilization; 0 if there is none
+	limit           corev1.ResourceList
 }
 
 func containersOf(spec *corev1.PodSpec) []container {
@@ -36,7 +37,7 @@ func containersOf(spec *corev1.PodSpec) []container {
 	for _, c := range podspec.Running(spec) {
 		entry := container{c.Name, map[corev1.ResourceName]float64{}, c.Resources.Limits}
 		for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
-			entry.granted[name] = autoscaling.UtilizationBase(c, name)
+			entry.utilizationBase[name] = autoscaling.UtilizationBase(c, name)
 		}
 		out = append(out, entry)
 	}
@@ -84,10 +85,10 @@ var (
 
 // A share is one Pod's contribution to a reading.
 type share struct {
-	used, target float64 // actual and target usage, in cores or bytes
-	granted      float64 // basis for utilization
-	throttled    float64
-	from         time.Time
+	used, target    float64 // actual and target usage, in cores or bytes
+	utilizationBase float64 // basis for utilization
+	throttled       float64
+	from            time.Time
 }
 
 // podShare returns a Pod's usage of the resource. ok is false if the usage is not known yet.
@@ -97,9 +98,9 @@ func (t resourceTarget) podShare(p pod) (s share, ok bool, err error) {
 	include := func(container) bool { return true }
 	if t.target.Type == autoscalingv2.UtilizationMetricType {
 		for _, c := range p.containers {
-			if (t.container == "" || t.container == c.name) && c.granted[t.resource] > 0 {
+			if (t.container == "" || t.container == c.name) && c.utilizationBase[t.resource] > 0 {
 				// Utilization is undefined for a container with neither a request nor a limit.
-				include = func(c container) bool { return c.granted[t.resource] > 0 }
+				include = func(c container) bool { return c.utilizationBase[t.resource] > 0 }
 			}
 		}
 	}
@@ -116,7 +117,7 @@ func (t resourceTarget) podShare(p pod) (s share, ok bool, err error) {
 			used = u.memory
 		}
 		s.used += used
-		s.granted += c.granted[t.resource]
+		s.utilizationBase += c.utilizationBase[t.resource]
 		s.throttled = max(s.throttled, u.throttled)
 		if u.from.After(s.from) {
 			s.from = u.from
@@ -131,13 +132,13 @@ func (t resourceTarget) podShare(p pod) (s share, ok bool, err error) {
 	case t.target.Type == autoscalingv2.AverageValueMetricType:
 		s.target = t.target.AverageValue.AsApproximateFloat64()
 	default:
-		if s.granted == 0 && t.resource == corev1.ResourceMemory {
+		if s.utilizationBase == 0 && t.resource == corev1.ResourceMemory {
 			return s, false, fmt.Errorf("cannot compute memory utilization: pod %s has no memory request", p.Key.Name)
 		}
-		if s.granted == 0 {
-			s.granted = 1
+		if s.utilizationBase == 0 {
+			s.utilizationBase = 1
 		}
-		s.target = s.granted * float64(*t.target.AverageUtilization) / 100
+		s.target = s.utilizationBase * float64(*t.target.AverageUtilization) / 100
 	}
 	if t.resource == corev1.ResourceCPU && limited {
 		s.target = min(s.target, limit*sustainableCPUFraction)
@@ -145,7 +146,8 @@ func (t resourceTarget) podShare(p pod) (s share, ok bool, err error) {
 	return s, ok, nil
 }
 
-// load converts a share to a number of Pods. A throttled container needs more CPU than it uses.
+// load converts a share to a number of Pods. It scales up the usage of a throttled container, which
+// needs more CPU than it is allowed to use.
 func (s share) load() float64 {
 	load := s.used / s.target
 	if load >= 1 {
@@ -154,8 +156,8 @@ func (s share) load() float64 {
 	return load
 }
 
-// read sums the load of the target's ready Pods. A Pod counts only if its whole sampling window
-// lies after it became ready.
+// read sums the load of the target's ready Pods. A Pod counts only if it was ready for its whole
+// sampling window.
 func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2.MetricValueStatus) {
 	r := Reading{Metric: t.String()}
 	var (
@@ -180,7 +182,7 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 		}
 		r.Load += s.load()
 		throttled = max(throttled, s.throttled)
-		used, granted, counted = used+s.used, granted+s.granted, counted+1
+		used, granted, counted = used+s.used, granted+s.utilizationBase, counted+1
 	}
 	switch {
 	case len(pods) == 0:
@@ -193,10 +195,10 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 	if r.Err != nil {
 		return r, value
 	}
-	// Pods that may still be starting count for at most the average of the others.
+	// A Pod that may still be starting contributes at most the average load of the other Pods.
 	for average := r.Load / float64(counted); len(starting) > 0; starting = starting[1:] {
 		r.Load += min(starting[0].load(), average)
-		used, granted, counted = used+starting[0].used, granted+starting[0].granted, counted+1
+		used, granted, counted = used+starting[0].used, granted+starting[0].utilizationBase, counted+1
 	}
 	r.MaxLoad, r.PodCount = r.Load, counted
 	if surplus := float64(len(pods)) / float64(max(replicas, 1)); surplus > 1 {
@@ -211,8 +213,8 @@ func (t resourceTarget) read(pods []pod, replicas int32) (Reading, autoscalingv2
 	return r, value
 }
 
-// allStarting reports whether every Pod is still warming up and would not count even with known
-// usage.
+// allStarting reports whether every Pod is still in its warmup period, in which case none would be
+// counted even if its usage were known.
 func allStarting(pods []pod) bool {
 	return !slices.ContainsFunc(pods, func(p pod) bool { return p.Probed || time.Since(p.Since) >= warmupPeriod })
 }

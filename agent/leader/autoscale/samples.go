@@ -19,8 +19,8 @@ type Sampler interface {
 	// Requests returns the number of requests that one node's router has received for the given
 	// Ingresses and Services, named NAMESPACE/KIND/NAME.
 	Requests(ctx context.Context, node string, objects []string) (map[string]int64, error)
-	// OpenByEndpoint returns the number of open connections through one node to each Pod address.
-	// Older builds return none of the addresses.
+	// OpenByEndpoint returns the number of open connections through one node to each Pod address. A
+	// node that runs an older build returns an empty map.
 	OpenByEndpoint(ctx context.Context, node string, addresses []string) (map[string]int64, error)
 }
 
@@ -32,7 +32,7 @@ const minSampleWindow = 500 * time.Millisecond
 
 // A usage is what a container used between its last two samples.
 type usage struct {
-	from, to  time.Time // on this agent's clock
+	from, to  time.Time // by this agent's clock
 	cpu       float64   // cores
 	throttled float64   // fraction of CPU periods that were throttled
 	memory    float64   // bytes that the kernel cannot reclaim
@@ -111,7 +111,7 @@ func (s *samples) update(list []*skeinv1.ContainerSample, uids []string, now tim
 		known = known && before.GetAttempt() == c.GetAttempt()
 		switch {
 		case known && next.at.Sub(before.at) < minSampleWindow:
-			next = before // too close to compare, even if the container has no usage yet
+			next = before // too soon to compute usage; keep the earlier sample
 			if prev, ok := s.usage[c.GetPodUid()][c.GetContainer()]; ok {
 				used[c.GetPodUid()][c.GetContainer()] = prev
 			}

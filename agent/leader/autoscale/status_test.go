@@ -55,14 +55,15 @@ func TestPermanentMetricErrorReportedImmediately(t *testing.T) {
 		})
 		l.Settle()
 		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.HasPrefix(got, "False FailedGetMetrics: cpu of container nope: the target's Pods have no such container") {
-			t.Errorf("ScalingActive is %q", got)
+			t.Errorf("ScalingActive is %q, want FailedGetMetrics for the missing container", got)
 		}
 	})
 }
 
 const awaitsUnprobed = "Unknown AwaitingMetrics: cpu: a Pod without a readiness probe is not counted until it has been ready for 30s"
 
-// The first status is written before any Pod has two samples, and stays for some seconds.
+// The first status is written before any Pod has two samples, and is not replaced for several
+// seconds.
 func TestFirstStatusMentionsMissingProbe(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 1, "web:1", leadertest.Requests("200m", "1Gi"), leadertest.NoProbe)
@@ -75,7 +76,8 @@ func TestFirstStatusMentionsMissingProbe(t *testing.T) {
 	})
 }
 
-// A count outside the range is corrected without a metric, so ScalingActive is set last.
+// A replica count outside the bounds is corrected without reading metrics, so ScalingActive is the
+// last condition to be set. It must still be listed second.
 func TestConditionsInKubernetesOrder(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 1, "web:1", leadertest.Requests("200m", "1Gi"))
@@ -86,7 +88,7 @@ func TestConditionsInKubernetesOrder(t *testing.T) {
 			got = append(got, string(c.Type))
 		}
 		if want := "AbleToScale ScalingActive ScalingLimited"; strings.Join(got, " ") != want {
-			t.Errorf("got %v, want %s", got, want)
+			t.Errorf("condition types = %v, want %s", got, want)
 		}
 	})
 }
@@ -98,11 +100,11 @@ func TestWarmupIsNotAnError(t *testing.T) {
 		l.autoscale("web", "web", 1, 3)
 		l.Sleep(20 * time.Second)
 		if got := l.condition("web", autoscalingv2.ScalingActive); got != awaitsUnprobed {
-			t.Errorf("ScalingActive is %q", got)
+			t.Errorf("ScalingActive is %q, want %q", got, awaitsUnprobed)
 		}
 		l.Sleep(40 * time.Second)
 		if got := l.condition("web", autoscalingv2.ScalingActive); !strings.HasPrefix(got, "True ") {
-			t.Errorf("a minute later ScalingActive is %q", got)
+			t.Errorf("after a minute, ScalingActive is %q, want True", got)
 		}
 	})
 }
@@ -193,7 +195,7 @@ func TestScaleDownWindowMessage(t *testing.T) {
 	underLoad(t, []string{"n1"}, func(l *load) {
 		l.Deploy("web", 4, "web:1", leadertest.Requests("200m", "1Gi"))
 		l.autoscale("web", "web", 1, 10)
-		for _, want := range []string{"for 60s", "for 2m (longer than usual, because recently removed replicas were soon needed again)"} {
+		for _, want := range []string{"for 60s", "for 2m (longer than usual, because a recent scale-down was soon followed by a scale-up)"} {
 			l.set("web", 0.39)
 			l.Sleep(20 * time.Second)
 			l.set("web", 0.09)

@@ -10,8 +10,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 )
 
-// Defaults for spec.behavior: scale up once the load has lasted for two syncs, scale down after a
-// minute of low load, and ignore deviations of up to 10%.
+// These are the defaults for spec.behavior: scale up once the load has been high for two syncs,
+// scale down after a minute of low load, and ignore deviations of up to 10%.
 const (
 	DefaultTolerance       = 0.1
 	DefaultScaleUpSyncs    = 2
@@ -19,7 +19,7 @@ const (
 )
 
 // A Reading is the value of one metric, expressed in Pods: a load of 1 is the target load of one
-// Pod. Two Pods at 80% with a target of 50% are a load of 3.2.
+// Pod. For example, two Pods at 80% with a target of 50% have a load of 3.2.
 type Reading struct {
 	Metric   string // display name
 	Summary  string // current and target values, formatted
@@ -27,8 +27,8 @@ type Reading struct {
 	// Load is the known load and MaxLoad is its upper bound. They differ while a rollout has surge
 	// Pods.
 	Load, MaxLoad float64
-	// Missing counts the Pods or nodes whose load is unknown. Unknown is not zero: an incomplete
-	// Reading may add replicas but never removes any.
+	// Missing counts the Pods or nodes whose load is unknown. An unknown load is not treated as
+	// zero: an incomplete Reading may add replicas but never removes any.
 	Missing        int
 	MissingSources string // names the missing sources, unless they are Pods
 	Err            error  // set if the metric has no value at all
@@ -52,9 +52,9 @@ type Reason string
 const (
 	ValidMetricFound    Reason = "ValidMetricFound"
 	FailedGetMetrics    Reason = "FailedGetMetrics"       // no metric has a value
-	AwaitingMetrics     Reason = "AwaitingMetrics"        // likewise, because the Pods have just started
+	AwaitingMetrics     Reason = "AwaitingMetrics"        // no metric has a value because the Pods have just started
 	ScalingDisabled     Reason = "ScalingDisabled"        // the workload was scaled to zero
-	Asleep              Reason = autoscaling.ReasonAsleep // likewise, until the next request
+	Asleep              Reason = autoscaling.ReasonAsleep // the workload is at zero replicas until the next request
 	ReadyForNewScale    Reason = "ReadyForNewScale"
 	ScaleUpStabilized   Reason = "ScaleUpStabilized"
 	ScaleDownStabilized Reason = "ScaleDownStabilized"
@@ -66,11 +66,11 @@ const (
 	ScaleDownLimit      Reason = "ScaleDownLimit"
 )
 
-// A Scaler holds the history of one autoscaler. The zero value has no history and removes no
-// replicas until a full window has passed.
+// A Scaler holds the history of one autoscaler. The zero value has no history, and removes no
+// replicas until a full scale-down window has passed.
 type Scaler struct {
 	recommended []record // one for each Step that had metrics
-	sustained   []record // the count sustained for DefaultScaleUpSyncs at each Step
+	sustained   []record // for each Step, the lowest of the last DefaultScaleUpSyncs recommendations
 	scaled      []record // replica deltas applied by this Scaler
 	replicas    int32    // result of the last Step
 }
@@ -89,7 +89,7 @@ func (s *Scaler) Step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscaler
 }
 
 func (s *Scaler) step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscalerSpec, replicas int32, readings []Reading) Decision {
-	if replicas != s.replicas { // scaled externally; honor that for one window
+	if replicas != s.replicas { // scaled externally; keep that count for one scale-down window
 		s.sustained = append(s.sustained, record{now, replicas})
 	}
 	d := Decision{Replicas: replicas, Able: ReadyForNewScale, Limited: DesiredWithinRange}
@@ -108,7 +108,7 @@ func (s *Scaler) step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscaler
 		return d
 	}
 
-	if len(readings) == 0 { // the only valid count is 1
+	if len(readings) == 0 { // without metrics, the only valid count is 1
 		d.Active = ValidMetricFound
 		return d
 	}
@@ -146,7 +146,8 @@ func (s *Scaler) step(now time.Time, spec *autoscalingv2.HorizontalPodAutoscaler
 	return d
 }
 
-// bounds returns the range in which metrics decide. Package sleep removes the last replica.
+// bounds returns the range within which metrics determine the replica count. The minimum is at
+// least 1, because scaling to zero is left to package sleep.
 func bounds(spec *autoscalingv2.HorizontalPodAutoscalerSpec) (minReplicas, maxReplicas int32) {
 	minReplicas = 1
 	if spec.MinReplicas != nil {
@@ -190,10 +191,10 @@ func podsForLoad(load float64) int32 {
 	return int32(min(math.Ceil(load-1e-9), math.MaxInt32))
 }
 
-// stabilize returns the count closest to the current one that was recommended within the
-// stabilization window for the direction of the latest recommendation. It never moves in the
-// opposite direction. A spike that was too short to add replicas does not delay a scale-down
-// either.
+// stabilize applies the stabilization window for the direction of the latest recommendation. Of the
+// counts recommended within that window, it returns the one closest to the current count. The
+// result never moves in the opposite direction. A spike that was too short to add replicas does not
+// delay a scale-down either.
 func (s *Scaler) stabilize(now time.Time, replicas, desired int32, up rules, down time.Duration) int32 {
 	if len(s.recommended) == 0 {
 		s.recommended = append(s.recommended, record{now, replicas})
@@ -224,7 +225,7 @@ func (s *Scaler) DownWindow(now time.Time, spec *autoscalingv2.HorizontalPodAuto
 	return down.window << n, n > 0
 }
 
-// maxDoublings caps the window at eight minutes.
+// maxDoublings caps the scale-down window at eight minutes.
 const maxDoublings = 3
 
 // prematureScaleDowns counts recent scale-downs that were soon followed by a scale-up. Each one
@@ -240,7 +241,8 @@ func (s *Scaler) prematureScaleDowns(now time.Time) int {
 	return n
 }
 
-// limit returns the furthest count that the policies allow in one direction.
+// limit returns the highest count that the policies allow if direction is 1, or the lowest if it is
+// -1.
 func (s *Scaler) limit(now time.Time, replicas int32, r rules, direction int32) int32 {
 	if r.disabled {
 		return replicas
@@ -260,7 +262,8 @@ func (s *Scaler) limit(now time.Time, replicas int32, r rules, direction int32) 
 		if p.Type == autoscalingv2.PercentScalingPolicy {
 			to = float64(before) * (1 + float64(direction*p.Value)/100)
 		}
-		// Round outward, so that a small percentage of a few replicas is still one replica.
+		// Round away from the current count, so that a small percentage of a few replicas still
+		// allows a change of one replica.
 		if direction > 0 {
 			limits = append(limits, max(replicas, int32(min(math.Ceil(to), math.MaxInt32))))
 		} else {
@@ -273,7 +276,7 @@ func (s *Scaler) limit(now time.Time, replicas int32, r rules, direction int32) 
 	return slices.Max(limits)
 }
 
-// recordChange records a change of the count for the policies.
+// recordChange records a change of the replica count, which the scaling policies take into account.
 func (s *Scaler) recordChange(now time.Time, from, to int32) {
 	if from != to {
 		s.scaled = append(s.scaled, record{now, to - from})
@@ -283,7 +286,8 @@ func (s *Scaler) recordChange(now time.Time, from, to int32) {
 // maxPolicyPeriod is the maximum periodSeconds of a policy.
 const maxPolicyPeriod = 30 * time.Minute
 
-// minRecommended returns the lowest count recommended within window or during the last syncs steps.
+// minRecommended returns the lowest count that was recommended within window, or by the most recent
+// steps. syncs is the number of those steps.
 func (s *Scaler) minRecommended(now time.Time, window time.Duration, syncs int) int32 {
 	lowest := s.recommended[len(s.recommended)-1].replicas
 	for i, r := range s.recommended {
@@ -300,10 +304,10 @@ func (s *Scaler) prune(now time.Time, up, down time.Duration) {
 	s.scaled = slices.DeleteFunc(s.scaled, func(r record) bool { return now.Sub(r.at) > maxPolicyPeriod })
 }
 
-// rules are one direction of spec.behavior.
+// rules holds the spec.behavior settings for one direction.
 type rules struct {
 	window    time.Duration
-	syncs     int // minimum number of syncs for a recommendation, in addition to window
+	syncs     int // number of syncs for which a recommendation must persist, in addition to window
 	tolerance float64
 	policies  []autoscalingv2.HPAScalingPolicy
 	selectMin bool // use the policy that allows the smallest change

@@ -56,7 +56,8 @@ func TestStep(t *testing.T) {
 	}
 }
 
-// A fluctuating load outside the bounds must report only the bound, not stabilization.
+// When a fluctuating load stays outside the bounds, the decision must name only the bound as its
+// reason, not stabilization.
 func TestLoadOutsideBounds(t *testing.T) {
 	t.Parallel()
 	for limited, at := range map[Reason]struct {
@@ -128,7 +129,7 @@ func TestPolicies(t *testing.T) {
 		t.Errorf("got %d replicas with selectPolicy Min, want 28", got)
 	}
 	if got := s.Step(start.Add(time.Hour), spec, replicas, load(1)); got.Replicas != 28 || got.Limited != ScaleDownLimit {
-		t.Errorf("with scale-down disabled: got %+v", got)
+		t.Errorf("with scale-down disabled: got %+v, want 28 replicas and ScaleDownLimit", got)
 	}
 }
 
@@ -138,7 +139,7 @@ func TestTolerance(t *testing.T) {
 	none := resource.MustParse("0")
 	spec.Behavior = &autoscalingv2.HorizontalPodAutoscalerBehavior{ScaleUp: &autoscalingv2.HPAScalingRules{Tolerance: &none}}
 	if got := settled(spec, 4, load(4.1)).Replicas; got != 5 {
-		t.Errorf("%d replicas without tolerance, want 5", got)
+		t.Errorf("got %d replicas with a tolerance of 0, want 5", got)
 	}
 }
 
@@ -160,15 +161,15 @@ func TestNeverScalesAgainstLoad(t *testing.T) {
 			l := random.Float64() * 50
 			got := s.Step(start.Add(time.Duration(i)*2*time.Second), spec, replicas, load(l)).Replicas
 			if got > replicas && l < float64(replicas) || got < replicas && l > float64(replicas) {
-				t.Fatalf("seed %d: from %d to %d replicas at a load of %.1f", seed, replicas, got, l)
+				t.Fatalf("seed %d: scaled from %d to %d replicas, against a load of %.1f", seed, replicas, got, l)
 			}
 			replicas = got
 		}
 	}
 }
 
-// The load rises and falls every ten minutes for an hour, with 20% noise. The count must follow
-// each wave up and down only once.
+// The load rises and falls every ten minutes for an hour, with 20% noise. The replica count must
+// rise once and fall once per wave.
 func TestNoFlappingUnderNoisySine(t *testing.T) {
 	t.Parallel()
 	for seed := range seeds(20) {
@@ -190,7 +191,7 @@ func TestNoFlappingUnderNoisySine(t *testing.T) {
 			replicas = got
 		}
 		if turns > 13 { // six waves, each up and down, and the first partial one
-			t.Errorf("seed %d: the count changed direction %d times in six waves", seed, turns)
+			t.Errorf("seed %d: the count changed direction %d times in six waves, want at most 13", seed, turns)
 		}
 	}
 }
@@ -213,11 +214,12 @@ func TestShortSpikesIgnored(t *testing.T) {
 		replicas = got
 	}
 	if replicas != 1 {
-		t.Errorf("%d replicas in the end, want 1", replicas)
+		t.Errorf("got %d replicas in the end, want 1", replicas)
 	}
 }
 
-// During a rollout, the load lies between that of the desired replicas and that of all Pods.
+// During a rollout, the true load lies between Load, which is scaled to the desired replicas, and
+// MaxLoad, which includes the surge Pods.
 func TestSurgeLoadIgnored(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -230,7 +232,7 @@ func TestSurgeLoadIgnored(t *testing.T) {
 	}
 }
 
-// The load returns after each scale-down.
+// The load returns right after each scale-down, which makes the scale-down premature.
 func TestPrematureScaleDownDoublesWindow(t *testing.T) {
 	t.Parallel()
 	minute := int32(60)
@@ -265,10 +267,10 @@ func TestPrematureScaleDownDoublesWindow(t *testing.T) {
 				until(4)
 			}
 			if got, _ := s.DownWindow(now, tt.spec); got > 8*time.Minute {
-				t.Errorf("the window has grown to %s", got)
+				t.Errorf("window = %s, want at most 8m", got)
 			}
 			if got, _ := s.DownWindow(now.Add(15*time.Minute), tt.spec); got != time.Minute {
-				t.Errorf("a quarter of an hour later the window is %s", got)
+				t.Errorf("window after 15 minutes = %s, want 1m", got)
 			}
 		})
 	}

@@ -90,7 +90,7 @@ func (t traffic) collect(ctx context.Context, read counter, nodes, services []st
 	wg.Wait()
 }
 
-// add appends a node's count and drops old ones, keeping one that is at least rateWindow old.
+// add appends a node's count and drops old counts. It keeps one that is at least rateWindow old.
 func (t traffic) add(node string, now count) {
 	all := append(t[node], now)
 	for len(all) > 2 && now.at.Sub(all[1].at) >= rateWindow {
@@ -192,8 +192,8 @@ func (c *Controller) checkCountable(namespace string, m *autoscalingv2.ObjectMet
 	return err
 }
 
-// readValue converts a value to a load in Pods. An AverageValue target applies to each Pod.
-// Otherwise the existing Pods, excluding surge Pods, share the value.
+// readValue converts a value to a load in Pods. An AverageValue target applies to each Pod. A Value
+// target applies to all existing Pods together, excluding surge Pods.
 func readValue(target *autoscalingv2.MetricTarget, value float64, ready int, replicas int32) (Reading, autoscalingv2.MetricValueStatus) {
 	r, status := Reading{}, autoscalingv2.MetricValueStatus{}
 	if ready == 0 {

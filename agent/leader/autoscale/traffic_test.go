@@ -36,8 +36,8 @@ func (l *load) Traffic(_ context.Context, node string, services []string) ([]*sk
 	return out, nil
 }
 
-// Requests implements autoscale.Sampler. The Service web gets two requests for each connection, and
-// the Ingress web three.
+// Requests implements autoscale.Sampler. For each connection, the Service named web gets two
+// requests and the Ingress named web gets three.
 func (l *load) Requests(ctx context.Context, node string, objects []string) (map[string]int64, error) {
 	connections, err := l.Traffic(ctx, node, []string{"default/web"})
 	if err != nil {
@@ -100,12 +100,13 @@ func TestScalesOnConnectionsOfAllNodes(t *testing.T) {
 		l.autoscale("web", "web", 1, 10, byTraffic(autoscaling.ConnectionsPerSecond, average("10")))
 		l.wantReplicas("web", 20*time.Second, 1, 4)
 		if d := autoscaling.Decisions(l.autoscaler("web")); len(d) != 1 || !strings.HasPrefix(d[0].Why, "connections_per_second of service/web: 40 per Pod (target 10), needs 4.0 Pods") {
-			t.Errorf("decisions %+v", d)
+			t.Errorf("recorded decisions = %+v, want them to start with the scale-up and its reason", d)
 		}
 	})
 }
 
-// A node that does not respond, or whose build does not count connections, may have any load.
+// The load on a node is unknown, not zero, if the node does not respond or its build does not count
+// connections.
 func TestMissingConnectionsAreNotZero(t *testing.T) {
 	underLoad(t, []string{"n1", "n2"}, func(l *load) {
 		l.arrivals, l.open = map[string]float64{"n1": 0}, 10
@@ -114,7 +115,7 @@ func TestMissingConnectionsAreNotZero(t *testing.T) {
 		l.autoscale("web", "web", 1, 10, byTraffic(autoscaling.OpenConnections, average("10")))
 		l.wantReplicas("web", 5*time.Minute, 4)
 		if got := l.condition("web", autoscalingv2.AbleToScale); !strings.Contains(got, "open_connections of service/web: no metrics from n2") {
-			t.Errorf("AbleToScale is %q", got)
+			t.Errorf("AbleToScale is %q, want it to report the missing metrics", got)
 		}
 		l.mu.Lock()
 		l.arrivals["n2"] = 0

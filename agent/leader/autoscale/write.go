@@ -30,9 +30,10 @@ type outcome struct {
 	extended bool          // window was extended after premature scale-downs
 }
 
-// These constants bound how much an autoscaler adds to the Raft log. Between scaling decisions, the
-// status is written at most every statusInterval, and metrics only if they changed by
-// minMetricChange. Changes above largeMetricChange are written at most every largeChangeInterval.
+// These constants limit how much an autoscaler adds to the Raft log. Between scaling decisions, the
+// status is written at most once per statusInterval, and only if a condition changed or a metric
+// changed by more than minMetricChange. A metric change above largeMetricChange is written sooner,
+// at most once per largeChangeInterval.
 const (
 	statusInterval      = 15 * time.Second
 	minMetricChange     = 0.1
@@ -40,8 +41,8 @@ const (
 	largeMetricChange   = 0.3
 )
 
-// missingMetricsGrace is how long metrics may be missing before the status reports it. The first
-// values take a few syncs to arrive.
+// missingMetricsGrace is how long metrics may be missing before the status reports them as missing.
+// The first values take a few syncs to arrive.
 const missingMetricsGrace = 10 * time.Second
 
 // write updates the target's replica count and the autoscaler's status in one transaction. It
@@ -97,9 +98,9 @@ func (c *Controller) write(ctx context.Context, e *evaluation, o outcome) error 
 	return nil
 }
 
-// provisionalStatus returns the status to write while it is too early to report missing metrics but
-// the replica count is known. A new or previously disabled autoscaler reports AwaitingMetrics; any
-// other keeps its conditions.
+// provisionalStatus returns the status to write when the replica count has changed but it is too
+// early to report missing metrics. A new or previously disabled autoscaler reports AwaitingMetrics.
+// Any other autoscaler keeps its conditions.
 func provisionalStatus(e *evaluation, o *outcome, now metav1.Time) autoscalingv2.HorizontalPodAutoscalerStatus {
 	s := e.hpa.Status.DeepCopy()
 	if s.CurrentReplicas == 0 {
@@ -133,13 +134,14 @@ func (o *outcome) explain(replicas int32) string {
 			text += ", averaged over " + controller.PodsText(podCount)
 		}
 	}
-	// Rounded up, as the replicas are: 5.04 takes 6 Pods, and must not read as 5.0.
+	// Round up, like the replica count: a load of 5.04 needs 6 Pods, so it must not be shown as
+	// 5.0.
 	text += fmt.Sprintf(", needs %.1f Pods", float64(podsForLoad(10*d.Load))/10)
 	switch {
 	case d.Limited != DesiredWithinRange:
 		text += "; " + limitMessages[d.Limited]
 	case d.Able == ScaleUpStabilized:
-		text += "; the rest was not needed throughout the scale-up stabilization window"
+		text += "; fewer were needed at some point within the scale-up stabilization window"
 	case d.Able == ScaleDownStabilized:
 		text += "; more were needed within the scale-down stabilization window of " + kind.FormatDuration(o.window)
 	}

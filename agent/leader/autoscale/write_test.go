@@ -21,7 +21,8 @@ func TestExplainDecision(t *testing.T) {
 		"some Pods are not running":      {3, 7, 0.052, ReadyForNewScale, "cpu: 52m per Pod (target 30m), averaged over 3 Pods, needs 5.2 Pods"},
 		"scale-up is stabilized": {
 			2, 2, 0.09, ScaleUpStabilized,
-			"cpu: 90m per Pod (target 30m), needs 6.0 Pods; the rest was not needed throughout the scale-up stabilization window",
+			"cpu: 90m per Pod (target 30m), needs 6.0 Pods; fewer were needed at some point within the " +
+				"scale-up stabilization window",
 		},
 		"scale-down is stabilized": {
 			6, 6, 0.01, ScaleDownStabilized,
