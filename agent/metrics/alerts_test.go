@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The cases are in testdata/alerts.yaml.
+// TestAlertRules runs the test cases in testdata/alerts.yaml with promtool.
 func TestAlertRules(t *testing.T) {
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {

@@ -16,7 +16,7 @@ var (
 	autoscalerMax        = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_spec_max_replicas", "Maximum number of replicas.", "namespace", "horizontalpodautoscaler")
 	autoscalerCurrent    = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_current_replicas", "Number of replicas last observed by the autoscaler.", "namespace", "horizontalpodautoscaler")
 	autoscalerDesired    = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_desired_replicas", "Number of replicas last requested by the autoscaler.", "namespace", "horizontalpodautoscaler")
-	autoscalerCondition  = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_condition", "Conditions of the autoscaler: 1 for the current status of each.", "namespace", "horizontalpodautoscaler", "condition", "status")
+	autoscalerCondition  = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_condition", "Conditions of the autoscaler. 1 for each condition's current status.", "namespace", "horizontalpodautoscaler", "condition", "status")
 	autoscalerTarget     = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_spec_target_metric", "Target value of each metric. Utilization is in percent.", "namespace", "horizontalpodautoscaler", "metric_name", "metric_target_type")
 	autoscalerMeasured   = autoscalerFamilies.gauge("kube_horizontalpodautoscaler_status_target_metric", "Last measured value of each metric. Utilization is in percent.", "namespace", "horizontalpodautoscaler", "metric_name", "metric_target_type")
 )

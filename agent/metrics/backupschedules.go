@@ -13,7 +13,7 @@ var (
 
 	clusterBackupSuccess = backupScheduleFamilies.gauge("skein_cluster_backup_last_success_timestamp_seconds", "Unix time at which the schedule's last successful backup completed. Absent before the first one.", "schedule")
 	clusterBackupFailed  = backupScheduleFamilies.gauge("skein_cluster_backup_failed", "1 if the schedule's last attempt failed.", "schedule")
-	clusterBackupOverdue = backupScheduleFamilies.gauge("skein_cluster_backup_overdue", "1 if a backup is late by more than an hour plus twice the duration of the last one.", "schedule")
+	clusterBackupOverdue = backupScheduleFamilies.gauge("skein_cluster_backup_overdue", "1 if a backup is late by more than an hour plus twice the duration of the previous backup.", "schedule")
 )
 
 // backupSchedules reports the state of scheduled cluster backups.

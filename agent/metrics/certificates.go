@@ -34,7 +34,8 @@ func (s certificates) collect(out *sink) {
 	}
 }
 
-// collectSecrets reports the certificates that users provide, which nothing renews.
+// collectSecrets reports the certificates that users provide in Secrets. These are not renewed
+// automatically.
 func (s certificates) collectSecrets(out *sink) {
 	leaves := map[string]*x509.Certificate{"": nil} // by Secret, which many Sites may share
 	for _, row := range s.store.List(object.KindSite, "", "") {
@@ -86,7 +87,7 @@ func (s certificates) collectAutomatic(out *sink) {
 			out.emit(certificateExpiry, unixTime(c.Status.NotAfter.Time), labels...)
 		}
 		failures := c.Status.Failures
-		if c.Status.Error != "" { // also set if no attempt is possible, as for a wildcard
+		if c.Status.Error != "" { // Error is also set if no attempt is possible, as for a wildcard host
 			failures = max(failures, 1)
 		}
 		out.emit(certificateFailures, float64(failures), labels...)

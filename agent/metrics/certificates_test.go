@@ -47,7 +47,7 @@ func TestCertificateMetrics(t *testing.T) {
 		"unused.example.com": false,
 	} {
 		if strings.Contains(out, text) != want {
-			t.Errorf("metrics contain %s: got %t", text, !want)
+			t.Errorf("metrics contain %s = %t, want the opposite", text, !want)
 		}
 	}
 }

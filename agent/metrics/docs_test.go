@@ -62,7 +62,9 @@ var sections = []struct {
 	{"HorizontalPodAutoscalers", kubeStateMetrics, &autoscalerFamilies},
 	{"Volume backups", "Served at `/metrics/cluster` for claims that are\n[backed up to a bucket](storage.md#backups-to-a-bucket).", &backupFamilies},
 	{"Cluster backups", "Served at `/metrics/cluster` for each [backup schedule](storage.md#schedules).", &backupScheduleFamilies},
-	{"Certificates", "Served at `/metrics/cluster` for each [certificate](ingress.md#certificates) that is in use. The issuer is `acme`, `local`, or `secret` for your own. The default certificate has the host `*`.", &certificateFamilies},
+	{"Certificates", "Served at `/metrics/cluster` for each [certificate](ingress.md#certificates) that is in " +
+		"use. The issuer is `acme`, `local`, or `secret` for a certificate that you provide. The " +
+		"default certificate has the host `*`.", &certificateFamilies},
 	{"Control plane", "Served at `/metrics/cluster`.", &controlFamilies},
 }
 
@@ -158,7 +160,7 @@ func exprNames(expr string) (metrics, labels []string) {
 func TestExprNames(t *testing.T) {
 	metrics, labels := exprNames(`topk(10, sum by (pod) (rate(a_total{x="b",y!~"$c"}[5m])) / on (z) group_left () b) > 0 and c`)
 	if !slices.Equal(metrics, []string{"a_total", "b", "c"}) || !slices.Equal(labels, []string{"x", "y", "pod", "z"}) {
-		t.Errorf("metrics %v, labels %v", metrics, labels)
+		t.Errorf("exprNames = metrics %v, labels %v; want [a_total b c], [x y pod z]", metrics, labels)
 	}
 }
 
@@ -225,13 +227,13 @@ func TestDashboardUsesExistingMetrics(t *testing.T) {
 		}
 		m := values.FindStringSubmatch(fmt.Sprint(query["query"]))
 		if m == nil {
-			t.Errorf("variable %s: %v", v.Name, query["query"])
+			t.Errorf("variable %s has the query %v, want label_values(METRIC, LABEL)", v.Name, query["query"])
 			continue
 		}
 		checkExpr(t, "variable "+v.Name, m[1]+"{"+m[2]+`=""}`, exported)
 	}
 	if len(ids) < 20 {
-		t.Errorf("found only %d panels: %v", len(ids), slices.Sorted(maps.Keys(ids)))
+		t.Errorf("found %d panels, want at least 20: %v", len(ids), slices.Sorted(maps.Keys(ids)))
 	}
 }
 
@@ -252,7 +254,7 @@ func TestAlertsUseExistingMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(file.Groups) != 1 || len(file.Groups[0].Rules) == 0 {
-		t.Fatalf("no rules: %+v", file)
+		t.Fatalf("alerts.yaml = %+v, want one group with rules", file)
 	}
 	exported := exposed(t)
 	for _, r := range file.Groups[0].Rules {

@@ -24,10 +24,10 @@ func TestPendingPodsCountAsUnreadyEndpoints(t *testing.T) {
 		object.KindPod: {
 			pod("a", web, pending), pod("b", web, pending), pod("a", nil, pending),
 			pod("a", web, corev1.PodStatus{Phase: corev1.PodFailed}),
-			pod("a", web, corev1.PodStatus{Phase: corev1.PodPending, PodIP: "10.64.0.2"}), // its EndpointSlice lists it
+			pod("a", web, corev1.PodStatus{Phase: corev1.PodPending, PodIP: "10.64.0.2"}), // already counted through its EndpointSlice
 		},
 	})
 	if *counts != [2]int{1, 0} {
-		t.Errorf("unready and ready endpoints: %v, want [1 0]", *counts)
+		t.Errorf("unready and ready endpoints = %v, want [1 0]", *counts)
 	}
 }

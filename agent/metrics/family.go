@@ -7,8 +7,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// A family describes one metric. The name, help and labels are kept for docs/reference/metrics.md,
-// because a prometheus.Desc does not expose them.
+// A family describes one metric. The name, help and labels are stored separately because a
+// prometheus.Desc does not expose them, and they are needed to generate docs/reference/metrics.md.
 type family struct {
 	name, help string
 	labels     []string
@@ -16,7 +16,7 @@ type family struct {
 	desc       *prometheus.Desc
 }
 
-// families are the metrics of one source.
+// families lists the metrics of one source.
 type families []*family
 
 func (f *families) add(kind prometheus.ValueType, name, help string, labels []string) *family {
@@ -33,7 +33,7 @@ func (f *families) counter(name, help string, labels ...string) *family {
 	return f.add(prometheus.CounterValue, name, help, labels)
 }
 
-// histogram adds a family for emitHistogram. Only histograms are untyped.
+// histogram adds a family for emitHistogram. UntypedValue marks a family as a histogram.
 func (f *families) histogram(name, help string, labels ...string) *family {
 	return f.add(prometheus.UntypedValue, name, help, labels)
 }

@@ -56,8 +56,8 @@ var (
 	linkOutErrs  = hostFamilies.counter("node_network_transmit_errs_total", "Transmit errors on a host interface.", "device")
 )
 
-// host reports the node exporter metrics that matter for running containers. Metrics that the
-// kernel does not support are omitted.
+// host reports the subset of the node exporter's metrics that matters for running containers.
+// Metrics that the kernel does not support are omitted.
 type host struct {
 	proc    procfs.FS
 	dataDir string
@@ -150,7 +150,7 @@ func (m *host) memory(out *sink) error {
 	return nil
 }
 
-// space reports only the data directory's file system, because querying all of them could hang.
+// space reports only the data directory's file system, because querying every mount could hang.
 func (m *host) space(out *sink) error {
 	var stat unix.Statfs_t
 	if err := unix.Statfs(m.dataDir, &stat); err != nil {
@@ -165,8 +165,8 @@ func (m *host) space(out *sink) error {
 	return nil
 }
 
-// findMount returns the mount that contains dir: the one with the longest matching mount point, and
-// the last of those if there are several.
+// findMount returns the mount that contains dir, which is the one with the longest matching mount
+// point. If several mounts share that mount point, the last one wins.
 func findMount(dir string) *procfs.MountInfo {
 	best := &procfs.MountInfo{}
 	if target, err := filepath.EvalSymlinks(dir); err == nil {

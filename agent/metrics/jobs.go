@@ -31,8 +31,8 @@ var (
 	cronActive    = jobFamilies.gauge("kube_cronjob_status_active", "Number of unfinished Jobs of the CronJob.", "namespace", "cronjob")
 	cronLast      = jobFamilies.gauge("kube_cronjob_status_last_schedule_time", "Unix time for which the CronJob's last Job was scheduled.", "namespace", "cronjob")
 	cronSucceeded = jobFamilies.gauge("kube_cronjob_status_last_successful_time", "Unix time at which one of the CronJob's Jobs last succeeded.", "namespace", "cronjob")
-	cronNext      = jobFamilies.gauge("kube_cronjob_next_schedule_time", "Unix time of the next run after the last one. In the past if runs were missed, and absent "+
-		"while the CronJob is suspended.", "namespace", "cronjob")
+	cronNext      = jobFamilies.gauge("kube_cronjob_next_schedule_time", "Unix time of the run that follows the last scheduled run. It is in the past if runs were "+
+		"missed. Absent while the CronJob is suspended.", "namespace", "cronjob")
 )
 
 func (s *sink) job(j *batchv1.Job) {
@@ -83,8 +83,8 @@ func (s *sink) cronJob(c *batchv1.CronJob) {
 	}
 }
 
-// scheduledThrough returns the time up to which a CronJob has no outstanding runs. Runs from before
-// a schedule was set do not count.
+// scheduledThrough returns the time up to which a CronJob has no outstanding runs. Runs that would
+// have been due before the current schedule was set are not outstanding.
 func scheduledThrough(c *batchv1.CronJob) time.Time {
 	until := c.CreationTimestamp.Time
 	if last := c.Status.LastScheduleTime; last != nil {

@@ -1,7 +1,8 @@
 // Package metrics serves an agent's Prometheus metrics. It defines the name, labels and help of
-// every metric, and computes the values at scrape time. Metrics that match one from cAdvisor, the
-// node exporter or kube-state-metrics use the same name. The package keeps no state between scrapes
-// and reads no Secrets. The API authorizes requests.
+// every metric, and computes the values at scrape time. A metric that has an equivalent in
+// cAdvisor, the node exporter or kube-state-metrics uses the same name. The package keeps no state
+// between scrapes. It reads no Secrets except the TLS certificates of Ingresses. The API server
+// authorizes requests.
 package metrics
 
 import (
@@ -47,7 +48,7 @@ type Consensus interface {
 type Peer struct {
 	Name      string
 	State     string        // alive, suspect, agent-gone, dead or left
-	RoundTrip time.Duration // of the last successful probe; 0 if none
+	RoundTrip time.Duration // round-trip time of the last successful probe; 0 if none
 }
 
 // A Controller holds the work queue statistics of one of the leader's controllers.
@@ -66,21 +67,22 @@ type Config struct {
 	Version   string
 	Consensus Consensus
 	Peers     func() []Peer
-	// Sealer decrypts the Secrets with the certificates of Ingresses. If nil, they are not reported.
+	// Sealer decrypts the Secrets that hold the certificates of Ingresses. If it is nil, those
+	// certificates are not reported.
 	Sealer object.Sealer
 	// Controllers returns this node's controllers while it is the leader.
 	Controllers func() []Controller
-	// Pods returns this node's Pods, and Samples the usage of their containers.
+	// Pods returns this node's Pods. Samples returns the usage of their containers.
 	Pods    func() []*state.Row
 	Samples func(context.Context) ([]*skeinv1.ContainerSample, error)
 	// Traffic returns statistics on the Service traffic that passed through this node.
 	Traffic func(context.Context) ([]*skeinv1.ServiceTraffic, error)
-	// Router returns the state of the HTTP router, or nil if this node runs none. It may be nil.
+	// Router returns the state of the HTTP router, or nil if this node does not run one. The field
+	// itself may be nil.
 	Router func(context.Context) *Router
 	// SelfTest returns the state of the network self-test. It may be nil.
 	SelfTest func() SelfTest
-	// Volumes returns this node's volumes and their last measured usage. It is nil if there are
-	// none.
+	// Volumes returns this node's volumes and their last measured usage. It may be nil.
 	Volumes func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error)
 	// PodLink returns the name of the host-side interface for a Pod UID. All such names start with
 	// PodLinks.

@@ -114,7 +114,7 @@ func scrape(t testing.TB, h http.Handler) string {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
 	if w.Code != http.StatusOK {
-		t.Fatalf("status %d: %s", w.Code, w.Body)
+		t.Fatalf("scrape returned status %d, want 200: %s", w.Code, w.Body)
 	}
 	return w.Body.String()
 }
@@ -257,7 +257,7 @@ func TestClusterMetrics(t *testing.T) {
 		`skein_controller_reconciles_total{controller="scheduler",result="success"} 7`,
 	} {
 		if !strings.Contains(out, line+"\n") {
-			t.Errorf("missing: %s", line)
+			t.Errorf("scrape lacks the line %s", line)
 		}
 	}
 	if t.Failed() {
@@ -281,7 +281,7 @@ func TestNodeRequested(t *testing.T) {
 		`skein_node_requested{node="n2",resource="cpu",unit="core"} 0`,
 	} {
 		if !strings.Contains(out, line+"\n") {
-			t.Errorf("missing: %s", line)
+			t.Errorf("scrape lacks the line %s", line)
 		}
 	}
 }
@@ -393,7 +393,7 @@ func TestNodeMetrics(t *testing.T) {
 		`skein_gossip_members{state="alive"} 1`,
 	} {
 		if !strings.Contains(out, "\n"+line) {
-			t.Errorf("missing: %s", line)
+			t.Errorf("scrape lacks the line %s", line)
 		}
 	}
 	if n := strings.Count(out, "\ncontainer_cpu_usage_seconds_total{"); n != 1 {

@@ -37,12 +37,12 @@ var (
 	deploymentAvailable   = objectFamilies.gauge("kube_deployment_status_replicas_available", "Number of replicas that have been ready for minReadySeconds.", "namespace", "deployment")
 	deploymentUnavailable = objectFamilies.gauge("kube_deployment_status_replicas_unavailable", "Number of missing or unavailable replicas.", "namespace", "deployment")
 	deploymentUpdated     = objectFamilies.gauge("kube_deployment_status_replicas_updated", "Number of replicas at the latest revision.", "namespace", "deployment")
-	deploymentCondition   = objectFamilies.gauge("kube_deployment_status_condition", "Conditions of the Deployment: 1 for the current status of each.", "namespace", "deployment", "condition", "status")
+	deploymentCondition   = objectFamilies.gauge("kube_deployment_status_condition", "Conditions of the Deployment. 1 for each condition's current status.", "namespace", "deployment", "condition", "status")
 
 	nodeInfo          = objectFamilies.gauge("kube_node_info", "Information about the node. Always 1.", "node", "kernel_version", "os_image", "container_runtime_version", "kubelet_version", "pod_cidr", "internal_ip")
 	nodeCreated       = objectFamilies.gauge("kube_node_created", "Unix time at which the node joined.", "node")
 	nodeUnschedulable = objectFamilies.gauge("kube_node_spec_unschedulable", "1 while the node is cordoned.", "node")
-	nodeCondition     = objectFamilies.gauge("kube_node_status_condition", "Conditions of the node: 1 for the current status of each.", "node", "condition", "status")
+	nodeCondition     = objectFamilies.gauge("kube_node_status_condition", "Conditions of the node. 1 for each condition's current status.", "node", "condition", "status")
 	nodeCapacity      = objectFamilies.gauge("kube_node_status_capacity", "Total resources of the node.", "node", "resource", "unit")
 	nodeAllocatable   = objectFamilies.gauge("kube_node_status_allocatable", "Resources of the node that are available for Pods.", "node", "resource", "unit")
 	nodeRequested     = objectFamilies.gauge("skein_node_requested", "Resources requested by the node's unfinished Pods. Init containers and sidecars are counted as in scheduling.", "node", "resource", "unit")
@@ -66,13 +66,13 @@ var (
 
 	volumePhase = objectFamilies.gauge("kube_persistentvolume_status_phase", "Phase of the PersistentVolume: 1 for the current phase.", "persistentvolume", "phase")
 
-	replicaTime = objectFamilies.gauge("skein_volume_copy_timestamp_seconds", "Unix time of the data in the claim's replica on another node; 0 before the first sync.", "namespace", "persistentvolumeclaim", "node")
+	replicaTime = objectFamilies.gauge("skein_volume_copy_timestamp_seconds", "Unix time at which the data in the claim's replica on another node was captured; 0 before the first sync.", "namespace", "persistentvolumeclaim", "node")
 
 	imageSize = objectFamilies.gauge("skein_image_size_bytes", "Compressed size of an image stored in the cluster.", "image", "digest")
 )
 
-// objects reports on the objects in the store. It decodes only kinds that have metrics. Secrets,
-// ConfigMaps and internal kinds are only counted.
+// objects reports on the objects in the store. It decodes only the kinds that have their own
+// metrics. For Secrets, ConfigMaps and internal kinds, it reports just the number of objects.
 type objects struct {
 	store func() *state.Store
 }

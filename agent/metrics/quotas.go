@@ -17,8 +17,8 @@ var (
 	quotaCreated = quotaFamilies.gauge("kube_resourcequota_created", "Unix time at which the ResourceQuota was created.", "namespace", "resourcequota")
 )
 
-// quotas emits the metrics of all ResourceQuotas. Usage is not stored, so it is computed from all,
-// the scraped objects by kind.
+// quotas emits the metrics of all ResourceQuotas. Usage is not stored, so it is computed from the
+// scraped objects, which all holds by kind.
 func (s *sink) quotas(store *state.Store, all map[string][]object.Object) {
 	if len(all[object.KindResourceQuota]) == 0 {
 		return
@@ -58,7 +58,7 @@ func countUsage(store *state.Store, all map[string][]object.Object, c quota.Coun
 			}
 		default:
 			for _, row := range store.List(name, namespace, "") {
-				if name != object.KindConfigMap && name != object.KindSecret || object.CopyOf(row) == "" { // skip copies held by Revisions
+				if name != object.KindConfigMap && name != object.KindSecret || object.CopyOf(row) == "" { // skip the copies that Revisions own
 					n++
 				}
 			}

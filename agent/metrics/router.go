@@ -12,9 +12,9 @@ var (
 	routeLabels    = []string{"host", "path", "namespace", "ingress", "service"}
 
 	routerRequests = routerFamilies.counter("skein_router_requests_total",
-		"Finished requests by status code. 499 means that the client left before the response.", append(routeLabels[:5:5], "code")...)
+		"Finished requests by status code. 499 means that the client disconnected before the response.", append(routeLabels[:5:5], "code")...)
 	routerDuration = routerFamilies.histogram("skein_router_request_duration_seconds",
-		"Histogram of the time until the response header.", routeLabels...)
+		"Histogram of the time from receiving a request to sending the response header.", routeLabels...)
 	routerReceived = routerFamilies.counter("skein_router_request_bytes_total", "Bytes received in request bodies.", routeLabels...)
 	routerSent     = routerFamilies.counter("skein_router_response_bytes_total", "Bytes sent in response bodies.", routeLabels...)
 	routerActive   = routerFamilies.gauge("skein_router_active_requests",
@@ -29,7 +29,7 @@ type Router struct {
 	Ready    bool
 	Restarts int
 	Stats    router.Stats
-	Err      error // from reading Stats
+	Err      error // error from reading Stats
 }
 
 func (r *Router) collect(out *sink) {

@@ -30,7 +30,7 @@ func TestRouter(t *testing.T) {
 		"request_duration_seconds_bucket{" + labels + `,le="10"} 5`, "request_duration_seconds_count{" + labels + "} 6",
 	} {
 		if !strings.Contains(text, "skein_router_"+want+"\n") {
-			t.Errorf("missing skein_router_%s", want)
+			t.Errorf("scrape lacks the line skein_router_%s", want)
 		}
 	}
 }

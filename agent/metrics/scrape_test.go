@@ -72,6 +72,6 @@ func TestTrafficErrorDoesNotFailScrape(t *testing.T) {
 	s, _ := newServer(t)
 	s.cfg.Traffic = func(context.Context) ([]*skeinv1.ServiceTraffic, error) { return nil, errors.New("no table") }
 	if out := scrape(t, s.Node()); !strings.Contains(out, "\nskein_raft_is_leader 1\n") || strings.Contains(out, "skein_service_") {
-		t.Errorf("got:\n%s", out)
+		t.Errorf("want Raft metrics and no Service metrics, got:\n%s", out)
 	}
 }

@@ -3,11 +3,13 @@ package metrics
 var (
 	selfTestFamilies families
 
-	probeSuccess   = selfTestFamilies.gauge("skein_network_probe_success", "1 unless the failure of a probe is confirmed. Probes are dns, pod, service, peer and peer_full_size.", "probe")
-	podNetworkInfo = selfTestFamilies.gauge("skein_pod_network_info", "Always 1. The mode is auto, tunnel, direct, or fallback after a switch to VXLAN.", "mode")
+	probeSuccess = selfTestFamilies.gauge("skein_network_probe_success", "0 if a probe is confirmed as failing, and 1 otherwise. The probes are dns, pod, service, "+
+		"peer and peer_full_size.", "probe")
+	podNetworkInfo = selfTestFamilies.gauge("skein_pod_network_info", "Mode of the Pod network: auto, tunnel, direct, or fallback after an automatic switch to VXLAN. Always 1.", "mode")
 )
 
-// SelfTest is the state of the node's network self-test. It is zero if there is none.
+// SelfTest is the state of the node's network self-test. It is the zero value if the self-test does
+// not run.
 type SelfTest struct {
 	Probes map[string]bool // success, by kind of probe
 	Mode   string

@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-// targets returns every node, and the leader again for cluster metrics. Instances are labeled with
-// node names, which outlast address changes.
+// targets returns a target for every node, and a second target for the leader's cluster metrics.
+// Instances are labeled with node names, which stay the same when an address changes.
 func (s *Server) targets() ([]targetGroup, error) {
 	groups := []targetGroup{}
 	leader := cmp.Or(s.cfg.Consensus.Leader(), s.cfg.Name)

@@ -14,20 +14,20 @@ var (
 	volumeFamilies families
 
 	volumeCapacity   = volumeFamilies.gauge("kubelet_volume_stats_capacity_bytes", "Size of the claim's volume.", "namespace", "persistentvolumeclaim")
-	volumeUsed       = volumeFamilies.gauge("kubelet_volume_stats_used_bytes", "Bytes in use. They can exceed the capacity if the file system has no quotas.", "namespace", "persistentvolumeclaim")
-	volumeAvailable  = volumeFamilies.gauge("kubelet_volume_stats_available_bytes", "Unused part of the capacity, or the free space of the disk if that is less.", "namespace", "persistentvolumeclaim")
-	volumeInodesUsed = volumeFamilies.gauge("kubelet_volume_stats_inodes_used", "Files and directories in the volume. Only on file systems with project quotas.", "namespace", "persistentvolumeclaim")
+	volumeUsed       = volumeFamilies.gauge("kubelet_volume_stats_used_bytes", "Bytes in use. This can exceed the capacity if the file system has no quotas.", "namespace", "persistentvolumeclaim")
+	volumeAvailable  = volumeFamilies.gauge("kubelet_volume_stats_available_bytes", "Unused capacity of the volume, or the free space on the disk if that is smaller.", "namespace", "persistentvolumeclaim")
+	volumeInodesUsed = volumeFamilies.gauge("kubelet_volume_stats_inodes_used", "Files and directories in the volume. Reported only on file systems with project quotas.", "namespace", "persistentvolumeclaim")
 
 	backupFamilies families
 
-	backupTime          = backupFamilies.gauge("skein_volume_backup_timestamp_seconds", "Unix time of the data in the claim's last backup; 0 if there is none.", "namespace", "persistentvolumeclaim")
+	backupTime          = backupFamilies.gauge("skein_volume_backup_timestamp_seconds", "Unix time at which the data in the claim's last backup was captured; 0 if there is no backup.", "namespace", "persistentvolumeclaim")
 	backupSize          = backupFamilies.gauge("skein_volume_backup_size_bytes", "Size of the last backup's archive.", "namespace", "persistentvolumeclaim")
 	backupFailed        = backupFamilies.gauge("skein_volume_backup_failed", "1 if the last scheduled backup failed.", "namespace", "persistentvolumeclaim")
 	backupOverdue       = backupFamilies.gauge("skein_volume_backup_overdue", "1 if a scheduled backup should have finished by now.", "namespace", "persistentvolumeclaim")
-	backupDamaged       = backupFamilies.gauge("skein_volume_backup_damaged", "1 from a failed verification until the next full backup.", "namespace", "persistentvolumeclaim")
+	backupDamaged       = backupFamilies.gauge("skein_volume_backup_damaged", "1 if a verification has failed and no full backup has been taken since.", "namespace", "persistentvolumeclaim")
 	backupUnverifiable  = backupFamilies.gauge("skein_volume_backup_unverifiable", "1 if the scheduled verification could not run.", "namespace", "persistentvolumeclaim")
-	backupVerifiedTime  = backupFamilies.gauge("skein_volume_backup_verified_timestamp_seconds", "Unix time of the last verification if it passed; otherwise 0.", "namespace", "persistentvolumeclaim")
-	backupRestoreTested = backupFamilies.gauge("skein_volume_backup_restore_tested", "1 if that verification included a restore.", "namespace", "persistentvolumeclaim")
+	backupVerifiedTime  = backupFamilies.gauge("skein_volume_backup_verified_timestamp_seconds", "Unix time of the last verification if it passed, and 0 otherwise.", "namespace", "persistentvolumeclaim")
+	backupRestoreTested = backupFamilies.gauge("skein_volume_backup_restore_tested", "1 if the last verification included a test restore.", "namespace", "persistentvolumeclaim")
 )
 
 // volumeStats reports how full the volumes of this node are.
@@ -59,7 +59,7 @@ func (v *volumeStats) collect(out *sink) {
 	}
 }
 
-// backups reports on the claims that have a backup or a problem with one.
+// backups reports on the claims that have a backup or a backup problem.
 func (s *sink) backups(store *state.Store, claims []object.Object) {
 	seconds := func(t time.Time) float64 {
 		if t.IsZero() {

@@ -38,7 +38,7 @@ func TestVolumeAndBackupMetrics(t *testing.T) {
 		"skein_volume_backup_timestamp_seconds": "1000", "skein_volume_backup_failed": "1", "skein_volume_backup_overdue": "0",
 	} {
 		if line := name + `{namespace="default",persistentvolumeclaim="saved"} ` + value + "\n"; !strings.Contains(got, line) {
-			t.Errorf("missing %s", line)
+			t.Errorf("scrape lacks the line %s", line)
 		}
 	}
 	if strings.Contains(got, `persistentvolumeclaim="replica"`) {

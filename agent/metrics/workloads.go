@@ -16,7 +16,7 @@ var (
 	daemonGeneration   = workloadFamilies.gauge("kube_daemonset_metadata_generation", "Generation of the DaemonSet's spec.", "namespace", "daemonset")
 	daemonObserved     = workloadFamilies.gauge("kube_daemonset_status_observed_generation", "Generation last observed by the controller.", "namespace", "daemonset")
 	daemonDesired      = workloadFamilies.gauge("kube_daemonset_status_desired_number_scheduled", "Number of nodes that should run the DaemonSet's Pod.", "namespace", "daemonset")
-	daemonCurrent      = workloadFamilies.gauge("kube_daemonset_status_current_number_scheduled", "Number of nodes that should run the DaemonSet's Pod and do.", "namespace", "daemonset")
+	daemonCurrent      = workloadFamilies.gauge("kube_daemonset_status_current_number_scheduled", "Number of nodes that run the DaemonSet's Pod and are supposed to.", "namespace", "daemonset")
 	daemonUpdated      = workloadFamilies.gauge("kube_daemonset_status_updated_number_scheduled", "Number of nodes whose Pod is at the latest revision.", "namespace", "daemonset")
 	daemonReady        = workloadFamilies.gauge("kube_daemonset_status_number_ready", "Number of nodes whose Pod is ready.", "namespace", "daemonset")
 	daemonAvailable    = workloadFamilies.gauge("kube_daemonset_status_number_available", "Number of nodes whose Pod has been ready for minReadySeconds.", "namespace", "daemonset")

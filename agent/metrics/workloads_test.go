@@ -103,13 +103,13 @@ kube_persistentvolume_status_phase{persistentvolume="pvc-c",phase="Bound"} 1
 kube_persistentvolume_status_phase{persistentvolume="pvc-c",phase="Released"} 0
 `) {
 		if !strings.Contains(out, "\n"+line) {
-			t.Errorf("missing: %s", line)
+			t.Errorf("scrape lacks the line %s", line)
 		}
 	}
 }
 
-// Alerts treat a next schedule time in the past as a late run, so it may only be in the past while
-// a run is outstanding.
+// Alerts treat a next schedule time in the past as a late run, so that time must be in the past
+// only while a run is outstanding.
 func TestCronJobNextScheduleTime(t *testing.T) {
 	yes := true
 	record := func(runs ...batch.CronRun) func(*batchv1.CronJob) {
