@@ -15,20 +15,22 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// PodLabels are the labels of the router as a Pod in ingress.SystemNamespace, which is how
-// NetworkPolicies see it.
+// PodLabels are the router's labels for NetworkPolicies, which treat the router as a Pod in
+// ingress.SystemNamespace.
 var PodLabels = labels.Set{"app.kubernetes.io/name": "skein-router"}
 
-// Access decides which endpoints the router may use for the Ingresses of one namespace. It does not
-// depend on the node, so a request gets the same result wherever it enters.
+// Access decides which endpoints the router may use for the Ingresses of one namespace. The
+// decision does not depend on the node, so a request gets the same result on every node.
 type Access struct {
-	ingress []*object.ResolvedNetworkPolicy // the namespace's
-	// egress holds the namespace's egress policies, if they restrict every Pod that it could run.
+	ingress []*object.ResolvedNetworkPolicy // the namespace's ingress policies
+	// egress holds the namespace's egress policies. It is nil unless one of them selects all Pods
+	// in the namespace.
 	egress []*object.ResolvedNetworkPolicy
 	router []*object.ResolvedNetworkPolicy // egress policies that select the router
 }
 
-// NewAccess returns the Access of a namespace. It ignores the policies that do not concern it.
+// NewAccess returns the Access for a namespace. Policies that do not apply to the namespace or to
+// the router are ignored.
 func NewAccess(namespace string, policies []*object.ResolvedNetworkPolicy) Access {
 	var a Access
 	restricted := false
@@ -59,17 +61,18 @@ func NewAccess(namespace string, policies []*object.ResolvedNetworkPolicy) Acces
 // A Denial is the reason why the router must not use an endpoint.
 type Denial struct {
 	Endpoint netip.AddrPort
-	// Policies do not allow the connection. There are none if the address is never allowed.
+	// Policies lists the policies that do not allow the connection. It is empty if the address is
+	// never allowed.
 	Policies []*object.ResolvedNetworkPolicy
 	Egress   bool // the policies restrict the client, not the endpoint
 }
 
-// reserved holds addresses that the nodes translate, or that are not hosts.
+// reserved holds the address ranges that nodes translate or that cannot belong to a host.
 var reserved = []netip.Prefix{networking.ServiceRange, netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("240.0.0.0/4")}
 
-// Check returns nil if the router may use an endpoint. selected is true if the Service's selector
-// produced it, and false if a user wrote it.
-func (a Access) Check(endpoint netip.AddrPort, selected bool) *Denial { //nolint:revive // selected is a fact, not a mode
+// Check returns nil if the router may use an endpoint. selected is true if the endpoint comes from
+// the Service's selector, and false if it comes from a user-managed EndpointSlice.
+func (a Access) Check(endpoint netip.AddrPort, selected bool) *Denial { //nolint:revive // selected describes the input; it is not a mode switch
 	addr := endpoint.Addr()
 	if !addr.IsGlobalUnicast() || slices.ContainsFunc(reserved, func(p netip.Prefix) bool { return p.Contains(addr) }) {
 		return &Denial{Endpoint: endpoint}

@@ -13,11 +13,12 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// The router never takes a port from another owner: a node gives it up to any Service or Pod that
-// requests it. Admission keeps new requests out while the router has the port, so those that reach
-// a node are older than the router's, even if their Pod has just moved there.
+// The router never takes a port from another owner. On each node, it releases a port to any Service
+// or Pod that requests it. Admission rejects new requests for a port while the router holds it, so
+// any request that reaches a node predates the router's, even if its Pod has only just moved to
+// that node.
 
-// An OwnerKind is the kind of thing that uses one of the router's ports.
+// An OwnerKind is the kind of object or program that uses one of the router's ports.
 type OwnerKind string
 
 // The kinds of owners.
@@ -28,17 +29,18 @@ const (
 	Program OwnerKind = "Program"
 )
 
-// A Conflict is a port that the router cannot have because something else uses it.
+// A Conflict is a port that the router cannot use because another owner uses it.
 type Conflict struct {
 	Port  uint16    `json:"port"`
 	Kind  OwnerKind `json:"kind"`
 	Owner string    `json:"owner"`           // namespace/name, or the name of a program
 	Nodes []string  `json:"nodes,omitempty"` // empty for all nodes
-	// Releasing is true if the owner has gone, and the port is only kept free in case it restarts.
+	// Releasing is true if the owner no longer uses the port, which stays reserved for a short time
+	// in case the owner restarts.
 	Releasing bool `json:"-"`
 }
 
-// String names the owner and the remedy.
+// String describes the conflict, including the owner and the remedy.
 func (c Conflict) String() string {
 	where := "every node"
 	switch n := len(c.Nodes); {
@@ -72,9 +74,9 @@ func IsPort(port int32, protocol corev1.Protocol) bool {
 	return (port == HTTPPort || port == HTTPSPort) && cmp.Or(protocol, corev1.ProtocolTCP) == corev1.ProtocolTCP
 }
 
-// ServiceConflicts returns the router's ports that a Service holds on the nodes, or is first in line
-// for. pools reports whether an AddressPool exists.
-func ServiceConflicts(s *corev1.Service, pools bool) []Conflict { //nolint:revive // pools is a fact, not a mode
+// ServiceConflicts returns the router ports that a Service holds on the nodes or is next in line
+// for. pools is true if an AddressPool exists.
+func ServiceConflicts(s *corev1.Service, pools bool) []Conflict { //nolint:revive // pools describes the input; it is not a mode switch
 	kind := Service
 	if networking.ComposePorts(s) {
 		kind = Compose
@@ -95,8 +97,8 @@ func ServiceConflicts(s *corev1.Service, pools bool) []Conflict { //nolint:reviv
 	return out
 }
 
-// HostPorts returns the router's ports that a Pod requests on its node. A port at a single hostIP
-// counts too, because the router listens on all addresses.
+// HostPorts returns the router ports that a Pod requests on its node. A port that is bound to a
+// single hostIP counts too, because the router listens on all addresses.
 func HostPorts(spec *corev1.PodSpec) []uint16 {
 	var out []uint16
 	for _, containers := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
@@ -128,8 +130,8 @@ func PodConflicts(p *corev1.Pod) []Conflict {
 	return out
 }
 
-// Conflicts returns the stored owners of the router's ports, whether or not the router runs yet. It
-// returns none if the router has a pool address.
+// Conflicts returns the conflicts over the router's ports that the stored objects show, whether or
+// not the router is running yet. It returns nil if the router has a pool address.
 func Conflicts(r Reader) []Conflict {
 	if storedAddress(r).IsValid() {
 		return nil
@@ -148,7 +150,7 @@ func conflictsOn(r Reader, nodes []*corev1.Node) []Conflict {
 	var out []Conflict
 	pools := len(r.List(object.KindAddressPool, "", "")) > 0
 	for _, s := range list[corev1.Service](r, object.KindService, "", "") {
-		if !networking.AwaitsPorts(s) { // the Service that it waits for is the owner
+		if !networking.AwaitsPorts(s) { // a waiting Service does not own its ports yet
 			out = append(out, ServiceConflicts(s, pools)...)
 		}
 	}
@@ -179,8 +181,8 @@ func conflictsOn(r Reader, nodes []*corev1.Node) []Conflict {
 	return out
 }
 
-// Holds reports whether the router has a port on a node for which eligible returns true. A nil
-// function selects all nodes.
+// Holds reports whether the router holds port on any node for which eligible returns true. If
+// eligible is nil, all nodes are considered.
 func Holds(r Reader, port uint16, eligible func(*corev1.Node) bool) bool {
 	if !OnNodes(r) {
 		return false

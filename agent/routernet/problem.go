@@ -136,8 +136,8 @@ func admittedController(r Reader, resolved *object.ResolvedNetworkPolicy) string
 	return controllerName.FindString(strings.Join(selectors, " "))
 }
 
-// AddressProblem explains why the Router's pool address does not answer. It returns "" if the
-// address answers or is about to, or if the router does not run at a pool address.
+// AddressProblem explains why the Router's pool address is unreachable. It returns "" if the
+// address is reachable or is about to be, or if the router does not use a pool address.
 func AddressProblem(r Reader) string {
 	addr, node := Address(r)
 	if !addr.IsValid() || node != "" || len(r.List(object.KindSite, "", "")) == 0 {
@@ -161,17 +161,19 @@ func AddressProblem(r Reader) string {
 		case p.Status.Uses[i].Service != networking.UsedByRouter:
 			return prefix + "it is used by " + networking.AddressUser(p.Status.Uses[i].Service) + remedy
 		case p.Status.Uses[i].Node == "":
-			return prefix + "it needs a node whose router is ready, that is not drained and does not have the label " +
+			return prefix + "no node can announce it; that requires a node whose router is ready, and that is not " +
+				"drained and does not have the label " +
 				corev1.LabelNodeExcludeBalancers
 		}
 	}
 	return ""
 }
 
-// ExclusionProblem reports a router that may not listen on any node, or returns "".
+// ExclusionProblem returns an explanation if every node is excluded from running the router, and ""
+// otherwise.
 func ExclusionProblem(r Reader) string {
 	if !OnNodes(r) || len(r.List(object.KindNode, "", "")) == 0 || len(servingNodes(r)) > 0 {
 		return ""
 	}
-	return "no site is reachable, because every node has the label " + corev1.LabelNodeExcludeBalancers + "; remove it from a node"
+	return "no site is reachable, because every node has the label " + corev1.LabelNodeExcludeBalancers + "; remove the label from at least one node"
 }

@@ -8,10 +8,11 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 )
 
-// ProxySources returns the peers that must send a PROXY protocol header. A Pod that calls a site
-// sends none, and appears with its own address or its node's. These addresses are therefore removed
-// from wider blocks, such as the 10.0.0.0/8 of a provider's network. A node or a part of the Pod
-// range that is listed by itself stays.
+// ProxySources returns the address ranges of the peers that must send a PROXY protocol header. A
+// Pod that connects to a site sends no such header, and its source address is either its own or its
+// node's. The Pod range and the node addresses are therefore excluded from any wider range, such as
+// the 10.0.0.0/8 of a provider's network. A node address or a part of the Pod range is included
+// only if the spec lists it explicitly.
 func ProxySources(spec *ingress.RouterSpec, nodes []netip.Addr) []netip.Prefix {
 	var out []netip.Prefix
 	for _, text := range spec.ProxyProtocol {
@@ -39,7 +40,8 @@ func narrower(list []netip.Prefix, p netip.Prefix) []netip.Prefix {
 	return out
 }
 
-// appendWithout appends the prefixes that cover p except for holes, which are narrower than p.
+// appendWithout appends prefixes that together cover p except for holes. Each hole must be narrower
+// than p.
 func appendWithout(out []netip.Prefix, p netip.Prefix, holes []netip.Prefix) []netip.Prefix {
 	if len(holes) == 0 {
 		return append(out, p)

@@ -29,7 +29,7 @@ func TestProxySources(t *testing.T) {
 	} {
 		sources := ProxySources(&ingress.RouterSpec{ProxyProtocol: []string{tt.source}}, nodes)
 		if got := slices.ContainsFunc(sources, func(p netip.Prefix) bool { return p.Contains(netip.MustParseAddr(tt.peer)) }); got != tt.want {
-			t.Errorf("%s includes %s: got %v, want %v", tt.source, tt.peer, got, tt.want)
+			t.Errorf("ProxySources(%s) includes %s = %v, want %v", tt.source, tt.peer, got, tt.want)
 		}
 	}
 }

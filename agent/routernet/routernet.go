@@ -25,8 +25,9 @@ var Ports = [...]uint16{HTTPPort, HTTPSPort}
 // backends from it, which distinguishes its connections from the host's.
 var LocalAddr = netip.MustParseAddr("169.254.53.80")
 
-// PoolListener returns where the router listens for a public port of its pool address. A socket on
-// the public port itself would prevent host programs from binding that port on all addresses.
+// PoolListener returns the address and port on which the router listens for a public port of its
+// pool address. Listening on the public port itself would prevent host programs from binding that
+// port on all addresses.
 func PoolListener(port uint16) netip.AddrPort {
 	if port == HTTPSPort {
 		return netip.AddrPortFrom(LocalAddr, 7443)
@@ -34,9 +35,10 @@ func PoolListener(port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(LocalAddr, 7480)
 }
 
-// SourceAddr returns the address that Pods see for the router of the node with the given first
-// block. It belongs to the self-test, which never connects to Pods. It is routed like a Pod address
-// in every mode, and unlike the node's own addresses, no other traffic is translated to it.
+// SourceAddr returns the source address that Pods see for a node's router, given the node's first
+// address block. The address is shared with the self-test, which never connects to Pods. It is
+// routed like a Pod address in every network mode. Unlike with the node's own addresses, no other
+// traffic is translated to it.
 func SourceAddr(block netip.Prefix) netip.Addr {
 	primary, _ := object.ProbeAddresses(block)
 	return primary
@@ -55,7 +57,7 @@ func RequestedAddress(spec *ingress.RouterSpec) netip.Addr {
 }
 
 // Address returns the Router's pool address and the node that announces it. The address is zero if
-// the router uses the nodes' own addresses. The node is empty if the address does not answer.
+// the router uses the nodes' own addresses. The node is empty if no node announces the address.
 func Address(r Reader) (addr netip.Addr, node string) {
 	if addr = storedAddress(r); !addr.IsValid() {
 		return addr, ""
@@ -77,7 +79,7 @@ func storedAddress(r Reader) netip.Addr {
 	return netip.Addr{}
 }
 
-// OnNodes reports whether the router runs and requests the ports of the nodes' own addresses.
+// OnNodes reports whether the router is enabled and requests its ports on the nodes' own addresses.
 func OnNodes(r Reader) bool {
 	return !storedAddress(r).IsValid() && len(r.List(object.KindSite, "", "")) > 0
 }
@@ -92,8 +94,8 @@ func get[T any](r Reader, key state.Key) *T {
 	return nil
 }
 
-// list returns the objects that can be decoded. The others are reported by their controllers, and
-// must not hide the rest.
+// list returns the objects that can be decoded, and skips the others so that one bad object does
+// not hide the rest. Their controllers report the errors.
 func list[T any](r Reader, kind, namespace, index string) []*T {
 	var out []*T
 	for _, row := range r.List(kind, namespace, index) {

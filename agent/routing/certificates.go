@@ -26,16 +26,17 @@ type secret struct {
 	digest  string // identifies the certificate; empty if data is not a valid key pair
 }
 
-// A certificate is a key pair that a host uses. It is stored on disk.
+// A certificate is a key pair that is served for a host. It is saved to disk.
 type certificate struct {
-	Owner  string            `json:"owner"`  // the namespace that owned the host
+	Owner  string            `json:"owner"`  // the namespace that owned the host when it was selected
 	Secret string            `json:"secret"` // namespace/name
 	Digest string            `json:"digest"`
 	Data   map[string][]byte `json:"data"`
 }
 
-// key returns the certificate's key in Update.Secrets, or "" for the zero value. It differs from
-// the Secret's name, so a certificate can outlive its Secret while password hashes cannot.
+// key returns the certificate's key in Update.Secrets, or "" for the zero value. Password hashes
+// use the Secret's name as their key, and are deleted with the Secret. A certificate has a
+// different key so that it can outlive its Secret.
 func (c certificate) key() string {
 	if c.Secret == "" {
 		return ""
@@ -63,8 +64,8 @@ func (t *table) setSecret(name string, data map[string][]byte) {
 	}
 }
 
-// sendPasswords passes a Secret for basic authentication to the router. If the Secret does not
-// exist, it is deleted there, and the router refuses the requests that need it.
+// sendPasswords queues a basic authentication Secret for the router. If the Secret does not exist,
+// the router deletes its copy and refuses the requests that need it.
 func (t *table) sendPasswords(name string) {
 	t.pending.Secrets[name] = nil
 	if s := t.secrets[name]; s != nil {
@@ -72,8 +73,9 @@ func (t *table) sendPasswords(name string) {
 	}
 }
 
-// desiredCertificate returns the Secret that a Site or the default certificate should use. ok is
-// false if it should have no certificate; otherwise the name may still be empty.
+// desiredCertificate returns the name of the Secret that a Site or the default certificate should
+// use. ok is false if no certificate is needed. If ok is true, secret is still empty until a
+// certificate has been issued.
 func (t *table) desiredCertificate(name string) (secret, owner string, ok bool) {
 	site := t.sites[name]
 	switch {
@@ -88,8 +90,8 @@ func (t *table) desiredCertificate(name string) (secret, owner string, ok bool) 
 }
 
 // selectCertificate updates the certificate of a Site or the default certificate, and returns its
-// key. If the desired one is missing or invalid, the previous one is kept, unless the host has
-// changed owners.
+// key. If the desired certificate is missing or invalid, the previous one is kept, unless the host
+// now belongs to another namespace.
 func (t *table) selectCertificate(name string) string {
 	old := t.serving[name]
 	var next certificate
@@ -127,7 +129,8 @@ func (t *table) serve(name string, c certificate) {
 	t.serving[name] = c
 }
 
-// adopt replaces certificates and passwords with those in a router's configuration.
+// adopt replaces the table's certificates and passwords with those in a running router's
+// configuration.
 func (t *table) adopt(config *router.Update) {
 	keys := map[string]string{}
 	if config.Settings != nil {

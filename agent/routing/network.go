@@ -27,18 +27,20 @@ type Plan struct {
 	ProxyProtocol []netip.Prefix // see router.Settings
 	// Conflicts explains why ports are missing from Listeners.
 	Conflicts []string
-	// Excluded explains why the router is not meant to listen on this node, if that is the case.
+	// Excluded explains why the router must not listen on this node. It is empty if the router may
+	// listen.
 	Excluded string
 	// Firewall explains which of the Listeners the host's firewall blocks, if any.
 	Firewall string
-	// Pending is true if there is no plan yet. The router is then left as it is.
+	// Pending is true if there is no plan yet. In that case, the router is left unchanged.
 	Pending bool
 }
 
 // PlannedNetwork is the Network that a ports.Planner maintains.
 type PlannedNetwork struct{ *ports.Planner }
 
-// Plan converts the Planner's current plan. The Planner follows the Router itself.
+// Plan converts the Planner's current plan. It ignores the spec, because the Planner watches the
+// Router itself.
 func (n PlannedNetwork) Plan(ingress.RouterSpec) Plan {
 	from := n.Planner.Plan()
 	if from == nil {

@@ -1,6 +1,6 @@
-// Package routing keeps a node's HTTP router configured. It follows the Router, the Sites and the
-// TLSCertificates in the node's local state, the Secrets that they reference and the data plane's
-// endpoints, and passes each change to the router process.
+// Package routing keeps a node's HTTP router configured. It watches the Router, Sites and
+// TLSCertificates in the node's local state, the Secrets that they reference, and the data plane's
+// endpoints. It passes each change to the router process.
 package routing
 
 import (
@@ -50,10 +50,11 @@ type Config struct {
 	Process   Process
 	Endpoints Endpoints
 	Network   Network
-	// FollowSecrets passes the stream of Secrets to handle until ctx is done. It starts over if
-	// handle returns an error.
+	// FollowSecrets passes the stream of Secrets to handle until ctx is done. It restarts the
+	// stream if handle returns an error.
 	FollowSecrets func(ctx context.Context, handle func(*skeinv1.RouterSecretsResponse) error)
-	// SecretsFile stores the Secrets, sealed with Key. Write runs a function that writes it.
+	// SecretsFile is the file that stores the Secrets, encrypted with Key. Every write to the file
+	// is wrapped in a call to Write.
 	SecretsFile string
 	Key         []byte
 	Write       func(func() error) error
@@ -69,19 +70,19 @@ type Routing struct {
 	unsaved          notify.Signal
 	conditionChanged notify.Signal
 
-	// These fields belong to Run.
-	wasBehind bool   // takeOver had to wait
+	// These fields are accessed only by Run.
+	wasBehind bool   // takeOver found the local state older than the router's
 	changedAt uint64 // log index of the last change to the table's objects
 
 	mu            sync.Mutex
 	table         *table
 	secretsAt     router.Version
 	secretsSynced bool // a voter has sent the Secrets since the agent started
-	// Each call of Sync increments requested. A pass that succeeds sets completed to the value that
-	// requested had at its start.
+	// A pass is one run of the pass method. Each call to Sync increments requested. A successful
+	// pass sets completed to the value that requested had when the pass started.
 	requested, completed uint64
 	passed               chan struct{}         // closed and replaced after each pass
-	reported             bool                  // a pass has finished
+	reported             bool                  // at least one pass has finished
 	applied              uint64                // log index that the router has applied
 	failed               bool                  // the last pass failed
 	condition            *corev1.NodeCondition // nil without Sites
@@ -101,7 +102,8 @@ const (
 	// saved ones. The previous agent's router keeps serving in the meantime.
 	secretsTimeout = 3 * time.Second
 	retryInterval  = time.Second
-	// syncTimeout is shorter than the leader's wait for acknowledgements.
+	// syncTimeout limits Sync. It is shorter than the time that the leader waits for
+	// acknowledgements.
 	syncTimeout = 3 * time.Second
 )
 
@@ -122,7 +124,7 @@ func (r *Routing) Run(ctx context.Context) error {
 	initialized, secretsDue := r.cfg.Endpoints.Initialized(), time.After(secretsTimeout)
 	for started := false; ; {
 		processChanged, networkChanged := r.cfg.Process.Changed(), r.cfg.Network.Changed()
-		index := r.cfg.Store.Index() // before the update, which then includes it
+		index := r.cfg.Store.Index() // read first, so that the update covers this index
 		r.mu.Lock()
 		removed, put := mirror.Update()
 		r.table.apply(removed, put)
@@ -162,9 +164,10 @@ func (r *Routing) Run(ctx context.Context) error {
 	}
 }
 
-// takeOver reports whether this agent may replace the configuration of the previous agent's router.
-// It may not while its state is older, as after a crash just before the local state was saved. The
-// table holds the objects up to index.
+// takeOver reports whether this agent may replace the configuration of the router that the previous
+// agent started. It returns false while the local state is older than that configuration, which
+// happens if the agent crashed just before saving the local state. The table must hold the objects
+// up to index.
 func (r *Routing) takeOver(ctx context.Context, index uint64) bool {
 	config, err := r.cfg.Process.Configuration(ctx)
 	if err != nil {
@@ -183,14 +186,14 @@ func (r *Routing) takeOver(ctx context.Context, index uint64) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.secretsSynced { // the router's Secrets are newer than the file if that could not be written
+	if !r.secretsSynced { // the router has newer Secrets than the file if a save failed
 		r.table.adopt(config)
 	}
 	return true
 }
 
-// pass sends the router all changes, and reports whether it applied them. The table holds the
-// objects up to index.
+// pass sends all pending changes to the router, and reports whether the router applied them. The
+// table must hold the objects up to index.
 func (r *Routing) pass(ctx context.Context, index uint64) bool {
 	r.mu.Lock()
 	active, spec, requested := len(r.table.sites) > 0, r.table.spec, r.requested
@@ -249,8 +252,9 @@ func (r *Routing) pass(ctx context.Context, index uint64) bool {
 	return err == nil
 }
 
-// version returns the oldest local state that yields the current configuration. The store's own
-// index would be too high, because it also advances without changes, and is not saved then.
+// version returns the version of the oldest local state that yields the current configuration. The
+// store's current index would be too high: it also advances when nothing changes, and those
+// advances are not saved to disk.
 func (r *Routing) version() router.Version {
 	index := max(r.changedAt, r.cfg.Endpoints.BackendsVersion())
 	return router.Version{StoreID: r.cfg.Store.StoreID(), Index: min(index, r.cfg.Store.Index())} // a new store may restart its indexes
@@ -264,7 +268,7 @@ func (r *Routing) secretsIndex() uint64 {
 	return r.secretsAt.Index
 }
 
-// Sync returns once the router has applied the backends as they are now, so that it sends no new
+// Sync returns once the router has applied the current backends, and therefore sends no new
 // requests to removed endpoints. It gives up after syncTimeout.
 func (r *Routing) Sync(ctx context.Context) {
 	r.mu.Lock()
@@ -277,7 +281,8 @@ func (r *Routing) Sync(ctx context.Context) {
 	}
 }
 
-// await waits for a pass after which done, which is called with mu held, returns true.
+// await waits until done returns true, checking after each pass with mu held. It returns false on
+// timeout or cancellation.
 func (r *Routing) await(ctx context.Context, timeout time.Duration, done func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

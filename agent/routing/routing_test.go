@@ -18,7 +18,7 @@ import (
 )
 
 func TestNothingRunsWithoutSites(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		active := func() []any {
 			_, err := os.Stat(w.file)
 			return []any{w.process.Status().PID != 0, w.handle != nil, err == nil, w.condition()}
@@ -37,7 +37,7 @@ func TestNothingRunsWithoutSites(t *testing.T) {
 }
 
 func TestUpdatesAreIncremental(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		last := func() []any {
 			u := w.updates[len(w.updates)-1]
 			return []any{u.Reset, u.Settings != nil, keys(u.Hosts), keys(u.Backends)}
@@ -64,7 +64,7 @@ func TestUpdatesAreIncremental(t *testing.T) {
 }
 
 func TestFailedUpdateIsRetried(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.put(newSite("a.test", "web"))
 		w.edit(func() { w.applyErr = errors.New("timeout") })
 		w.put(newSite("b.test", "api"))
@@ -80,7 +80,7 @@ func TestFailedUpdateIsRetried(t *testing.T) {
 }
 
 func TestSyncWaitsForRouter(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		syncTime := func() time.Duration {
 			start := time.Now()
 			w.routing.Sync(w.Context())
@@ -104,7 +104,7 @@ func TestSyncWaitsForRouter(t *testing.T) {
 }
 
 func TestStatusWaitsForIndexAndSecrets(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.put(protectedSite())
 		index := w.store.Index()
 		status := func() *skeinv1.RouterStatusResponse {
@@ -115,7 +115,7 @@ func TestStatusWaitsForIndexAndSecrets(t *testing.T) {
 			return resp
 		}
 		if resp := status(); resp.GetIndex() >= index {
-			w.Errorf("index %d is reported as applied before the Site's Secrets", resp.GetIndex())
+			w.Errorf("index %d is reported as applied before the Site's Secrets have arrived", resp.GetIndex())
 		}
 		done := make(chan *skeinv1.RouterStatusResponse)
 		go func() { done <- status() }()
@@ -152,7 +152,7 @@ func TestCondition(t *testing.T) {
 }
 
 func TestStaleAgentLeavesRouterAlone(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.commit()
 		w.put(newSite("a.test", "web"))
 		w.stop()
@@ -174,7 +174,7 @@ func TestStaleAgentLeavesRouterAlone(t *testing.T) {
 }
 
 func TestVersionIgnoresUnrelatedCommits(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.put(newSite("a.test", "web"))
 		w.commit()
 		w.setEndpoint("shop/web:80", "10.64.0.1:8080")
@@ -183,7 +183,7 @@ func TestVersionIgnoresUnrelatedCommits(t *testing.T) {
 }
 
 func TestConditionSurvivesRestart(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.put(newSite("a.test", "web"))
 		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}}
 		w.routing.AddTo(&node.Status)

@@ -17,7 +17,8 @@ import (
 	"github.com/skein-dev/skein/runtime/router"
 )
 
-// errStale rejects a voter that has missed commits. It could restore a deleted Secret.
+// errStale rejects an update from a voter that has missed commits, because applying it could
+// restore a deleted Secret.
 var errStale = errors.New("the voter's Secrets are older than this node's")
 
 // followSecrets keeps the Secrets up to date until ctx is done.
@@ -25,7 +26,7 @@ func (r *Routing) followSecrets(ctx context.Context) {
 	var parts []*skeinv1.RouterSecretsResponse
 	r.cfg.FollowSecrets(ctx, func(part *skeinv1.RouterSecretsResponse) error {
 		if part.GetReset_() {
-			parts = nil // the previous stream may have ended within an update
+			parts = nil // the previous stream may have ended partway through an update
 		}
 		if parts = append(parts, part); part.GetMore() {
 			return nil
@@ -75,7 +76,8 @@ const sealPurpose = "router secrets"
 // saveInterval is the minimum time between writes of the file.
 const saveInterval = time.Second
 
-// savedSecrets is the plaintext of the file that lets a node serve after a restart without a leader.
+// savedSecrets is the plaintext of Config.SecretsFile. The file lets a node serve after a restart
+// even if there is no leader.
 type savedSecrets struct {
 	Version router.Version               `json:"version"`
 	Secrets map[string]map[string][]byte `json:"secrets"`
@@ -113,8 +115,8 @@ func (r *Routing) load() error {
 	return nil
 }
 
-// saveLoop writes the file after changes, so that a slow disk does not delay the router. It writes
-// pending changes before it returns.
+// saveLoop writes the file in the background after changes, so that a slow disk does not delay the
+// router. It writes pending changes before it returns.
 func (r *Routing) saveLoop(ctx context.Context) {
 	failed := false
 	for ctx.Err() == nil {
@@ -131,7 +133,7 @@ func (r *Routing) saveLoop(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-			_ = r.save() // the next agent gets the Secrets from a voter
+			_ = r.save() // on error, the next agent gets the Secrets from a voter
 		case <-time.After(saveInterval):
 		}
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 func TestCertificateSelection(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		site := newSite("a.test", "web")
 		w.put(site)
 		w.put(newSite("", "web"))
@@ -40,7 +40,7 @@ func TestCertificateSelection(t *testing.T) {
 }
 
 func TestPreviousCertificateIsKept(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		site := protectedSite()
 		state := func() []any {
 			resp, _ := w.routing.Status(w.Context(), &skeinv1.RouterStatusRequest{})
@@ -76,7 +76,7 @@ func TestPreviousCertificateIsKept(t *testing.T) {
 }
 
 func TestChallenges(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.put(newSite("a.test", "web"))
 		cert := newIssued("a.test", "")
 		cert.Status.Challenge = &ingress.Challenge{Token: "t", KeyAuthorization: "t.k"}
@@ -88,7 +88,7 @@ func TestChallenges(t *testing.T) {
 }
 
 func TestDeletedPasswordsFailClosed(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		site := protectedSite()
 		site.Spec.Secret = "shop/users" // a certificate outlives its Secret, but passwords must not
 		both := keyPair("one")
@@ -113,7 +113,7 @@ func TestDeletedPasswordsFailClosed(t *testing.T) {
 }
 
 func TestResetTakesEffectWhenComplete(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.put(protectedSite())
 		w.secrets(secrets{"shop/users": passwords})
 		users := []*skeinv1.RouterSecret{{Name: "shop/users", Data: passwords}}
@@ -128,17 +128,17 @@ func TestResetTakesEffectWhenComplete(t *testing.T) {
 }
 
 func TestSecretsSurviveWithoutLeader(t *testing.T) {
-	for name, restart := range map[string]func(*world){
-		"reboot":        (*world).reboot,
-		"agent restart": (*world).restart,
-		"agent restart without the file": func(w *world) {
+	for name, restart := range map[string]func(*fixture){
+		"reboot":        (*fixture).reboot,
+		"agent restart": (*fixture).restart,
+		"agent restart without the file": func(w *fixture) {
 			w.edit(func() { w.writeErr = syscall.EROFS })
 			os.Remove(w.file)
 			w.restart()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withWorld(t, func(w *world) {
+			withFixture(t, func(w *fixture) {
 				w.put(protectedSite())
 				w.secrets(secrets{"shop/tls": keyPair("one"), "shop/users": passwords})
 				before := len(w.updates)
@@ -154,7 +154,7 @@ func TestSecretsSurviveWithoutLeader(t *testing.T) {
 }
 
 func TestSecretsAreEncryptedOnDisk(t *testing.T) {
-	withWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		w.put(protectedSite())
 		w.secrets(secrets{"shop/tls": keyPair("one"), "shop/users": passwords})
 		w.sleep(saveInterval)
@@ -170,7 +170,7 @@ func TestSecretsAreEncryptedOnDisk(t *testing.T) {
 		w.key = bytes.Repeat([]byte{1}, len(w.key))
 		w.reboot()
 		w.sleep(secretsTimeout)
-		w.expect("hosts with another key", keys(w.config().Hosts), "[a.test]")
-		w.expect("Secrets with another key", keys(w.config().Secrets), "[]")
+		w.expect("hosts after a reboot with another sealing key", keys(w.config().Hosts), "[a.test]")
+		w.expect("Secrets after a reboot with another sealing key", keys(w.config().Secrets), "[]")
 	})
 }

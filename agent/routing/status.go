@@ -20,8 +20,8 @@ import (
 	"github.com/skein-dev/skein/runtime/router/process"
 )
 
-// newCondition returns the condition RouterReady, without a time, for a node that has Sites.
-// failure is the error from configuring the router.
+// newCondition returns the RouterReady condition, without a transition time, for a cluster that has
+// Sites. failure is the error from configuring the router, if any.
 func newCondition(plan Plan, status process.Status, failure error) *corev1.NodeCondition {
 	problems, open := slices.Clone(plan.Conflicts), 0
 	for _, l := range status.Listeners {
@@ -56,7 +56,7 @@ func newCondition(plan Plan, status process.Status, failure error) *corev1.NodeC
 	return c
 }
 
-// portReason returns the reason for a router that lacks a port.
+// portReason returns the condition reason for a router that could not open all of its ports.
 func portReason(plan Plan, status process.Status) string {
 	serves := func(tls bool) bool {
 		return status.PID != 0 && slices.ContainsFunc(status.Listeners, func(l process.ListenerStatus) bool {
@@ -87,8 +87,9 @@ func (r *Routing) setCondition(c *corev1.NodeCondition) {
 	r.condition, r.reported = c, true
 }
 
-// currentCondition returns the condition, or nil. Until the first pass it repeats the previous
-// agent's, whose router normally keeps serving. The caller holds mu.
+// currentCondition returns the condition, or nil. Until the first pass, it returns the condition
+// that the previous agent reported, because that agent's router normally keeps serving. The caller
+// holds mu.
 func (r *Routing) currentCondition() *corev1.NodeCondition {
 	if r.reported {
 		return r.condition
@@ -107,7 +108,7 @@ func (r *Routing) currentCondition() *corev1.NodeCondition {
 	return nil
 }
 
-// AddTo adds the condition RouterReady to a Node's status, if there are Sites.
+// AddTo adds the RouterReady condition to a Node's status, if there are Sites.
 func (r *Routing) AddTo(status *corev1.NodeStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -116,7 +117,7 @@ func (r *Routing) AddTo(status *corev1.NodeStatus) {
 	}
 }
 
-// Changed returns a channel that is signaled when AddTo has something new.
+// Changed returns a channel that is signaled when the result of AddTo changes.
 func (r *Routing) Changed() <-chan struct{} { return r.conditionChanged }
 
 // indexTimeout bounds the wait for RouterStatusRequest.WaitIndex.

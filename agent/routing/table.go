@@ -32,7 +32,7 @@ type table struct {
 	passwords    refCounts      // Secrets for basic authentication
 	certificates map[string]int // number of entries in serving, by certificate.key
 
-	dirty    map[string]bool // Sites to recompute, or defaultCertificate
+	dirty    map[string]bool // names of Sites to recompute; may include defaultCertificate
 	settings *router.Settings
 	pending  *router.Update // changes that the router has not confirmed
 	// unsaved is set when the Secrets or the certificates in use change.
@@ -158,8 +158,8 @@ func (t *table) setIssued(key state.Key, cert *ingress.TLSCertificate) {
 	t.touch(key.Name)
 }
 
-// touch marks the Site with the given name for recomputation, and the default certificate if it
-// comes from the TLSCertificate of that name.
+// touch marks the Site with the given name for recomputation. It also marks the default certificate
+// if the TLSCertificate with that name provides it.
 func (t *table) touch(name string) {
 	t.dirty[name] = true
 	if name == ingress.SiteName(route.AnyHost) {
@@ -167,8 +167,8 @@ func (t *table) touch(name string) {
 	}
 }
 
-// resolve adds the effect of all changes so far to the pending update. endpoints has the contract
-// of Endpoints.Backends.
+// resolve adds the effect of all changes so far to the pending update. endpoints must behave like
+// Endpoints.Backends.
 func (t *table) resolve(plan Plan, endpoints func(add, drop []string) map[string]*router.Backend) {
 	for name := range t.dirty {
 		key := t.selectCertificate(name)
@@ -221,7 +221,8 @@ func (t *table) take() *router.Update {
 	return u
 }
 
-// putBack makes an update that the router did not confirm pending again, below any later changes.
+// putBack returns an update that the router did not confirm to the pending update. Changes made
+// since then take precedence.
 func (t *table) putBack(u *router.Update) {
 	later := t.pending
 	t.pending = &router.Update{
@@ -237,10 +238,10 @@ func overlay[V any](base, top map[string]V) map[string]V {
 	return out
 }
 
-// refCounts counts references to keys, and reports the keys that came into or fell out of use.
+// refCounts counts references to keys, and reports which keys have become used or unused.
 type refCounts struct {
 	counts  map[string]int
-	wasUsed map[string]bool // for keys whose count changed since the last call of changes
+	wasUsed map[string]bool // previous state of the keys modified since changes was last called
 }
 
 func newRefCounts() refCounts { return refCounts{map[string]int{}, map[string]bool{}} }
@@ -256,7 +257,8 @@ func (r refCounts) add(key string, delta int) {
 	}
 }
 
-// changes returns the keys that came into use and those that fell out of use since the last call.
+// changes returns the keys that have become used and those that have become unused since the last
+// call.
 func (r refCounts) changes() (added, dropped []string) {
 	for key, was := range r.wasUsed {
 		switch is := r.used(key); {

@@ -18,9 +18,9 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// checkRule sets the Problem of a rule that cannot work. text names the rule.
+// checkRule sets the Problem of a rule that cannot work. text describes the rule in messages.
 func (r *Resolver) checkRule(res *resolution, e *entry, rule *route.Rule, text string) {
-	if errs := e.settings.Errors; len(errs) > 0 { // Check reports them once for the whole Ingress
+	if errs := e.settings.Errors; len(errs) > 0 { // Check reports these errors once for the whole Ingress
 		rule.Problem = kind.ClipTo(problemText(schema.Problem{Path: errs[0].Path, Msg: errs[0].Msg}), 200)
 		return
 	}
@@ -47,7 +47,8 @@ func (r *Resolver) authProblem(rule *route.Rule) string {
 	return problem
 }
 
-// checkPasswords returns why no user can log in, or "". The result reveals none of the Secret.
+// checkPasswords returns why no user can log in, or "". The result reveals none of the Secret's
+// data.
 func (r *Resolver) checkPasswords(namespace string, auth route.BasicAuth) string {
 	name := strings.TrimPrefix(auth.Secret, namespace+"/")
 	secret, exists, err := r.openSecret(state.Key{Kind: object.KindSecret, Namespace: namespace, Name: name})

@@ -13,7 +13,7 @@ import (
 )
 
 // commonClasses are the classes that the router serves unless an IngressClass assigns them to
-// another controller. Names that suggest a private network are deliberately absent.
+// another controller. Class names that suggest a private network are deliberately left out.
 var commonClasses = []string{
 	"", "none", "default", "public", "skein", "nginx", "ingress-nginx", "nginx-ingress", "traefik", "haproxy", "contour", "kong",
 	"caddy", "cilium", "apisix",
@@ -46,8 +46,8 @@ func (r *Resolver) Accepts(ing *networkingv1.Ingress) bool {
 	return slices.Contains(commonClasses, name)
 }
 
-// DefaultClass returns the class for new Ingresses that name none, or "". As in Kubernetes, it is
-// the newest of the IngressClasses that are marked as the default.
+// DefaultClass returns the class for new Ingresses that specify none, or "". As in Kubernetes, this
+// is the newest IngressClass that is marked as the default.
 func (r *Resolver) DefaultClass() string {
 	var defaults []*networkingv1.IngressClass
 	for _, c := range r.allClasses() {
@@ -74,10 +74,10 @@ func (r *Resolver) classIssue(ing *networkingv1.Ingress) Issue {
 	name := ingress.ClassName(ing)
 	if c := r.allClasses()[name]; c != nil {
 		return Issue{Note, ReasonOtherController, fmt.Sprintf(
-			"the router does not serve it, because IngressClass %s belongs to the controller %s; to use the router, "+
-				"set ingressClassName to skein or delete that IngressClass", name, c.Spec.Controller)}
+			"the router does not serve this Ingress, because IngressClass %s belongs to the controller "+
+				"%s; to use the router, set ingressClassName to skein or delete that IngressClass", name, c.Spec.Controller)}
 	}
 	return Issue{Problem, ReasonUnknownClass, fmt.Sprintf(
-		"the router does not serve it, because the class %q is unknown; set ingressClassName to skein, "+
-			"or create an IngressClass of that name with the controller %s", schema.Clip(name), ingress.Controller)}
+		"the router does not serve this Ingress, because the class %q is unknown; set "+
+			"ingressClassName to skein, or create an IngressClass of that name with the controller %s", schema.Clip(name), ingress.Controller)}
 }

@@ -100,7 +100,8 @@ func (c *cluster) site(host string) *ingress.SiteSpec {
 	return spec
 }
 
-// wantRules checks the rules of a host, written as "namespace/ingress:path", with "!" if unusable.
+// wantRules checks the rules of a host. Each is written as "namespace/ingress:path", followed by
+// "!" if the rule is unusable.
 func (c *cluster) wantRules(host string, want ...string) {
 	c.t.Helper()
 	var got []string
@@ -118,7 +119,8 @@ func (c *cluster) wantRules(host string, want ...string) {
 	}
 }
 
-// wantIssue checks that an Ingress has an issue with a level, a reason and a text.
+// wantIssue checks that an Ingress has an issue with the given level and reason whose message
+// contains text.
 func (c *cluster) wantIssue(name string, level sites.Level, reason, text string) {
 	c.t.Helper()
 	issues := c.resolver().Check(key(name)).Issues

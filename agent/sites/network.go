@@ -15,11 +15,12 @@ import (
 // maxAddresses is the maximum number of addresses in the status of an Ingress.
 const maxAddresses = 100
 
-// Addresses holds the addresses at which the router answers. The lists differ if another program
-// has port 80 or 443.
+// Addresses holds the addresses at which the router is reachable. The two lists differ if another
+// program uses port 80 or 443 on a node.
 type Addresses struct{ HTTP, HTTPS []string }
 
-// Addresses returns the Router's pool address, or else those of the nodes on which it serves.
+// Addresses returns the Router's pool address if it has one, and otherwise the addresses of the
+// nodes on which the router is serving.
 func (r *Resolver) Addresses() (out Addresses) {
 	pool, holder := routernet.Address(r.store)
 	for _, row := range r.store.List(object.KindNode, "", "") {
@@ -40,7 +41,7 @@ func (r *Resolver) Addresses() (out Addresses) {
 	return out
 }
 
-// For returns the addresses at which an Ingress answers.
+// For returns the addresses at which an Ingress is reachable.
 func (a *Addresses) For(report *Report) []string {
 	if !report.Served {
 		return nil
@@ -53,8 +54,8 @@ func (a *Addresses) For(report *Report) []string {
 	return a.HTTP
 }
 
-// Diagnose is like Check, but also reports the backends that NetworkPolicies keep the router from.
-// Those depend on the current Pods, so they do not affect Sites.
+// Diagnose is like Check, but also reports the backends that NetworkPolicies prevent the router
+// from reaching. These issues depend on the current Pods, so they do not affect Sites.
 func (r *Resolver) Diagnose(key state.Key) Report {
 	report := r.check(key)
 	seen := map[string]bool{}

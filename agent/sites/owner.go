@@ -13,7 +13,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// An ownership describes who may define the rules of a host.
+// An ownership describes which namespaces may define the rules of a host.
 type ownership struct {
 	claimants []*entry // oldest Ingress first
 	owner     *entry   // the earliest valid claim; nil if there is none
@@ -22,8 +22,8 @@ type ownership struct {
 	// wildcard is the ownership of the wildcard that matches the host. It is nil if there is none.
 	wildcard *ownership
 
-	earliest map[string]time.Time // the first recorded claim of each namespace
-	latest   time.Time            // the last time that any claimant has recorded
+	earliest map[string]time.Time // time of each namespace's first recorded claim
+	latest   time.Time            // latest time recorded in the claims of any claimant
 }
 
 func (r *Resolver) ownership(host string) *ownership {
@@ -77,7 +77,8 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// overlapping returns the ownerships of the hosts that compete with a host, and its own.
+// overlapping returns the ownership of a host, followed by those of the wildcard that matches it
+// and of the hosts that it matches.
 func (r *Resolver) overlapping(host string) []*ownership {
 	out := []*ownership{r.ownership(host)}
 	if w := out[0].wildcard; w != nil {
@@ -90,7 +91,8 @@ func (r *Resolver) overlapping(host string) []*ownership {
 }
 
 // RecordClaims sets the claims of an Ingress that is about to be written. Hosts that the stored
-// Ingress already has keep their time. An Ingress that the router does not accept has no claims.
+// Ingress already claims keep their claim time. An Ingress that the router does not accept has no
+// claims.
 func (r *Resolver) RecordClaims(next *networkingv1.Ingress, now time.Time) {
 	if !r.Accepts(next) {
 		next.Annotations = maps.Clone(next.Annotations)
@@ -125,9 +127,9 @@ func (r *Resolver) RecordClaims(next *networkingv1.Ingress, now time.Time) {
 	kind.SetJSONAnnotation(next, ingress.AnnotationClaims, claims)
 }
 
-// newClaim returns the time of a namespace's new claim for a host. A claim that is admitted because
-// of an earlier one inherits its time, so that a waiting namespace cannot take the host when the
-// earlier Ingress is deleted.
+// newClaim returns the time to record for a namespace's new claim on a host. A claim that is
+// admitted because of an earlier claim inherits that claim's time. Otherwise a waiting namespace
+// could take the host when the earlier Ingress is deleted.
 func (r *Resolver) newClaim(host, namespace string, now time.Time) time.Time {
 	o := r.ownership(host)
 	if t, ok := o.earliest[namespace]; ok {
@@ -145,9 +147,9 @@ func (r *Resolver) newClaim(host, namespace string, now time.Time) time.Time {
 	return now
 }
 
-// RestoreClaims is like RecordClaims for an Ingress from a backup. The saved claims apply, except
-// where they could take a host from an Ingress that is not part of the restore. It returns those
-// hosts.
+// RestoreClaims is like RecordClaims, but for an Ingress from a backup. The saved claims apply,
+// except where they could take a host from an Ingress that is not part of the restore. It returns
+// the hosts that the restored Ingress loses to such Ingresses.
 func (r *Resolver) RestoreClaims(next *networkingv1.Ingress, saved *ingress.Claims, restored map[state.Key]bool, now time.Time) (lost []string) {
 	r.RecordClaims(next, now)
 	e := parse(next)

@@ -20,7 +20,7 @@ func TestFirstNamespaceOwnsHost(t *testing.T) {
 	c.now = c.now.Add(-time.Hour) // a new leader with a slow clock
 	warnings := c.apply(ing("a/old", "other.test/", "x.test/login"))
 	if !strings.Contains(warnings, "namespace b claimed it first") {
-		t.Errorf("warnings: %q", warnings)
+		t.Errorf("warnings = %q, want one about the claim of namespace b", warnings)
 	}
 	c.wantRules("x.test", "b/first:/")
 	c.wantRules("other.test", "a/old:/")
@@ -48,7 +48,7 @@ func TestSharedHost(t *testing.T) {
 	c.apply(ing("a/site", "x.test/"))
 	c.apply(ing("c/waiting", "x.test/c"))
 	if warnings := c.apply(router("{host: x.test, namespaces: [b]}"), ing("b/api", "x.test/api")); warnings != "" {
-		t.Errorf("warnings: %q", warnings)
+		t.Errorf("warnings = %q, want none", warnings)
 	}
 	c.wantRules("x.test", "a/site:/", "b/api:/api")
 	c.apply(router(""))
@@ -132,7 +132,7 @@ func TestRestoreKeepsClaims(t *testing.T) {
 
 	fresh := newCluster(t)
 	if warnings := fresh.restore(c.backup()); len(warnings) > 0 {
-		t.Errorf("warnings: %q", warnings)
+		t.Errorf("restore warnings = %q, want none", warnings)
 	}
 	fresh.wantRules("x.test", "b/z-older:/")
 	fresh.wantRules("y.test", "a/one:/")
@@ -146,7 +146,7 @@ func TestRestoreDoesNotTakeLiveHost(t *testing.T) {
 	c.delete(key("a/old"))
 	c.apply(ing("b/live", "x.test/"))
 	if warnings := c.restore(backup); len(warnings) != 1 {
-		t.Errorf("warnings: %q", warnings)
+		t.Errorf("restore warnings = %q, want exactly one", warnings)
 	}
 	c.wantRules("x.test", "b/live:/")
 }

@@ -16,7 +16,8 @@ import (
 // A Level is the severity of an Issue.
 type Level uint8
 
-// The levels. The cluster's status lists notes and problems.
+// These are the levels, from least to most severe. The cluster's status lists only notes and
+// problems.
 const (
 	Info    Level = iota // a setting has no effect, or another Ingress is affected
 	Note                 // the Ingress is not served, which may be intended
@@ -43,13 +44,13 @@ const (
 type Issue struct {
 	Level   Level
 	Reason  string
-	Message string // follows the name of the Ingress and a colon
+	Message string // printed after the name of the Ingress and a colon
 }
 
 // A Report describes how the router handles an Ingress.
 type Report struct {
 	Accepted bool // its class is one that the router serves
-	Served   bool // at least one of its hosts has a Site that its namespace may use
+	Served   bool // at least one of its hosts has a Site that admits its namespace
 	Hosts    []HostReport
 	Issues   []Issue // most severe first
 }
@@ -61,7 +62,7 @@ type HostReport struct {
 	Site *ingress.SiteSpec
 	// Rules are the Ingress's rules. Problem is set for each one that is unusable or not used.
 	Rules []route.Rule
-	// Issues are those of the Report that concern only this host.
+	// Issues is the subset of the Report's issues that concern only this host.
 	Issues []Issue
 }
 
@@ -97,7 +98,7 @@ func (r *Resolver) check(key state.Key) Report {
 		if r.ownership(h.Name).admitted[key.Namespace] {
 			report.Site, report.Rules = res.spec, res.rules[key]
 		} else {
-			report.Rules = unused(e.rules[h.Name], "another namespace has the host")
+			report.Rules = unused(e.rules[h.Name], "another namespace owns the host")
 		}
 		report.Issues = res.issues[key]
 		out.Served = out.Served || report.Site != nil
@@ -122,7 +123,7 @@ func unused(rules []route.Rule, why string) []route.Rule {
 	return rules
 }
 
-// wildcardIssues names the hosts of other namespaces that an Ingress's wildcard matches.
+// wildcardIssues reports the hosts of other namespaces that an Ingress's wildcard matches.
 func (r *Resolver) wildcardIssues(e *entry, host string) (out []Issue) {
 	if !strings.HasPrefix(host, "*.") {
 		return nil

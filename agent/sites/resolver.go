@@ -1,5 +1,6 @@
-// Package sites resolves Ingresses into Sites and reports their problems. It only reads the state.
-// The leader writes its results, and apply, describe, status and explain show them.
+// Package sites resolves Ingresses into Sites and reports their problems. It never writes to the
+// store. The leader stores the results, and the apply, describe, status and explain commands
+// display them.
 package sites
 
 import (
@@ -17,8 +18,9 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// A Resolver reads only the objects that a question depends on, and remembers its answers until
-// Reset. It treats a row that cannot be decoded as missing. It is not safe for concurrent use.
+// A Resolver computes Sites and reports from the store. It reads only the objects that a query
+// depends on, and caches its results until Reset. It treats a row that cannot be decoded as
+// missing. It is not safe for concurrent use.
 type Resolver struct {
 	store  *state.Store
 	sealer object.Sealer
@@ -45,7 +47,7 @@ func New(store *state.Store, sealer object.Sealer, now time.Time) *Resolver {
 	return r
 }
 
-// Reset discards all answers. Ingresses that have not changed are not parsed again.
+// Reset discards all cached results. Ingresses that have not changed are not parsed again.
 func (r *Resolver) Reset(now time.Time) {
 	r.now, r.router, r.classes, r.secretNames = now, nil, nil, nil
 	r.services, r.checked = map[state.Key]*corev1.Service{}, map[state.Key]*checkedSecret{}
@@ -53,8 +55,8 @@ func (r *Resolver) Reset(now time.Time) {
 	r.owners, r.resolved = map[string]*ownership{}, map[string]*resolution{}
 }
 
-// Assume makes the Resolver answer as if objects were stored. Secrets must be in plaintext. It must
-// be called before any other method.
+// Assume makes the Resolver behave as if the given objects were stored. Secrets must be in
+// plaintext. Assume must be called before any other method.
 func (r *Resolver) Assume(objects ...object.Object) *Resolver {
 	r.pending, r.pendingIndex = map[state.Key]object.Object{}, map[string][]state.Key{}
 	for _, obj := range objects {
@@ -85,7 +87,8 @@ func get[T any](r *Resolver, key state.Key) *T {
 	return obj
 }
 
-// openSecret returns a decrypted Secret. It returns nil for a stored one if there is no sealer.
+// openSecret returns a decrypted Secret. If there is no sealer, secret is nil for a stored Secret,
+// even though exists is true.
 func (r *Resolver) openSecret(key state.Key) (secret *corev1.Secret, exists bool, err error) {
 	if pending, ok := r.pending[key].(*corev1.Secret); ok {
 		return pending, true, nil
@@ -111,14 +114,14 @@ func (r *Resolver) Router() *ingress.RouterSpec {
 // An entry is a parsed Ingress.
 type entry struct {
 	key      state.Key
-	row      *state.Row // nil if it is not stored
+	row      *state.Row // nil if the Ingress is not stored
 	ing      *networkingv1.Ingress
 	settings *ingress.Settings
 	hosts    []ingress.Host
 	byName   map[string]ingress.Host
 	rules    map[string][]route.Rule
 	warnings []schema.Problem
-	claims   *ingress.Claims // nil until they are recorded
+	claims   *ingress.Claims // nil until the claims are recorded
 }
 
 func parse(ing *networkingv1.Ingress) *entry {
@@ -132,7 +135,7 @@ func parse(ing *networkingv1.Ingress) *entry {
 	return e
 }
 
-// never is the time of claims that are not recorded yet. They rank behind all others.
+// never is the time used for claims that are not recorded yet, so that they rank behind all others.
 var never = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func (e *entry) since(host string) time.Time {
@@ -183,7 +186,7 @@ func (r *Resolver) entryOf(row *state.Row) *entry {
 	return e
 }
 
-// list returns the Ingresses of the router's classes that have an index string.
+// list returns the accepted Ingresses that are stored under the given index value.
 func (r *Resolver) list(index string) []*entry {
 	var out []*entry
 	for _, row := range r.store.List(object.KindIngress, "", index) {
@@ -214,8 +217,9 @@ func (r *Resolver) Ingress(key state.Key) (*networkingv1.Ingress, []ingress.Host
 	return nil, nil
 }
 
-// Dependents returns the other hosts whose Sites depend on the Ingresses for a host: its aliases
-// and redirects, and the hosts that it matches if it is a wildcard.
+// Dependents returns the other hosts whose Sites depend on the Ingresses for host. These are the
+// aliases of host, the hosts that redirect to it, and, if it is a wildcard, the hosts that it
+// matches.
 func (r *Resolver) Dependents(host string) []string {
 	out := r.matchedBy(host)
 	for _, e := range r.ownership(host).claimants {

@@ -13,15 +13,15 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// Limits on the encoded rules of a Site. Rules beyond the first are reduced to their path and answer
-// with status 503, so that a less specific rule does not receive their requests. Rules beyond the
-// second are omitted.
+// These limit the encoded size of a Site's rules. Rules beyond maxRuleBytes are reduced to their
+// path and respond with status 503, so that a less specific rule does not receive their requests.
+// Rules beyond maxSiteBytes are omitted.
 const (
 	maxRuleBytes = 512 << 10
 	maxSiteBytes = 768 << 10
 )
 
-// A resolution is the outcome for one host.
+// A resolution is the result of resolving one host.
 type resolution struct {
 	spec   *ingress.SiteSpec          // nil if the host has no Site
 	rules  map[state.Key][]route.Rule // each admitted Ingress's rules, including unused ones
@@ -32,8 +32,8 @@ func (res *resolution) add(e *entry, level Level, reason, format string, args ..
 	res.issues[e.key] = append(res.issues[e.key], Issue{level, reason, fmt.Sprintf(format, args...)})
 }
 
-// Site returns the Site of a host, or nil if it has none, and the Ingresses that claim the host.
-// The result must not be modified.
+// Site returns the Site of a host and the Ingresses that claim the host. The Site is nil if the
+// host has none, and must not be modified.
 func (r *Resolver) Site(host string) (*ingress.SiteSpec, []state.Key) {
 	var claimants []state.Key
 	for _, e := range r.ownership(host).claimants {
@@ -67,7 +67,7 @@ func (r *Resolver) resolve(host string) *resolution {
 		case e == source:
 			res.rules[e.key] = spec.Rules
 		case h.Use != ingress.Direct:
-			res.add(e, Info, ReasonIgnored, "%s does not lead to %s, because another Ingress defines it", host, HostText(h.Target))
+			res.add(e, Info, ReasonIgnored, "the alias or redirect from %s to %s is ignored, because another Ingress defines %[1]s", host, HostText(h.Target))
 		}
 	}
 	r.addCertificate(res, spec, admitted)
@@ -81,7 +81,8 @@ func (r *Resolver) resolve(host string) *resolution {
 	return res
 }
 
-// admit returns the Ingresses that may define rules for a host, and reports the others.
+// admit returns the Ingresses that may define rules for a host, and records an issue for each of
+// the others.
 func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
 	var rival *entry
 	for _, e := range o.claimants {
@@ -113,9 +114,9 @@ func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
 	return admitted
 }
 
-// derive gives a Site the rules of an alias or a redirect, and returns the Ingress that requests it.
-// An alias gets the rules of all Ingresses for its target, so that it cannot bypass one that
-// protects a path.
+// derive sets the rules of a Site whose host is an alias or a redirect, and returns the Ingress
+// that requests the alias or redirect. An alias gets the rules of all Ingresses for its target, so
+// that it cannot bypass an Ingress that protects a path.
 func (r *Resolver) derive(spec *ingress.SiteSpec, admitted []*entry) *entry {
 	for _, e := range admitted {
 		h := e.byName[spec.Host]
@@ -128,7 +129,7 @@ func (r *Resolver) derive(spec *ingress.SiteSpec, admitted []*entry) *entry {
 			continue
 		case h.Use == ingress.Alias:
 			spec.Rules = slices.Clone(target.Rules)
-			for i := range spec.Rules { // the alias may have a certificate although its target has none
+			for i := range spec.Rules { // the alias may have a certificate even if its target has none
 				if rule := &spec.Rules[i]; rule.Namespace == e.key.Namespace && rule.Ingress == e.key.Name && rule.Problem == "" {
 					rule.Options.RedirectToHTTPS = e.settings.Options.RedirectToHTTPS
 				}
@@ -186,8 +187,8 @@ func (r *Resolver) addRules(res *resolution, spec *ingress.SiteSpec, entries []*
 					continue
 				case winner != nil:
 					rule.Problem = "the older ingress " + nameOf(winner) + " has the same path"
-					res.add(e, Problem, ReasonPathConflict, "its rule for %s is not used, because %s; remove one of them", text, rule.Problem)
-					res.add(winner, Info, ReasonPathConflict, "ingress %s also has a rule for %s; it is not used, because it is newer", nameOf(e), text)
+					res.add(e, Problem, ReasonPathConflict, "its rule for %s is not used, because %s; remove one of the two rules", text, rule.Problem)
+					res.add(winner, Info, ReasonPathConflict, "ingress %s also has a rule for %s; that rule is not used, because its Ingress is newer", nameOf(e), text)
 				default:
 					r.checkRule(res, e, &rule, text)
 				}
@@ -201,13 +202,14 @@ func (r *Resolver) addRules(res *resolution, spec *ingress.SiteSpec, entries []*
 	}
 }
 
-// sameDefault reports whether two Ingresses with rules handle other requests in the same way.
+// sameDefault reports whether two Ingresses with rules handle unmatched requests in the same way.
 func sameDefault(a, b *entry) bool {
 	return a.key.Namespace == b.key.Namespace && len(b.ing.Spec.Rules) > 0 &&
 		reflect.DeepEqual(a.ing.Spec.DefaultBackend, b.ing.Spec.DefaultBackend) && reflect.DeepEqual(a.settings, b.settings)
 }
 
-// appendRule adds a rule to a Site whose rules have a size, and returns the new size.
+// appendRule adds a rule to a Site. size is the encoded size of the Site's rules so far, and the
+// result is the new size.
 func (res *resolution) appendRule(spec *ingress.SiteSpec, e *entry, rule *route.Rule, size int) int {
 	if rule.Problem != "" {
 		rule.Options = route.Options{}

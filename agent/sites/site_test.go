@@ -28,7 +28,7 @@ func TestBrokenRulesAreIndependent(t *testing.T) {
 	c.wantIssue("a/bad", sites.Problem, sites.ReasonInvalidBackend, "no TCP port 81; it has 80 (http)")
 	c.wantIssue("a/auth", sites.Problem, sites.ReasonInvalidAuthSecret, "secret users")
 	if issues := c.resolver().Check(key("a/good")).Issues; len(issues) > 0 {
-		t.Errorf("issues of another Ingress: %v", issues)
+		t.Errorf("issues of the unrelated Ingress = %v, want none", issues)
 	}
 }
 
@@ -78,7 +78,7 @@ func TestWarningsIncludeAppliedObjects(t *testing.T) {
 		service("a", "rpc", "{port: 9000}"),
 		"{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: a}, stringData: {auth: 'a:{PLAIN}b'}}")
 	if rule := c.site("x.test").Rules[0]; warnings != "" || rule.Problem != "" {
-		t.Errorf("rule %+v, warnings %q", rule, warnings)
+		t.Errorf("got rule %+v and warnings %q, want a usable rule and no warnings", rule, warnings)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestAliasesAndRedirects(t *testing.T) {
 	c.wantRules("taken.test", "b/taken:/")
 	www := c.site("www.x.test")
 	if got := *www.Rules[0].Options.Redirect; got != (route.Redirect{URL: "https://x.test", Code: 308, KeepURI: true}) || www.Issuer == "" {
-		t.Errorf("redirect %+v, issuer %q", got, www.Issuer)
+		t.Errorf("got redirect %+v and issuer %q, want a 308 to https://x.test and an issuer", got, www.Issuer)
 	}
 	c.apply(ing("c/thief", "x.test/", "@server-alias: copy.test"))
 	c.wantRules("copy.test")
@@ -111,7 +111,7 @@ func TestSiteSizeIsBounded(t *testing.T) {
 	spec := c.site("x.test")
 	body, _ := json.Marshal(spec)
 	if len(body) > 768<<10 || len(spec.Rules) != 101 || spec.Rules[0].Problem != "" || spec.Rules[100].Problem == "" {
-		t.Errorf("%d bytes and %d rules", len(body), len(spec.Rules))
+		t.Errorf("got %d bytes and %d rules, want 101 rules in at most 768 KiB, the first usable and the last unusable", len(body), len(spec.Rules))
 	}
 	c.wantIssue("a/large", sites.Problem, sites.ReasonTooManyRules, "512 KiB")
 }
@@ -126,11 +126,11 @@ func TestClasses(t *testing.T) {
 	c := newCluster(t)
 	c.apply(ing("a/nginx", "x.test/", "@kubernetes.io/ingress.class: nginx"), ing("a/plain", "x.test/plain"))
 	if warnings := c.apply(ing("a/own", "x.test/own", "+ingressClassName: own")); !strings.Contains(warnings, ingress.Controller) {
-		t.Errorf("unknown class: warnings %q", warnings)
+		t.Errorf("unknown class: got warnings %q, want them to name the router's controller", warnings)
 	}
 	c.wantRules("x.test", "a/nginx:/", "a/plain:/plain")
 	if warnings := c.apply(class("nginx", "k8s.io/ingress-nginx", true), class("own", ingress.Controller, false)); !strings.Contains(warnings, "a/nginx") {
-		t.Errorf("foreign class: warnings %q", warnings)
+		t.Errorf("class of another controller: got warnings %q, want them to name a/nginx", warnings)
 	}
 	for range 2 { // the second apply must keep the default
 		c.apply(ing("a/new", "x.test/new"))
@@ -147,7 +147,7 @@ func TestUnsupportedRestrictionFailsClosed(t *testing.T) {
 	c := newCluster(t)
 	text := ing("a/guarded", "x.test/admin", "@auth-url: 'https://auth.test'", "+ingressClassName: nginx")
 	if _, err := c.try(text); err == nil || !strings.Contains(err.Error(), "t.yaml:1") || !strings.Contains(err.Error(), "auth-url") {
-		t.Errorf("apply: %v", err)
+		t.Errorf("apply = %v, want an error that names the line and auth-url", err)
 	}
 	c.apply(ing("a/open", "x.test/"), class("nginx", "k8s.io/ingress-nginx", false), text)
 	c.delete(state.Key{Kind: object.KindIngressClass, Name: "nginx"})
@@ -178,7 +178,7 @@ func TestSkipUnavailable(t *testing.T) {
 	}{{ingress.Format, nil, 3}, {ingress.Format, errors.New("not an administrator"), 2}, {ingress.Format - 1, nil, 1}} {
 		api := store.New(store.Config{Log: newCluster(t), Format: func() uint32 { return tt.format }})
 		if kept, skipped := api.SkipUnavailable(store.Writer{Denied: tt.denied}, list); len(kept) != tt.kept || len(skipped) != 3-tt.kept {
-			t.Errorf("%+v: kept %d, skipped %q", tt, len(kept), skipped)
+			t.Errorf("%+v: SkipUnavailable kept %d objects and skipped %q", tt, len(kept), skipped)
 		}
 	}
 }

@@ -24,9 +24,9 @@ type tlsChoice struct {
 	broken bool // the Secret cannot be served
 }
 
-// addCertificate selects a Site's Secret or issuer. The owner's Ingresses come first, and then older
-// ones. A broken Secret is only selected if nothing else is requested; nodes then keep the host's
-// previous certificate.
+// addCertificate selects a Site's Secret or issuer. It prefers the Ingresses of the namespace that
+// owns the host, and then older Ingresses. A broken Secret is selected only if nothing else is
+// requested, in which case nodes keep serving the host's previous certificate.
 func (r *Resolver) addCertificate(res *resolution, spec *ingress.SiteSpec, admitted []*entry) {
 	var choices []tlsChoice
 	for _, e := range admitted {
@@ -64,7 +64,7 @@ func (r *Resolver) chooseTLS(res *resolution, e *entry, h ingress.Host) tlsChoic
 	if tls != nil && tls.SecretName == "" && e.ing.Annotations[ingress.AnnotationTLS] != ingress.TLSOff {
 		c.issuer = cmp.Or(c.issuer, ingress.IssuerAuto)
 	}
-	if h.Name == route.AnyHost { // it has the router's default certificate
+	if h.Name == route.AnyHost { // served with the router's default certificate
 		c.issuer = ""
 	}
 	if tls == nil || tls.SecretName == "" {
@@ -76,7 +76,7 @@ func (r *Resolver) chooseTLS(res *resolution, e *entry, h ingress.Host) tlsChoic
 		if s.missing {
 			return c
 		}
-		if why := s.replaceBecause(r); why != "" {
+		if why := s.replacementReason(r); why != "" {
 			res.add(e, Info, ReasonInvalidTLSSecret, "%s gets an automatic certificate instead of secret %s: %s", h.Name, key.Name, why)
 			return c
 		}
@@ -84,7 +84,7 @@ func (r *Resolver) chooseTLS(res *resolution, e *entry, h ingress.Host) tlsChoic
 	c.secret, c.issuer, c.broken = key.Namespace+"/"+key.Name, "", s.missing
 	if s.missing {
 		res.add(e, level, ReasonInvalidTLSSecret, "%s has no certificate: secret %s (spec.tls.secretName) does not exist in namespace %s%s; "+
-			"create it, or request a certificate with the annotation %s: auto", HostText(h.Name), key.Name, key.Namespace, r.elsewhere(key), ingress.AnnotationTLS)
+			"create it, or request a certificate with the annotation %s: auto", HostText(h.Name), key.Name, key.Namespace, r.otherNamespacesHint(key), ingress.AnnotationTLS)
 	}
 	for _, p := range s.problems {
 		c.broken = c.broken || p.Fatal
@@ -100,19 +100,20 @@ type checkedSecret struct {
 	problems []ingress.TLSProblem
 }
 
-// replaceBecause returns why an automatic certificate should replace the Secret, or "". Nothing
-// renews a Secret that was copied from a cluster with cert-manager.
-func (s *checkedSecret) replaceBecause(r *Resolver) string {
+// replacementReason returns why an automatic certificate should replace the Secret, or "". A Secret
+// that was copied from a cluster with cert-manager is no longer renewed, so it is replaced before
+// it expires.
+func (s *checkedSecret) replacementReason(r *Resolver) string {
 	if len(s.problems) > 0 {
 		return s.problems[0].Message
 	}
 	if c := s.leaf; c != nil && c.NotAfter.Sub(r.now) < c.NotAfter.Sub(c.NotBefore)/6 && c.NotAfter.Before(r.now.AddDate(0, 0, 30)) {
-		return "it expires soon"
+		return "the certificate expires soon"
 	}
 	return ""
 }
 
-// forHost adds a problem if the certificate does not cover a host.
+// forHost returns s, with an additional problem if the certificate does not cover host.
 func (s *checkedSecret) forHost(host string) *checkedSecret {
 	if s.leaf == nil || host == route.AnyHost || slices.Contains(s.leaf.DNSNames, host) || s.leaf.VerifyHostname(host) == nil {
 		return s
@@ -138,9 +139,10 @@ func (r *Resolver) checkSecret(key state.Key) *checkedSecret {
 	return s
 }
 
-// elsewhere names the other namespaces that have a Secret with a key's name. Every role that may
-// read an Ingress may also list the names of Secrets, except those of the system namespace.
-func (r *Resolver) elsewhere(key state.Key) string {
+// otherNamespacesHint returns a remark that lists the other namespaces with a Secret of the same
+// name as key, or "". This leaks nothing: every role that may read an Ingress may also list the
+// names of Secrets outside the system namespace.
+func (r *Resolver) otherNamespacesHint(key state.Key) string {
 	if r.secretNames == nil {
 		r.secretNames = map[string][]string{}
 		for _, row := range r.store.List(object.KindSecret, "", "") {
@@ -153,5 +155,5 @@ func (r *Resolver) elsewhere(key state.Key) string {
 	if len(found) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" (there is one in namespace %s, but an Ingress can only use the Secrets of its own)", strings.Join(found[:min(len(found), 3)], ", "))
+	return fmt.Sprintf(" (there is one in namespace %s, but an Ingress can only use Secrets in its own namespace)", strings.Join(found[:min(len(found), 3)], ", "))
 }

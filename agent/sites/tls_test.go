@@ -56,10 +56,10 @@ func TestCertificateChoice(t *testing.T) {
 		warnings := c.apply(ing("a/"+name, append(tt.parts, host+"/")...))
 		spec := c.site(host)
 		if spec.Secret != tt.secret || spec.Issuer != tt.issuer || !strings.Contains(warnings, tt.warning) || tt.warning == "" && warnings != "" {
-			t.Errorf("%s: secret %q, issuer %q, warnings %q", name, spec.Secret, spec.Issuer, warnings)
+			t.Errorf("%s: got secret %q, issuer %q and warnings %q; want %q, %q and %q", name, spec.Secret, spec.Issuer, warnings, tt.secret, tt.issuer, tt.warning)
 		}
 		if rule := spec.Rules[0]; rule.Problem != "" || rule.Options.RedirectToHTTPS != (tt.secret != "" || tt.issuer != "") {
-			t.Errorf("%s: rule %+v", name, rule)
+			t.Errorf("%s: got rule %+v, want a usable rule that redirects to HTTPS only with a certificate", name, rule)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func TestBrokenSecretDoesNotReplaceCertificate(t *testing.T) {
 	c.apply(ing("a/typo", "w.x.test/a", "+tls: [{secretName: typo}]"))
 	c.apply(c.tlsSecret("a", "good", time.Hour), ing("a/good", "w.x.test/b", "+tls: [{secretName: good}]"))
 	if got := c.site("w.x.test").Secret; got != "a/good" {
-		t.Errorf("got secret %q", got)
+		t.Errorf("Site uses secret %q, want a/good", got)
 	}
 }
 
@@ -80,7 +80,7 @@ func TestTLSHostWithoutOwnRule(t *testing.T) {
 	c.apply(ing("a/any", "/", "+tls: [{hosts: [w.x.test]}]"))
 	c.wantRules("w.x.test", "a/any:/")
 	if named, other := c.site("w.x.test"), c.site(""); named.Issuer == "" || other.Issuer != "" || other.Rules[0].Options.RedirectToHTTPS {
-		t.Errorf("got %+v and %+v", named, other)
+		t.Errorf("got Sites %+v and %+v, want TLS only for the named host", named, other)
 	}
 }
 
@@ -89,6 +89,6 @@ func TestCertificateForAnotherName(t *testing.T) {
 	c := newCluster(t)
 	warnings := c.apply(c.tlsSecret("a", "good", time.Hour), ing("a/i", "*.x.test/", "w.x.test/", "y.test/", "+tls: [{secretName: good}]"))
 	if strings.Count(warnings, "\n") != 1 || !strings.Contains(warnings, "does not cover y.test: it is for *.x.test") {
-		t.Errorf("warnings: %q", warnings)
+		t.Errorf("warnings = %q, want only one, about y.test", warnings)
 	}
 }

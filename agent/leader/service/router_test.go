@@ -166,7 +166,7 @@ func TestRouterAddressFollowsReadyRouter(t *testing.T) {
 			if u := poolUse(w); u.Service != networking.UsedByRouter || u.Address != netip.MustParseAddr("192.0.2.50") || u.Node != node {
 				t.Errorf("got %+v, want the router's address on node %q", u, node)
 			}
-			if got := routernet.AddressProblem(w.Store); strings.Contains(got, "needs a node whose router is ready") != (node == "") {
+			if got := routernet.AddressProblem(w.Store); strings.Contains(got, "requires a node whose router is ready") != (node == "") {
 				t.Errorf("router ready on %q: got the problem %q, want a problem only if no router is ready", node, got)
 			}
 		}

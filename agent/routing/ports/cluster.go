@@ -23,8 +23,8 @@ type clusterState struct {
 	excluded bool
 	sites    map[state.Key]bool
 	pools    map[state.Key]bool
-	services map[state.Key]*corev1.Service // those that may have one of the ports
-	pods     map[state.Key]*corev1.Pod     // local Pods on the host network or with one of the ports
+	services map[state.Key]*corev1.Service // Services that may hold a router port
+	pods     map[state.Key]*corev1.Pod     // local Pods that use the host network or request a router port
 }
 
 func newClusterState(node string) *clusterState {
@@ -64,7 +64,7 @@ func (c *clusterState) apply(b state.Batch, log *slog.Logger) bool {
 	return changed
 }
 
-// remove forgets an object, and reports whether it mattered.
+// remove forgets an object, and reports whether the object was relevant to the plan.
 func (c *clusterState) remove(key state.Key) bool {
 	known := c.sites[key] || c.pools[key] || c.services[key] != nil || c.pods[key] != nil
 	delete(c.sites, key)
@@ -77,7 +77,8 @@ func (c *clusterState) remove(key state.Key) bool {
 	return known
 }
 
-// put records an object, and reports whether it or its previous version matters.
+// put records an object, and reports whether the new or the previous version is relevant to the
+// plan.
 func (c *clusterState) put(row *state.Row) (bool, error) {
 	switch key := row.Key; {
 	case key.Kind == object.KindSite:
@@ -111,7 +112,8 @@ func (c *clusterState) put(row *state.Row) (bool, error) {
 	return known, nil
 }
 
-// claim returns the Service or Pod that has a port.
+// claim returns the Service or Pod that holds a port or, failing that, a Service that is waiting
+// for it.
 func (c *clusterState) claim(port uint16) (routernet.Conflict, bool) {
 	var holding, waiting []routernet.Conflict
 	for _, key := range slices.SortedFunc(maps.Keys(c.services), state.Key.Compare) {
@@ -143,8 +145,9 @@ func (c *clusterState) podOf(cgroup string) *corev1.Pod {
 	return nil
 }
 
-// restarting reports whether a host-network Pod in the namespace of a former owner is not ready. It
-// may be that owner or its replacement, which has yet to bind a port that it does not declare.
+// restarting reports whether the namespace of a port's former owner has a host-network Pod that is
+// not ready. That Pod may be the former owner or its replacement, and may be about to bind the port
+// without declaring it.
 func (c *clusterState) restarting(owner string) bool {
 	namespace, _, _ := strings.Cut(owner, "/")
 	for _, p := range c.pods {

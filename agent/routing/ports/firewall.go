@@ -15,16 +15,18 @@ import (
 // A Firewall examines the host's packet filters.
 type Firewall interface {
 	Detect() (firewall.Host, error)
-	// Closed returns the ports that the rules evidently close to other hosts, but not to Pods.
+	// Closed returns the ports that, judging by the rules, are closed to other hosts even though
+	// Pods can reach them.
 	Closed(ports ...uint16) ([]uint16, error)
 	// Reaches reports whether a connection from the Pod network gets through the filters. It
-	// returns an error if it cannot tell.
+	// returns an error if the result is inconclusive.
 	Reaches(ctx context.Context, to netip.AddrPort) (bool, error)
 }
 
 const (
 	firewallInterval = 15 * time.Second
-	// firewallRecheck is the delay of the first check, and of the next one after a failure.
+	// firewallRecheck is the delay before the first check, and before the check that follows a
+	// failed one.
 	firewallRecheck = 2 * time.Second
 	connectTimeout  = 1500 * time.Millisecond
 )
@@ -35,8 +37,8 @@ type blockage struct {
 	text      string     // empty if nothing is blocked
 }
 
-// watchFirewall checks the planned listeners periodically. It reports a failure once two checks in
-// a row agree, because a probe can also be lost.
+// watchFirewall checks the planned listeners periodically. It reports a blocked port only after two
+// consecutive checks agree, because a single probe may be lost for other reasons.
 func (p *Planner) watchFirewall(ctx context.Context, results chan<- blockage) {
 	if p.cfg.Firewall == nil {
 		return
@@ -79,7 +81,7 @@ func (p *Planner) checkFirewall(ctx context.Context, plan *Plan) (string, error)
 		target = plan.Address
 	}
 	var public []string
-	var local []uint16 // the firewall sees the listener's port
+	var local []uint16 // listener ports, which are what the firewall sees
 	for _, l := range plan.Listeners {
 		if !l.Addr.Addr().Is4() {
 			continue

@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/runtime/netprobe"
 )
 
-// HostHasIPv6 reports whether the kernel supports IPv6. An address may be configured later, so it
-// does not require one.
+// HostHasIPv6 reports whether the kernel supports IPv6. It does not require an IPv6 address,
+// because one may be configured later.
 func HostHasIPv6() bool {
 	_, err := os.Stat("/proc/thread-self/net/if_inet6")
 	return err == nil
@@ -36,8 +36,9 @@ func (HostFirewall) Closed(ports ...uint16) ([]uint16, error) {
 
 // Reaches implements Firewall.
 func (f HostFirewall) Reaches(ctx context.Context, to netip.AddrPort) (bool, error) {
-	// A rejected connection looks like a closed port, and a dropped one like an address that is not
-	// configured yet. The host's own connections are not filtered, so they serve as the control.
+	// A rejected connection looks like a closed port, and a dropped one looks like an address that
+	// is not configured yet. To rule those out, first connect from the host itself, whose
+	// connections are not filtered.
 	control, err := new(net.Dialer).DialContext(ctx, "tcp4", to.String())
 	if err != nil {
 		return false, fmt.Errorf("connect from the host: %w", err)

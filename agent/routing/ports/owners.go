@@ -14,18 +14,19 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// A port stays reserved for a while after its owner was last seen, because a restart looks the same
-// as an exit. A program that finds its port taken usually fails for good.
+// A port stays reserved for a while after its owner was last seen, because a restart is
+// indistinguishable from an exit. A program that finds its port taken usually fails permanently.
 const (
 	programGrace = 20 * time.Second
-	// bootGrace applies when the agent starts, possibly long before the host's other services.
+	// bootGrace applies after the agent starts, because the host's other services may start much
+	// later.
 	bootGrace = 2 * time.Minute
 	// podGrace covers the gap between a Pod that declares the port and its replacement. It can be
-	// short, because the replacement gets the port in any case.
+	// short, because the router releases the port to the replacement anyway.
 	podGrace = 5 * time.Second
 )
 
-// owners tracks who uses the router's ports on this node.
+// owners tracks the Services, Pods and programs that use the router's ports on this node.
 type owners struct {
 	cfg     Config
 	byPort  map[uint16]*owner
@@ -34,7 +35,7 @@ type owners struct {
 
 type owner struct {
 	routernet.Conflict
-	bound bool // it is known only by its socket
+	bound bool // the owner is known only from its socket, not from the store
 	grace time.Duration
 	// missing is when the owner was first found absent. It is zero while the owner is present.
 	missing time.Time
@@ -61,7 +62,7 @@ func (o *owners) load(now time.Time) {
 	}
 }
 
-// forget releases all ports.
+// forget discards all owners and their reservations.
 func (o *owners) forget() {
 	clear(o.byPort)
 	if err := os.Remove(o.cfg.File); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -131,7 +132,7 @@ func (o *owners) save(list []routernet.Conflict) {
 	}
 	data, err := json.Marshal(list)
 	if err == nil && !bytes.Equal(data, o.written) {
-		o.written = data // also after a failure, which would otherwise be logged on every poll
+		o.written = data // set even if the write fails, to avoid logging on every poll
 		err = atomicfile.Write(o.cfg.File, data)
 	}
 	if err != nil {

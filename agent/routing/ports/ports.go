@@ -1,5 +1,5 @@
-// Package ports decides which addresses and ports this node's router listens on, and reports what
-// keeps clients from reaching them: another owner of a port, or the host's firewall.
+// Package ports decides which addresses and ports this node's router listens on. It also reports
+// when clients cannot reach a port because it has another owner or the host's firewall blocks it.
 package ports
 
 import (
@@ -28,11 +28,13 @@ type Config struct {
 	Store   *state.Store
 	// Ready is closed once Store reflects the cluster and the network has been programmed.
 	Ready <-chan struct{}
-	// File stores the programs that use the router's ports, so that they get them back after a reboot.
+	// File records the programs that use the router's ports, so that the ports stay reserved for
+	// them after a reboot.
 	File string
-	// PortUsers lists the programs on some TCP ports. If it is nil, there are none.
+	// PortUsers lists the programs that listen on the given TCP ports. If it is nil, the Planner
+	// assumes that there are none.
 	PortUsers func(ports ...uint16) ([]network.Listening, error)
-	// IPv6 reports whether the host supports IPv6. If it is nil, it does not.
+	// IPv6 reports whether the host supports IPv6. If it is nil, IPv6 is not used.
 	IPv6     func() bool
 	Firewall Firewall // nil disables the check
 	Logger   *slog.Logger
@@ -41,7 +43,7 @@ type Config struct {
 // A Listener is an address that the router listens on.
 type Listener struct {
 	Addr netip.AddrPort
-	Port uint16 // the public port, which differs from Addr's with a pool address
+	Port uint16 // public port; differs from the port of Addr if a pool address is used
 }
 
 // A Plan is the result of a Planner.
@@ -78,7 +80,7 @@ func (p *Planner) Plan() *Plan {
 // Changed returns a channel that is signaled when the Plan changes. It has a single receiver.
 func (p *Planner) Changed() <-chan struct{} { return p.changed }
 
-// Run maintains the Plan until ctx is canceled. Without Sites it only waits for one.
+// Run maintains the Plan until ctx is canceled. It is idle while there are no Sites.
 func (p *Planner) Run(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -106,7 +108,7 @@ func (p *Planner) Run(ctx context.Context) error {
 
 func (p *Planner) hasSites() bool { return len(p.cfg.Store.List(object.KindSite, "", "")) > 0 }
 
-// Host programs announce nothing, so their sockets are polled.
+// There is no notification when a host program opens or closes a port, so sockets are polled.
 const (
 	pollInterval         = 5 * time.Second
 	conflictPollInterval = 500 * time.Millisecond
@@ -174,7 +176,7 @@ func (p *Planner) compute(cluster *clusterState, owners *owners) *Plan {
 		plan.ProxyProtocol = routernet.ProxySources(&cluster.spec, p.cfg.NodeIPs())
 	}
 	switch {
-	case plan.Address.IsValid(): // also on an excluded node, for its own Pods
+	case plan.Address.IsValid(): // even on an excluded node, to serve that node's Pods
 		for _, port := range routernet.Ports {
 			plan.Listeners = append(plan.Listeners, Listener{routernet.PoolListener(port), port})
 		}

@@ -126,7 +126,8 @@ func (n *node) put(obj object.Object) {
 
 func (n *node) delete(obj object.Object) { n.commit(object.Delete(object.KeyOf(obj), n.version(obj))) }
 
-// want checks the listeners after a delay, and that the problems contain a text.
+// want waits for the given duration, then checks the planned listeners and that the reported
+// problems contain problem.
 func (n *node) want(after time.Duration, listeners, problem string) {
 	n.Helper()
 	time.Sleep(after)
@@ -271,6 +272,6 @@ func TestIPv6(t *testing.T) {
 	cfg := Config{IPv6: func() bool { return true }}
 	got := fmt.Sprint(New(cfg).compute(newClusterState("n1"), newOwners(cfg)).Listeners)
 	if want := "[{0.0.0.0:80 80} {[::]:80 80} {0.0.0.0:443 443} {[::]:443 443}]"; got != want {
-		t.Errorf("got %s, want %s", got, want)
+		t.Errorf("listeners = %s, want %s", got, want)
 	}
 }

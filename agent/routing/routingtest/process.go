@@ -98,5 +98,5 @@ func (p *Process) Status() process.Status {
 	return status
 }
 
-// Changed returns nil, because the status changes only within calls.
+// Changed returns nil, because the status never changes asynchronously.
 func (p *Process) Changed() <-chan struct{} { return nil }

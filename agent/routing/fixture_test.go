@@ -34,9 +34,9 @@ import (
 	"github.com/skein-dev/skein/runtime/router/process"
 )
 
-// A world is one node with a fake router, data plane and voter. It must be used in a synctest
+// A fixture is one node with a fake router, data plane and voter. It must be used in a synctest
 // bubble. Its methods return once the node is idle.
-type world struct {
+type fixture struct {
 	*testing.T
 	store   *state.Store
 	file    string
@@ -57,11 +57,11 @@ type world struct {
 	lagging   bool // the data plane is behind the store
 }
 
-// withWorld runs test in a bubble, with a running agent.
-func withWorld(t *testing.T, test func(*world)) {
+// withFixture runs test in a synctest bubble, with a running agent.
+func withFixture(t *testing.T, test func(*fixture)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{T: t, store: state.New(), file: filepath.Join(t.TempDir(), "secrets"), key: make([]byte, identity.SealingKeySize)}
+		w := &fixture{T: t, store: state.New(), file: filepath.Join(t.TempDir(), "secrets"), key: make([]byte, identity.SealingKeySize)}
 		w.reboot()
 		defer func() { w.stop() }()
 		test(w)
@@ -69,7 +69,7 @@ func withWorld(t *testing.T, test func(*world)) {
 }
 
 // reboot restarts the agent without a running router.
-func (w *world) reboot() {
+func (w *fixture) reboot() {
 	w.process = &routingtest.Process{BeforeApply: func(ctx context.Context, u *router.Update) error {
 		w.mu.Lock()
 		w.updates = append(w.updates, u)
@@ -86,7 +86,7 @@ func (w *world) reboot() {
 	w.restart()
 }
 
-func (w *world) restart() {
+func (w *fixture) restart() {
 	if w.stop != nil {
 		w.stop()
 	}
@@ -102,20 +102,20 @@ func (w *world) restart() {
 	synctest.Wait()
 }
 
-// edit changes the fakes.
-func (w *world) edit(f func()) {
+// edit calls f, which changes the fakes, with the lock held.
+func (w *fixture) edit(f func()) {
 	w.mu.Lock()
 	f()
 	w.mu.Unlock()
 	synctest.Wait()
 }
 
-func (w *world) sleep(d time.Duration) {
+func (w *fixture) sleep(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-func (w *world) write(write func() error) error {
+func (w *fixture) write(write func() error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.writeErr != nil {
@@ -126,25 +126,25 @@ func (w *world) write(write func() error) error {
 
 var port80 = process.Listener{Addr: netip.MustParseAddrPort("0.0.0.0:80")}
 
-func (w *world) Plan(ingress.RouterSpec) Plan     { return Plan{Listeners: []process.Listener{port80}} }
-func (w *world) Changed() <-chan struct{}         { return nil }
-func (w *world) BackendsChanged() <-chan struct{} { return w.changed }
+func (w *fixture) Plan(ingress.RouterSpec) Plan     { return Plan{Listeners: []process.Listener{port80}} }
+func (w *fixture) Changed() <-chan struct{}         { return nil }
+func (w *fixture) BackendsChanged() <-chan struct{} { return w.changed }
 
-func (w *world) BackendsVersion() uint64 { return 0 }
+func (w *fixture) BackendsVersion() uint64 { return 0 }
 
-func (w *world) CaughtUp() bool {
+func (w *fixture) CaughtUp() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return !w.lagging
 }
 
-func (w *world) Initialized() <-chan struct{} {
+func (w *fixture) Initialized() <-chan struct{} {
 	c := make(chan struct{})
 	close(c)
 	return c
 }
 
-func (w *world) Backends(add, drop []string) map[string]*router.Backend {
+func (w *fixture) Backends(add, drop []string) map[string]*router.Backend {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, key := range drop {
@@ -161,14 +161,14 @@ func (w *world) Backends(add, drop []string) map[string]*router.Backend {
 	return out
 }
 
-func (w *world) setEndpoint(backend, addr string) {
+func (w *fixture) setEndpoint(backend, addr string) {
 	w.edit(func() {
 		w.endpoints[backend], w.dirty[backend] = []netip.AddrPort{netip.MustParseAddrPort(addr)}, true
 		w.changed.Notify()
 	})
 }
 
-func (w *world) followSecrets(ctx context.Context, handle func(*skeinv1.RouterSecretsResponse) error) {
+func (w *fixture) followSecrets(ctx context.Context, handle func(*skeinv1.RouterSecretsResponse) error) {
 	w.mu.Lock()
 	w.handle = handle
 	w.mu.Unlock()
@@ -179,7 +179,7 @@ func (w *world) followSecrets(ctx context.Context, handle func(*skeinv1.RouterSe
 }
 
 // secrets sends an update of the Secrets as of a new commit. A nil value deletes a Secret.
-func (w *world) secrets(changes map[string]map[string][]byte) {
+func (w *fixture) secrets(changes map[string]map[string][]byte) {
 	w.Helper()
 	w.commit()
 	msg := &skeinv1.RouterSecretsResponse{Index: w.store.Index()}
@@ -196,7 +196,7 @@ func (w *world) secrets(changes map[string]map[string][]byte) {
 	synctest.Wait()
 }
 
-func (w *world) commit(ops ...*logv1.Op) {
+func (w *fixture) commit(ops ...*logv1.Op) {
 	w.Helper()
 	if err := w.store.Apply(w.store.Index()+1, &logv1.Txn{Ops: ops}); err != nil {
 		w.Fatal(err)
@@ -204,7 +204,7 @@ func (w *world) commit(ops ...*logv1.Op) {
 	synctest.Wait()
 }
 
-func (w *world) put(obj object.Object) {
+func (w *fixture) put(obj object.Object) {
 	w.Helper()
 	obj.SetUID("uid")
 	op, err := object.Put(obj, object.AnyVersion)
@@ -214,18 +214,18 @@ func (w *world) put(obj object.Object) {
 	w.commit(op)
 }
 
-func (w *world) remove(obj object.Object) {
+func (w *fixture) remove(obj object.Object) {
 	w.Helper()
 	w.commit(object.Delete(object.KeyOf(obj), object.AnyVersion))
 }
 
-func (w *world) config() *router.Update {
+func (w *fixture) config() *router.Update {
 	config, _ := w.process.Configuration(w.Context())
 	return config
 }
 
 // certificate returns the name in the certificate with the given key, or "".
-func (w *world) certificate(key string) string {
+func (w *fixture) certificate(key string) string {
 	w.Helper()
 	if key == "" {
 		return ""
@@ -238,11 +238,11 @@ func (w *world) certificate(key string) string {
 	return cert.DNSNames[0]
 }
 
-func (w *world) certificateOf(host string) string {
+func (w *fixture) certificateOf(host string) string {
 	return w.certificate(w.config().Hosts[host].Certificate)
 }
 
-func (w *world) condition() string {
+func (w *fixture) condition() string {
 	var status corev1.NodeStatus
 	if w.routing.AddTo(&status); len(status.Conditions) == 0 {
 		return ""
@@ -250,7 +250,7 @@ func (w *world) condition() string {
 	return status.Conditions[0].Reason
 }
 
-func (w *world) expect(desc string, got any, want string) {
+func (w *fixture) expect(desc string, got any, want string) {
 	w.Helper()
 	if fmt.Sprint(got) != want {
 		w.Fatalf("%s: got %v, want %s", desc, got, want)
