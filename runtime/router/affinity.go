@@ -8,8 +8,8 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// maxAffinityCookies limits the cookies of one name that are checked. A browser sends several if
-// nested paths have their own backends.
+// maxAffinityCookies limits how many cookies with the same name are checked. A browser sends
+// several if nested paths have their own backends.
 const maxAffinityCookies = 8
 
 // affineEndpoint returns the endpoint that the request's affinity cookie names, or nil.

@@ -13,7 +13,7 @@ type host struct {
 	config  *Host
 	matcher *route.Matcher
 	rules   []rule
-	// counters are passed on to the host's next version. The zero key counts unmatched requests.
+	// counters is carried over to the host's next version. The zero key counts unmatched requests.
 	counters map[routeKey]*counters
 }
 
@@ -29,8 +29,8 @@ func (r *rule) restricted() bool {
 }
 
 // Apply changes the configuration, in time proportional to the size of u. It does not affect
-// requests in progress, except for those on endpoints that are Down. An unusable entry is logged and
-// affects only the hosts that use it. The caller must not modify u afterwards.
+// requests in progress, except for those on endpoints that are Down. An unusable entry is logged
+// and affects only the hosts that use it. The caller must not modify u afterward.
 func (s *Server) Apply(u *Update) error {
 	if u == nil {
 		return errors.New("apply router configuration: no update")
@@ -71,7 +71,8 @@ func (s *Server) Apply(u *Update) error {
 	return nil
 }
 
-// compile returns the changes to current. A nil value deletes the entry.
+// compile converts the entries of update with f, and returns the changes to apply to current. A nil
+// value means that the entry is deleted.
 func compile[In, Out any](current map[string]*Out, update map[string]*In, reset bool, f func(string, *In, *Out) *Out) map[string]*Out {
 	changes := make(map[string]*Out, len(update))
 	if reset {
@@ -111,7 +112,7 @@ func (s *Server) compileHost(name string, config *Host, old *host) *host {
 		}
 		return h.counters[key]
 	}
-	if name != route.AnyHost { // its unmatched requests are counted with those for unknown hosts
+	if name != route.AnyHost { // AnyHost's unmatched requests count as requests for unknown hosts
 		countersFor(routeKey{})
 	}
 	h.rules = make([]rule, len(config.Rules))

@@ -24,15 +24,16 @@ type userSet struct {
 	users map[string]*user
 	decoy *user // checked for unknown users, so that they take about as long as known ones
 	salt  string
-	// turn admits one request at a time to Server.hashing, so that guessing the passwords of one site
-	// delays a login to another by only one hash.
+	// turn lets only one request per userSet wait for Server.hashing. An attacker who guesses
+	// passwords on one site then delays a login to another site by at most one hash.
 	turn   chan struct{}
 	queued atomic.Int32
 }
 
 type user struct {
 	hash passwords.Hash
-	// accepted is a fast hash of the last correct password. Browsers send it with every request.
+	// accepted is a fast hash of the last correct password. It avoids the slow hash on repeated
+	// requests, since browsers send the password with every one.
 	accepted atomic.Pointer[[sha256.Size]byte]
 }
 
@@ -87,7 +88,8 @@ func (set *userSet) check(ctx context.Context, hashing chan struct{}, name, pass
 
 var realmEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
-// authenticate reports whether the request has valid credentials, and responds if not.
+// authenticate reports whether the request has valid credentials. If it does not, authenticate
+// writes the response.
 func (x *exchange) authenticate(a *route.BasicAuth) bool {
 	x.server.mu.RLock()
 	sec := x.server.secrets[a.Secret]
@@ -104,7 +106,8 @@ func (x *exchange) authenticate(a *route.BasicAuth) bool {
 		return false
 	}
 	if name, password, ok := x.in.BasicAuth(); ok && len(password) <= maxPasswordBytes {
-		// The request's context also ends if the client half-closes.
+		// Ignore cancellation, because the request's context is also canceled when the client
+		// half-closes the connection.
 		ok, err := set.check(context.WithoutCancel(x.in.Context()), x.server.hashing, name, password)
 		if err != nil {
 			x.Header().Set("Retry-After", "1")

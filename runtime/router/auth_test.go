@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// Hashes of "secret", from openssl.
+// These are hashes of "secret", generated with openssl.
 const (
 	apr1Hash   = "$apr1$abcdefgh$h9FWgUz3n9YxylKLlR5SQ/"
 	sha512Hash = "$6$abcdefgh$ltjgWl6579NluT/Vi1nwEvcil.G5Nbc4NiXZaNGStk8PSwGfQv72N2CKPPrVACtLtip/cZ/1GM/O6IND4WQhG."
@@ -42,7 +42,7 @@ func TestBasicAuth(t *testing.T) {
 	}, "\r\n"))
 	f.want(f.get("/"), 401, `Www-Authenticate: Basic realm="a \"b\""`)
 	if n := f.Stats().Backends[web].Requests; n != 0 {
-		t.Errorf("%d refused requests count as use of the backend", n)
+		t.Errorf("backend counted %d requests, want refused requests not to count", n)
 	}
 	for _, name := range []string{"a", "a", "b", "c", "d", "e"} {
 		f.want(f.get("/", login(name+":secret")), 200, "Got-Authorization: ")
@@ -76,14 +76,14 @@ func TestHashingIsBounded(t *testing.T) {
 			}()
 		}
 		if synctest.Wait(); len(results) != 1 {
-			t.Errorf("%d guesses were refused at once, want 1", len(results))
+			t.Errorf("%d guesses were refused immediately, want 1", len(results))
 		}
 		if ok, err := set.check(t.Context(), hashing, "a", "secret"); !ok {
 			t.Errorf("a logged-in user was refused: %v", err)
 		}
 		for range cap(results) {
 			if err := <-results; !errors.Is(err, errAuthBusy) {
-				t.Errorf("got %v, want %v", err, errAuthBusy)
+				t.Errorf("check of a queued guess = %v, want %v", err, errAuthBusy)
 			}
 		}
 	})

@@ -11,14 +11,15 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// A backend outlives its updates, so that a change of endpoints recompiles no host.
+// A backend is updated in place, so that a change of endpoints does not require recompiling any
+// host.
 type backend struct {
 	server *Server
 	key    string
 	state  atomic.Pointer[backendState]
 	next   atomic.Uint64 // round-robin position
-	// known also holds removed endpoints with requests in progress, which a later update may report
-	// as Down. Server.applyMu guards it.
+	// known holds the current endpoints, and also removed endpoints that have requests in progress,
+	// because a later update may report those as Down. It is guarded by Server.applyMu.
 	known map[netip.AddrPort]*endpoint
 
 	mu       sync.Mutex
@@ -79,7 +80,8 @@ func (b *backend) update(config *Backend) {
 	}
 }
 
-// remove releases waiting requests. Requests that were routed just before keep their endpoints.
+// remove releases the requests that are waiting for an endpoint. Requests that were routed to the
+// backend just before can still use its endpoints.
 func (b *backend) remove() {
 	old := b.state.Load()
 	b.setState(&backendState{endpoints: old.endpoints, protocol: old.protocol})
@@ -96,7 +98,8 @@ func (b *backend) close() {
 	clear(b.known)
 }
 
-// mayDial keeps requests away from the node's own services and from cloud metadata services.
+// mayDial reports whether the router may connect to an address. It keeps requests away from the
+// node's own services and from cloud metadata services.
 func (s *Server) mayDial(a netip.Addr) bool {
 	a = a.Unmap()
 	return a.IsGlobalUnicast() || s.config.AllowLoopback && a.IsLoopback()
@@ -132,7 +135,7 @@ func (x *exchange) pick(state *backendState, tried []*endpoint) *endpoint {
 		switch {
 		case slices.Contains(tried, e):
 		case !e.failing():
-			x.backend.next.Add(i) // or the successor of a failing endpoint would get a double share
+			x.backend.next.Add(i) // otherwise the endpoint after a failing one gets twice the requests
 			return e
 		case fallback == nil:
 			fallback = e
@@ -141,7 +144,7 @@ func (x *exchange) pick(state *backendState, tried []*endpoint) *endpoint {
 	return fallback
 }
 
-// A waiter is a request's place among those that wait for a Wakeable backend.
+// A waiter tracks a request that is waiting for a Wakeable backend.
 type waiter struct {
 	backend  *backend
 	joined   bool
@@ -149,7 +152,7 @@ type waiter struct {
 	backoff  time.Duration
 }
 
-// wait returns when it is worth trying the backend again.
+// wait blocks until the backend should be tried again.
 func (w *waiter) wait(ctx context.Context, state *backendState) error {
 	if w.deadline.IsZero() {
 		w.deadline = time.Now().Add(wakeTimeout)
@@ -203,7 +206,8 @@ func (w *waiter) leave() {
 	b.server.waiting.Add(-1)
 }
 
-// notify calls Config.OnWait at most once per second. Repeating it covers a restart of the agent.
+// notify calls Config.OnWait at most once per second. The call is repeated in case the agent has
+// restarted.
 func (b *backend) notify() {
 	b.mu.Lock()
 	due := time.Since(b.notified) >= time.Second

@@ -55,14 +55,14 @@ func TestRetries(t *testing.T) {
 		} {
 			f.exposeInOrder(pods[tt.first], good)
 			if r := f.do(tt.method, "/", strings.NewReader(tt.body)); r.status != tt.status || r.status == 200 && r.body != tt.body {
-				t.Errorf("%s of %d bytes to a Pod that %s: got status %d and %d bytes", tt.method, len(tt.body), tt.first, r.status, len(r.body))
+				t.Errorf("%s of %d bytes to a Pod that %s: got status %d and %d bytes, want status %d", tt.method, len(tt.body), tt.first, r.status, len(r.body), tt.status)
 			}
 		}
 
 		crashes.Store(0)
 		f.exposeInOrder(f.pod(crash), f.pod(crash), f.pod(crash), f.pod(crash))
 		if f.want(f.get("/"), 502); crashes.Load() != maxDeliveries {
-			t.Errorf("one request crashed %d Pods", crashes.Load())
+			t.Errorf("one request crashed %d Pods, want maxDeliveries", crashes.Load())
 		}
 
 		f.exposeInOrder(pods["is silent"], good)
@@ -90,12 +90,13 @@ func TestPostIsNotRepeatedOnReusedConnection(t *testing.T) {
 		}))
 		f.want(f.get("/"), 200)
 		if f.want(f.do("POST", "/", strings.NewReader("order"), "Idempotency-Key: 1"), 502); orders.Load() != 1 {
-			t.Errorf("the order arrived %d times", orders.Load())
+			t.Errorf("the POST reached the backend %d times, want once", orders.Load())
 		}
 	})
 }
 
-// A lateConn hides the end of its stream until it is closed, like a reader that is not scheduled.
+// A lateConn does not report EOF until it is closed. It simulates a reading goroutine that is not
+// scheduled in time.
 type lateConn struct {
 	*net.TCPConn
 	sawEOF, closed chan struct{}
@@ -128,7 +129,7 @@ func TestPostIsNotSentOnClosedConnection(t *testing.T) {
 	}
 	f := (&fixture{Server: s, t: t}).start()
 	f.expose(route.Options{ReadTimeout: 5 * time.Second}, f.rawPod(func(c *wire, _ string) {
-		c.send("HTTP/1.1 204 No Content\r\n\r\n") // and closes the connection
+		c.send("HTTP/1.1 204 No Content\r\n\r\n") // then the connection is closed
 	}))
 	f.want(f.get("/"), 204)
 	<-sawEOF
@@ -147,7 +148,7 @@ func TestUnsentPostIsRetried(t *testing.T) {
 		}
 		f.exposeInOrder(stopping, f.pod(echo("good")))
 		if r := f.do("POST", "/", strings.NewReader("order")); r.status != 200 || r.body != "order" {
-			t.Errorf("got status %d and body %q", r.status, r.body)
+			t.Errorf("POST returned status %d and body %q, want 200 and the echoed body", r.status, r.body)
 		}
 	})
 }
@@ -168,7 +169,7 @@ func TestNodeLoss(t *testing.T) {
 			f.setBackend(Backend{Endpoints: []netip.AddrPort{good}})
 			f.setBackend(Backend{Endpoints: []netip.AddrPort{good}, Down: []netip.AddrPort{tt.lost}})
 			if r := <-done; r.status != tt.status || time.Since(start) != 0 {
-				t.Errorf("%+v: got status %d after %v", tt, r.status, time.Since(start))
+				t.Errorf("%+v: got status %d after %v, want the listed status immediately", tt, r.status, time.Since(start))
 			}
 		}
 	})
@@ -269,7 +270,7 @@ func TestWake(t *testing.T) {
 		f.setBackend(Backend{Wakeable: true})
 		start := time.Now()
 		if f.want(f.get("/"), 503, "Retry-After: 5"); time.Since(start) != wakeTimeout {
-			t.Errorf("gave up after %v", time.Since(start))
+			t.Errorf("the request gave up after %v, want wakeTimeout", time.Since(start))
 		}
 
 		calls.Store(0)
@@ -280,13 +281,13 @@ func TestWake(t *testing.T) {
 		synctest.Wait()
 		f.want(f.get("/"), 503)
 		if s := f.Stats().Backends[web]; s.Waiting != maxWaitingPerBackend || s.Active != s.Waiting || calls.Load() != 1 {
-			t.Errorf("got %+v and %d calls of OnWait", s, calls.Load())
+			t.Errorf("got stats %+v and %d calls of OnWait, want a full queue and 1 call", s, calls.Load())
 		}
 		start = time.Now()
 		f.setBackend(Backend{Wakeable: true, Endpoints: []netip.AddrPort{f.pod(echo("a"))}})
 		for range maxWaitingPerBackend {
 			if r := <-done; r.body != "order" || time.Since(start) != 0 {
-				t.Fatalf("got %+v after %v", r, time.Since(start))
+				t.Fatalf("waiting request returned %+v after %v, want the echoed body immediately", r, time.Since(start))
 			}
 		}
 
@@ -295,7 +296,7 @@ func TestWake(t *testing.T) {
 		synctest.Wait()
 		f.apply(Update{Backends: map[string]*Backend{web: nil}})
 		if f.want(<-done, 503); time.Since(start) != 0 || f.waiting.Load() != 0 {
-			t.Errorf("after deletion, the request waited for %v; %d still wait", time.Since(start), f.waiting.Load())
+			t.Errorf("after deleting the backend: the request waited for %v and %d are still waiting, want 0 and 0", time.Since(start), f.waiting.Load())
 		}
 	})
 }
@@ -303,7 +304,7 @@ func TestWake(t *testing.T) {
 func TestWakeWaitsForPort(t *testing.T) {
 	inVirtualTime(t, Config{}, func(t *testing.T, f *fixture) {
 		f.expose(route.Options{})
-		// This is the address of the next listener.
+		// Use the address that the next listener will get.
 		f.setBackend(Backend{Wakeable: true, Endpoints: []netip.AddrPort{netip.AddrPortFrom(f.safe.Addr().Next(), 80)}})
 		done := make(chan reply)
 		go func() { done <- f.do("POST", "/", strings.NewReader("order")) }()

@@ -12,8 +12,9 @@ import (
 
 var errBodyGone = errors.New("the request body is no longer available")
 
-// A requestBody streams the client's body to the backend, and keeps its start for another attempt.
-// The transport reads it on its own goroutine, possibly after the attempt or the handler has ended.
+// A requestBody streams the client's body to the backend, and buffers the start of the body so that
+// the request can be retried. The transport reads it on a separate goroutine, possibly after the
+// attempt or the handler has ended.
 type requestBody struct {
 	x       *exchange
 	timeout time.Duration // for each read from the client; 0 means none
@@ -104,14 +105,15 @@ func (b *requestBody) readAt(p []byte, offset int64) (int, error) {
 	return n, err
 }
 
-// finish ends all reading before the handler returns.
+// finish stops all reads of the body. It is called before the handler returns.
 func (b *requestBody) finish() {
 	b.interrupt()
 	if b.complete() || b.x.in.ProtoMajor != 1 {
 		return
 	}
-	// net/http discards the rest of the body before it closes the connection. If it had to interrupt
-	// a pending read itself, it would then do so without a deadline.
+	// net/http discards the rest of the body before it closes the connection. If a read is still
+	// pending, net/http interrupts it and then discards the body without a deadline. So wait for
+	// the read to return, then set a deadline.
 	b.readMu.Lock()
 	defer b.readMu.Unlock()
 	_ = b.x.control.SetReadDeadline(time.Now().Add(lingerTimeout)) // fails only if the connection is closed
@@ -148,7 +150,8 @@ func (r *bodyReader) Read(p []byte) (int, error) {
 func (r *bodyReader) Close() error {
 	r.closed.Store(true)
 	// The HTTP/2 transport waits for a pending Read before it reports an error or ends a response,
-	// and relies on Close to interrupt it. That rules out another attempt.
+	// and relies on Close to interrupt that Read. After an interrupted read, the request cannot be
+	// retried.
 	if r.reading.Load() && !r.body.complete() {
 		r.body.dropped.Store(true)
 		r.body.interrupt()

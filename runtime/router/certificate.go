@@ -21,10 +21,12 @@ import (
 // A secret is a compiled Secret.
 type secret struct {
 	data map[string][]byte
-	// cert returns nil if data has no valid key pair. Parsing on first use keeps Apply fast, and skips
-	// the unchecked keys in a Secret that is only used for passwords.
+	// cert returns nil if data has no valid key pair. The key pair is parsed on first use. This
+	// keeps Apply fast, and avoids parsing an unvalidated key in a Secret that is only used for
+	// passwords.
 	cert func() *tls.Certificate
-	// The password hashes in both formats of route.BasicAuth, parsed on first use.
+	// htpasswd and userMap return the password hashes in the two formats of route.BasicAuth. Each
+	// is parsed on first use.
 	htpasswd, userMap func() *userSet
 }
 
@@ -114,8 +116,9 @@ func (s *Server) challengeFor(name string) *challenge {
 	return s.challenges[name]
 }
 
-// answerChallenge responds to a request for a pending HTTP-01 challenge. Other tokens are left to
-// the rules, because an application may run its own ACME client.
+// answerChallenge responds to a request for a pending HTTP-01 challenge, and reports whether it
+// did. Requests for other tokens are routed normally, because an application may run its own ACME
+// client.
 func (x *exchange) answerChallenge() bool {
 	token, ok := strings.CutPrefix(x.in.URL.Path, "/.well-known/acme-challenge/")
 	if !ok {

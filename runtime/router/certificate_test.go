@@ -12,7 +12,8 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// certificateFor returns nil if the handshake fails.
+// certificateFor returns the certificate that the router serves for name, or nil if the handshake
+// fails.
 func (f *fixture) certificateFor(name string, protocols ...string) *x509.Certificate {
 	c := tls.Client(must(f.connect(f.safe)), &tls.Config{ServerName: name, InsecureSkipVerify: true, NextProtos: protocols})
 	defer c.Close()
@@ -55,7 +56,7 @@ func TestUnusedKeyIsNotParsed(t *testing.T) {
 	s := New(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	err := s.Apply(&Update{Secrets: map[string]*Secret{"ns/users": {Data: map[string][]byte{"tls.key": {1}}}}})
 	if err != nil || log.Len() > 0 {
-		t.Errorf("Apply = %v, and logged %q", err, &log)
+		t.Errorf("Apply = %v and logged %q, want no error and no log", err, &log)
 	}
 }
 
@@ -76,7 +77,7 @@ func TestSiteIsChosenPerRequest(t *testing.T) {
 		f.want(readReply(client.RoundTrip(r)), 200, "Pod: "+pod)
 	}
 	if n := f.Stats().Connections; n != 1 {
-		t.Errorf("the client used %d connections", n)
+		t.Errorf("the client used %d connections, want 1", n)
 	}
 }
 
@@ -90,7 +91,7 @@ func TestChallenges(t *testing.T) {
 	for _, o := range []route.Options{{ForceHTTPS: true}, {BasicAuth: &route.BasicAuth{}}, {DenyFrom: prefixes("0.0.0.0/0")}, {}} {
 		f.expose(o, pod)
 		if r := f.get(path + "token"); r.status != 200 || r.body != "token.key" {
-			t.Errorf("%+v: got %+v", o, r)
+			t.Errorf("options %+v: got %+v, want the challenge response", o, r)
 		}
 	}
 	f.want(f.get(path+"own"), 200, "Pod: a")

@@ -25,7 +25,8 @@ type Update struct {
 	Secrets map[string]*Secret `json:"secrets,omitempty"`
 	// Challenges is keyed by the name that is being validated.
 	Challenges map[string]*Challenge `json:"challenges,omitempty"`
-	// Version identifies the cluster state that the configuration reflects. The router only stores it.
+	// Version identifies the cluster state that the configuration reflects. The router stores it
+	// but does not interpret it.
 	Version Version `json:"version,omitzero"`
 }
 
@@ -108,8 +109,9 @@ type RouteStats struct {
 
 	Requests map[int]uint64 `json:"requests"` // finished requests by status code
 	Active   int64          `json:"active"`   // includes upgraded connections
-	// Latency counts requests by the time until the response header. It is not cumulative, and its
-	// last element counts the requests that exceeded all LatencyBuckets.
+	// Latency counts requests by their time to the response header, in the buckets of
+	// LatencyBuckets. The counts are not cumulative. The last element counts the requests that
+	// exceeded the highest bound.
 	Latency       [len(LatencyBuckets) + 1]uint64 `json:"latency"`
 	LatencySum    time.Duration                   `json:"latencySum"`
 	ReceivedBytes uint64                          `json:"receivedBytes"`
@@ -136,8 +138,8 @@ type BackendStats struct {
 	LastUsed time.Time `json:"lastUsed,omitzero"` // when a request last started or finished
 }
 
-// A RedirectLoop reports a peer that is repeatedly redirected to HTTPS for the same URL. It is
-// usually a proxy that terminates TLS and is missing from Settings.TrustedProxies.
+// A RedirectLoop reports a peer that is repeatedly redirected to HTTPS for the same URL. The peer
+// is usually a proxy that terminates TLS and is missing from Settings.TrustedProxies.
 type RedirectLoop struct {
 	Host string     `json:"host"`
 	Peer netip.Addr `json:"peer"`

@@ -102,8 +102,9 @@ func (l *listener) Accept() (net.Conn, error) {
 		}
 		c := &clientConn{Conn: raw, raw: raw, set: &l.server.clients}
 		if from := l.server.settings.Load().ProxyProtocol; len(from) > 0 && contains(from, parsePeer(raw.RemoteAddr().String())) {
-			// The header is required. If it were optional and the balancer did not send one, the
-			// balancer's clients could send their own. It is read on the connection's goroutine.
+			// Require the header. If it were optional and the load balancer did not send one, the
+			// load balancer's clients could forge their own. The header is read later, on the
+			// connection's goroutine.
 			c.Conn = proxyproto.NewConn(raw, proxyproto.WithPolicy(proxyproto.REQUIRE), proxyproto.SetReadHeaderTimeout(headerTimeout))
 		}
 		if c.set.add(c) {
@@ -163,8 +164,9 @@ func (c *clientConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write fails if the client accepts no data for clientTimeout. It retries in steps because the
-// kernel wakes a writer only when much of the send buffer is free, which takes a slow client longer.
+// Write fails if the client accepts no data for clientTimeout. It retries with shorter deadlines to
+// detect progress: the kernel wakes a blocked writer only when much of the send buffer is free, and
+// a slow client may need longer than clientTimeout to free that much.
 func (c *clientConn) Write(p []byte) (int, error) {
 	if c.hasDeadline.Load() {
 		return c.Conn.Write(p)

@@ -23,18 +23,20 @@ func isUnsent(err error) bool {
 	return ok
 }
 
-// A delivery tracks whether an HTTP/1 request that must not arrive twice has been sent.
+// A delivery tracks whether a non-idempotent HTTP/1 request has been sent, so that it can be
+// retried safely if it has not.
 //
-// A backend that stops closes its idle connections. The transport notices that on another goroutine,
-// which runs late under load, and meanwhile writes requests to them. Even if it notices in time, it
-// may fail the request instead of repeating it.
+// A backend that is stopping closes its idle connections. The transport detects this on another
+// goroutine, which runs late under load, and keeps writing requests to the closed connections until
+// then. Even if the transport detects the close in time, it may fail the request instead of
+// retrying it.
 type delivery struct {
 	conn   *backendConn
 	reused bool
 }
 
-// gotConn is called for each connection that the transport tries. The transport only tries another
-// one if it wrote nothing to the previous one.
+// gotConn is called for each connection that the transport tries. The transport tries another
+// connection only if it wrote nothing to the previous one.
 func (d *delivery) gotConn(info httptrace.GotConnInfo) {
 	conn := info.Conn
 	if tc, ok := conn.(*tls.Conn); ok {
@@ -47,7 +49,8 @@ func (d *delivery) gotConn(info httptrace.GotConnInfo) {
 	}
 }
 
-// unsent reports whether a failed attempt wrote nothing. The transport has stopped writing by then.
+// unsent reports whether a failed attempt wrote nothing. It is called after the transport has
+// stopped writing.
 func (d *delivery) unsent() bool { return d.conn != nil && !d.conn.wrote.Load() }
 
 // peerClosed reports whether the kernel has received the end of the peer's stream.

@@ -20,18 +20,19 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// An endpoint has its own connection pools, so that they can be closed without affecting others.
+// An endpoint is one address of a backend. It has its own connection pools, so that its connections
+// can be closed without affecting other endpoints.
 type endpoint struct {
 	server  *Server
 	addr    netip.AddrPort
 	address string
 	id      string // value of the affinity cookie; the same on all nodes
 	added   time.Time
-	ctx     context.Context // ends when the endpoint is down
+	ctx     context.Context // canceled when the endpoint is marked as down
 	setDown context.CancelFunc
 
 	connected atomic.Bool               // a connection has succeeded
-	failed    atomic.Pointer[time.Time] // when the last attempt to connect failed, if it did
+	failed    atomic.Pointer[time.Time] // time of the last connection attempt if it failed, or nil
 
 	mu         sync.Mutex
 	transports map[route.Protocol]*http.Transport
@@ -95,8 +96,9 @@ func (e *endpoint) restore() {
 	e.retired = false
 }
 
-// retire closes idle connections now and the others after their requests, because some servers do
-// not exit while a connection is open. It reports whether the endpoint is unused.
+// retire closes idle connections immediately and the others once their requests finish, because
+// some servers do not exit while a connection is open. It reports whether the endpoint has no
+// requests in progress.
 func (e *endpoint) retire() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -122,7 +124,8 @@ func (e *endpoint) abort() {
 func (e *endpoint) closeConns() {
 	for c := range e.conns {
 		if tcp, ok := c.Conn.(*net.TCPConn); ok && e.ctx.Err() != nil {
-			// Otherwise the kernel would deliver a failed request when the node comes back.
+			// Discard unsent data. Otherwise the kernel would deliver a failed request when the
+			// node comes back.
 			_ = tcp.SetLinger(0) // fails only if the connection is closed
 		}
 		c.Conn.Close()
@@ -145,13 +148,13 @@ func (e *endpoint) newTransport(p route.Protocol) *http.Transport {
 		// With HTTP/1 also enabled, the transport would not use HTTP/2 without TLS.
 		t.Protocols.SetUnencryptedHTTP2(p == route.H2C)
 		t.Protocols.SetHTTP2(p == route.H2)
-		alpn, t.IdleConnTimeout = "h2", idleTimeout // GOAWAY makes closing safe
+		alpn, t.IdleConnTimeout = "h2", idleTimeout // GOAWAY makes it safe for the backend to close first
 	} else {
 		t.Protocols.SetHTTP1(true)
 	}
 	t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return e.connect(ctx, nil) }
 	t.DialTLSContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-		// Pods have self-signed certificates for unknown names.
+		// Skip verification, because Pods have self-signed certificates with arbitrary names.
 		return e.connect(ctx, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{alpn}})
 	}
 	return t
@@ -212,11 +215,11 @@ func (e *endpoint) dial(ctx context.Context) (net.Conn, error) {
 	return c, nil
 }
 
-// deferPortChoice lets connections to different endpoints share a source port. A plain bind would
-// limit the router to one range of ephemeral ports in total.
+// deferPortChoice lets connections to different endpoints share a source port. With a plain bind,
+// all of the router's connections would have to fit in one range of ephemeral ports.
 func deferPortChoice(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1) // an optimization
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1) // only an optimization
 	})
 }
 
@@ -225,7 +228,7 @@ type backendConn struct {
 	endpoint *endpoint
 	// checkPeer makes the next write fail if the backend has closed the connection.
 	checkPeer atomic.Bool
-	wrote     atomic.Bool // since a delivery last cleared it
+	wrote     atomic.Bool // data was written since a delivery last cleared this flag
 }
 
 func (c *backendConn) Write(p []byte) (int, error) {

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// statusClientClosed is nginx's code for a request whose client left before the response.
+// statusClientClosed is nginx's code for a request whose client disconnected before the response.
 const statusClientClosed = 499
 
 // An exchange is one request and its response. It is the http.ResponseWriter for that response.
@@ -82,13 +82,14 @@ func (x *exchange) mustClose() bool {
 	if x.in.ProtoMajor != 1 {
 		return false
 	}
-	// net/http hides a Content-Length next to chunked encoding, and chunked encoding in HTTP/1.0. A
-	// proxy in front may have used them, and then disagrees about where the next request starts.
+	// net/http hides a Content-Length header that accompanies chunked encoding, and hides chunked
+	// encoding in HTTP/1.0. A proxy in front of the router may have honored the hidden header, and
+	// would then disagree about where the next request starts.
 	return x.in.ProtoMinor == 0 || x.in.ContentLength < 0 || x.body != nil && !x.body.complete()
 }
 
-// Write sends p at once, unless it ends the response. Small responses then take one packet, which
-// they do not with ReverseProxy.FlushInterval.
+// Write flushes p immediately, unless p is the end of the response. This lets a small response fit
+// in one packet, which ReverseProxy.FlushInterval would not.
 func (x *exchange) Write(p []byte) (int, error) {
 	// HTTP/2 flow control can block one stream without blocking clientConn.Write.
 	multiplexed := x.in.ProtoMajor == 2
@@ -122,9 +123,9 @@ func (x *exchange) countReceived(n int) {
 	x.counters.received.Add(uint64(n))
 }
 
-// clientClosed handles the end of an HTTP/1 client's stream. Usually the client has left. But some
-// clients close their sending side right after the request, and the two cases look the same until
-// the router writes.
+// clientClosed handles the end of an HTTP/1 client's stream. Usually this means that the client has
+// disconnected. However, some clients close their sending side right after the request, and the two
+// cases are indistinguishable until the router writes.
 func (x *exchange) clientClosed() {
 	end := x.start
 	if x.body != nil {

@@ -155,7 +155,8 @@ func (x *exchange) fail(err error) {
 	x.refuse(status)
 }
 
-// withoutSource removes the router's internal address from a network error, for users.
+// withoutSource removes the router's internal address from a network error, because the error is
+// shown to users.
 func withoutSource(err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Source != nil {
 		return &net.OpError{Op: op.Op, Net: op.Net, Addr: op.Addr, Err: op.Err}
@@ -163,8 +164,8 @@ func withoutSource(err error) error {
 	return err
 }
 
-// A balancer sends a request to an endpoint of its exchange's backend, and to others if that fails
-// and it is safe.
+// A balancer sends a request to an endpoint of the exchange's backend. If that fails, it retries on
+// other endpoints when it is safe to do so.
 type balancer struct{}
 
 func (balancer) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -231,7 +232,8 @@ func (x *exchange) use(e *endpoint) {
 	x.endpoint = e
 }
 
-// send makes one attempt. It copies req because the transport may still use an earlier attempt's.
+// send makes one attempt. It copies req, because the transport may still be using the request of an
+// earlier attempt.
 func (x *exchange) send(req *http.Request) (*http.Response, error) {
 	e, protocol := x.endpoint, x.protocol()
 	out := *req

@@ -52,8 +52,9 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// validate sets the request's target. It returns a status code if the request is malformed, or 0.
-// The HTTP/2 server accepts some values that would change the meaning of an HTTP/1 request line.
+// validate sets the request's target. It returns a status code if the request is malformed, and 0
+// otherwise. The checks are needed because the HTTP/2 server accepts some values that would change
+// the meaning of an HTTP/1 request line.
 func (x *exchange) validate() int {
 	r := x.in
 	if r.Method == http.MethodConnect {
@@ -67,7 +68,8 @@ func (x *exchange) validate() int {
 	return 0
 }
 
-// match selects the host, the rule and the backend. It returns a status code if there is no rule.
+// match selects the host, the rule and the backend. It returns a status code if the request must be
+// refused, and 0 otherwise.
 func (x *exchange) match() int {
 	s, path := x.server, x.in.URL.Path
 	for {
@@ -97,8 +99,8 @@ func (x *exchange) match() int {
 	}
 }
 
-// bypassesRule reports whether a backend may read a path, which matches rule i, as that of another
-// rule that is restricted.
+// bypassesRule reports whether a backend could interpret a path that matches rule i as a path of
+// another, restricted rule.
 func (h *host) bypassesRule(path string, i int) bool {
 	restricted := func(j int) bool { return j >= 0 && j != i && h.rules[j].restricted() }
 	lenient := path
@@ -124,8 +126,8 @@ func lenientPath(path string) string {
 	return pathParameters.ReplaceAllString(strings.ReplaceAll(path, `\`, "/"), "")
 }
 
-// admit applies the rule's options. It reports whether the request may go to the backend, and
-// responds if not.
+// admit applies the rule's options, and reports whether the request may go to the backend. If it
+// may not, admit writes the response.
 func (x *exchange) admit() bool {
 	o := &x.rule.Options
 	switch {
@@ -173,5 +175,6 @@ func (x *exchange) redirect(code int, location string) {
 	x.WriteHeader(code)
 }
 
-// refuse responds with a status code and its standard text, which reveals nothing about the cluster.
+// refuse responds with a status code and its standard text only, so that nothing about the cluster
+// is revealed.
 func (x *exchange) refuse(code int) { http.Error(x, http.StatusText(code), code) }

@@ -78,7 +78,7 @@ func TestConformance(t *testing.T) {
 			t.Errorf("Pod %d got no request, or its response had no Date", i)
 		}
 	}
-	f.want(f.get("http://exact/other"), 404) // a rule without a host captures no other host's paths
+	f.want(f.get("http://exact/other"), 404) // AnyHost rules do not apply to a configured host
 }
 
 func TestTargetIsUnchanged(t *testing.T) {
@@ -131,7 +131,7 @@ func TestRewrite(t *testing.T) {
 	} {
 		f.setRules(newRule(route.Regexp, tt.path, "web", route.Options{Rewrite: tt.rewrite}))
 		if r := f.open(rawGet(tt.target)).reply(); r.Get("Got-Target") != tt.want || tt.want == "" && r.status != 400 {
-			t.Errorf("%+v: got status %d, target %q", tt, r.status, r.Get("Got-Target"))
+			t.Errorf("%+v: got status %d and target %q, want the listed target, or 400 if it is empty", tt, r.status, r.Get("Got-Target"))
 		}
 	}
 }
@@ -199,7 +199,7 @@ func TestProxyProtocol(t *testing.T) {
 	f.open("") // a silent peer does not block the listener
 	f.want(f.open(header+rawGet("/")).reply(), 200, "Got-X-Real-Ip: 203.0.113.7")
 	if r := f.get("/"); r.err == nil {
-		t.Errorf("got status %d without a PROXY header", r.status)
+		t.Errorf("got status %d without a PROXY header, want an error", r.status)
 	}
 }
 
@@ -243,7 +243,7 @@ func TestRedirects(t *testing.T) {
 	f.want(f.get("/keep/a?b"), 308, "Location: https://new.test/keep/a?b")
 	f.want(f.get("/missing"), 503)
 	if r := f.get("/broken"); r.status != 503 || strings.Contains(r.body, "secret") {
-		t.Errorf("broken rule: got %+v", r)
+		t.Errorf("broken rule: got %+v, want 503 without the reason", r)
 	}
 }
 
@@ -276,14 +276,14 @@ func TestAffinity(t *testing.T) {
 	first := f.get("/", "Cookie: route=stale")
 	cookie, attributes, _ := strings.Cut(first.Get("Set-Cookie"), "; ")
 	if attributes != "Path=/; HttpOnly; SameSite=Lax" {
-		t.Errorf("cookie attributes = %q", attributes)
+		t.Errorf("cookie attributes = %q, want Path=/, HttpOnly and SameSite=Lax", attributes)
 	}
 	for _, node := range []*fixture{f, f, otherNode, otherNode} {
 		f.want(node.get("/", "Cookie: "+cookie), 200, "Pod: "+first.Get("Pod"), "Set-Cookie: ")
 	}
 	f.setBackend(Backend{Endpoints: []netip.AddrPort{f.pod(echo("c"))}})
 	if r := f.get("/", "Cookie: "+cookie); r.Get("Pod") != "c" || r.Get("Set-Cookie") == "" {
-		t.Errorf("after the Pod was replaced: got %+v", r)
+		t.Errorf("after the Pod was replaced: got %+v, want Pod c and a new cookie", r)
 	}
 }
 
@@ -316,7 +316,7 @@ func TestMalformedRequests(t *testing.T) {
 		go c.send(tt.request + rawGet("/smuggled"))
 		first, second := c.reply(), c.reply()
 		if first.status != tt.status || second.err == nil || (reached.Load() == 1) != (tt.status == 200) {
-			t.Errorf("%.100q: got statuses %d and %d, and %d requests at the backend", tt.request, first.status, second.status, reached.Load())
+			t.Errorf("%.100q: got statuses %d and %d, and %d requests at the backend; want status %d and no second response", tt.request, first.status, second.status, reached.Load(), tt.status)
 		}
 	}
 	f.want(f.get("/", "Big: "+strings.Repeat("a", 60<<10)), 200)

@@ -16,7 +16,8 @@ func (x *exchange) identifyClient() {
 	if x.trusted = contains(proxies, x.peer); !x.trusted {
 		return
 	}
-	// Each proxy appends its own peer. Entries before the last untrusted one may be forged.
+	// Each proxy appends the address of its own peer. Entries before the last untrusted address may
+	// be forged.
 	for _, hop := range slices.Backward(strings.Split(strings.Join(r.Header["X-Forwarded-For"], ","), ",")) {
 		a := parsePeer(strings.TrimSpace(hop))
 		if !a.IsValid() {
@@ -39,7 +40,8 @@ func firstValue(h http.Header, name string) string {
 	return strings.TrimSpace(v)
 }
 
-// proxyOnly reports whether applications assume that a header was set by their proxy.
+// proxyOnly reports whether name is a header that applications trust because they assume that their
+// proxy set it.
 func proxyOnly(name string) bool {
 	switch name {
 	case "X-Real-Ip", "X-Client-Ip", "True-Client-Ip", "X-Scheme", "X-Original-Forwarded-For",
@@ -50,7 +52,8 @@ func proxyOnly(name string) bool {
 }
 
 // prepareRequest sets the headers of the request to the backend. ReverseProxy has already removed
-// the hop-by-hop headers, so a client cannot remove these by naming them in Connection.
+// the hop-by-hop headers, so a client cannot remove the headers set here by naming them in
+// Connection.
 func (x *exchange) prepareRequest(out *http.Request) {
 	h, o := out.Header, &x.rule.Options
 	for name := range h {
@@ -79,8 +82,9 @@ func (x *exchange) prepareRequest(out *http.Request) {
 		}
 	}
 	if !idempotent(out.Method) {
-		// The transport repeats any request with these headers, whether or not the application
-		// implements them. It looks only for the canonical spelling.
+		// The transport retries any request that has one of these headers, whether or not the
+		// application implements idempotency keys. It recognizes only the canonical spelling, so
+		// lowercase names hide them from the transport.
 		moveHeader(h, "idempotency-key", h, "Idempotency-Key")
 		moveHeader(h, "x-idempotency-key", h, "X-Idempotency-Key")
 	}
@@ -102,7 +106,8 @@ func (x *exchange) setForwardedHeaders(h http.Header) {
 	if x.trusted {
 		port = cmp.Or(firstValue(x.in.Header, "X-Forwarded-Port"), port)
 	}
-	// X-Forwarded-For has one address, so it does not matter from which end an application reads it.
+	// X-Forwarded-For gets a single address, so it does not matter whether an application reads the
+	// first entry or the last.
 	client := x.client.String()
 	values := []string{client, client, host, proto, port}
 	for i, name := range [...]string{"X-Forwarded-For", "X-Real-Ip", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Forwarded-Port"} {
@@ -113,7 +118,8 @@ func (x *exchange) setForwardedHeaders(h http.Header) {
 	}
 }
 
-// moveWebSocketHeaders restores the spelling of RFC 6455, which some servers and clients require.
+// moveWebSocketHeaders moves the WebSocket headers from src to dst, and restores the capitalization
+// used in RFC 6455, which some servers and clients require.
 func moveWebSocketHeaders(dst, src http.Header) {
 	for _, suffix := range [...]string{"Key", "Version", "Protocol", "Extensions", "Accept"} {
 		moveHeader(dst, "Sec-WebSocket-"+suffix, src, "Sec-Websocket-"+suffix)

@@ -112,7 +112,8 @@ func (f *fixture) tlsPod(protocol string, handler http.HandlerFunc) netip.AddrPo
 	return f.serveOn(tls.NewListener(f.listen(), config), handler)
 }
 
-// rawPod starts a backend that gets each connection with its first request header.
+// rawPod starts a backend that calls serve with each connection and the header of its first
+// request.
 func (f *fixture) rawPod(serve func(c *wire, header string)) netip.AddrPort {
 	l := f.listen()
 	go func() {
@@ -131,7 +132,8 @@ func (f *fixture) rawPod(serve func(c *wire, header string)) netip.AddrPort {
 	return addrOf(l)
 }
 
-// echo responds with the request, and with its name in the header Pod.
+// echo returns a handler that echoes the request's body and headers, and sets the Pod header to
+// name.
 func echo(name string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
@@ -165,7 +167,7 @@ func (f *fixture) setRules(rules ...route.Rule) {
 
 func (f *fixture) setBackend(b Backend) { f.apply(Update{Backends: map[string]*Backend{web: &b}}) }
 
-// expose routes all of site to the endpoints.
+// expose routes every path of site to the endpoints.
 func (f *fixture) expose(o route.Options, endpoints ...netip.AddrPort) {
 	f.setRules(newRule(route.Prefix, "/", "web", o))
 	f.setBackend(Backend{Endpoints: endpoints})
@@ -207,7 +209,8 @@ func readReply(res *http.Response, err error) reply {
 	return reply{res.Header, res.StatusCode, string(body), err}
 }
 
-// newRequest takes a URL or a path of site, and headers of the form "Name: value".
+// newRequest returns a request for a URL, or for a path on site. Headers have the form "Name:
+// value".
 func newRequest(method, url string, body io.Reader, headers ...string) *http.Request {
 	if strings.HasPrefix(url, "/") {
 		url = "http://" + site + url
@@ -228,7 +231,8 @@ func (f *fixture) do(method, url string, body io.Reader, headers ...string) repl
 
 func (f *fixture) get(url string, headers ...string) reply { return f.do("GET", url, nil, headers...) }
 
-// want checks the status, and headers of the form "Name: value". An empty value means absent.
+// want checks the status and headers of a reply. Headers have the form "Name: value", and an empty
+// value means that the header must be absent.
 func (f *fixture) want(r reply, status int, headers ...string) {
 	f.t.Helper()
 	if r.status != status || r.err != nil {
@@ -242,7 +246,7 @@ func (f *fixture) want(r reply, status int, headers ...string) {
 	}
 }
 
-// A wire is a connection on which a test speaks HTTP/1 itself.
+// A wire is a connection on which a test reads and writes raw HTTP/1.
 type wire struct {
 	net.Conn
 	r *bufio.Reader
@@ -298,8 +302,8 @@ func prefixes(list ...string) (all []netip.Prefix) {
 	return all
 }
 
-// A memoryNetwork refuses connections to closed listeners, and lets those to a listener that does
-// not accept them time out.
+// A memoryNetwork is an in-memory network. Connections to a closed listener are refused, and
+// connections to a listener that does not call Accept time out.
 type memoryNetwork struct {
 	mu        sync.Mutex
 	listeners map[string]*memoryListener

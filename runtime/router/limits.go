@@ -11,12 +11,12 @@ const (
 	headerTimeout = 15 * time.Second
 	// clientTimeout is how long a client may make no progress with a request or response body.
 	clientTimeout = time.Minute
-	// idleTimeout exceeds the 60 s for which common load balancers reuse a connection.
+	// idleTimeout is longer than the 60 s for which common load balancers keep an idle connection.
 	idleTimeout = 90 * time.Second
 	// A FIN within halfCloseWindow of the end of a request may be a half-close.
 	halfCloseWindow = 500 * time.Millisecond
-	// lingerTimeout is how long a response may stall after the client has stopped sending, and how
-	// long the rest of an unused request body is discarded.
+	// lingerTimeout is how long a response may stall after the client has stopped sending. It also
+	// limits the time spent discarding the rest of an unused request body.
 	lingerTimeout = 5 * time.Second
 	// drainGrace is how long Drain leaves idle connections open for one more request.
 	drainGrace = 3 * time.Second
@@ -26,15 +26,17 @@ const (
 const (
 	defaultConnectTimeout = 5 * time.Second
 	defaultBackendTimeout = time.Minute
-	// backendIdleTimeout is below the shortest common keep-alive timeout, gunicorn's 2 s. A POST
-	// fails if the backend closes the connection just as it is reused.
+	// backendIdleTimeout is shorter than the shortest common keep-alive timeout, which is
+	// gunicorn's 2 s. The router must close idle connections first, because a POST fails if the
+	// backend closes a connection just as the router reuses it.
 	backendIdleTimeout     = 1500 * time.Millisecond
 	maxIdlePerEndpoint     = 1024
 	maxResponseHeaderBytes = 256 << 10
 	// failureBackoff is how long other endpoints are preferred after a failure to connect.
 	failureBackoff = 5 * time.Second
-	// maxAttempts limits the endpoints that are tried for a request. maxDeliveries limits those that
-	// may have received it, so that a request that crashes its Pod does not crash all of them.
+	// maxAttempts limits the number of endpoints that are tried for a request. maxDeliveries limits
+	// the number of endpoints that may have received the request, so that a request that crashes a
+	// Pod does not crash all of them.
 	maxAttempts    = 8
 	maxDeliveries  = 3
 	maxReplayBytes = 64 << 10

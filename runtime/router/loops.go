@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A peer that gets the same redirect loopThreshold times within loopWindow is reported for loopTTL.
+// A peer that gets the same redirect loopThreshold times within loopWindow is reported as a
+// redirect loop. The report expires after loopTTL.
 const (
 	loopThreshold = 5
 	loopWindow    = 10 * time.Second
@@ -16,7 +17,8 @@ const (
 	maxLoops      = 32
 )
 
-// A loopDetector finds redirect loops, in a fixed amount of memory. A collision restarts a count.
+// A loopDetector finds redirect loops using a fixed amount of memory. A hash collision resets the
+// count in the affected slot.
 type loopDetector struct {
 	mu    sync.Mutex
 	seed  maphash.Seed

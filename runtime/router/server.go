@@ -41,8 +41,8 @@ type Server struct {
 	dial func(d *net.Dialer, ctx context.Context, network, address string) (net.Conn, error)
 
 	settings atomic.Pointer[Settings]
-	// applyMu serializes Apply, which therefore reads the maps without mu. It holds mu only to store
-	// entries that it has already compiled.
+	// applyMu serializes calls to Apply, which can therefore read the maps without holding mu.
+	// Apply holds mu only to store entries that it has already compiled.
 	applyMu    sync.Mutex
 	mu         sync.RWMutex
 	hosts      map[string]*host
@@ -77,7 +77,8 @@ func New(config Config) *Server {
 	s.clients.init()
 	s.tls = s.newTLSConfig()
 
-	// net/http logs every failed handshake and aborted transfer, so any client could fill the log.
+	// Log at debug level. net/http logs every failed handshake and aborted transfer, so any client
+	// could otherwise fill the log.
 	errorLog := slog.NewLogLogger(s.log.Handler(), slog.LevelDebug)
 	s.proxy = newReverseProxy()
 	s.proxy.ErrorLog = errorLog
@@ -117,15 +118,15 @@ func (s *Server) serve(l net.Listener) error {
 	return nil
 }
 
-// Drain closes the listeners and waits until the last connection, upgraded or not, has ended. Each
-// further response asks its client to reconnect. If ctx ends first, Drain returns its error and
-// leaves the connections open.
+// Drain closes the listeners and waits until all connections, including upgraded ones, have ended.
+// Every response from then on asks its client to reconnect. If ctx is done first, Drain returns the
+// context's error and leaves the connections open.
 func (s *Server) Drain(ctx context.Context) error {
 	s.draining.Store(true)
 	s.clients.closeListeners()
 
-	// Shutdown drops a request that arrives on an idle connection, so busy clients first get the
-	// chance to leave after a response.
+	// Shutdown drops a request that arrives on an idle connection. Delay it, so that active clients
+	// first get a response that asks them to reconnect.
 	for start := time.Now(); ; {
 		select {
 		case <-ctx.Done():

@@ -42,7 +42,7 @@ func TestDrain(t *testing.T) {
 		}
 		busy.send(rawGet("/?0"))
 		if h := busy.header(); !strings.Contains(h, " 200 ") || !strings.Contains(h, "Connection: close") {
-			t.Errorf("response on an open connection:\n%s", h)
+			t.Errorf("response on an open connection, want 200 with Connection: close:\n%s", h)
 		}
 		time.Sleep(2 * drainGrace)
 		slow.send("Host: " + site + "\r\n\r\n")
@@ -53,7 +53,7 @@ func TestDrain(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		if err := f.Drain(ctx); !errors.Is(err, context.DeadlineExceeded) || len(drained) > 0 || f.Stats().Connections != 1 || !socket.echoes() {
-			t.Fatalf("with an open WebSocket: Drain = %v, %d connections", err, f.Stats().Connections)
+			t.Fatalf("with an open WebSocket: Drain = %v with %d connections, want a timeout and a working WebSocket", err, f.Stats().Connections)
 		}
 		socket.Close()
 		if err := <-drained; err != nil {
@@ -119,7 +119,7 @@ func TestStatsAndAccessLog(t *testing.T) {
 		}
 		var got accessEntry
 		if err := json.Unmarshal(log.Bytes(), &got); err != nil {
-			t.Fatalf("%v in %s", err, &log)
+			t.Fatalf("decode the access log: %v:\n%s", err, &log)
 		}
 		wantEntry := accessEntry{
 			Time: start.UTC(), Method: "POST", Scheme: "http", Host: site, Path: "/a", Protocol: "HTTP/1.1", Status: 200, Seconds: 0.02,
@@ -149,7 +149,7 @@ func BenchmarkApply(b *testing.B) {
 	}
 }
 
-// BenchmarkRequest is for profiles. It includes the client and the backend.
+// BenchmarkRequest is meant for profiling. Its time includes the client and the backend.
 func BenchmarkRequest(b *testing.B) {
 	f := newFixture(b, Config{})
 	f.expose(route.Options{}, f.rawPod(func(c *wire, header string) {

@@ -38,7 +38,7 @@ func (c *counters) finish(status int, latency time.Duration, failure error) {
 	}
 }
 
-// printable shortens s and escapes what a terminal could interpret.
+// printable truncates s to limit bytes and escapes any bytes that a terminal could interpret.
 func printable(s string, limit int) string { return escape(s[:min(len(s), limit)], "") }
 
 // appendTo appends the counters if they have been used.
@@ -61,7 +61,8 @@ func (c *counters) appendTo(routes []RouteStats, host string, key routeKey) []Ro
 func (s *Server) Stats() Stats {
 	stats := Stats{Started: s.started, Connections: s.clients.count(), Backends: map[string]BackendStats{}, Loops: s.loops.recent()}
 	stats.Routes = s.unmatched.appendTo(nil, "", routeKey{})
-	// With s.mu, an Apply that waits for this scan would block all requests.
+	// Take applyMu instead of mu. An Apply that waited for this scan to release mu would block all
+	// requests.
 	s.applyMu.Lock()
 	for name, h := range s.hosts {
 		for key, c := range h.counters {

@@ -17,7 +17,8 @@ import (
 
 var handshake = rawGet("/ws", "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Key: k", "Sec-WebSocket-Version: 13")
 
-// webSocketEcho insists on the spelling of RFC 6455.
+// webSocketEcho is a WebSocket echo backend that requires the header capitalization used in RFC
+// 6455.
 func webSocketEcho(c *wire, header string) {
 	if !strings.Contains(header, "\r\nSec-WebSocket-Key: k\r\n") || !strings.Contains(header, "\r\nSec-WebSocket-Version: 13\r\n") {
 		c.send("HTTP/1.1 400 Bad Request\r\n\r\n")
@@ -33,7 +34,7 @@ func (f *fixture) openWebSocket(early string) *wire {
 	f.t.Helper()
 	c := f.open(handshake + early)
 	if h := c.header(); !strings.HasPrefix(h, "HTTP/1.1 101") || !strings.Contains(h, "\r\nSec-WebSocket-Accept: a\r\n") {
-		f.t.Fatalf("handshake response:\n%s", h)
+		f.t.Fatalf("handshake response, want 101 with Sec-WebSocket-Accept:\n%s", h)
 	}
 	return c
 }
@@ -48,7 +49,7 @@ func TestWebSocket(t *testing.T) {
 		f.expose(route.Options{Protocol: route.H2C, ReadTimeout: time.Second}, f.rawPod(webSocketEcho))
 		c := f.openWebSocket("early\n")
 		if got := c.line(); got != "early\n" {
-			t.Errorf("data sent before the response: got %q", got)
+			t.Errorf(`data sent before the response was echoed as %q, want "early\n"`, got)
 		}
 		time.Sleep(24 * time.Hour)
 		if !c.echoes() || f.Stats().Backends[web].Active != 1 {
@@ -57,7 +58,7 @@ func TestWebSocket(t *testing.T) {
 		c.Close()
 		synctest.Wait()
 		if s := f.Stats(); s.Connections != 0 || s.Backends[web].Active != 0 || s.Routes[0].Requests[101] != 1 || s.Routes[0].SentBytes != 11 {
-			t.Errorf("after closing: %+v", s)
+			t.Errorf("stats after closing = %+v, want no connections and one finished upgrade with 11 bytes sent", s)
 		}
 	})
 }
@@ -134,7 +135,7 @@ func TestGRPC(t *testing.T) {
 			fmt.Fprint(send, "second\nstop\n") // the server ends the call while the client's side is open
 			rest, err := io.ReadAll(r)
 			if first != "first\n" || string(rest) != "second\n" || err != nil || res.Trailer.Get("Grpc-Status") != "0" {
-				t.Errorf("%s: got %q, %q, error %v, trailer %v", protocol, first, rest, err, res.Trailer)
+				t.Errorf("%s: got %q, then %q, error %v and trailer %v; want both messages echoed and Grpc-Status 0", protocol, first, rest, err, res.Trailer)
 			}
 			send.Close()
 
@@ -143,10 +144,11 @@ func TestGRPC(t *testing.T) {
 			f.want(readReply(client.RoundTrip(newRequest("POST", "/crash", body, headers...))), 502)
 			giveUp.Stop()
 
-			// An error without messages must stay one frame, which the client reports as length 0.
+			// An error response without messages must remain a single frame, which the client
+			// reports as length 0.
 			res = must(client.RoundTrip(newRequest("POST", "/unknown", nil, headers...)))
 			if res.Header.Get("Grpc-Status") != "12" || res.ContentLength != 0 {
-				t.Errorf("%s: got %+v", protocol, res)
+				t.Errorf("%s: got %+v, want Grpc-Status 12 in the header and no body", protocol, res)
 			}
 		}
 	})
@@ -191,7 +193,7 @@ func TestSlowTransfersComplete(t *testing.T) {
 		start := time.Now()
 		for i := range 5 {
 			if _, err := io.ReadFull(res.Body, make([]byte, 1)); err != nil || time.Since(start) != time.Duration(i)*10*time.Minute {
-				t.Fatalf("byte %d arrived after %v: %v", i, time.Since(start), err)
+				t.Fatalf("byte %d arrived after %v with error %v, want one byte every 10 minutes", i, time.Since(start), err)
 			}
 		}
 		res.Body.Close()
@@ -257,7 +259,7 @@ func TestStalledConnectionsAreClosed(t *testing.T) {
 		}
 		time.Sleep(headerTimeout + time.Second)
 		if n := f.Stats().Connections; n != 0 {
-			t.Errorf("%d connections are still open", n)
+			t.Errorf("%d connections are still open, want none", n)
 		}
 	})
 }
@@ -285,7 +287,7 @@ func TestBackendTimeouts(t *testing.T) {
 			start := time.Now()
 			r := readReply(client.RoundTrip(tt.request))
 			if d := time.Since(start); r.status != tt.status || (r.err != nil) != (tt.status == 200) || d.Truncate(time.Second) != tt.after {
-				t.Errorf("%+v: got status %d and error %v after %v", tt, r.status, r.err, d)
+				t.Errorf("%+v: got status %d and error %v after %v, want the listed status and delay", tt, r.status, r.err, d)
 			}
 		}
 	})
@@ -331,7 +333,7 @@ func TestClientDisconnectCancelsRequest(t *testing.T) {
 		}
 		synctest.Wait()
 		if r := f.Stats().Routes[0]; r.Requests[statusClientClosed] != 2 || r.LastError != "" {
-			t.Errorf("got %+v", r)
+			t.Errorf("route stats = %+v, want two requests with status 499 and no error", r)
 		}
 	})
 }

@@ -11,13 +11,14 @@ import (
 // A target is the path and query of a request, exactly as the client encoded them.
 type target struct {
 	path, query string
-	hasQuery    bool // true also for a question mark with nothing after it
+	hasQuery    bool // true even if nothing follows the question mark
 }
 
 func parseTarget(uri string) (t target, ok bool) {
 	t.path, t.query, t.hasQuery = strings.Cut(uri, "?")
 	if !strings.HasPrefix(t.path, "/") {
-		// net/http also accepts "a:/b://c/d", and reads another path in it than "/d".
+		// Check the scheme: net/http also accepts "a:/b://c/d", and does not parse its path as
+		// "/d".
 		scheme, rest, absolute := strings.Cut(t.path, "://")
 		if !absolute || !strings.EqualFold(scheme, "http") && !strings.EqualFold(scheme, "https") {
 			return t, false
@@ -25,7 +26,8 @@ func parseTarget(uri string) (t target, ok bool) {
 		_, rest, _ = strings.Cut(rest, "/")
 		t.path = "/" + rest
 	}
-	// Many servers cut the path at a "#", and would then serve another path than the one matched.
+	// Many servers truncate the path at a "#", and would then serve a different path from the one
+	// that was matched.
 	return t, !strings.Contains(uri, " ") && !strings.Contains(t.path, "#")
 }
 
@@ -36,24 +38,25 @@ func (t target) String() string {
 	return t.path
 }
 
-// url returns a URL for which net/http sends t.
+// url returns a URL that makes net/http send t as the request target.
 func (t target) url() *url.URL {
 	u := &url.URL{RawQuery: t.query, ForceQuery: t.hasQuery}
 	if !strings.HasPrefix(t.path, "//") {
 		u.Opaque = t.path
 		return u
 	}
-	// net/http would send this Opaque as an absolute URL. It uses RawPath only if that is valid.
+	// net/http would send an Opaque that starts with "//" as an absolute URL, so use RawPath. That
+	// field is ignored unless it is validly escaped.
 	u.RawPath = escape(t.path, "\"<>\\^`{|}")
 	u.Path, _ = url.PathUnescape(u.RawPath) // net/http and rewrite have checked the escapes
 	return u
 }
 
-// escape percent-encodes the bytes in also, and those that are not printable ASCII.
-func escape(s, also string) string {
+// escape percent-encodes the bytes of s that are not printable ASCII or that occur in extra.
+func escape(s, extra string) string {
 	var b strings.Builder
 	for _, c := range []byte(s) {
-		if c < ' ' || c > '~' || strings.IndexByte(also, c) >= 0 {
+		if c < ' ' || c > '~' || strings.IndexByte(extra, c) >= 0 {
 			fmt.Fprintf(&b, "%%%02X", c)
 		} else {
 			b.WriteByte(c)
@@ -62,8 +65,9 @@ func escape(s, also string) string {
 	return b.String()
 }
 
-// rewrite returns the target for the backend. It fails if the client's part of the result could
-// leave the directory that the rule names, as "/api.." does with "/api(.*)" and "/v1/$1".
+// rewrite returns the target to send to the backend. It fails if text from the client could make
+// the result escape the directory that the rule names. For example, rewriting "/api(.*)" to
+// "/v1/$1" would turn "/api.." into "/v1/..".
 func (r *rule) rewrite(t target, decodedPath string) (target, bool) {
 	if r.Options.Rewrite == "" {
 		return t, true
@@ -74,7 +78,8 @@ func (r *rule) rewrite(t target, decodedPath string) (target, bool) {
 	}
 	path, query, hasQuery := strings.Cut(escape(r.Options.Rewrite, " #"), "?")
 	t.path = expand(path, len(decoded), func(i int) string {
-		// Keep the client's encoding, such as %2F, if it selects the same text.
+		// Keep the client's encoding, such as %2F, if the group matches the same text in the raw
+		// and the decoded path.
 		if raw != nil {
 			s, err := url.PathUnescape(raw[i])
 			if err == nil && (s == decoded[i] || decoded[i] != "" && !hasDotDot(s) && route.Clean(s) == route.Clean(decoded[i])) {
@@ -100,7 +105,8 @@ func (r *rule) rewrite(t target, decodedPath string) (target, bool) {
 
 func hasDotDot(path string) bool { return strings.Contains("/"+path+"/", "/../") }
 
-// expand replaces $1 to $9 in template. Groups from n on are empty.
+// expand replaces $1 to $9 in template with the result of group. References to group n or higher
+// expand to nothing.
 func expand(template string, n int, group func(int) string) string {
 	var b strings.Builder
 	for i := 0; i < len(template); i++ {

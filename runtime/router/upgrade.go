@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// tunnelBufferSize is a quarter of io.Copy's, because most WebSockets are idle most of the time.
+// tunnelBufferSize is a quarter of io.Copy's buffer size, because most WebSockets are idle most of
+// the time.
 const tunnelBufferSize = 8 << 10
 
 // Hijack is called by ReverseProxy after the backend has responded with status 101.
@@ -52,11 +53,12 @@ func (t *tunnel) ReadFrom(r io.Reader) (int64, error) { return copyTunnel(t, r) 
 func (t *tunnel) WriteTo(w io.Writer) (int64, error)  { return copyTunnel(w, t) }
 
 func copyTunnel(w io.Writer, r io.Reader) (int64, error) {
-	// The wrappers hide ReadFrom and WriteTo, which would be called again.
+	// The wrappers hide ReadFrom and WriteTo, which io.CopyBuffer would otherwise call recursively.
 	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, make([]byte, tunnelBufferSize))
 }
 
-// CloseWrite passes on the end of the backend's output, and limits the wait for the client's.
+// CloseWrite forwards the backend's EOF to the client, and limits the wait for the client to finish
+// sending.
 func (t *tunnel) CloseWrite() error {
 	return errors.Join(t.SetReadDeadline(time.Now().Add(clientTimeout)), closeWrite(t.Conn))
 }

@@ -15,7 +15,7 @@ type watchdog struct {
 	mu        sync.Mutex
 	timer     *time.Timer
 	timeout   time.Duration
-	dialing   int // connecting has its own timeout, after which another endpoint is tried
+	dialing   int // dials in progress; they have their own timeout, so they pause this one
 	responded bool
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/skein-dev/skein/runtime/router"
 )
 
-// A router is killed if it has not answered for hangTicks pings. Counting ticks instead of time
-// avoids blaming the router when the whole node was stalled.
+// A router is killed if it has not responded for hangTicks pings. Counting pings instead of elapsed
+// time avoids killing the router when the whole node has stalled.
 const (
 	pingInterval = 2 * time.Second
 	hangTicks    = 5
@@ -42,7 +42,7 @@ type client struct {
 
 	mu       sync.Mutex
 	unsent   []frame
-	calls    []*call // unanswered
+	calls    []*call // calls that await a response
 	silent   int     // ticks since the last answer
 	stats    router.Stats
 	draining bool
@@ -86,7 +86,7 @@ func (c *client) enqueue(f frame, call *call) *call {
 	return call
 }
 
-// wait returns the result of the call: errExited if the connection ended first.
+// wait returns the result of the call, or errExited if the connection ended first.
 func (c *call) wait(ctx context.Context) error {
 	select {
 	case <-c.done:
@@ -124,7 +124,7 @@ func (c *client) write() {
 		c.mu.Unlock()
 		for _, f := range frames {
 			if writeFrame(c.conn, f) != nil {
-				return // read or watch ends the connection, after the router's last frames
+				return // read or watch ends the connection once the last frames are read
 			}
 		}
 	}
@@ -208,7 +208,7 @@ func (c *client) kill(reason error) {
 	defer c.mu.Unlock()
 	if c.err == nil {
 		c.err = reason
-		_ = c.process.Kill() // it has usually exited
+		_ = c.process.Kill() // the process has usually exited already
 		c.conn.Close()
 	}
 }

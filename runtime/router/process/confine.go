@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// UID is the router's user and group ID. It is above the ranges that systemd assigns and that Pods
-// with user namespaces get.
+// UID is the router's user and group ID. It is above the ID ranges that systemd assigns and those
+// of Pods with user namespaces.
 const UID = 0x7fff0000
 
 const (
@@ -34,8 +34,8 @@ const (
 	// oomScore makes the kernel kill Pods before the router, unless the router uses more than half
 	// of the node's memory.
 	oomScore = -500
-	// gcPercent trades memory for throughput while the heap is small. The collector works harder
-	// when the router approaches 1/memoryShare of the node's memory.
+	// gcPercent trades memory for throughput while the heap is small. The collector runs more often
+	// as the router's memory use approaches 1/memoryShare of the node's memory.
 	gcPercent   = 200
 	memoryShare = 4
 	openFiles   = 1 << 20
@@ -43,12 +43,12 @@ const (
 )
 
 // startRestricted starts cmd with no_new_privs, and without the agent's priority and timer slack.
-// These are attributes of a thread, so it uses a thread that exits afterward.
+// These are per-thread attributes, so it sets them on a dedicated thread that exits afterward.
 func startRestricted(cmd *exec.Cmd) error {
 	result := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() { // the main thread cannot exit; occupy it and use another
+		if unix.Gettid() == unix.Getpid() { // the main thread cannot exit, so keep it locked and use another
 			defer runtime.UnlockOSThread()
 			result <- startRestricted(cmd)
 			return
@@ -64,8 +64,9 @@ func startRestricted(cmd *exec.Cmd) error {
 	return <-result
 }
 
-// closeInherited closes the descriptors that were passed to the agent by whatever started it. Those
-// that this process has opened are marked close-on-exec.
+// closeInherited closes the descriptors that the agent inherited from its parent and passed on to
+// this process. It recognizes them by the missing close-on-exec flag, which is set on all
+// descriptors that this process has opened.
 func closeInherited() error {
 	entries, err := os.ReadDir("/proc/self/fd")
 	for _, e := range entries {
@@ -78,7 +79,8 @@ func closeInherited() error {
 	return err
 }
 
-// tune sets this process's name, cgroup and resource limits. The router also works without them.
+// tune sets this process's name, cgroup and resource limits. Failures are not fatal, because the
+// router works without these settings.
 func tune(cgroup string, log *slog.Logger) {
 	if err := os.WriteFile("/proc/self/comm", []byte(processName), 0); err != nil {
 		log.Warn("cannot set the process name", "err", err)
@@ -89,7 +91,8 @@ func tune(cgroup string, log *slog.Logger) {
 	if err := os.WriteFile("/proc/self/oom_score_adj", []byte(strconv.Itoa(oomScore)), 0); err != nil {
 		log.Debug("cannot set the OOM score", "err", err)
 	}
-	// If this is not permitted, Go has already raised the soft limit to the hard limit.
+	// Ignore the error: if this is not permitted, the Go runtime has already raised the soft limit
+	// to the hard limit.
 	_ = syscall.Setrlimit(unix.RLIMIT_NOFILE, &syscall.Rlimit{Cur: openFiles, Max: openFiles})
 	debug.SetGCPercent(gcPercent)
 	var info unix.Sysinfo_t
@@ -98,8 +101,9 @@ func tune(cgroup string, log *slog.Logger) {
 	}
 }
 
-// confine leaves this process with an empty file system, an unused user and no capabilities. The
-// process does this itself, after exec, so that the binary may be readable only by root.
+// confine restricts this process to an empty file system and an otherwise unused user ID, and drops
+// all capabilities. The process confines itself after exec, so that this also works if the binary
+// is readable only by root.
 func confine() error {
 	if err := os.Mkdir(emptyDir, 0o500); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
@@ -107,8 +111,9 @@ func confine() error {
 	if err := errors.Join(unix.Chroot(emptyDir), unix.Chdir("/")); err != nil {
 		return fmt.Errorf("change the root directory: %w", err)
 	}
-	// This ends with EINVAL after the last capability. In a build with cgo it fails at once; the
-	// bounding set then stays, but no_new_privs prevents the process from gaining anything in it.
+	// The loop ends with EINVAL after the last capability. In a build with cgo, the first call
+	// fails and the bounding set is unchanged, but no_new_privs still prevents the process from
+	// gaining any capability.
 	for c := uintptr(0); ; c++ {
 		if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_CAPBSET_DROP, c, 0); errno != 0 {
 			break
@@ -140,8 +145,8 @@ func confine() error {
 	return nil
 }
 
-// cgroupDirs returns the directories of a cgroup in all hierarchies, except that of cpuset in cgroup
-// v1, where a new group has no CPUs. It returns none for "".
+// cgroupDirs returns the directories of a cgroup in all hierarchies, or nil if group is "". It
+// skips the cpuset hierarchy of cgroup v1, where a new group has no CPUs.
 func cgroupDirs(group string) ([]string, error) {
 	if group == "" {
 		return nil, nil
@@ -164,7 +169,8 @@ func cgroupDirs(group string) ([]string, error) {
 	return dirs, nil
 }
 
-// joinCgroup moves this process out of the agent's service and next to the containers.
+// joinCgroup moves this process out of the cgroup of the agent's service, into a cgroup next to
+// those of the containers.
 func joinCgroup(group string) error {
 	dirs, err := cgroupDirs(group)
 	errs := []error{err}

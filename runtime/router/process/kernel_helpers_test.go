@@ -124,7 +124,7 @@ func newAddr() netip.AddrPort {
 
 func newNode(t *testing.T) *node {
 	t.Parallel()
-	// The path is too long for a socket address.
+	// Use a path that is too long for a socket address.
 	n := &node{T: t, dir: filepath.Join(t.TempDir(), strings.Repeat("d", 120)), addr: newAddr(), backend: startBackend(t, "v1")}
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -158,7 +158,7 @@ func (n *node) supervise(cfg Config) (s *Supervisor, stop func()) {
 	return s, stop
 }
 
-// serve configures the node's site, and waits for a router other than previous.
+// serve configures the node's site, and waits for a ready router whose PID is not previous.
 func (n *node) serve(s *Supervisor, previous int) Status {
 	n.Helper()
 	s.SetListeners([]Listener{{Addr: n.addr}})
@@ -254,11 +254,12 @@ func echo(ws *websocket.Conn) error {
 	if err := websocket.Message.Receive(ws, &got); err != nil || got == "ping" {
 		return err
 	}
-	return fmt.Errorf("echo = %q", got)
+	return fmt.Errorf("echo = %q, want ping", got)
 }
 
-// startLoad sends requests on new and on reused connections, and fails the test if one fails. The
-// first function waits for more requests. The second stops the load and returns their number.
+// startLoad sends requests on new and on reused connections, and fails the test if any request
+// fails. progress waits for another 100 requests. stop ends the load and returns the number of
+// requests sent.
 func (n *node) startLoad() (progress func(), stop func() uint64) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup

@@ -91,7 +91,7 @@ func TestConnectionsSurviveCrashAndUpgrade(t *testing.T) {
 	}
 	n.await(s, func(st Status) bool { return len(st.Draining) == 0 })
 	n.poll("the old router to exit", func() bool { return !alive(first) })
-	for range 2 { // the totals include the old router, also for the next agent
+	for range 2 { // the totals include the old router, even after an agent restart
 		if got, since := n.requests(s); got != total || !since.Equal(started) {
 			t.Errorf("%d requests since %v, want %d since %v", got, since, total, started)
 		}
@@ -154,7 +154,7 @@ func TestOldestDrainingRouterIsStopped(t *testing.T) {
 	n.await(s, func(st Status) bool { return slices.Equal(st.Draining, routers[1:]) })
 	for i, ws := range sockets {
 		if err := echo(ws); (err != nil) != (i == 0) {
-			t.Errorf("WebSocket of router %d: err = %v", i, err)
+			t.Errorf("WebSocket of router %d: err = %v, want an error only for router 0", i, err)
 		}
 		ws.Close()
 	}
@@ -249,7 +249,7 @@ func TestRouterSurvivesUnknownRequests(t *testing.T) {
 		wait := s.broadcast(frame{body: []byte(body)})
 		s.mu.Unlock()
 		if err := wait(t.Context()); err == nil {
-			t.Errorf("request %s succeeded", body)
+			t.Errorf("request %s succeeded, want an error", body)
 		}
 	}
 	n.expect(n.addr, "v1")

@@ -18,9 +18,10 @@ import (
 
 // A Log is one of the router's logs.
 //
-// The router cannot create or rename files, and must limit its logs while no agent runs. Each log
-// is therefore a pair of files, NAME.0.log and NAME.1.log, that the router opens at startup. When
-// one is full, the router empties the other and continues there. Draining routers share the files.
+// The router cannot create or rename files, but must limit the size of its logs even while no agent
+// is running. Each log is therefore a pair of files, NAME.0.log and NAME.1.log, that the router
+// opens at startup. When one file is full, the router truncates the other and continues there.
+// Draining routers write to the same files.
 type Log string
 
 // The router's logs.
@@ -30,7 +31,7 @@ const (
 )
 
 const (
-	logBuffer      = 1 << 20 // lines that exceed this while the disk is slow are dropped
+	logBuffer      = 1 << 20 // bytes; further lines are dropped while the disk is slow
 	logBatchDelay  = 20 * time.Millisecond
 	followInterval = 200 * time.Millisecond
 	readChunk      = 64 << 10
@@ -157,7 +158,7 @@ func (w *logWriter) run(log *slog.Logger) {
 	}
 }
 
-// close waits until buffered lines are written, or for timeout.
+// close waits until the buffered lines are written, but for no longer than timeout.
 func (w *logWriter) close(timeout time.Duration) {
 	close(w.stop)
 	select {
@@ -168,13 +169,13 @@ func (w *logWriter) close(timeout time.Duration) {
 
 // LogOptions select the lines that ReadLog returns.
 type LogOptions struct {
-	Tail   int  // the number of existing lines; negative for all
+	Tail   int  // number of existing lines to return; negative for all
 	Follow bool // also return new lines, until the context is done
 }
 
-// ReadLog calls each with batches of whole lines from a log in the router's directory, oldest first.
-// A batch is valid only during the call. The log is empty if no router has run.
-func ReadLog(ctx context.Context, dir string, log Log, opt LogOptions, each func(lines []byte) error) error {
+// ReadLog reads a log in the router's directory, and calls fn with batches of whole lines, oldest
+// first. A batch is valid only during the call. The log is empty if no router has run.
+func ReadLog(ctx context.Context, dir string, log Log, opt LogOptions, fn func(lines []byte) error) error {
 	l, err := openLogFiles(dir, log, os.O_RDONLY)
 	for errors.Is(err, fs.ErrNotExist) {
 		if !opt.Follow || !sleep(ctx, followInterval) {
@@ -187,17 +188,18 @@ func ReadLog(ctx context.Context, dir string, log Log, opt LogOptions, each func
 		return err
 	}
 	defer l.close()
-	return l.read(ctx, opt, each)
+	return l.read(ctx, opt, fn)
 }
 
-func (l *logFiles) read(ctx context.Context, opt LogOptions, each func([]byte) error) error {
+func (l *logFiles) read(ctx context.Context, opt LogOptions, fn func([]byte) error) error {
 	i, offset, err := l.start(opt.Tail)
 	if err != nil {
 		return err
 	}
 	buf := make([]byte, readChunk)
 	for ctx.Err() == nil {
-		// Check this first: a file that was already the older one is complete.
+		// Determine the newest file before reading. If file i is already the older one, it is
+		// complete, so reaching its end means that no lines are missed.
 		newest, size, err := l.newest()
 		if err != nil {
 			return err
@@ -212,7 +214,7 @@ func (l *logFiles) read(ctx context.Context, opt LogOptions, each func([]byte) e
 		end := bytes.LastIndexByte(buf[:n], '\n') + 1
 		switch {
 		case end > 0:
-			if err := each(buf[:end]); err != nil {
+			if err := fn(buf[:end]); err != nil {
 				return err
 			}
 			offset += int64(end)
@@ -229,7 +231,8 @@ func (l *logFiles) read(ctx context.Context, opt LogOptions, each func([]byte) e
 	return nil
 }
 
-// start returns the file and offset of the last lines of the log, or of all if lines is negative.
+// start returns the file and offset at which the given number of last lines begins. If lines is
+// negative, it returns the start of the log.
 func (l *logFiles) start(lines int) (index int, offset int64, err error) {
 	newest, _, err := l.newest()
 	if err != nil || lines < 0 {

@@ -52,7 +52,7 @@ func TestLogRotation(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if got := readAll(t, dir, RouterLog, -1); got != "" {
-		t.Errorf("a missing log contains %q", got)
+		t.Errorf("reading a missing log returned %q, want nothing", got)
 	}
 	writers := []func(string){appender(t, dir), appender(t, dir)}
 	const batch = 100
@@ -65,11 +65,11 @@ func TestLogRotation(t *testing.T) {
 		got := readAll(t, dir, RouterLog, -1)
 		kept := len(got) / lineSize
 		if kept < min(end, limit) || kept > 2*(limit+batch) || got != numbered(end-kept, end) {
-			t.Fatalf("after %d lines, the log has %d, or they are not the last ones in order", end, kept)
+			t.Fatalf("after writing %d lines: the log has %d, want the most recent lines in order, within the size limit", end, kept)
 		}
 		for _, tail := range []int{0, 1, 150, 650, kept, kept + 1} {
 			if got := readAll(t, dir, RouterLog, tail); got != numbered(end-min(tail, kept), end) {
-				t.Fatalf("after %d lines, tail %d returns %d lines, or the wrong ones", end, tail, len(got)/lineSize)
+				t.Fatalf("after writing %d lines: tail %d returned %d lines, want exactly the most recent ones", end, tail, len(got)/lineSize)
 			}
 		}
 	}

@@ -22,21 +22,22 @@ import (
 	"github.com/skein-dev/skein/runtime/router"
 )
 
-// Command is the first argument of a router process. The program must then call [Main].
+// Command is the first argument of a router process. A program that is started with it must call
+// [Main].
 const Command = "router"
 
 const (
 	controlFD = 3 // the connection to the supervisor that started the process
 
-	// flushTimeout limits each of the last writes before the process exits.
+	// flushTimeout limits each of the final writes before the process exits.
 	flushTimeout = time.Second
 )
 
 // stopTimeout is how long connections may stay open after SIGTERM. Tests shorten it.
 var stopTimeout = 5 * time.Second
 
-// Main runs a router process and returns its exit code. A Supervisor starts it as root, in the
-// router's directory. It gives up its privileges before it reads any input.
+// Main runs a router process and returns its exit code. A Supervisor starts the process as root, in
+// the router's directory. The process drops its privileges before it reads any input.
 func Main(args []string) int {
 	flags := flag.NewFlagSet(Command, flag.ContinueOnError)
 	build := flags.String("build", "", "identity of this binary")
@@ -59,10 +60,10 @@ type service struct {
 	drain  chan struct{} // closed when draining starts
 
 	mu        sync.Mutex
-	state     hello // without Listeners
+	state     hello // Listeners is not set here
 	listeners map[Listener]*net.TCPListener
 
-	// Requests add to waiting, so eventMu is never held while blocking.
+	// HTTP requests take eventMu to add to waiting, so it must never be held while blocking.
 	eventMu sync.Mutex
 	waiting map[string]bool
 	peer    *peer // the most recent supervisor
@@ -103,7 +104,8 @@ func run(build, cgroup string) error {
 	go routerLog.run(log)
 	go accessLog.run(log)
 
-	// Later agents connect here, and get this process's PID from the socket's credentials.
+	// A restarted agent connects to this socket, and gets this process's PID from the socket's
+	// credentials.
 	name := strconv.Itoa(os.Getpid()) + socketSuffix
 	_ = os.Remove(name) // left by an earlier process with this PID
 	control, err := net.ListenUnix("unix", &net.UnixAddr{Name: name})
@@ -127,7 +129,7 @@ func run(build, cgroup string) error {
 	go s.serve(s.peer)
 	go s.accept(control)
 	go s.sendEvents()
-	go debug.FreeOSMemory() // the garbage from initializing the agent's packages
+	go debug.FreeOSMemory() // release the garbage from initializing the agent's packages
 	s.awaitDrain(terminated)
 	return nil
 }
@@ -215,7 +217,7 @@ func (s *service) serve(p *peer) {
 		var req request
 		fds, err := readFrame(p.conn, &req)
 		var reply frame
-		if errors.Is(err, errInvalid) { // from another release; disconnecting would get this router killed
+		if errors.Is(err, errInvalid) { // another release sent it; a disconnect would get this router killed
 			reply = encode(response{Error: err.Error()})
 		} else if err != nil {
 			break
@@ -358,8 +360,8 @@ func (s *service) onWait(backend string) {
 	s.events.Notify()
 }
 
-// sendEvents reports waiting requests. An event that is lost with its agent is not repeated,
-// because the next agent finds the requests in the Stats.
+// sendEvents reports waiting requests to the supervisor. An event that is lost because the agent
+// exited is not resent, since the next agent finds the waiting requests in the Stats.
 func (s *service) sendEvents() {
 	for range s.events.C() {
 		s.eventMu.Lock()

@@ -53,7 +53,7 @@ type response struct {
 	Error    string        `json:"error,omitempty"`
 	Hello    *hello        `json:"hello,omitempty"`
 	Stats    *router.Stats `json:"stats,omitempty"`
-	Waiting  []string      `json:"waiting,omitempty"`  // backends for which a request waits
+	Waiting  []string      `json:"waiting,omitempty"`  // backends that have a waiting request
 	Draining bool          `json:"draining,omitempty"` // the router has closed its listeners
 }
 

@@ -22,7 +22,7 @@ func FuzzDecodeFrame(f *testing.F) {
 			return
 		}
 		if got, want := len(data)-r.Len(), 4+int(binary.BigEndian.Uint32(data)); got != want {
-			t.Errorf("read %d bytes of a frame of %d", got, want)
+			t.Errorf("decodeFrame read %d bytes, want the frame's %d", got, want)
 		}
 	})
 }

@@ -18,8 +18,8 @@ const (
 	// maxDraining limits the routers that are kept for their open connections.
 	maxDraining = 3
 
-	// A router that exits is restarted immediately. The delay then doubles each time it exits within
-	// backoffReset of starting.
+	// A router that exits is restarted immediately the first time. After that, the delay doubles
+	// each time the router exits within backoffReset of starting.
 	minBackoff   = 100 * time.Millisecond
 	maxBackoff   = 5 * time.Second
 	backoffReset = 10 * time.Second
@@ -101,7 +101,8 @@ func (s *Supervisor) adopt(ctx context.Context) {
 	}
 	slices.SortFunc(all, func(a, b adoptee) int { return a.started.Compare(b.started) })
 
-	// Two routers accept connections if the last agent exited during a handover.
+	// Two routers may be accepting connections if the previous agent exited during a handover. Keep
+	// the newest and drain the other.
 	state := all[len(all)-1].state
 	var routers []*client
 	for _, a := range slices.Backward(all) {
@@ -140,8 +141,8 @@ func (s *Supervisor) adopt(ctx context.Context) {
 	}
 }
 
-// reconcile moves the sockets and routers toward the desired state. It returns when to try again,
-// if something is left to do.
+// reconcile moves the sockets and routers toward the desired state. If work remains, it returns
+// retry set to true and the delay before the next attempt.
 func (s *Supervisor) reconcile(ctx context.Context) (delay time.Duration, retry bool) {
 	s.reap(ctx)
 	s.mu.Lock()
@@ -184,7 +185,8 @@ func (s *Supervisor) reconcile(ctx context.Context) (delay time.Duration, retry 
 	return delay, retry
 }
 
-// reap removes the routers that have exited, and notices if the current one is draining by itself.
+// reap removes the routers that have exited. It also detects that the current router has started
+// draining without being asked to.
 func (s *Supervisor) reap(ctx context.Context) {
 	if c := s.current; c != nil {
 		if _, draining := c.snapshot(); draining || c.exited() {
@@ -232,7 +234,7 @@ func (s *Supervisor) start(ctx context.Context) (err error) {
 	}
 	defer func() {
 		if err == nil || ctx.Err() != nil {
-			return // the next agent adopts the router if it has listeners; otherwise it exits
+			return // the next agent adopts the router, or it exits for lack of listeners
 		}
 		if c.kill(err); errors.Is(err, errExited) {
 			err = fmt.Errorf(`%w; see "skein router logs"`, c.failure(ctx))
@@ -251,13 +253,13 @@ func (s *Supervisor) start(ctx context.Context) (err error) {
 		return err
 	}
 	if err := configure.wait(ctx); err != nil { // the router serves the valid parts
-		s.log.Warn("the router rejected a part of its configuration", "err", err)
+		s.log.Warn("the router rejected part of its configuration", "err", err)
 	}
 	if err := s.listen(ctx, c); err != nil {
 		return err
 	}
 	if s.current != nil {
-		s.log.Info("replaced the router of the previous binary", "pid", c.process.Pid, "draining", s.current.process.Pid)
+		s.log.Info("replaced the router that ran the previous binary", "pid", c.process.Pid, "draining", s.current.process.Pid)
 		s.drain(s.current)
 	} else {
 		s.log.Info("started the router", "pid", c.process.Pid)

@@ -37,7 +37,7 @@ type ListenerStatus struct {
 	Listener
 	Open  bool
 	Error string // why it is not open
-	Owner string // the program that uses the port, if that is the reason
+	Owner string // the program that uses the port, if the port is in use
 }
 
 const (
@@ -125,7 +125,7 @@ func (s *sockets) status() []ListenerStatus {
 }
 
 // listenTCP returns a listening socket. It does not use package net, whose poller would wake the
-// agent for each connection.
+// agent for each incoming connection.
 func listenTCP(addr netip.AddrPort) (int, error) {
 	if !addr.IsValid() {
 		return -1, unix.EINVAL

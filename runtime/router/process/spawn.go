@@ -25,8 +25,8 @@ const socketSuffix = ".sock"
 // Dir returns the router's directory within an agent's data directory.
 func Dir(dataDir string) string { return filepath.Join(dataDir, "router") }
 
-// buildID identifies a binary. A running process keeps its inode allocated, so a replacement always
-// has a different one.
+// buildID returns an identifier for a binary. A running process keeps its binary's inode allocated,
+// so a replacement binary always has a different inode and therefore a different ID.
 func buildID(program string) (string, error) {
 	var st unix.Stat_t
 	if err := unix.Stat(program, &st); err != nil {
@@ -110,7 +110,7 @@ func forEachRouter(dir string, fn func(*os.Process, *net.UnixConn)) error {
 		case err == nil:
 			fn(process, conn)
 		case errors.Is(err, unix.ECONNREFUSED), errors.Is(err, unix.ENOENT):
-			_ = os.Remove(path) // tried again by the next agent
+			_ = os.Remove(path) // on error, the next agent tries again
 		default:
 			errs = append(errs, fmt.Errorf("connect to %s: %w", filepath.Join(dir, name), err))
 		}
@@ -118,7 +118,8 @@ func forEachRouter(dir string, fn func(*os.Process, *net.UnixConn)) error {
 	return errors.Join(errs...)
 }
 
-// dial connects to a control socket. The kernel identifies the process, even if it hangs.
+// dial connects to a control socket. It gets the PID from the kernel, so it works even if the
+// router hangs.
 func dial(path string) (*os.Process, *net.UnixConn, error) {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -141,7 +142,7 @@ func dial(path string) (*os.Process, *net.UnixConn, error) {
 }
 
 func removeSocket(dir string, pid int) {
-	_ = os.Remove(filepath.Join(dir, strconv.Itoa(pid)+socketSuffix)) // tried again by the next agent
+	_ = os.Remove(filepath.Join(dir, strconv.Itoa(pid)+socketSuffix)) // on error, the next agent tries again
 }
 
 // killTimeout limits how long Kill waits for processes to exit.

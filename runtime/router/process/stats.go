@@ -8,18 +8,19 @@ import (
 	"github.com/skein-dev/skein/runtime/router"
 )
 
-// A ledger keeps totals from decreasing when a router exits. Each router stores a copy for the next
-// agent.
+// A ledger prevents the total counters from decreasing when a router exits. Each router stores a
+// copy, which it returns to the next agent.
 type ledger struct {
-	// Retired holds the counters of the routers that have exited. Its Started is that of the totals.
+	// Retired holds the counters of the routers that have exited. Retired.Started is reported as
+	// the start time of the totals.
 	Retired router.Stats `json:"retired"`
 	// Running lists the PIDs of the routers whose counters are not in Retired.
 	Running []int `json:"running"`
 }
 
 // resume returns the retired counters for a supervisor that has adopted the routers with the given
-// PIDs, the oldest of which started at oldest. If a router has exited without an agent, its
-// counters are lost, so the totals start over with a different Started.
+// PIDs. oldest is the start time of the oldest of those routers. If a router exited while no agent
+// was running, its counters are lost, so the totals are reset and get a different Started.
 func (l *ledger) resume(pids []int, oldest time.Time) router.Stats {
 	if l == nil {
 		return router.Stats{Started: oldest}
@@ -33,7 +34,8 @@ func (l *ledger) resume(pids []int, oldest time.Time) router.Stats {
 	return router.Stats{Started: oldest}
 }
 
-// sum adds Stats. The result has the first one's Started, and shares no memory with the arguments.
+// sum returns the sum of the given Stats. The result takes Started from the first argument, and
+// shares no memory with the arguments.
 func sum(all ...router.Stats) router.Stats {
 	type routeKey struct{ host, path, namespace, ingress, service string }
 	total := router.Stats{Started: all[0].Started, Backends: map[string]router.BackendStats{}}
@@ -84,7 +86,8 @@ func addRoute(total, r *router.RouteStats) {
 	}
 }
 
-// retire adds the counters of a router that exited at now to retired. Its gauges are dropped.
+// retire adds the last counters of an exited router to retired, and drops its gauges. now is the
+// time of the exit.
 func retire(retired, last router.Stats, now time.Time) router.Stats {
 	total := sum(retired, last)
 	total.Connections, total.Loops = 0, nil

@@ -34,10 +34,10 @@ func TestRetiredCounters(t *testing.T) {
 	}
 	prune(&retired, &router.Update{Hosts: map[string]*router.Host{"a.test": {}}})
 	if len(retired.Routes) != 1 || len(retired.Backends) != 0 {
-		t.Errorf("after deleting the backend: %+v", retired)
+		t.Errorf("after deleting the backend: got %+v, want one route and no backends", retired)
 	}
 	if prune(&retired, &router.Update{}); len(retired.Routes) != 0 {
-		t.Errorf("after deleting the host: %+v", retired)
+		t.Errorf("after deleting the host: got %+v, want no routes", retired)
 	}
 }
 

@@ -1,9 +1,10 @@
-// Package process runs the router as an unprivileged process that outlives the agent. [Main] is that
-// process, and a [Supervisor] controls it from the agent.
+// Package process runs the router as an unprivileged process that outlives the agent. [Main]
+// implements that process, and a [Supervisor] controls it from the agent.
 //
-// The supervisor opens the listening sockets and passes them to the router, together with its
-// configuration. The router keeps both, and returns them to the next agent, which adopts it. If that
-// agent runs a different binary, it starts a new router on the same sockets, and the old one drains.
+// The supervisor opens the listening sockets and passes them to the router, together with the
+// router's configuration. When the agent restarts, the new agent adopts the router and gets the
+// sockets and the configuration back from it. If the new agent runs a different binary, it starts a
+// new router on the same sockets, and the old router drains.
 //
 // The router's directory is accessible only to root. It contains:
 //
@@ -41,8 +42,8 @@ type Config struct {
 	// CgroupParent is the parent of the containers' cgroups. If it is empty, the router stays in the
 	// agent's cgroup.
 	CgroupParent string
-	// Program is the binary to run with the argument [Command]. The default is the running one, even
-	// if its file has been replaced.
+	// Program is the binary to run with the argument [Command]. It defaults to the running binary,
+	// even if that file has since been replaced.
 	Program string
 	// OnWait is called when a request waits for an endpoint of a wakeable backend. It must not
 	// block, because it delays the router's responses to Apply.
@@ -54,11 +55,11 @@ type Config struct {
 
 // Status is the state of a node's router.
 type Status struct {
-	PID      int   // of the router that accepts connections; 0 if there is none
+	PID      int   // PID of the router that accepts connections; 0 if there is none
 	Draining []int // PIDs of earlier routers that still have connections
 	Restarts int   // unexpected exits since the agent started
-	// Error is why there is no router although a listener is open, or why the router of an earlier
-	// binary has not been replaced.
+	// Error explains why no router is running although a listener is open, or why a router that
+	// runs an earlier binary has not been replaced.
 	Error     string
 	Listeners []ListenerStatus // sorted by address
 }
@@ -80,12 +81,12 @@ type Supervisor struct {
 	stop    context.CancelFunc
 	running sync.Mutex // held while Run controls routers
 
-	// These fields belong to Run.
+	// These fields are accessed only by Run.
 	build    string
 	sockets  sockets
 	current  *client // accepts connections; all other routers are draining
 	restarts int
-	failure  error // of the last start or exit, until a router has started
+	failure  error // error from the last start or exit; cleared when a router starts
 	backoff  time.Duration
 	startAt  time.Time
 
@@ -113,8 +114,9 @@ func NewSupervisor(cfg Config) *Supervisor {
 	return s
 }
 
-// SetListeners sets the addresses to listen on. Removing one does not close its connections. With
-// none, the router drains and exits. Until the first call, an adopted router keeps its listeners.
+// SetListeners sets the addresses to listen on. Removing an address does not close its connections.
+// If the list is empty, the router drains and exits. Until the first call, an adopted router keeps
+// its listeners.
 func (s *Supervisor) SetListeners(listeners []Listener) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,8 +125,8 @@ func (s *Supervisor) SetListeners(listeners []Listener) {
 }
 
 // Apply changes the configuration, and returns when the running routers have applied the change.
-// The change is kept even if Apply fails, unless it fails while routers are still being adopted.
-// The caller must not modify u's entries afterward.
+// Even if Apply returns an error, the Supervisor keeps the change, unless the error occurred while
+// routers were still being adopted. The caller must not modify u's entries afterward.
 func (s *Supervisor) Apply(ctx context.Context, u *router.Update) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, callTimeout, errTimeout)
 	defer cancel()
@@ -144,8 +146,8 @@ func (s *Supervisor) Apply(ctx context.Context, u *router.Update) error {
 }
 
 // broadcast sends a request to all routers. The caller holds s.mu. The returned function waits for
-// all of them, and returns the error of any that is not draining. An exit is not an error, because
-// the next router gets the full configuration.
+// all responses, and returns an error if a router that is not draining has failed. A router's exit
+// is not an error, because its replacement gets the full configuration.
 func (s *Supervisor) broadcast(f frame) (wait func(context.Context) error) {
 	routers := slices.Clone(s.routers)
 	calls := make([]*call, len(routers))
@@ -165,7 +167,7 @@ func (s *Supervisor) broadcast(f frame) (wait func(context.Context) error) {
 }
 
 // Configuration returns the full configuration, or nil if there is none. Before the first Apply, it
-// is that of the adopted router. The caller must not modify its entries.
+// returns the adopted router's configuration. The caller must not modify its entries.
 func (s *Supervisor) Configuration(ctx context.Context) (*router.Update, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, callTimeout, errTimeout)
 	defer cancel()
@@ -212,7 +214,7 @@ func (s *Supervisor) awaitAdoption(ctx context.Context) error {
 	select {
 	case <-s.adopted:
 		return nil
-	default: // an ended context must not hide that adoption is complete
+	default: // check adoption first, in case ctx is also done
 	}
 	select {
 	case <-s.adopted:
@@ -231,11 +233,11 @@ func (s *Supervisor) Status() Status {
 	return status
 }
 
-// Changed is signaled when Status has changed. It supports one receiver.
+// Changed returns a channel that is signaled when Status changes. It supports a single receiver.
 func (s *Supervisor) Changed() <-chan struct{} { return s.changed.C() }
 
-// Stop kills all routers, for a node that was removed from its cluster. It may be called before,
-// during or after Run. The Supervisor starts no routers afterward.
+// Stop kills all routers. It is used when the node is removed from its cluster, and may be called
+// before, during or after Run. The Supervisor starts no routers afterward.
 func (s *Supervisor) Stop(ctx context.Context) error {
 	s.stop()
 	s.running.Lock()
