@@ -46,14 +46,14 @@ type Settings struct {
 type annotationParser struct {
 	Settings
 	namespace string
-	rest      map[string]string
+	all, rest map[string]string
 	known     []string // the supported keys
 }
 
 // ParseAnnotations interprets the annotations of an Ingress in a namespace. Every annotation that
 // is addressed to an ingress controller takes effect, or is listed in Errors or Warnings.
 func ParseAnnotations(namespace string, annotations map[string]string) *Settings {
-	p := &annotationParser{namespace: namespace, rest: maps.Clone(annotations)}
+	p := &annotationParser{namespace: namespace, all: annotations, rest: maps.Clone(annotations)}
 	o := &p.Options
 	o.MaxBodyBytes = read(p, "proxy-body-size", 0, parseSize)
 	o.ConnectTimeout = read(p, "proxy-connect-timeout", 0, parseTimeout)

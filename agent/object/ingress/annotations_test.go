@@ -103,6 +103,25 @@ func TestAnnotationVerdicts(t *testing.T) {
 	}, 0, 0)
 }
 
+func TestRepeatedAnnotations(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		ours, other      string
+		errors, warnings int
+	}{
+		{"proxy-body-size=0", "proxy-body-size=0", 0, 0},
+		{"proxy-body-size=0", "proxy-body-size=1m", 0, 1},
+		{"whitelist-source-range=10.0.0.0/8", "whitelist-source-range=10.0.0.0/8", 0, 0},
+		{"whitelist-source-range=10.0.0.0/8", "whitelist-source-range=10.0.0.0/24", 1, 0},
+		{"limit-rps=5", "limit-rps=5", 2, 0},
+	} {
+		s := ParseAnnotations("shop", annotations(tt.ours, "ingress.kubernetes.io/"+tt.other))
+		if len(s.Errors) != tt.errors || len(s.Warnings) != tt.warnings {
+			t.Errorf("%+v: got errors %v and warnings %v", tt, s.Errors, s.Warnings)
+		}
+	}
+}
+
 func TestHTTPSOnlyAnnotations(t *testing.T) {
 	t.Parallel()
 	for _, pair := range []string{

@@ -56,6 +56,8 @@ func (p *annotationParser) unsupported(key, value string) {
 	switch {
 	case !containsAny(domain, controllerDomains), name == "", key == AnnotationClass, slices.Contains(issuerAnnotations, key):
 	case domain+"/" == NginxPrefix && inEffect[name] == value:
+	case slices.Contains(p.known, NginxPrefix+name) && strings.TrimSpace(p.all[NginxPrefix+name]) == strings.TrimSpace(p.all[key]):
+		// Charts repeat a setting for several controllers.
 	case httpsOnly(domain, name, value):
 		p.Options.ForceHTTPS = true
 	case restricts(domain, name, value):
