@@ -112,7 +112,9 @@ func TestParseIdentifiesOtherFormats(t *testing.T) {
 		"RTF":                        {"{\\rtf1\\ansi apiVersion: v1}\n", "x.yaml:1: is a rich text (RTF) file", "plain text"},
 		"gzip":                       {"\x1f\x8b\x08\x00", "x.yaml:1: is not a text file", ""},
 		"a route":                    {"apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: a}\n", "the kind HTTPRoute is not supported yet", "Ingress"},
-		"custom resource":            {"apiVersion: cert-manager.io/v1\nkind: Certificate\nmetadata: {name: a}\n", "kind Certificate in cert-manager.io/v1 is a custom resource", "Deployments"},
+		"custom resource":            {"apiVersion: cert-manager.io/v1\nkind: Certificate\nmetadata: {name: a}\n", "kind Certificate in cert-manager.io/v1 is a custom resource", "skein.dev/tls: auto"},
+		"custom route":               {"apiVersion: traefik.io/v1alpha1\nkind: IngressRoute\nmetadata: {name: a}\n", "is a custom resource", "use an Ingress"},
+		"custom workload":            {"apiVersion: example.com/v1\nkind: Widget\nmetadata: {name: a}\n", "is a custom resource", "Deployments"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := Parse("x.yaml", []byte(tt.text), "")

@@ -271,7 +271,7 @@ func (p *parser) document(doc *value) {
 	if ok = ok && !homonym; !ok || !kind.Manifest {
 		msg, hint := object.RefusedKind(kindField.text)
 		if homonym || !ok && !object.KnownKind(kindField.text) && object.IsExtension(version.text) {
-			msg, hint = fmt.Sprintf("kind %s in %s is a custom resource, which is not supported", schema.Clip(kindField.text), schema.Clip(version.text)), object.NeverKinds["CustomResourceDefinition"]
+			msg, hint = fmt.Sprintf("kind %s in %s is a custom resource, which is not supported", schema.Clip(kindField.text), schema.Clip(version.text)), object.CustomResourceHint(kindField.text, version.text)
 		}
 		if reason := cmp.Or(object.SkipReason(kindField.text, version.text), unusedWebhookReason(kindField.text, version.text, doc)); reason != "" && !ok {
 			p.skippedNoop = true

@@ -65,3 +65,15 @@ func Optional(kind string) bool { return kind == KindIngress || kind == KindIngr
 func Homonym(kind, version string) bool {
 	return IsExtension(version) && (Optional(kind) || kind == KindRouter || kind == KindSite || kind == KindTLSCertificate)
 }
+
+// CustomResourceHint returns the alternative to a custom resource.
+func CustomResourceHint(kind, version string) string {
+	switch group, _, _ := strings.Cut(version, "/"); {
+	case group == "cert-manager.io", group == "certmanager.k8s.io", kind == "ManagedCertificate":
+		return `skein issues certificates itself: annotate the Ingress with skein.dev/tls: auto, and select a CA with "skein router set"`
+	case group == "traefik.io", group == "traefik.containo.us", group == "projectcontour.io", group == "k8s.nginx.org",
+		group == "route.openshift.io":
+		return "use an Ingress for HTTP, or a Service of type LoadBalancer for other protocols"
+	}
+	return NeverKinds["CustomResourceDefinition"]
+}
