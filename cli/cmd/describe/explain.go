@@ -3,6 +3,7 @@ package describe
 import (
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -56,6 +57,10 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 	if strings.Contains(c.Args().First(), "://") {
 		return explainURLs(s, c)
 	}
+	if arg := c.Args().First(); looksLikeHost(arg) {
+		kind, _, _ := strings.Cut(arg, ".")
+		return clierr.Usage(fmt.Sprintf(`to check a site, run "skein explain https://%s"`, arg), "unknown kind %q", kind)
+	}
 	cluster, err := target.ConnectFor(s, c, c.Args().Slice())
 	if err != nil {
 		return err
@@ -100,6 +105,16 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 		s.PrintText(resp)
 	}
 	return clierr.Join(failures)
+}
+
+// looksLikeHost reports whether arg is a URL without a scheme, rather than KIND/NAME or the path of
+// a field.
+func looksLikeHost(arg string) bool {
+	host, _, _ := strings.Cut(arg, "/")
+	labels := strings.Split(host, ".")
+	// A misspelled kind is still followed by a top-level field or an API group.
+	afterKind := []string{"spec", "status", "metadata", "data", "apps", "batch", "networking", "v1"}
+	return len(labels) > 1 && len(resource.LookupKind(labels[0]).Names) == 1 && !slices.Contains(afterKind, labels[1])
 }
 
 func explainURLs(s *cmdutil.Session, c *cli.Context) error {
