@@ -43,6 +43,9 @@ type routerStats struct {
 		Requests                       map[int]uint64
 		LastError                      string
 		LastErrorTime                  time.Time
+		LastResponseTime               time.Time
+		Service                        string
+		Failures                       uint64
 	}
 	Loops []struct {
 		Host string
@@ -279,7 +282,8 @@ func (s *routerSet) checkTraffic(t *siteTarget, rules []route.Rule, now time.Tim
 	if last.text != "" {
 		check := t.add("errors", checkWarning, "a request to service %s failed %s ago: %s", last.name, kind.FormatDuration(now.Sub(last.at)), last.text)
 		check.Details = []string{fmt.Sprintf("The request arrived on %s and matched %s.", last.node, cmp.Or(last.path, "the default backend"))}
-		check.Hint = fmt.Sprintf(`check that the Pods listen on the Service's target port, and read "skein -n %s logs svc/%s"`, last.namespace, last.name)
+		check.Hint = fmt.Sprintf(`check that the Pods listen on the Service's target port and use the protocol in the annotation `+
+			`%sbackend-protocol (HTTP by default), and read "skein -n %s logs svc/%s"`, ingress.NginxPrefix, last.namespace, last.name)
 	}
 }
 

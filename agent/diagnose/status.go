@@ -124,6 +124,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 			o.Problems = append(o.Problems, reason)
 		}
 	}
+	if err := dg.addFailingBackends(ctx, o); err != nil {
+		return nil, err
+	}
 	lost, err := dg.lostVolumes()
 	if err != nil {
 		return nil, err

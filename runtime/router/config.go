@@ -119,6 +119,10 @@ type RouteStats struct {
 	// LastError is the most recent failure to get a response from the backend.
 	LastError     string    `json:"lastError,omitempty"`
 	LastErrorTime time.Time `json:"lastErrorTime,omitzero"`
+	// LastResponseTime is when the backend last responded, with any status. Failures counts the
+	// requests since then that the router itself answered with 502 or 504.
+	LastResponseTime time.Time `json:"lastResponseTime,omitzero"`
+	Failures         uint64    `json:"failures,omitempty"`
 }
 
 // Started returns the number of requests that have finished or are in progress.

@@ -109,6 +109,7 @@ func (x *exchange) protocol() route.Protocol {
 var serverName = []string{"skein"}
 
 func (x *exchange) prepareResponse(res *http.Response) {
+	x.counters.responded()
 	x.unsent = res.ContentLength
 	// The Ingress conformance tests require a Server header.
 	if res.Header["Server"] == nil {

@@ -111,7 +111,7 @@ func TestStatsAndAccessLog(t *testing.T) {
 			Routes: []RouteStats{{Requests: map[int]uint64{404: 2}, Latency: [13]uint64{2}, SentBytes: 20}, {
 				Host: site, Path: "/", Namespace: "ns", Ingress: "ing", Service: "web", Requests: map[int]uint64{200: 2, 503: 1},
 				Latency: [13]uint64{0: 1, 3: 2}, LatencySum: 40 * time.Millisecond, ReceivedBytes: 4, SentBytes: 24,
-				LastError: errNoEndpoints.text, LastErrorTime: time.Now(),
+				LastError: errNoEndpoints.text, LastErrorTime: time.Now(), LastResponseTime: time.Now(),
 			}},
 		}
 		if diff := cmp.Diff(want, f.Stats()); diff != "" {

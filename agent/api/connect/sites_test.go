@@ -222,6 +222,34 @@ func TestStatusReportsIngressWithoutPods(t *testing.T) {
 	check("")
 }
 
+func TestStatusReportsFailingBackend(t *testing.T) {
+	w := newSiteWorld(t)
+	w.Put(w.slice)
+	ago := func(d time.Duration) string { return time.Now().Add(-d).Format(time.RFC3339) }
+	const never = "0001-01-01T00:00:00Z"
+	for _, tt := range []struct {
+		name              string
+		failures          int
+		failed, responded string
+		want              bool
+	}{
+		{"never responded", 1, ago(0), never, true},
+		{"stopped responding", 3, ago(0), ago(time.Minute), true},
+		{"single failure", 1, ago(0), ago(time.Minute), false},
+		{"recovered", 3, ago(time.Minute), ago(0), false},
+		{"long ago", 3, ago(time.Hour), never, false},
+		{"no endpoints", 0, ago(0), never, false},
+	} {
+		w.router.Stats = fmt.Appendf(nil, `{"routes":[{"host":"shop.test","namespace":"default","ingress":"web","service":"web",
+			"lastError":"refused","failures":%d,"lastErrorTime":%q,"lastResponseTime":%q}]}`, tt.failures, tt.failed, tt.responded)
+		resp, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+		got := strings.Contains(resp.GetText(), "ingress default/web: requests for service web get no response")
+		if err != nil || got != tt.want {
+			t.Errorf("%s: reported = %v, want %v:\n%s%v", tt.name, got, tt.want, resp.GetText(), err)
+		}
+	}
+}
+
 func TestStatusReportsExcludedNodes(t *testing.T) {
 	w := newSiteWorld(t)
 	for _, excluded := range []bool{false, true} {

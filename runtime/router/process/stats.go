@@ -81,8 +81,11 @@ func addRoute(total, r *router.RouteStats) {
 	total.LatencySum += r.LatencySum
 	total.ReceivedBytes += r.ReceivedBytes
 	total.SentBytes += r.SentBytes
+	if r.LastResponseTime.After(total.LastResponseTime) {
+		total.LastResponseTime = r.LastResponseTime
+	}
 	if r.LastErrorTime.After(total.LastErrorTime) {
-		total.LastError, total.LastErrorTime = r.LastError, r.LastErrorTime
+		total.LastError, total.LastErrorTime, total.Failures = r.LastError, r.LastErrorTime, r.Failures
 	}
 }
 
