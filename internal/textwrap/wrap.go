@@ -48,11 +48,23 @@ func indentation(line string) int { return len(line) - len(strings.TrimLeft(line
 func hangingIndent(line string, columns int) int {
 	indent := indentation(line)
 	if gap := strings.LastIndex(strings.TrimRight(line, " "), "  "); gap > indent {
-		if column := Width(line[:gap+2]); column <= columns-minWidth {
+		if column := Width(line[:gap+2]); column <= columns-max(minWidth, widestWord(line[gap+2:], columns)) {
 			return column
 		}
 	}
 	return min(indent+2, max(columns-minWidth, 0))
+}
+
+// widestWord returns the width of the widest word in text, ignoring words that are wider than
+// columns, because no indent helps those.
+func widestWord(text string, columns int) int {
+	widest := 0
+	for _, w := range word.FindAllString(text, -1) {
+		if width := Width(w); width <= columns {
+			widest = max(widest, width)
+		}
+	}
+	return widest
 }
 
 func wrapLine(line string, columns, indent int) string {

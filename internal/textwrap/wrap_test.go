@@ -20,6 +20,10 @@ func TestWrap(t *testing.T) {
 			"Status:  waiting for a node that has\n         enough memory",
 		},
 		{
+			"word wider than the last column", "FATAL 1:  cannot create /var/run/postgresql/5432/file.lock right now",
+			"FATAL 1:  cannot create\n  /var/run/postgresql/5432/file.lock\n  right now",
+		},
+		{
 			"quoted command", `hint: check the node with "skein explain node/n2".`,
 			"hint: check the node with\n  \"skein explain node/n2\".",
 		},
