@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"text/tabwriter"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -219,16 +220,21 @@ func (l *Lab) Summary() string {
 // FirstSteps returns commands to try on the lab. Each line can be pasted into a shell unchanged.
 func (l *Lab) FirstSteps() string {
 	lab := l.nameFlag()
-	padding := strings.Repeat(" ", len(lab))
-	return fmt.Sprintf(`
+	node := l.Nodes[min(1, len(l.Nodes)-1)].Name
+	var b strings.Builder
+	b.WriteString(`
 Try:
   skein run web --image skein/demo:v1 --replicas 6 --port 8080
   skein expose deploy/web --port 80 --publish 8080
   curl 127.0.0.1:8080
-  skeind lab kill n2%[1]s       # simulate a power loss
-  skein get pods -o wide%[2]s   # its Pods move within a second
-  skein explain node/n2%[2]s    # see why it is not ready
-  skeind lab heal%[1]s          # bring it back
-  skeind lab down%[1]s          # delete the lab
-`, lab, padding)
+`)
+	w := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)
+	fmt.Fprintf(w, `  skeind lab kill %[2]s%[1]s	# simulate a power loss
+  skein get pods -o wide	# its Pods move within a second
+  skein explain node/%[2]s	# see why it is not ready
+  skeind lab heal%[1]s	# bring it back
+  skeind lab down%[1]s	# delete the lab
+`, lab, node)
+	_ = w.Flush() // a strings.Builder never fails
+	return b.String()
 }

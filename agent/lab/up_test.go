@@ -12,7 +12,7 @@ import (
 
 func TestFirstStepsAreValidShell(t *testing.T) {
 	for name, flag := range map[string]string{defaultName: "", "demo": " --name demo"} {
-		steps := (&Lab{state: state{Name: name}}).FirstSteps()
+		steps := (&Lab{state: state{Name: name, Nodes: []*node{{Name: "m1"}, {Name: "m2"}}}}).FirstSteps()
 		_, lines, _ := strings.Cut(steps, "Try:\n")
 		script := `for tool in skein skeind curl; do eval "$tool() { echo $tool \"\$*\"; }"; done` + "\n" + lines
 		got, err := exec.CommandContext(t.Context(), "sh", "-euc", script).CombinedOutput()
@@ -22,9 +22,9 @@ func TestFirstStepsAreValidShell(t *testing.T) {
 		want := `skein run web --image skein/demo:v1 --replicas 6 --port 8080
 skein expose deploy/web --port 80 --publish 8080
 curl 127.0.0.1:8080
-skeind lab kill n2` + flag + `
+skeind lab kill m2` + flag + `
 skein get pods -o wide
-skein explain node/n2
+skein explain node/m2
 skeind lab heal` + flag + `
 skeind lab down` + flag + `
 `
