@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect/v2"
+	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
@@ -295,13 +296,33 @@ func (c *siteChecker) addUnknownHost(t *siteTarget) {
 func (c *siteChecker) addOwner(t *siteTarget, key state.Key) {
 	check := t.add("host", checkOK, "ingress %s/%s serves %s", key.Namespace, key.Name, sites.HostText(t.site.Host))
 	for _, issue := range c.report(key).Issues {
-		if issue.Level == sites.Info && issue.Reason != sites.ReasonHostConflict {
+		if issue.Level == sites.Info && issue.Reason != sites.ReasonHostConflict && issue.Reason != sites.ReasonInvalidTLSSecret {
 			check.Details = append(check.Details, "Note: "+issue.Message)
 		}
 	}
+	c.addUnusedSecret(t, key, check)
 	stored, version := getObject[ingress.Site](c.Diagnoser, state.Key{Kind: object.KindSite, Name: ingress.SiteName(t.site.Host)})
 	if t.version = version; stored == nil || !sameJSON(&stored.Spec, t.site) {
 		t.add("host", checkPending, "the leader has not applied the latest change yet")
+	}
+}
+
+// addUnusedSecret reports a TLS Secret that the router does not use for the target's host. This is
+// only a note on the check of the host if the Ingress was written for cert-manager, because charts
+// often create a placeholder for that Secret.
+func (c *siteChecker) addUnusedSecret(t *siteTarget, key state.Key, host *skeinv1.SiteCheck) {
+	ing, _ := getObject[networkingv1.Ingress](c.Diagnoser, key)
+	for _, h := range c.report(key).Hosts {
+		for _, issue := range h.Issues {
+			switch {
+			case h.Name != t.site.Host || issue.Level != sites.Info || issue.Reason != sites.ReasonInvalidTLSSecret:
+			case ing == nil || ing.Annotations[ingress.AnnotationTLS] == "":
+				host.Details = append(host.Details, "Note: "+issue.Message)
+			default:
+				t.add("certificate", checkWarning, "%s", issue.Message).Hint = fmt.Sprintf(
+					`correct the Secret, or name another one with "skein -n %s edit ingress/%s"`, key.Namespace, key.Name)
+			}
+		}
 	}
 }
 
@@ -315,7 +336,7 @@ func sameJSON(a, b any) bool {
 func (c *siteChecker) addUnused(t *siteTarget, key state.Key, host string, result skeinv1.SiteCheck_Result) {
 	name := "ingress " + key.Namespace + "/" + key.Name
 	if report := c.report(key); !report.Accepted {
-		check := t.add("host", result, "%s is not served: %s", name, report.Issues[0].Message)
+		check := t.add("host", result, "%s: %s", name, report.Issues[0].Message)
 		check.Hint = fmt.Sprintf(`change its class with "skein -n %s edit ingress/%s"`, key.Namespace, key.Name)
 		return
 	}

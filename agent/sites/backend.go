@@ -54,7 +54,12 @@ func (r *Resolver) checkPasswords(namespace string, auth route.BasicAuth) string
 	secret, exists, err := r.openSecret(state.Key{Kind: object.KindSecret, Namespace: namespace, Name: name})
 	switch {
 	case !exists:
-		return fmt.Sprintf("secret %s, which holds the passwords, does not exist in namespace %s", name, namespace)
+		source := "--from-file auth=FILE"
+		if auth.Map {
+			source = "--from-literal USER=HASH"
+		}
+		return fmt.Sprintf("secret %[1]s, which holds the passwords, does not exist in namespace %[2]s; "+
+			`create it with "skein -n %[2]s create secret generic %[1]s %[3]s"`, name, namespace, source)
 	case err != nil:
 		return fmt.Sprintf("secret %s cannot be read: %v", name, err)
 	case secret == nil:

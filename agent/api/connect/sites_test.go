@@ -103,7 +103,7 @@ func TestCheckSites(t *testing.T) {
 		{name: "rival", target: url, change: rival, want: "WARNING host: ingress other/web is not used"},
 		{
 			name: "class", target: url, change: func(w *siteWorld) { w.MustApply(shopIngress("default", "web", "ingressClassName: internal-only,")) },
-			want: "PROBLEM host: ingress default/web is not served",
+			want: "PROBLEM host: ingress default/web: the router does not serve it",
 		},
 		{
 			name: "stale Site", target: "http://shop.test/app", change: func(w *siteWorld) { w.MustApply(shopIngress("default", "web", "")) },
@@ -117,6 +117,25 @@ func TestCheckSites(t *testing.T) {
 			name: "no Secret", target: url, want: "PROBLEM certificate: secret default/own does not exist", hint: "create secret tls own",
 			change: func(w *siteWorld) {
 				w.MustApply(shopIngress("default", "web", "tls: [{secretName: own}],"))
+				w.storeSite()
+			},
+		},
+		{
+			name: "unused Secret", target: url, want: "WARNING certificate: shop.test gets an automatic certificate instead of secret own",
+			change: func(w *siteWorld) {
+				w.MustApply("{apiVersion: v1, kind: Secret, metadata: {name: own}, stringData: {tls.crt: '', tls.key: ''}}")
+				own := shopIngress("default", "web", "tls: [{secretName: own}],")
+				w.MustApply(strings.Replace(own, "metadata: {", "metadata: {annotations: {skein.dev/tls: auto}, ", 1))
+			},
+		},
+		{
+			name: "no passwords", target: url,
+			want: "PROBLEM rule: the rule for shop.test/app (Prefix) is unusable: secret users, which holds the passwords, does not " +
+				`exist in namespace default; create it with "skein -n default create secret generic users --from-file auth=FILE"`,
+			change: func(w *siteWorld) {
+				const auth = "nginx.ingress.kubernetes.io/auth-"
+				ing := shopIngress("default", "web", "tls: [{hosts: [shop.test]}],")
+				w.MustApply(strings.Replace(ing, "metadata: {", "metadata: {annotations: {"+auth+"type: basic, "+auth+"secret: users}, ", 1))
 				w.storeSite()
 			},
 		},
