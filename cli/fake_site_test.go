@@ -61,7 +61,7 @@ func (f *fake) CheckSites(_ context.Context, req *skeinv1.CheckSitesRequest) (*s
 
 func (f *fake) ListRouters(context.Context, *skeinv1.ListRoutersRequest) (*skeinv1.ListRoutersResponse, error) {
 	return &skeinv1.ListRoutersResponse{Sites: 1, Routers: []*skeinv1.NodeRouter{
-		{Node: "n1", Status: "Serving", Pid: 7, Listeners: []string{"0.0.0.0:80"}, Connections: 2, Requests: 30, Errors: 1},
+		{Node: "n1", Status: "Serving", Pid: 7, Listeners: []string{"0.0.0.0:80", "0.0.0.0:443", "[::]:80"}, Connections: 2, Requests: 30, Errors: 1},
 		{Node: "n2", Status: "Unreachable", Message: "the node is not ready"},
 	}}, nil
 }

@@ -37,8 +37,13 @@ func (c *converter) refuse(at, hint, format string, args ...any) {
 
 // external records an object that must already exist, ignoring duplicates.
 func (c *converter) external(at, kind, name, subject, create string) {
+	c.require(at, kind, name, subject+" is declared external", create)
+}
+
+// require is like external, but the message starts with why, such as "secret a is used".
+func (c *converter) require(at, kind, name, why, create string) {
 	// "skein convert" replaces "but does not exist" in this text.
-	external := External{Note: Note{At: at, Text: subject + " is declared external but does not exist", Hint: create}, Kind: kind, Name: name}
+	external := External{Note: Note{At: at, Text: why + " but does not exist", Hint: create}, Kind: kind, Name: name}
 	if !slices.Contains(c.out.External, external) {
 		c.out.External = append(c.out.External, external)
 	}

@@ -98,6 +98,10 @@ func (c *converter) ingresses() {
 	}
 }
 
+func isMisspelledHostLabel(key string) bool {
+	return slices.Contains([]string{"skein.host", "skein.hosts", "skein.dev/hosts", "skein.dev.host", "dev.skein.host"}, key)
+}
+
 // labelRoutes returns the routes that skein's own labels define for a service.
 func (c *converter) labelRoutes(s types.ServiceConfig) []route {
 	labels := allLabels(s)
@@ -107,7 +111,7 @@ func (c *converter) labelRoutes(s types.ServiceConfig) []route {
 		suffix, at := strings.TrimPrefix(key, base), c.labelLine(s, key)
 		_, hasHost := labels[hostLabel+suffix]
 		switch {
-		case slices.Contains([]string{"skein.host", "skein.hosts", "skein.dev/hosts", "skein.dev.host", "dev.skein.host"}, key):
+		case isMisspelledHostLabel(key):
 			c.warn(at, "the label %s has no effect; did you mean %s?", key, hostLabel)
 		case !ok:
 		case name != objectName(name) || suffix == ".":
@@ -131,7 +135,7 @@ func (c *converter) labelRoute(s types.ServiceConfig, labels map[string]string, 
 		c.refuse(c.labelLine(s, pathLabel+suffix), "", "%s: %s must start with /", pathLabel+suffix, quote(path))
 	}
 	if secret, ok := strings.CutPrefix(r.tls, "secret/"); ok && hostAliasName().MatchString(secret) {
-		c.external(c.labelLine(s, tlsLabel+suffix), "secret", secret, "the TLS Secret "+secret,
+		c.require(c.labelLine(s, tlsLabel+suffix), "secret", secret, "the Secret "+secret+" is named in "+tlsLabel+suffix,
 			"skein create secret tls "+secret+" -n "+c.namespace+" --cert FILE --key FILE")
 	} else if !slices.Contains([]string{"auto", "acme", "local", "off"}, r.tls) {
 		c.refuse(c.labelLine(s, tlsLabel+suffix), `use auto, acme, local, "off" or secret/NAME`, "%s: %s is not valid", tlsLabel+suffix, quote(r.tls))

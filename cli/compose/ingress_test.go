@@ -147,6 +147,14 @@ func TestIngresses(t *testing.T) {
 	}
 }
 
+func TestMisspelledHostLabelWarnsOnce(t *testing.T) {
+	t.Parallel()
+	_, notes := routesOf(t, "services:\n  web:\n    image: web\n    restart: always\n    labels: {skein.dev/hosts: a.test}")
+	if strings.Count(notes, "skein.dev/hosts") != 1 {
+		t.Errorf("notes = %q, want one about the label", notes)
+	}
+}
+
 func TestParseTraefikRule(t *testing.T) {
 	t.Parallel()
 	for rule, want := range map[string][]match{

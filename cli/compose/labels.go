@@ -141,7 +141,7 @@ func (c *converter) warnLabels(s types.ServiceConfig, deployLabels types.Labels,
 		}
 		c.warn(at, "labels for %s have no effect: there is no Docker API to read them from%s", strings.Join(sortedKeys(readers), ", "), advice)
 	}
-	if len(dropped) > 0 {
+	if dropped = slices.DeleteFunc(dropped, isMisspelledHostLabel); len(dropped) > 0 { // labelRoutes reports those
 		c.warn(at, "labels are ignored because Kubernetes does not allow their names: %s", strings.Join(dropped, ", "))
 	}
 }

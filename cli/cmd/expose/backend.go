@@ -121,7 +121,7 @@ func (s *storedService) selects(object map[string]any) bool {
 func (s *storedService) port(c *cli.Context, subject string, declared []containerPort) (string, error) {
 	name := "service/" + s.Metadata.Name
 	mismatch := func(flag string) error {
-		return clierr.Failed("omit --"+flag+", or choose another --name",
+		return clierr.Failed(fmt.Sprintf(`omit --%s to use the Service as it is, change it with "skein edit %s", or choose another --name`, flag, name),
 			"%s already exists and does not match --%s %s; nothing was changed", name, flag, c.String(flag))
 	}
 	switch {

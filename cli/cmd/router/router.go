@@ -4,6 +4,7 @@ package router
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -98,7 +99,7 @@ func runStatus(s *cmdutil.Session, c *cli.Context) error {
 		routers = append(routers, nodeRouter{
 			r.GetNode(), r.GetStatus(), r.GetMessage(), r.GetPid(), r.GetListeners(), r.GetConnections(), r.GetRequests(), r.GetErrors(),
 		})
-		row := []string{r.GetNode(), r.GetStatus(), "-", "-", "-", "-", textutil.OrNone(strings.Join(r.GetListeners(), ","))}
+		row := []string{r.GetNode(), r.GetStatus(), "-", "-", "-", "-", textutil.OrNone(formatListeners(r.GetListeners()))}
 		if r.GetPid() != 0 {
 			copy(row[2:], []string{
 				strconv.FormatInt(r.GetPid(), 10), strconv.FormatInt(r.GetConnections(), 10),
@@ -115,7 +116,7 @@ func runStatus(s *cmdutil.Session, c *cli.Context) error {
 		return encoder.Encode(map[string]any{"hosts": resp.GetSites(), "nodes": routers})
 	}
 	table := output.Table{Columns: []string{"NODE", "STATUS", "PID", "CONNECTIONS", "REQUESTS", "ERRORS", "LISTENING"}}
-	if err := table.Print(s.Stdout, true, rows); err != nil {
+	if err := table.Print(s.Text(), true, rows); err != nil {
 		return err
 	}
 	if len(messages) > 0 {
@@ -125,4 +126,21 @@ func runStatus(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintf(s.Stderr, "note: %s\n", s.Qualify(`the router starts with the first Ingress; see "skein expose --help"`))
 	}
 	return nil
+}
+
+// formatListeners joins addresses for a table. A port that is open on all IPv4 and IPv6 addresses
+// is listed once, as *:PORT.
+func formatListeners(listeners []string) string {
+	var out []string
+	for _, address := range listeners {
+		port := address[strings.LastIndexByte(address, ':')+1:]
+		v4, v6 := "0.0.0.0:"+port, "[::]:"+port
+		switch {
+		case address == v4 && slices.Contains(listeners, v6):
+			out = append(out, "*:"+port)
+		case address != v6 || !slices.Contains(listeners, v4):
+			out = append(out, address)
+		}
+	}
+	return strings.Join(out, ",")
 }

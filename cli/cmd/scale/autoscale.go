@@ -177,7 +177,7 @@ func runAutoscale(s *cmdutil.Session, c *cli.Context) error {
 	if format := c.String("output"); format != "" && format != "name" {
 		return manifest.Print(s, c, document, format)
 	}
-	return createAutoscaler(s, c, cluster, document)
+	return createAutoscaler(s, c, cluster, hpa.Metadata.Name, document)
 }
 
 // replicaRange validates --min, --max and --idle-timeout, and returns the first two.
@@ -245,14 +245,14 @@ func requestMetrics(c *cli.Context, cluster *client.Cluster, workload map[string
 }
 
 // createAutoscaler creates the autoscaler and prints the server's warnings.
-func createAutoscaler(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, document []byte) error {
+func createAutoscaler(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name string, document []byte) error {
 	response, err := cluster.Apply(c.Context, &skeinv1.ApplyRequest{
 		Manifest: document, Filename: "autoscale " + c.Args().First(), Namespace: cluster.Namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
 	})
 	var connectErr *connect.Error
 	if errors.As(err, &connectErr) && connectErr.Code() == connect.CodeAlreadyExists {
 		f := clierr.From(err)
-		f.Hint = "change it with \"skein edit hpa/NAME\", or delete it first"
+		f.Hint = fmt.Sprintf(`change it with "skein edit hpa/%[1]s", or run "skein delete hpa/%[1]s" first`, name)
 		return f
 	}
 	if err != nil {

@@ -95,6 +95,10 @@ func ChooseTarget(c *cli.Context) (*skeinv1.ClientContext, error) {
 		return target, nil
 	}
 	if _, err := os.Stat(DefaultSocket); err != nil {
+		if target.GetToken() != "" {
+			return nil, clierr.Failed("set SKEIN_SERVER or --server to a node's address, as https://HOST:7373",
+				"no cluster to connect to: a token is set, but no server")
+		}
 		return nil, clierr.Failed("run \"skein token create --role admin\" on a node, then run the printed command on this "+
 			"computer; or start a local cluster with \"skeind lab up\"",
 			"no cluster to connect to: no context is selected and %s does not exist", DefaultSocket)
@@ -339,7 +343,7 @@ func Unreachable(server string, err error) error {
 	switch {
 	case errors.As(err, &certificate):
 		u.Message = fmt.Sprintf("cannot verify %s: %s", server, root)
-		u.Hint = `this context's CA does not match the cluster; add the context again with "skein ctx add"`
+		u.Hint = `this context's CA does not match the cluster; add the context again with "skein ctx add --force"`
 	case local && errors.Is(err, fs.ErrPermission):
 		u.Code = clierr.ExitForbidden
 		u.Hint = `only root can use the socket: use sudo, or add a token with "skein ctx add"`

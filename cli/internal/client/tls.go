@@ -74,6 +74,10 @@ func TLSConfig(server, caPEM, token string) (*tls.Config, error) {
 		}
 		return config, nil
 	}
+	if token == "" {
+		return nil, clierr.Failed(`set SKEIN_TOKEN or --token to a token from "skein token create --role"`,
+			"cannot verify %s: no token is set, so the cluster's CA is unknown", server)
+	}
 	pinned, ok := ParseCAPin(token)
 	if !ok {
 		hint := fmt.Sprintf("a user token starts with %q and identifies the CA; copy the whole token, or add --ca FILE", userTokenPrefix)

@@ -395,7 +395,9 @@ func Run(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requests [
 	for _, resp := range responses {
 		copies += resp.GetCopies()
 	}
-	if copies > 0 {
+	if copies == 1 {
+		fmt.Fprintln(s.Stderr, "1 immutable copy that belongs to a revision is hidden; -o name includes it")
+	} else if copies > 0 {
 		fmt.Fprintf(s.Stderr, "%d immutable copies that belong to revisions are hidden; -o name includes them\n", copies)
 	}
 	return clierr.Join(failures)

@@ -89,12 +89,15 @@ func portOf(u *url.URL) string {
 func (p *prober) connect(ctx context.Context, r *resolution, port string) (open []netip.Addr, closed []*skeinv1.SiteCheck) {
 	addrs := r.local[:min(len(r.local), maxProbed)]
 	errs, forwards := make([]error, len(addrs)), make([]bool, len(addrs))
+	standard := port == "80" || port == "443"
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
 		wg.Go(func() {
 			var conn net.Conn
 			if conn, errs[i] = p.dial(ctx, "tcp", net.JoinHostPort(addr.String(), port)); errs[i] == nil {
 				conn.Close()
+			}
+			if errs[i] == nil || !standard { // a wrong port says nothing about the DNS record
 				forwards[i] = !r.serves(addr) && p.presentsCertificate(ctx, r.report, addr)
 			}
 		})
@@ -116,7 +119,9 @@ func (p *prober) connect(ctx context.Context, r *resolution, port string) (open 
 		if len(open) > 0 {
 			check.Result = warning
 		}
-		if r.serves(addr) && !addr.IsLoopback() {
+		if !standard {
+			check.Hint = "remove the port from the URL: the router serves ports 80 and 443"
+		} else if r.serves(addr) && !addr.IsLoopback() {
 			check.Hint = "allow TCP ports 80 and 443 in the firewalls of the node and of your provider"
 		}
 		closed = append(closed, check)

@@ -81,6 +81,10 @@ func TestExplain(t *testing.T) {
 		{name: "excluded node", addrs: node3, result: "problem", want: []string{"192.0.2.3, an address of node n3 on which the router does not listen"}},
 		{name: "firewall", addrs: node2, result: "problem", want: []string{"port 443 of 192.0.2.2: timed out", "firewalls"}},
 		{name: "one firewall", addrs: node1 + " " + node2, result: "warning", want: []string{"port 443 of 192.0.2.2: timed out"}},
+		{
+			name: "wrong port", addrs: gateway, path: ":8443", result: "problem",
+			want: []string{"does not work: this computer cannot connect to port 8443", "remove the port"},
+		},
 		{name: "loop", addrs: node1, path: "/loop", result: "problem", want: []string{"redirected in a loop"}},
 		{name: "other host", addrs: node1, path: "/away", result: "ok", want: []string{"The response redirects to https://other.test/."}},
 		{name: "backend", addrs: node1, path: "/down", result: "problem", want: []string{"does not work: refused.", "502 Bad Gateway"}},
