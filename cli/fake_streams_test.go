@@ -39,7 +39,7 @@ func (f *fake) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skei
 	case "stuck":
 		return send(&skeinv1.AwaitResponse{Summary: "0 of 1 ready"}, done(clierr.ExitNotConverged, "0 of 1 ready after 2m0s", `see why with "skein describe pod/stuck-1"`))
 	case "pending":
-		return send(done(clierr.ExitNotConverged, "job/pending is not ready after 5s (0 of 1 complete); it stays accepted and may still complete", `see why with "skein describe job/pending"`))
+		return send(done(clierr.ExitNotConverged, "job/pending is not ready after 5s (0 of 1 complete); the change was accepted and may still complete", `see why with "skein describe job/pending"`))
 	case "bad":
 		return send(done(4, "the new version never became ready and was rolled back", ""))
 	case "crash":

@@ -50,5 +50,5 @@ func (s *Server) limitFor(req call) (c *callLimit, hint string) {
 	case req.verb == follow || req.verb == podAccess:
 		return s.streams, `stop an unused watch, "logs -f" or "exec"`
 	}
-	return s.calls, "wait for some of the open calls to finish"
+	return s.calls, "wait for other requests to finish, then try again"
 }

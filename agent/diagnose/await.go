@@ -341,7 +341,7 @@ func podNotes(p *corev1.Pod) []string {
 func (dg *Diagnoser) timedOut(ctx context.Context, s Progress, ref *skeinv1.ObjectRef, timeout time.Duration, outputPod string) *skeinv1.AwaitResponse {
 	out := &skeinv1.AwaitResponse{
 		Done: true, ExitCode: backend.ExitPending, Summary: s.Summary,
-		Error: fmt.Sprintf("%s/%s is not ready after %s (%s); it stays accepted and may still complete", ref.GetKind(), ref.GetName(), FormatDuration(timeout), cmp.Or(s.Summary, "not started")),
+		Error: fmt.Sprintf("%s/%s is not ready after %s (%s); the change was accepted and may still complete", ref.GetKind(), ref.GetName(), FormatDuration(timeout), cmp.Or(s.Summary, "not started")),
 		Hint:  `for details, run "skein describe ` + ref.GetKind() + "/" + ref.GetName() + backend.NamespaceFlag(ref.GetNamespace()) + "\"",
 	}
 	if s.notDeleted {

@@ -49,7 +49,7 @@ func (l *stallDetector) check(s *Progress) {
 		}
 	case s.Missing != "":
 		s.Done, s.ExitCode = true, backend.ExitPending // the CLI searches for "; the change stays accepted"
-		s.Error, s.Hint = s.Missing+"; the change stays accepted and will proceed once the missing object is created", s.missingHint
+		s.Error, s.Hint = s.Missing+"; the change was accepted and will proceed once the missing object is created", s.missingHint
 	default:
 		s.Lines = append(s.Lines, "waiting for old Pods to terminate; a Pod that ignores its stop signal is killed after "+
 			"terminationGracePeriodSeconds")

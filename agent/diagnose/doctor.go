@@ -184,7 +184,7 @@ func compareAnswers(answers map[string]*skeinv1.InspectResponse, pods map[string
 			report(hint, "%s", problem)
 		}
 		if s.GetNames() != common {
-			report(`the node is lagging or disconnected from the leader; see "skein status"`, "its Services or endpoints differ from those of most nodes (%d Services, at index %d of %d)", s.GetServices(), s.GetIndex(), newest)
+			report(`the node is lagging or disconnected from the leader; run "skein status" to check it`, "its Services or endpoints differ from those of most nodes (%d Services; Raft index %d, latest %d)", s.GetServices(), s.GetIndex(), newest)
 		}
 		for _, peer := range slices.Sorted(maps.Keys(s.GetUnreached())) {
 			report(unreachedHint(name, peer, answers), "cannot reach Pod %s on %s (%s): %s", pods[peer], peer, s.GetPaths()[peer], s.GetUnreached()[peer])

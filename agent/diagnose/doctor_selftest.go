@@ -36,7 +36,7 @@ func unreachedHint(node, peer string, answers map[string]*skeinv1.InspectRespons
 	case path == "wireguard":
 		return "check that UDP port 51820 is open between the nodes"
 	case path == "direct":
-		return "if the network drops Pod addresses, upgrade both nodes or start their agents with --pod-network tunnel"
+		return "if the network drops packets with Pod addresses, upgrade both nodes or start their agents with --pod-network tunnel"
 	}
 	return "check that UDP port 4789 is open between the nodes"
 }

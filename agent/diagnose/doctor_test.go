@@ -15,7 +15,7 @@ func TestCompareAnswers(t *testing.T) {
 		want   string // "node: text", or empty for no findings
 	}{
 		"healthy":              {func(map[string]*skeinv1.InspectResponse) {}, ""},
-		"different names":      {func(s map[string]*skeinv1.InspectResponse) { s["n2"].Names, s["n2"].Index = "b", 5 }, "n2: its Services or endpoints differ from those of most nodes (2 Services, at index 5 of 9)"},
+		"different names":      {func(s map[string]*skeinv1.InspectResponse) { s["n2"].Names, s["n2"].Index = "b", 5 }, "n2: its Services or endpoints differ from those of most nodes (2 Services; Raft index 5, latest 9)"},
 		"kernel state differs": {func(s map[string]*skeinv1.InspectResponse) { s["n3"].Wrong = []string{"route 10.64.1.0/24 is missing"} }, "n3: route 10.64.1.0/24 is missing"},
 		"a firewall explains the failures of peers": {func(s map[string]*skeinv1.InspectResponse) {
 			s["n1"].Problems = []*skeinv1.NetworkProblem{{Reason: "PeerUnreachable", Text: "n2 is unreachable", Peers: []string{"n2"}}}

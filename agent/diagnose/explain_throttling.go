@@ -56,11 +56,11 @@ func (f *facts) explainThrottling(e *kind.Explanation, obj object.Object) {
 	})
 	pod := byUID[worst.GetPodUid()]
 	lines := []string{
-		fmt.Sprintf("It was throttled in %d%% of recent CPU periods and used %dm.", worst.GetThrottledPermille()/10, worst.GetCpuMilli()),
+		fmt.Sprintf("It was throttled in %d%% of recent CPU periods and used %dm of CPU.", worst.GetThrottledPermille()/10, worst.GetCpuMilli()),
 		"Raise or remove the container's resources.limits.cpu.",
 	}
 	if len(throttled) > 1 {
-		lines = append(lines, fmt.Sprintf("%d containers are throttled; \"skein top pods -o wide\" lists them.", len(throttled)))
+		lines = append(lines, fmt.Sprintf("%d containers are throttled; run \"skein top pods -o wide\" to list them.", len(throttled)))
 	}
 	addProblems(e, kind.Finding{About: "throttled", At: e.Now, Lines: lines, Title: fmt.Sprintf(
 		"Container %s of pod/%s may be slow: it is throttled by its CPU limit of %dm",

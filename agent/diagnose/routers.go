@@ -235,15 +235,15 @@ func (s *routerSet) checkPorts(t *siteTarget, thorough bool) { //nolint:revive /
 		check := t.add("ports", checkPending, "%s", cmp.Or(s.poolProblem, "no node announces the router's address "+s.pool.String()+" yet"))
 		started := !slices.ContainsFunc(s.nodes, func(r *nodeRouter) bool { return r.starting() })
 		if s.poolProblem != "" && started && thorough { // for a caller that is waiting, the address may still be assigned
-			check.Result, check.Hint = checkProblem, `"skein router set --address ''" moves the router back to the nodes' addresses`
+			check.Result, check.Hint = checkProblem, `run "skein router set --address ''" to move the router back to the nodes' addresses`
 		}
 	default:
 		check := t.add("ports", checkProblem, "every node has the label %s", corev1.LabelNodeExcludeBalancers)
-		check.Hint = fmt.Sprintf(`run "skein label node NAME %s-"`, corev1.LabelNodeExcludeBalancers)
+		check.Hint = fmt.Sprintf(`run "skein label node NAME %s-" to remove the label from a node`, corev1.LabelNodeExcludeBalancers)
 	}
 	for _, message := range messages[:min(len(messages), maxSameChecks)] {
 		nodes := nodesBy[message]
-		t.add("ports", result, "on %s, %s", listNames(nodes), message).Hint = fmt.Sprintf(`"skein explain node/%s" shows the node's state`, nodes[0])
+		t.add("ports", result, "on %s, %s", listNames(nodes), message).Hint = fmt.Sprintf(`run "skein explain node/%s" to see the node's state`, nodes[0])
 	}
 }
 
@@ -283,7 +283,7 @@ func (s *routerSet) checkTraffic(t *siteTarget, rules []route.Rule, now time.Tim
 		check := t.add("errors", checkWarning, "a request to service %s failed %s ago: %s", last.name, kind.FormatDuration(now.Sub(last.at)), last.text)
 		check.Details = []string{fmt.Sprintf("The request arrived on %s and matched %s.", last.node, cmp.Or(last.path, "the default backend"))}
 		check.Hint = fmt.Sprintf(`check that the Pods listen on the Service's target port and use the protocol in the annotation `+
-			`%sbackend-protocol (HTTP by default), and read "skein -n %s logs svc/%s"`, ingress.NginxPrefix, last.namespace, last.name)
+			`%sbackend-protocol (HTTP by default); run "skein -n %s logs svc/%s" to see their logs`, ingress.NginxPrefix, last.namespace, last.name)
 	}
 }
 

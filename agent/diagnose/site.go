@@ -74,7 +74,7 @@ func (t *siteTarget) add(about string, result skeinv1.SiteCheck_Result, format s
 // requireIngress returns an error if this node cannot report on Ingresses.
 func (dg *Diagnoser) requireIngress() error {
 	if dg.Cfg.Format != nil && dg.Cfg.Format() < ingress.Format {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `upgrade all nodes; "skein status" lists the nodes that still need it`,
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `upgrade all nodes; run "skein status" to see which nodes run an older version`,
 			"some nodes run an older version of skein that does not support Ingress")
 	}
 	return dg.CheckReplicaKind(*object.KindsByName[object.KindIngress])
@@ -284,11 +284,11 @@ func (c *siteChecker) addUnknownHost(t *siteTarget) {
 		known = append(known, row.Key.Name)
 	}
 	if _, err := netip.ParseAddr(t.Host); err == nil {
-		check.Hint = `use one of the names that "skein get ingresses -A" lists`
+		check.Hint = `run "skein get ingresses -A" to list the available hosts`
 	} else if near := schema.NearestName(t.Host, known); near != "" && near[0] != '_' {
 		check.Hint = "did you mean " + near + "?"
 	} else {
-		check.Hint = fmt.Sprintf(`run "skein expose deploy/NAME --host %s"`, t.Host)
+		check.Hint = fmt.Sprintf(`run "skein expose deploy/NAME --host %s" to serve this host`, t.Host)
 	}
 }
 
@@ -348,7 +348,7 @@ func (c *siteChecker) addUnused(t *siteTarget, key state.Key, host string, resul
 		}
 	}
 	check := t.add("host", result, "%s is not used, because %s claimed %s first", name, owner, sites.HostText(host))
-	check.Hint = fmt.Sprintf(`use another name, or ask an administrator to run "skein router share %s %s"`, quoteHost(host), key.Namespace)
+	check.Hint = fmt.Sprintf(`use another host, or ask an administrator to run "skein router share %s %s"`, quoteHost(host), key.Namespace)
 }
 
 // quoteHost quotes a host for a shell.

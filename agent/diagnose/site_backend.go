@@ -52,7 +52,7 @@ func addNoRule(t *siteTarget) {
 	for _, rule := range t.site.Rules[:min(len(t.site.Rules), maxSameChecks)] {
 		paths = append(paths, fmt.Sprintf("%s (%s)", rule.Path, rule.Type))
 	}
-	check := t.add("rule", checkProblem, "no rule of %s matches %s, so the router responds with 404", sites.HostText(t.site.Host), route.Clean(t.path))
+	check := t.add("rule", checkProblem, "no rule for %s matches %s, so the router responds with 404", sites.HostText(t.site.Host), route.Clean(t.path))
 	if len(paths) > 0 {
 		check.Details = []string{"The host's paths include " + strings.Join(paths, ", ") + "."}
 	}
@@ -66,7 +66,7 @@ func addRule(t *siteTarget, rule *route.Rule) {
 	}
 	if rule.Problem != "" {
 		check := t.add("rule", checkProblem, "the rule for %s is unusable: %s", name, rule.Problem)
-		check.Hint = fmt.Sprintf(`"skein -n %[1]s describe ingress/%[2]s" shows the details, and "skein -n %[1]s edit ingress/%[2]s" changes the rule`,
+		check.Hint = fmt.Sprintf(`run "skein -n %[1]s describe ingress/%[2]s" to see the details, or "skein -n %[1]s edit ingress/%[2]s" to change the rule`,
 			rule.Namespace, rule.Ingress)
 		return
 	}
@@ -108,18 +108,18 @@ func (c *siteChecker) checkService(t *siteTarget, rule *route.Rule) error {
 		return nil
 	}
 	check := t.add("service", checkProblem, "service %s has no ready endpoints", svc.Name)
-	check.Hint = fmt.Sprintf(`run "skein -n %s explain svc/%s"`, svc.Namespace, svc.Name)
+	check.Hint = fmt.Sprintf(`for details, run "skein -n %s explain svc/%s"`, svc.Namespace, svc.Name)
 	switch {
 	case b.stopped != "":
 		check.Summary += ": " + b.stopped + " has no Pods"
-		check.Hint = fmt.Sprintf(`run "skein -n %s explain %s"`, svc.Namespace, b.stopped)
+		check.Hint = fmt.Sprintf(`for details, run "skein -n %s explain %s"`, svc.Namespace, b.stopped)
 	case b.misconfig != "":
 		check.Summary += ": " + b.misconfig
 	case b.unready == nil: // the endpoints lag behind the Pods
 		check.Result = checkPending
 	default:
 		check.Summary += ": pod " + b.unready.Name + " is not ready"
-		check.Hint = fmt.Sprintf(`run "skein -n %s explain pod/%s"`, svc.Namespace, b.unready.Name)
+		check.Hint = fmt.Sprintf(`for details, run "skein -n %s explain pod/%s"`, svc.Namespace, b.unready.Name)
 		if !c.thorough { // the caller is waiting for a change
 			check.Result = checkPending
 		}

@@ -33,7 +33,7 @@ func (c *siteChecker) checkCertificate(t *siteTarget) error {
 	case t.site.Issuer != "":
 		leaf, _, err = c.readCertificate(c.checkIssuedCertificate(t), nil)
 	case t.tls:
-		check := t.add("certificate", checkWarning, "%s has no certificate, so browsers reject the router's default one", t.Host)
+		check := t.add("certificate", checkWarning, "%s has no certificate, so browsers reject the router's default certificate", t.Host)
 		if t.site.Host != route.AnyHost {
 			check.Result = checkProblem
 			check.Hint = fmt.Sprintf(`use http://, or request a certificate with "skein -n %s annotate ingress/%s %s=auto --overwrite"`,

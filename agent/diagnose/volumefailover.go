@@ -66,7 +66,7 @@ func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
 		case !requested || automatic || v.Annotations[storage.AnnotationVolumeNew] != "":
 			continue
 		case storage.VolumeLeased(v):
-			note = "does not fail over automatically: set " + storage.AnnotationOnNodeLoss + " on the other claims of its Pods too"
+			note = "does not fail over automatically: set " + storage.AnnotationOnNodeLoss + " on the other claims that its Pods use"
 		default:
 			note = "does not fail over automatically until its Pods are restarted, because they started before " + storage.AnnotationOnNodeLoss + " was set"
 		}
@@ -75,7 +75,7 @@ func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
 	}
 	const limit = 5
 	if more := len(notes) - limit; more > 1 {
-		notes = append(notes[:limit], fmt.Sprintf("%d more claims have failover problems: see \"skein explain pvc NAME\"", more))
+		notes = append(notes[:limit], fmt.Sprintf("%d more claims have failover problems; for details, run \"skein explain pvc NAME\"", more))
 	}
 	return notes, nil
 }

@@ -51,7 +51,7 @@ func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 	}
 	text += DescribeReplica(reachable, node)
 	if recorded.FailoverProblem != "" {
-		return fmt.Sprintf("%s, but %s; \"skein volume failover %s -n %s\" shows the options", text, recorded.FailoverProblem, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
+		return fmt.Sprintf("%s, but %s; run \"skein volume failover %s -n %s\" to see the options", text, recorded.FailoverProblem, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	}
 	if after, automatic := dg.automaticFailover(v); exists && automatic {
 		return text + "; the volume fails over automatically " + FormatDuration(after) + " after the node is lost"

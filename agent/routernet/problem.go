@@ -102,11 +102,11 @@ func describe(r Reader, d *Denial, target string) string {
 	note := ""
 	for _, p := range d.Policies {
 		if name := admittedController(r, p); name != "" {
-			policy, note = p, fmt.Sprintf(" (it admits %s, but the router runs in the namespace %s)", name, ingress.SystemNamespace)
+			policy, note = p, fmt.Sprintf(" (it allows %s, but the router runs in the namespace %s)", name, ingress.SystemNamespace)
 			break
 		}
 	}
-	return fmt.Sprintf("NetworkPolicy %s/%s does not admit the router to port %d of %s%s; add this rule to the policy's spec.ingress: "+
+	return fmt.Sprintf("NetworkPolicy %s/%s does not allow the router to connect to port %d of %s%s; add this rule to the policy's spec.ingress: "+
 		"{from: [{namespaceSelector: {matchLabels: {%s: %s}}}], ports: [{port: %d}]}",
 		policy.Namespace, policy.Name, port, target, note, corev1.LabelMetadataName, ingress.SystemNamespace, port)
 }
@@ -161,8 +161,8 @@ func AddressProblem(r Reader) string {
 		case p.Status.Uses[i].Service != networking.UsedByRouter:
 			return prefix + "it is used by " + networking.AddressUser(p.Status.Uses[i].Service) + remedy
 		case p.Status.Uses[i].Node == "":
-			return prefix + "no node can announce it; that requires a node whose router is ready, and that is not " +
-				"drained and does not have the label " +
+			return prefix + "no node can announce it; the announcing node must have a ready router, must not be " +
+				"drained and must not have the label " +
 				corev1.LabelNodeExcludeBalancers
 		}
 	}

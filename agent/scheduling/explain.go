@@ -60,9 +60,9 @@ func (v *View) conflicts(p *Pod, f Filter) string {
 	var out []string
 	for text, pods := range byRule {
 		if f == Repelled {
-			out = append(out, "the podAntiAffinity of "+firstNames(pods)+" forbids being "+text)
+			out = append(out, "the podAntiAffinity of "+firstNames(pods)+" does not allow this Pod to run "+text)
 		} else {
-			out = append(out, "its podAntiAffinity forbids being "+text+": "+firstNames(pods))
+			out = append(out, "its podAntiAffinity does not allow it to run "+text+": "+firstNames(pods))
 		}
 	}
 	slices.Sort(out)

@@ -11,8 +11,8 @@ func TestExplainNamesConflictingPods(t *testing.T) {
 		return &Shape{Rules: NewRules(Rules{Apart: []AffinityTerm{withApp(host, from)}})}
 	}
 	for want, shapes := range map[string]struct{ db, web *Shape }{
-		"the podAntiAffinity of pod/db-n1 on n1 forbids being on the same node as Pods with app=web": {apart("web"), &Shape{}},
-		"its podAntiAffinity forbids being on the same node as Pods with app=db: pod/db-n1 on n1":    {&Shape{}, apart("db")},
+		"the podAntiAffinity of pod/db-n1 on n1 does not allow this Pod to run on the same node as Pods with app=web": {apart("web"), &Shape{}},
+		"its podAntiAffinity does not allow it to run on the same node as Pods with app=db: pod/db-n1 on n1":          {&Shape{}, apart("db")},
 	} {
 		v := view(newNode("n1"), newNode("n2", cordoned))
 		for _, node := range []string{"n1", "n2"} { // n2 is cordoned, so its Pod must not be named

@@ -64,7 +64,7 @@ func (c *Choice) Decided() string {
 	case a.Full != b.Full:
 		return "it had slightly more free capacity"
 	}
-	return "it won a tie with equally good nodes"
+	return "it was chosen from several equally suitable nodes"
 }
 
 // tier takes precedence over rank when nodes are compared. It orders nodes by penalty, then by the

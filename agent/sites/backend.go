@@ -117,5 +117,5 @@ func (r *Resolver) backendProblem(rule *route.Rule) string {
 	if len(ports) == 0 {
 		return fmt.Sprintf("service %s has no TCP ports", rule.Service)
 	}
-	return fmt.Sprintf("service %s has no TCP port %s; it has %s", rule.Service, rule.Port, kind.ClipTo(strings.Join(ports, ", "), 100))
+	return fmt.Sprintf("service %s has no TCP port %s; available ports: %s", rule.Service, rule.Port, kind.ClipTo(strings.Join(ports, ", "), 100))
 }

@@ -19,7 +19,7 @@ func TestFirstNamespaceOwnsHost(t *testing.T) {
 	c.apply(ing("b/first", "x.test/"))
 	c.now = c.now.Add(-time.Hour) // a new leader with a slow clock
 	warnings := c.apply(ing("a/old", "other.test/", "x.test/login"))
-	if !strings.Contains(warnings, "namespace b claimed it first") {
+	if !strings.Contains(warnings, "namespace b claimed the host first") {
 		t.Errorf("warnings = %q, want one about the claim of namespace b", warnings)
 	}
 	c.wantRules("x.test", "b/first:/")

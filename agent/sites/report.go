@@ -84,7 +84,7 @@ func (r *Resolver) check(key state.Key) Report {
 	out := Report{Accepted: r.Accepts(e.ing)}
 	if !out.Accepted {
 		for _, h := range e.hosts {
-			out.Hosts = append(out.Hosts, HostReport{Host: h, Rules: unused(e.rules[h.Name], "the router does not serve its class")})
+			out.Hosts = append(out.Hosts, HostReport{Host: h, Rules: unused(e.rules[h.Name], "the router does not serve this Ingress class")})
 		}
 		out.Issues = []Issue{r.classIssue(e.ing)}
 		return out

@@ -99,7 +99,7 @@ func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
 			if rival == nil {
 				rival = e
 			}
-			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed it first (ingress %s); %s",
+			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed the host first (ingress %s); %s",
 				HostText(host), o.owner.key.Namespace, o.owner.key.Name, remedy)
 		default:
 			w := o.wildcardOwner()
@@ -108,7 +108,7 @@ func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
 		}
 	}
 	if rival != nil {
-		res.add(o.owner, Info, ReasonHostConflict, "ingress %s also has rules for %s; they are not used, because namespace %s claimed it first",
+		res.add(o.owner, Info, ReasonHostConflict, "ingress %s also has rules for %s; they are not used, because namespace %s claimed the host first",
 			nameOf(rival), HostText(host), o.owner.key.Namespace)
 	}
 	return admitted

@@ -25,7 +25,7 @@ func TestBrokenRulesAreIndependent(t *testing.T) {
 	c.wantRules("x.test", "a/good:/", "a/bad:/gone!", "a/bad:/port!", "a/bad:/ok", "a/auth:/admin!", "a/bad:/re!")
 	c.wantIssue("a/bad", sites.Problem, sites.ReasonInvalidPath, "missing closing )")
 	c.wantIssue("a/bad", sites.Problem, sites.ReasonInvalidBackend, "service missing does not exist")
-	c.wantIssue("a/bad", sites.Problem, sites.ReasonInvalidBackend, "no TCP port 81; it has 80 (http)")
+	c.wantIssue("a/bad", sites.Problem, sites.ReasonInvalidBackend, "no TCP port 81; available ports: 80 (http)")
 	c.wantIssue("a/auth", sites.Problem, sites.ReasonInvalidAuthSecret, "secret users")
 	if issues := c.resolver().Check(key("a/good")).Issues; len(issues) > 0 {
 		t.Errorf("issues of the unrelated Ingress = %v, want none", issues)

@@ -65,7 +65,7 @@ func RequireRole(ctx context.Context, role Role) error {
 	}
 	hint := "use a token with the " + role.String() + ` role; an administrator can create one with "skein token create --role ` + role.String() + `"`
 	if c.Local {
-		hint = `root is a cluster administrator only on voters; run the command on a voter, or use a token ("skein ctx add")`
+		hint = `run the command on a voter, where root has the admin role, or run "skein ctx add" to use a token`
 	}
 	return Errorf(connect.CodePermissionDenied, ExitDenied, hint, "permission denied for %s: the %s role is required", c.Name, role)
 }

@@ -409,7 +409,7 @@ func TestRestoreReportsMissingNodes(t *testing.T) {
 	old := startShop(t)
 	old.MustApply(strings.Replace(shop, "priorityClassName: high", "nodeSelector: {kubernetes.io/hostname: old7}", 1))
 	out := start(t).mustRestore(old.mustExport(""), &request{Phase: plan, Namespace: "shop"})
-	if u := out.GetUnschedulable(); len(u) != 1 || !strings.Contains(u[0].GetReason(), "shop/db is tied to node old7") {
+	if u := out.GetUnschedulable(); len(u) != 1 || !strings.Contains(u[0].GetReason(), "shop/db must run on node old7") {
 		t.Errorf("unschedulable workloads = %v, want shop/db, tied to node old7", u)
 	}
 	if g := out.GetGroups(); len(g) != 2 || g[0].GetNode() == "" {

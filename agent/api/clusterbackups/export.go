@@ -33,7 +33,7 @@ func (h *handler) ExportCluster(ctx context.Context, req *skeinv1.ExportClusterR
 // export sends the parts of a backup. send must not retain a message's chunk.
 func (s *Server) export(ctx context.Context, namespace string, send func(*exportMessage) error) error {
 	if !s.IsVoter() {
-		return refuse("try again, or connect to a voter with --server", "node %s is not a voter and does not have all objects", s.Cfg.Name)
+		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, so it stores only some of the cluster's objects", s.Cfg.Name)
 	}
 	inv, err := s.takeInventory(ctx, namespace)
 	if err != nil {

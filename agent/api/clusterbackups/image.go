@@ -26,7 +26,7 @@ const (
 	maxIndexDepth = 3
 )
 
-var errNoHolder = errors.New("no reachable node has it")
+var errNoHolder = errors.New("no reachable node has the image")
 
 // imageLayout lists the blobs of a pushed image.
 type imageLayout struct {

@@ -163,7 +163,7 @@ func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.Pers
 				inv.fail(fmt.Sprintf("bring the node back, or fail over with \"skein volume failover %s%s\"", claim.Name, flag),
 					"the data of %s is on node %s, which is lost", describe(claim), name)
 			} else if s.VolumeState(volume).Missing() {
-				inv.fail("see \"skein status\"", "node %s no longer has the data of %s", name, describe(claim))
+				inv.fail(`for details, run "skein status"`, "the data for %s is missing from node %s", describe(claim), name)
 			}
 			inv.claims = append(inv.claims, claim)
 		}

@@ -180,7 +180,7 @@ func (r *restore) findUnschedulable(pods []futurePod, dataNodes map[*corev1.Pod]
 		reason := describe(p.workload.Object) + " matches no node: " + choices[0].Refused.String()
 		hint := "label a node with \"skein label node\", or change the workload with " + edit
 		if missing := r.missingNodes(p); len(missing) > 0 {
-			reason = fmt.Sprintf("%s is tied to node %s, which is not in this cluster", describe(p.workload.Object), strings.Join(missing, " or "))
+			reason = fmt.Sprintf("%s must run on node %s, which is not in this cluster", describe(p.workload.Object), strings.Join(missing, " or "))
 			hint = "join a node with that name, or name another node with " + edit
 		}
 		if node := dataNodes[p.Pod]; node != "" {
@@ -318,7 +318,7 @@ func (r *restore) chooseNodes(units []*placementUnit) error {
 						"later with \"skein volume move\")", data, u.node)
 				}
 			case levels[i] == anyNode:
-				return refuse("see \"skein node ls\"", "no node can store the data of %s: %s; nothing was changed", data, choices[i].Refused)
+				return refuse(`run "skein node ls" to check the nodes`, "no node can store the data of %s: %s; nothing was changed", data, choices[i].Refused)
 			default:
 				levels[i]++
 				done = false

@@ -240,7 +240,7 @@ func (r *restore) requireData() error {
 				return err
 			}
 			if volume == nil {
-				return refuse("repeat the restore", "persistentvolumeclaim %s/%s has no data; no workload was created", g.GetNamespace(), name)
+				return refuse("run the restore again", "persistentvolumeclaim %s/%s has no data; no workload was created", g.GetNamespace(), name)
 			}
 		}
 	}
@@ -285,7 +285,7 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 		case existing == "" || existing == img.Spec.Digest || r.req.GetReplace():
 			r.out.Images = append(r.out.Images, img.Spec.Reference)
 		default:
-			r.warn("image %s differs from the one in the backup and is kept; --replace overwrites it", img.Spec.Reference)
+			r.warn("image %s differs from the one in the backup and is kept; pass --replace to overwrite it", img.Spec.Reference)
 		}
 	}
 	return r.place(saved)
@@ -376,7 +376,7 @@ func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 		}
 	}
 	if len(kept) > 0 {
-		r.warn("these objects differ from the backup and are kept (--replace overwrites them): %s", summarize(kept, ", "))
+		r.warn("these objects differ from the backup and are kept (pass --replace to overwrite them): %s", summarize(kept, ", "))
 	}
 	dryRun := r.req.GetPhase() == skeinv1.RestorePhase_RESTORE_PHASE_PLAN
 	for len(changes) > 0 {

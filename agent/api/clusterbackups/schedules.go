@@ -87,7 +87,7 @@ func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupS
 func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupScheduleRequest) (*cluster.BackupSchedule, error) {
 	if s.Cfg.Format != nil && s.Cfg.Format() < cluster.FormatBackupSchedule {
 		return nil, refuse("upgrade every node (\"skein get nodes -o wide\" shows their versions)",
-			"backup schedules need stored format %d, but the cluster uses format %d; nothing was changed", cluster.FormatBackupSchedule, s.Cfg.Format())
+			"backup schedules require a newer cluster version (stored format %d; the cluster uses format %d); nothing was changed", cluster.FormatBackupSchedule, s.Cfg.Format())
 	}
 	if s.Cfg.Sealer == nil {
 		return nil, store.ErrNoSealer
@@ -207,7 +207,7 @@ func (s *Server) openSchedule(b *cluster.BackupSchedule) (*clusterbackup.Bucket,
 		err = json.Unmarshal(plain, &keys)
 	}
 	if err != nil {
-		return nil, keys.Backup, fmt.Errorf("unseal the schedule's keys: %w", err)
+		return nil, keys.Backup, fmt.Errorf("decrypt the schedule's keys: %w", err)
 	}
 	bucket, err := s.openBucket(&b.Spec, &keys)
 	return bucket, keys.Backup, err

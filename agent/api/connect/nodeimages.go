@@ -29,7 +29,7 @@ func (c *ClusterHandler) saveImages(ctx context.Context, req *skeinv1.RemoveNode
 		return "\nwarning: the node had the only reachable copy of these pushed images; push them again: " + imagecopies.References(remaining), nil
 	}
 	return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe,
-		`push the images again or delete them with "skein image rm"; --force removes the node and loses the images`,
+		`push the images again or delete them with "skein image rm", or pass --force to remove the node and lose the images`,
 		"node %s has the only copy of pushed images: %s (%s); nothing was changed", req.GetNode(), imagecopies.References(remaining), reason)
 }
 

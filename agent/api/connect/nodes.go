@@ -77,7 +77,7 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 	if _, err := c.Cfg.Consensus.Commit(ctx, txn); err != nil {
 		return nil, err
 	}
-	message := `its certificate is revoked; run "skeind cleanup --yes" on it before it joins again`
+	message := `the node's certificate is revoked; run "skeind cleanup --yes" on the node before it joins again`
 	if len(lost) > 0 {
 		message += "\nthe data of " + claimNames(lost) + " is lost; if you delete and recreate a claim, it starts empty"
 	}
@@ -97,7 +97,7 @@ func (c *ClusterHandler) fewNodesWarning() string {
 	if remaining >= minNodes {
 		return ""
 	}
-	return "\nonly " + backend.Plural(remaining, "node") + " left; the cluster cannot tolerate a voter failure until it has three again"
+	return "\nonly " + backend.Plural(remaining, "node") + " left; the cluster cannot tolerate a voter failure until it has three nodes again"
 }
 
 // removeLeaderError explains how to remove the node that is the leader. If that node is the only
@@ -108,7 +108,7 @@ func (c *ClusterHandler) removeLeaderError(name string, otherVoters bool) error 
 	case otherVoters:
 	case nodes > 1:
 		text = "node %s is the only voter, and the cluster cannot run without it; nothing was changed"
-		hint = `run "skein label node ` + name + " " + object.LabelVoter + `=never --overwrite" to make another node the voter, then remove it`
+		hint = `run "skein label node ` + name + " " + object.LabelVoter + `=never --overwrite" to make another node the voter, then try again`
 	default:
 		text = "node %s is the only node in the cluster; nothing was changed"
 		hint = `to delete the cluster, run "skeind cleanup --yes" on the node`
@@ -137,7 +137,7 @@ func (c *ClusterHandler) checkRemovable(node *corev1.Node, force bool) error {
 		}
 	}
 	if c.NodeIsVoter(name) && alive <= voters/2 {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, `bring the other voters back first; see "skein status"`,
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, `bring the other voters back online first; run "skein status" to see which are down`,
 			"without node %s only %d of %d voters would be reachable, which is not a quorum; nothing was changed", name, alive, voters)
 	}
 	running, err := c.Pods("", object.NodeIndex(name), nil)
@@ -176,5 +176,5 @@ func (s *Server) update(ctx context.Context, ref *skeinv1.ObjectRef, f func(obje
 			return err
 		}
 	}
-	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "try again", "%s %q keeps being modified concurrently", ref.GetKind(), ref.GetName())
+	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "try again", "%s %q was repeatedly modified by other requests", ref.GetKind(), ref.GetName())
 }

@@ -95,7 +95,7 @@ func TestCheckSites(t *testing.T) {
 		{name: "URL", target: url},
 		{name: "Ingress", target: "default"},
 		{name: "typo", target: "https://shpo.test", want: "PROBLEM host: no Ingress has a rule", hint: "did you mean shop.test?"},
-		{name: "path", target: "https://SHOP.test./app/../application", want: "PROBLEM rule: no rule of shop.test matches /application"},
+		{name: "path", target: "https://SHOP.test./app/../application", want: "PROBLEM rule: no rule for shop.test matches /application"},
 		{
 			name: "other owner", target: "other", change: rival,
 			want: "PROBLEM host: ingress other/web is not used, because namespace default claimed", hint: `"skein router share shop.test other"`,

@@ -37,7 +37,7 @@ func (c *ClusterHandler) CreateToken(ctx context.Context, req *skeinv1.CreateTok
 		return nil, backend.BadRequest("invalid role %q: must be metrics, view, edit or admin, or omitted for a join token", req.GetRole())
 	}
 	if req.GetTtlMs() < 0 || req.GetUses() < 0 {
-		return nil, backend.BadRequest("the lifetime and the number of uses must not be negative")
+		return nil, backend.BadRequest("the token's lifetime and number of uses must not be negative")
 	}
 	return c.Issue(ctx, req)
 }

@@ -44,7 +44,7 @@ func (c *ClusterHandler) claimDataWarning(ctx context.Context, key state.Key) st
 	case storage.IsManual(v) && v.DeletionTimestamp != nil:
 		return fmt.Sprintf("persistentvolume/%s was already deleted and is removed with the claim; its files are kept", v.Name)
 	case storage.IsManual(v):
-		return fmt.Sprintf("persistentvolume/%s keeps its files for a new persistentvolumeclaim %s in namespace %s", v.Name, key.Name, key.Namespace)
+		return fmt.Sprintf("persistentvolume/%s keeps its files and can be reused by a new persistentvolumeclaim named %s in namespace %s", v.Name, key.Name, key.Namespace)
 	case v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain:
 		period = "until seven days after you delete persistentvolume/" + v.Name
 	}

@@ -63,21 +63,21 @@ func (h nodeData) checkRemovable(node *corev1.Node) error {
 	switch {
 	case core.NodeStatus(node) == "Lost":
 		onlyCopy = slices.DeleteFunc(onlyCopy, claimDeleted)
-		hint = "start the node again if you can; --volumes discards the data permanently"
+		hint = "start the node again if you can, or pass --volumes to discard the data permanently"
 	case orphanedReplica(onlyCopy, node.Name) != nil:
 		v := orphanedReplica(onlyCopy, node.Name)
 		hint = fmt.Sprintf("if node %s is permanently off, fail over to this replica with \"skein volume failover %s "+
-			"-n %s --node-is-off\" and then move the volume; --volumes discards the data",
+			"-n %s --node-is-off\" and then move the volume; otherwise, pass --volumes to discard the data",
 			storage.VolumeNode(v), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	case !slices.ContainsFunc(onlyCopy, func(v *corev1.PersistentVolume) bool { return !claimDeleted(v) }):
-		hint = `recover what you need with "skein volume undelete"; --volumes discards the data permanently`
+		hint = `recover what you need with "skein volume undelete", or pass --volumes to discard the data permanently`
 	}
 	if len(onlyCopy) > 0 {
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, hint,
-			"node %s has the only copy of the data of %s; nothing was changed", node.Name, claimNames(onlyCopy))
+			"node %s has the only copy of the data in %s; nothing was changed", node.Name, claimNames(onlyCopy))
 	}
 	if len(h.replicated) > 0 && core.NodeStatus(node) != "Lost" {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, `move the data with "skein node drain `+node.Name+` --move-volumes"; --volumes discards it, leaving only the older replicas`,
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, `run "skein node drain `+node.Name+` --move-volumes" to move the data, or pass --volumes to discard it and keep only the older replicas`,
 			"node %s has newer data for %s than any replica; nothing was changed", node.Name, claimNames(h.replicated))
 	}
 	return nil
@@ -131,7 +131,7 @@ func (s *Server) nextSteps(h nodeData, node *corev1.Node) (string, error) {
 			}
 		}
 		if problem := s.VolumeState(v).FailoverProblem; problem != "" {
-			fmt.Fprintf(&out, "\n%s cannot fail over yet: %s; \"skein volume failover %s -n %s\" shows the options", names, problem, claim.Name, claim.Namespace)
+			fmt.Fprintf(&out, "\n%s cannot fail over yet: %s; run \"skein volume failover %s -n %s\" to see the options", names, problem, claim.Name, claim.Namespace)
 			continue
 		}
 		fmt.Fprintf(&out, "\nfail over %s with \"skein volume failover %s -n %s --node-is-off\": %s",

@@ -69,7 +69,7 @@ func (s *Server) copyToPeer(ctx context.Context, node string, img object.ImageSp
 func (s *Server) register(ctx context.Context, upload *skeinv1.ImportImageResponse) error {
 	for _, img := range upload.GetImages() {
 		if err := s.Name(ctx, ImageOf(img)); err != nil {
-			return fmt.Errorf("name image %s: %w", img.GetReference(), err)
+			return fmt.Errorf("tag image %s: %w", img.GetReference(), err)
 		}
 	}
 	seen := map[string]bool{}

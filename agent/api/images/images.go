@@ -204,7 +204,7 @@ func (s *Server) putImage(ctx context.Context, img object.ImageSpec, replace fun
 			return obj.Spec, err
 		}
 	}
-	return object.ImageSpec{}, backend.Errorf(connect.CodeAborted, backend.ExitFailed, "try again", "image %s keeps being modified concurrently", img.Reference)
+	return object.ImageSpec{}, backend.Errorf(connect.CodeAborted, backend.ExitFailed, "try again", "image %s was repeatedly modified by other requests", img.Reference)
 }
 
 // keepEarlier returns the operations to commit when the tag of the pushed image img is about to

@@ -27,7 +27,7 @@ import (
 func (j *JoinHandler) Join(ctx context.Context, req *skeinv1.JoinRequest) (*skeinv1.JoinResponse, error) {
 	key, err := x509.ParsePKIXPublicKey(req.GetPublicKey())
 	if err != nil {
-		return nil, backend.BadRequest("public key: %v", err)
+		return nil, backend.BadRequest("invalid public key: %v", err)
 	}
 	if connKey := identity.PeerKey(ctx); connKey == nil || identity.Fingerprint(connKey) != identity.Fingerprint(key) {
 		return nil, denied("the public key in the request does not match the key of the connection")
@@ -107,14 +107,14 @@ func (p *peerHandler) Enroll(ctx context.Context, req *skeinv1.JoinRequest) (*sk
 func (s *Server) Enroll(ctx context.Context, req *skeinv1.JoinRequest) (*skeinv1.JoinResponse, error) {
 	key, err := x509.ParsePKIXPublicKey(req.GetPublicKey())
 	if err != nil {
-		return nil, backend.BadRequest("public key: %v", err)
+		return nil, backend.BadRequest("invalid public key: %v", err)
 	}
 	if err := object.ValidName(req.GetName()); err != nil {
 		return nil, backend.BadRequest("node name %q: %v", req.GetName(), err)
 	}
 	advertise, err := netip.ParseAddrPort(req.GetAdvertise())
 	if err != nil {
-		return nil, backend.BadRequest("address %q: %v", req.GetAdvertise(), err)
+		return nil, backend.BadRequest("invalid address %q: %v", req.GetAdvertise(), err)
 	}
 	if req.GetToken() == "" {
 		err = s.attest(req.GetName(), identity.Fingerprint(key))
@@ -171,7 +171,7 @@ func (s *Server) enrollInTurn(ctx context.Context, token identity.Token, name, f
 	case s.joining <- struct{}{}:
 		defer func() { <-s.joining }()
 	case <-time.After(joinQueueTimeout):
-		return backend.Errorf(connect.CodeResourceExhausted, backend.ExitFailed, "try again", "the leader is busy with other joins")
+		return backend.Errorf(connect.CodeResourceExhausted, backend.ExitFailed, "try again", "the leader is busy adding other nodes")
 	case <-ctx.Done():
 		return ctx.Err()
 	}

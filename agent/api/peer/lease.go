@@ -15,7 +15,7 @@ func (p *peerHandler) Lease(ctx context.Context, req *skeinv1.LeaseRequest) (*sk
 		return nil, consensus.ErrNotLeader
 	}
 	if n := len(req.GetPods()) + len(req.GetAddresses()); n > maxReportPods {
-		return nil, backend.BadRequest("a request for %d leases is too large", n)
+		return nil, backend.BadRequest("too many leases requested (%d)", n)
 	}
 	if len(req.GetAddresses()) > 0 {
 		addresses, err := p.Cfg.Duties.LeaseAddresses(ctx, identity.PeerName(ctx), req.GetAddresses())

@@ -86,7 +86,7 @@ func MayFollow(node string, sel *skeinv1.Selector) error {
 			return nil
 		}
 	}
-	return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "node %s may not follow %s %s", node, sel.GetKind(), sel.GetIndex())
+	return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "node %s is not allowed to watch %s %s", node, sel.GetKind(), sel.GetIndex())
 }
 
 func followResponse(b state.Batch) *skeinv1.FollowResponse {
@@ -109,7 +109,7 @@ func (p *peerHandler) Report(ctx context.Context, req *skeinv1.ReportRequest) (*
 		return nil, consensus.ErrNotLeader
 	}
 	if len(req.GetPods()) > maxReportPods {
-		return nil, backend.BadRequest("a report of %d Pods is too large", len(req.GetPods()))
+		return nil, backend.BadRequest("the report lists too many Pods (%d)", len(req.GetPods()))
 	}
 	name := identity.PeerName(ctx)
 	if err := p.ApplyReport(ctx, name, req); err != nil {
@@ -133,7 +133,7 @@ func (s *Server) ApplyReport(ctx context.Context, name string, req *skeinv1.Repo
 		s.recordEvents(name, req.GetEvents())
 		return nil
 	}
-	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "the reported objects keep being modified concurrently")
+	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "", "the reported objects were repeatedly modified by other requests")
 }
 
 // commitReport commits the changes in a report. It uses one transaction, unless the reported Pods
@@ -193,7 +193,7 @@ func (s *Server) podReport(node string, report *skeinv1.PodStatus) (*logv1.Op, e
 	}
 	var status corev1.PodStatus
 	if err := json.Unmarshal(report.GetStatus(), &status); err != nil {
-		return nil, backend.BadRequest("status of pod %s: %v", key, err)
+		return nil, backend.BadRequest("invalid status for pod %s: %v", key, err)
 	}
 	if err := s.checkPodAddress(node, pod, &status); err != nil {
 		return nil, err
@@ -268,7 +268,7 @@ func (s *Server) nodeReport(name string, req *skeinv1.ReportRequest) (*logv1.Op,
 	}
 	var status corev1.NodeStatus
 	if err := json.Unmarshal(req.GetNodeStatus(), &status); err != nil {
-		return nil, backend.BadRequest("status of node %s: %v", name, err)
+		return nil, backend.BadRequest("invalid status for node %s: %v", name, err)
 	}
 	status.Conditions = slices.DeleteFunc(status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady // only the leader sets Ready
@@ -319,7 +319,7 @@ func (s *Server) setTunnelKey(node *corev1.Node, key []byte) error {
 	case object.TunnelKeySize:
 		text = base64.StdEncoding.EncodeToString(key)
 	default:
-		return backend.BadRequest("key of node %s: %d bytes, want %d", node.Name, len(key), object.TunnelKeySize)
+		return backend.BadRequest("invalid tunnel key for node %s: got %d bytes, want %d", node.Name, len(key), object.TunnelKeySize)
 	}
 	if node.Annotations[object.AnnotationTunnelKey] == text {
 		return nil
@@ -345,7 +345,7 @@ func addNodeLabels(node *corev1.Node, body []byte) error {
 	}
 	var labels map[string]string
 	if err := json.Unmarshal(body, &labels); err != nil {
-		return backend.BadRequest("labels of node %s: %v", node.Name, err)
+		return backend.BadRequest("invalid labels for node %s: %v", node.Name, err)
 	}
 	for k, v := range labels {
 		if k == object.LabelLeader || (k == object.LabelVoter && v != "never") {
@@ -378,7 +378,7 @@ func (p *peerHandler) Probe(ctx context.Context, req *skeinv1.ProbeRequest) (*sk
 	}
 	addr, err := netip.ParseAddrPort(req.GetAddr())
 	if err != nil {
-		return nil, backend.BadRequest("address %q: %v", req.GetAddr(), err)
+		return nil, backend.BadRequest("invalid address %q: %v", req.GetAddr(), err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -393,7 +393,7 @@ func (p *peerHandler) Renew(ctx context.Context, req *skeinv1.RenewRequest) (*sk
 	name := identity.PeerName(ctx)
 	key, err := x509.ParsePKIXPublicKey(req.GetPublicKey())
 	if err != nil {
-		return nil, backend.BadRequest("public key: %v", err)
+		return nil, backend.BadRequest("invalid public key: %v", err)
 	}
 	if err := p.Verify(name, key); err != nil {
 		return nil, backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "renew the certificate of node %s: %v", name, err)
@@ -409,7 +409,7 @@ func (p *peerHandler) Renew(ctx context.Context, req *skeinv1.RenewRequest) (*sk
 func (s *Server) Sign(ctx context.Context, name string, publicKey []byte) ([]byte, error) {
 	key, err := x509.ParsePKIXPublicKey(publicKey)
 	if err != nil {
-		return nil, backend.BadRequest("public key: %v", err)
+		return nil, backend.BadRequest("invalid public key: %v", err)
 	}
 	ca, err := s.Cfg.Voting.Authority(ctx)
 	if err != nil {

@@ -99,7 +99,7 @@ func (s *Server) rollout(ref *skeinv1.ObjectRef) (*state.Row, *object.Rollout, e
 
 func (s *Server) rolloutIn(row *state.Row) (*object.Rollout, error) {
 	if kind, _ := object.KindNamed(row.Key.Kind); kind.Name != object.KindDeployment {
-		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "specify a Deployment, as in deploy/NAME", "a %s has no rollout", kind.Singular)
+		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "specify a Deployment, as in deploy/NAME", "a %s does not support rollouts", kind.Singular)
 	}
 	d, err := object.Decode[appsv1.Deployment](row)
 	if err != nil {

@@ -122,5 +122,5 @@ func (s *Server) undoSet(row *state.Row, set object.Object, req *skeinv1.ChangeR
 		}
 	}
 	return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `list the revisions with "skein rollout history `+kind.Short+"/"+set.GetName()+backend.NamespaceFlag(set.GetNamespace())+"\"",
-		"%s %q has no such earlier revision; nothing was changed", kind.Singular, set.GetName())
+		"%s %q has no matching earlier revision; nothing was changed", kind.Singular, set.GetName())
 }

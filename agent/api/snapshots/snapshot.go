@@ -28,7 +28,7 @@ import (
 // on this cluster.
 func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase string) (*skeinv1.SnapshotHeader, error) {
 	if !s.IsVoter() {
-		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "connect to a voter", "node %s is not a voter and does not have all objects", s.Cfg.Name)
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "connect to a voter", "node %s is not a voter, so it stores only some of the cluster's objects", s.Cfg.Name)
 	}
 	age, err := s.Freshness(ctx)
 	if err != nil {

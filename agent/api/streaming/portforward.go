@@ -147,7 +147,7 @@ func dialError(ctx context.Context, port uint32, err error) error {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "nothing is listening on port %d of the Pod", port)
 	}
-	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "port %d of the Pod: %v", port, err)
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "", "cannot connect to port %d of the Pod: %v", port, err)
 }
 
 // ForwardTarget returns the Pod and port for a connection. For a workload or Service it picks a

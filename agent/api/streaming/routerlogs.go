@@ -103,7 +103,7 @@ func (h routerLogHandler) readRouterLog(ctx context.Context, node string, req *s
 
 func (h routerLogHandler) routerLogError(node string, err error) error {
 	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "upgrade the node", "node %s runs a release without a router", node)
+		return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "upgrade the node", "node %s runs an older version that has no router", node)
 	}
 	return h.Unreachable(node, err)
 }

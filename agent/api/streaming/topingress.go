@@ -122,7 +122,7 @@ func (c *insideHandler) measureRoutes(ctx context.Context, routes map[routeID]*r
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				notices = append(notices, fmt.Sprintf("cannot get requests from node %s: %s", node.Key.Name, c.ErrorText(ctx, err)))
+				notices = append(notices, fmt.Sprintf("cannot get request metrics from node %s: %s", node.Key.Name, c.ErrorText(ctx, err)))
 				return
 			}
 			addRequests(routes, &before, &after, elapsed)

@@ -106,8 +106,8 @@ func (s *Server) checkNodeAvailable(node, claim string) error {
 	if ok && core.NodeStatus(n) != "Lost" {
 		return nil
 	}
-	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `see its replicas with "skein volume describe `+claim+`", or fail over to the newest with "skein volume failover `+claim+`"`,
-		"node %s has the data of persistentvolumeclaim %q and is unavailable", node, claim)
+	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `run "skein volume describe `+claim+`" to list the replicas, or "skein volume failover `+claim+`" to fail over to the newest one`,
+		"node %s, which stores persistentvolumeclaim %q, is unavailable", node, claim)
 }
 
 // target returns the backup location of a claim. The claim may have been deleted.

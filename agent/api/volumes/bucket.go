@@ -74,7 +74,7 @@ func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupReq
 		}
 	}
 	if err := b.record(ctx, group.Members, func(i int, s *backup.Status) []backup.Event { return s.Stored(responses[i]) }); err != nil {
-		out.Notices = append(out.Notices, "the status of the claim was not updated: "+b.ErrorText(ctx, err))
+		out.Notices = append(out.Notices, "could not update the claim's status: "+b.ErrorText(ctx, err))
 	}
 	return out, nil
 }
@@ -188,7 +188,7 @@ func (s *Server) listChecked(ctx context.Context, namespace, claim string, plan 
 			case byID == nil:
 				b.Unchecked = true
 			case other == nil:
-				b.Problem = "claim " + name + " in the same group has no backup " + b.GetId()
+				b.Problem = "backup " + b.GetId() + " is missing for claim " + name + ", which is in the same group"
 			case other.GetProblem() != "":
 				b.Problem = "claim " + name + " in the same group: " + other.GetProblem()
 			default:

@@ -65,7 +65,7 @@ func TestListBackupsChecksWholeGroup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, want := range []string{"claim wal in the same group has no backup 3", "claim wal in the same group: it is truncated", ""} {
+	for i, want := range []string{"backup 3 is missing for claim wal, which is in the same group", "claim wal in the same group: it is truncated", ""} {
 		if got := out.GetBackups()[i]; got.GetProblem() != want || got.GetUnchecked() {
 			t.Errorf("listed %v, want the problem %q", got, want)
 		}

@@ -53,9 +53,9 @@ func (c *volumeHandler) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeR
 	case storage.DesiredReplicas(claim) == 0:
 		return noReplica("remove the annotation to keep a replica on another node", "its annotation "+storage.AnnotationCopies+" is 0")
 	case len(copies) == 0 && len(c.Cfg.Consensus.Store().List(object.KindNode, "", "")) < 2:
-		return noReplica(`replicas are stored on other nodes; add one with "skeind run --join"`, "there is no other node")
+		return noReplica(`run "skeind run --join" on another host to add a node that can store a replica`, "there is no other node")
 	case len(copies) == 0:
-		return noReplica(`check which nodes are ready and schedulable with "skein get nodes"`, "no other node can store one right now")
+		return noReplica(`check which nodes are ready and schedulable with "skein get nodes"`, "no other node can store a replica right now")
 	}
 	node := storage.VolumeNode(volume)
 	return c.whileDiskHealthy(ctx, volume, copyTolerates, func(ctx context.Context, g *gate) error {

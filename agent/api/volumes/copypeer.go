@@ -46,7 +46,7 @@ func (p *volumePeerHandler) ReportCopies(ctx context.Context, req *skeinv1.Repor
 		return nil, consensus.ErrNotLeader
 	}
 	if len(req.GetCopies()) > maxReportCopies {
-		return nil, backend.BadRequest("a report of %d replicas is too large", len(req.GetCopies()))
+		return nil, backend.BadRequest("the report lists too many replicas (%d)", len(req.GetCopies()))
 	}
 	return &skeinv1.ReportCopiesResponse{}, p.Cfg.Copies.RecordReports(ctx, identity.PeerName(ctx), req.GetCopies())
 }

@@ -120,9 +120,9 @@ func (c *volumeHandler) moveProgress(claim state.Key, to string) (*skeinv1.Await
 	case move != nil && move.Problem != "":
 		return &skeinv1.AwaitResponse{Summary: "waiting: " + move.Problem}, nil
 	case move != nil && move.Stopping:
-		return &skeinv1.AwaitResponse{Summary: "its Pods have stopped; sending the final changes"}, nil
+		return &skeinv1.AwaitResponse{Summary: "the Pods have stopped; sending the final changes"}, nil
 	case move != nil:
-		return &skeinv1.AwaitResponse{Summary: "copying the data while its Pods keep running"}, nil
+		return &skeinv1.AwaitResponse{Summary: "copying the data while the Pods keep running"}, nil
 	case owner != to:
 		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the data is still on " + owner, Hint: fmt.Sprintf(`for details, run "skein events -n %s"`, claim.Namespace)}, nil
 	}
@@ -166,7 +166,7 @@ func (p *volumePeerHandler) PlaceVolumes(ctx context.Context, req *skeinv1.Place
 		return nil, consensus.ErrNotLeader
 	}
 	if len(req.GetVolumes())+len(req.GetAsides()) > maxReportCopies {
-		return nil, backend.BadRequest("a report of %d volumes is too large", len(req.GetVolumes())+len(req.GetAsides()))
+		return nil, backend.BadRequest("the report lists too many volumes (%d)", len(req.GetVolumes())+len(req.GetAsides()))
 	}
 	others, err := p.Cfg.Copies.PlaceVolumes(ctx, identity.PeerName(ctx), req)
 	return &skeinv1.PlaceVolumesResponse{Others: others}, err

@@ -63,8 +63,8 @@ func (s *Server) selectLeftoverData(src *skeinv1.BackupSource, node string) (str
 	}
 	entry := storage.QuarantinedOn(recorded.Quarantined, node)
 	if entry == nil {
-		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `"skein volume describe `+v.Spec.ClaimRef.Name+`" lists the nodes that have data`,
-			"no leftover data of %s found on node %s", src.GetClaim(), node)
+		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `run "skein volume describe `+v.Spec.ClaimRef.Name+`" to list the nodes that have data`,
+			"no leftover data for %s found on node %s", src.GetClaim(), node)
 	}
 	src.Aside, src.Generation = entry.Name, entry.Generation
 	return entry.Node, nil

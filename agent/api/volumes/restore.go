@@ -183,7 +183,7 @@ func restoreResponse(named string, restore store.Restore, filled []*skeinv1.Fill
 func (s *Server) awaitPods(ctx context.Context, restore store.Restore, done store.RestoreResult, startedAt time.Time, timeout time.Duration) ([]string, error) {
 	if len(done.Stranded) > 0 {
 		pod := done.Stranded[0]
-		return []string{fmt.Sprintf(`%s; if the node is off and will stay off, "skein node rm %s" lets the Pod start with the restored data`, strandedText(pod), pod.Spec.NodeName)}, nil
+		return []string{fmt.Sprintf(`%s; if the node is off and will stay off, run "skein node rm %s" to let the Pod start with the restored data`, strandedText(pod), pod.Spec.NodeName)}, nil
 	}
 	if len(done.Pods) == 0 || timeout <= 0 {
 		return nil, nil
@@ -223,12 +223,12 @@ func (s *Server) placeRestore(ctx context.Context, namespace, node string, sourc
 	} else if n, ok := s.Node(node); !ok {
 		return none, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNode, Name: node})
 	} else if core.NodeStatus(n) != "Ready" {
-		return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see \"skein node ls\"", "node %s is not ready", node)
+		return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `run "skein node ls" to check the nodes`, "node %s is not ready", node)
 	}
 	placement, err := s.Cfg.Restores.PlaceRestore(ctx, req)
 	if err == nil && placement.Node == "" {
 		placement.Release()
-		return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "see \"skein node ls\"", "no node is ready to receive the data")
+		return none, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `run "skein node ls" to check the nodes`, "no node is ready to receive the data")
 	}
 	return placement, err
 }

@@ -56,7 +56,7 @@ func (s *Server) planRestore(ctx context.Context, namespace string, start *skein
 	case start.GetFrom() != "":
 		return s.planFromBucket(ctx, namespace, start)
 	case len(archives) == 0:
-		return nil, backend.BadRequest("a restore needs an archive or the ID of a backup")
+		return nil, backend.BadRequest("a restore requires an archive or a backup ID")
 	}
 	return planFromFile(start, archives)
 }
@@ -145,7 +145,7 @@ func (s *Server) memberInBucket(ctx context.Context, namespace, claim, id string
 			problem = err
 		}
 	}
-	reason := "the backup of that claim was not found"
+	reason := "no backup was found for that claim"
 	if problem != nil {
 		reason = s.ErrorText(ctx, problem)
 	}

@@ -25,7 +25,7 @@ func (s *Server) checkDisk(v *corev1.PersistentVolume, tolerates func(disk strin
 		return nil
 	}
 	return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, storage.StuckDiskAdvice(v, s.VolumeState(v), disk),
-		"the disk of node %s %s, and it holds the data of persistentvolumeclaim %q", node.Name, disk, v.Spec.ClaimRef.Name)
+		"the disk of node %s %s, and persistentvolumeclaim %q is stored on that disk", node.Name, disk, v.Spec.ClaimRef.Name)
 }
 
 // Replication only reads from the disk. A backup also writes to it.

@@ -40,14 +40,14 @@ func (b *backupHandler) VerifyBackup(ctx context.Context, stream skeinv1connect.
 		err = b.record(ctx, []*object.BackupMember{member}, func(_ int, s *backup.Status) []backup.Event { return s.Checked(out, b.Cfg.Now()) })
 	}
 	if err != nil {
-		out.Notices = append(out.Notices, "the status of the claim was not updated: "+b.ErrorText(ctx, err))
+		out.Notices = append(out.Notices, "could not update the claim's status: "+b.ErrorText(ctx, err))
 	}
 	return out, nil
 }
 
 func (s *Server) verifyArchives(ctx context.Context, count int, receive func() (*skeinv1.VerifyBackupRequest, error)) (*skeinv1.VerifyBackupResponse, error) {
 	if count < 1 || count > maxArchives {
-		return nil, backend.BadRequest("the first message must name a claim or announce one or two archives")
+		return nil, backend.BadRequest("the first message must specify a claim, or one or two archives")
 	}
 	in := &archiveStream{receive: func() (*skeinv1.FillVolumeRequest, error) {
 		msg, err := receive()
@@ -101,7 +101,7 @@ func (s *Server) VerifyClaim(ctx context.Context, start *skeinv1.VerifyBackupSta
 	case id == "":
 		return &skeinv1.VerifyBackupResponse{}, nil
 	case at < 0 && start.GetFrom() != "":
-		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "\"skein volume backups "+claim+backend.NamespaceFlag(ns)+"\" lists its backups",
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, "run \"skein volume backups "+claim+backend.NamespaceFlag(ns)+"\" to list the claim's backups",
 			"persistentvolumeclaim %q has no backup %q", claim, id)
 	case at < 0:
 		return &skeinv1.VerifyBackupResponse{Backup: &skeinv1.StoredBackup{Id: id}, Problem: "backup " + id + " is missing from s3://" + plan.Bucket + "/" + plan.Prefix}, nil
@@ -115,7 +115,7 @@ func (s *Server) VerifyClaim(ctx context.Context, start *skeinv1.VerifyBackupSta
 	// when that claim is verified.
 	for _, other := range out.GetBackup().GetGroup() {
 		if byID := s.listOther(ctx, ns, other, plan); byID != nil && byID[id] == nil {
-			out.Problem = cmp.Or(out.GetProblem(), "claim "+other+" in the same group has no backup "+id)
+			out.Problem = cmp.Or(out.GetProblem(), "backup "+id+" is missing for claim "+other+", which is in the same group")
 		}
 	}
 	return out, nil

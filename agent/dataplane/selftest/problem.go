@@ -120,7 +120,7 @@ func (t *Tester) unreachablePeers(failed func(*check) bool, host firewall.Host) 
 func (t *Tester) whyUnreachable(p *peerState, host firewall.Host) (cause string, commands []string) {
 	const (
 		openPort = " Open UDP port %d in the firewall of each node and in any firewall between them, such as the provider's."
-		filtered = "direct routing fails, probably because the network drops Pod addresses, and "
+		filtered = "direct routing fails, probably because the network drops packets with Pod addresses, and "
 	)
 	switch {
 	case p.Path == "":

@@ -159,7 +159,7 @@ func TestFaultIsReportedOnceAndCleared(t *testing.T) {
 		"VXLAN":                      {auto, PathVXLAN, faults{tunnel: true}, core.ReasonPeerUnreachable, "ufw allow 4789/udp"},
 		"WireGuard":                  {auto, PathWireGuard, faults{tunnel: true}, core.ReasonPeerUnreachable, "ufw allow 51820/udp"},
 		"no path":                    {auto, PathDirect, faults{direct: true, tunnel: true}, core.ReasonPeerUnreachable, "VXLAN packets are lost too"},
-		"explicit":                   {core.PodNetworkDirect, PathDirect, faults{direct: true}, core.ReasonPeerUnreachable, "on n2, n3: direct routing fails, probably because the network drops Pod addresses, and --pod-network direct"},
+		"explicit":                   {core.PodNetworkDirect, PathDirect, faults{direct: true}, core.ReasonPeerUnreachable, "on n2, n3: direct routing fails, probably because the network drops packets with Pod addresses, and --pod-network direct"},
 		"MTU":                        {auto, PathDirect, faults{blackHole: 1399}, core.ReasonPathMTUTooSmall, "ip link set dev ens3 mtu 1399"},
 		"MTU, VXLAN":                 {auto, PathVXLAN, faults{blackHole: 1230}, core.ReasonPathMTUTooSmall, "ip link set dev ens3 mtu 1280"},
 		"MTU below the reported one": {auto, PathDirect, faults{reportedMTU: 1450, blackHole: 1300}, core.ReasonPathMTUTooSmall, "mtu 1300"},

@@ -177,7 +177,7 @@ func TestRouterRespectsNetworkPolicies(t *testing.T) {
 
 			l.apply(denyAll)
 			l.awaitStatusAt(client, http.StatusServiceUnavailable, addrs...)
-			const problem = "NetworkPolicy default/deny does not admit the router to port 8080 of service shop"
+			const problem = "NetworkPolicy default/deny does not allow the router to connect to port 8080 of service shop"
 			l.awaitOutput(problem, "status", "-o", "json")
 			rule := l.awaitOutput(problem+"; add this rule to the policy's spec.ingress: ", "describe", "ingress", "shop")
 

@@ -122,7 +122,7 @@ func (o *outcome) ableText() string {
 		}
 		return text
 	case ScaleUpStabilized:
-		return "waiting to scale up until the high load persists"
+		return "waiting to see whether the high load persists before scaling up"
 	case MetricsIncomplete:
 		return "not scaling down because metrics are incomplete: " + o.missingText()
 	}

@@ -141,9 +141,9 @@ func (o *outcome) explain(replicas int32) string {
 	case d.Limited != DesiredWithinRange:
 		text += "; " + limitMessages[d.Limited]
 	case d.Able == ScaleUpStabilized:
-		text += "; fewer were needed at some point within the scale-up stabilization window"
+		text += "; fewer Pods were needed at some point within the scale-up stabilization window"
 	case d.Able == ScaleDownStabilized:
-		text += "; more were needed within the scale-down stabilization window of " + kind.FormatDuration(o.window)
+		text += "; more Pods were needed within the scale-down stabilization window of " + kind.FormatDuration(o.window)
 	}
 	return text
 }

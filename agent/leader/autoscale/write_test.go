@@ -21,12 +21,12 @@ func TestExplainDecision(t *testing.T) {
 		"some Pods are not running":      {3, 7, 0.052, ReadyForNewScale, "cpu: 52m per Pod (target 30m), averaged over 3 Pods, needs 5.2 Pods"},
 		"scale-up is stabilized": {
 			2, 2, 0.09, ScaleUpStabilized,
-			"cpu: 90m per Pod (target 30m), needs 6.0 Pods; fewer were needed at some point within the " +
+			"cpu: 90m per Pod (target 30m), needs 6.0 Pods; fewer Pods were needed at some point within the " +
 				"scale-up stabilization window",
 		},
 		"scale-down is stabilized": {
 			6, 6, 0.01, ScaleDownStabilized,
-			"cpu: 10m per Pod (target 30m), needs 2.0 Pods; more were needed within the scale-down stabilization window of 2m",
+			"cpu: 10m per Pod (target 30m), needs 2.0 Pods; more Pods were needed within the scale-down stabilization window of 2m",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

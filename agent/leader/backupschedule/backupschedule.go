@@ -100,7 +100,7 @@ func (s *Scheduler) sync(ctx context.Context, key state.Key) time.Duration {
 		s.Log.Warn("cluster backup failed", "schedule", b.Name, "err", err)
 		// The event omits the error, because viewers can read Events and the error may name the
 		// bucket.
-		s.Events.Eventf(controller.AboutObject(b), corev1.EventTypeWarning, "BackupFailed", "the backup failed; \"skein backup schedules\" shows the error")
+		s.Events.Eventf(controller.AboutObject(b), corev1.EventTypeWarning, "BackupFailed", "the backup failed; run \"skein backup schedules\" to see the error")
 		failure := err.Error()
 		if err := s.setStatus(ctx, b, func(status *cluster.BackupScheduleStatus) { status.Error = failure }); err != nil && ctx.Err() == nil {
 			s.Log.Warn("cannot record a failed backup", "schedule", b.Name, "err", err)
@@ -160,7 +160,7 @@ func (s *Scheduler) backUp(ctx context.Context, b *cluster.BackupSchedule) error
 	}
 	if err != nil && ctx.Err() == nil {
 		s.Log.Warn("cannot remove expired backups", "schedule", b.Name, "err", err)
-		s.Events.Eventf(about, corev1.EventTypeWarning, "BackupPruneFailed", "cannot remove expired backups; the log of node %s has the error", s.Name)
+		s.Events.Eventf(about, corev1.EventTypeWarning, "BackupPruneFailed", "cannot remove expired backups; see the log of node %s for details", s.Name)
 	}
 	return nil
 }

@@ -69,7 +69,7 @@ func TestLabNeverUsesLetsEncrypt(t *testing.T) {
 		}
 		w.putRouter(ingress.ACME{Directory: certificate.LetsEncrypt})
 		w.settle()
-		if w.wantState(shop, "RenewalFailed", "a lab never contacts"); w.calls > 0 {
+		if w.wantState(shop, "RenewalFailed", "a lab cluster never contacts"); w.calls > 0 {
 			t.Error("the CA was called, want no calls")
 		}
 	})

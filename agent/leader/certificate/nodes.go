@@ -45,7 +45,7 @@ func (m *Manager) nodes() []*corev1.Node {
 // only if no node can, to avoid requesting a validation that is certain to fail.
 func (w *worker) present(ctx context.Context, challenge *ingress.Challenge) error {
 	if w.cfg.AwaitRouter == nil {
-		return errors.New("no node runs a router to answer the CA's challenge")
+		return errors.New("no node is running a router that can answer the CA's challenge")
 	}
 	index, err := w.setStage(ctx, ingress.OrderCreated, challenge)
 	if err != nil {

@@ -78,7 +78,7 @@ func (w *worker) unsupportedReason(t target) string {
 		return "a wildcard certificate requires DNS validation, which is not supported; put your own certificate in a Secret " +
 			"and name it in the Ingress's tls.secretName, or use the local CA with the annotation " + ingress.AnnotationTLS + ": local"
 	case !w.cfg.Public && isLetsEncrypt(t.server.Directory):
-		return `a lab never contacts Let's Encrypt; set the Router's spec.acme.directory to "local" or to your own CA`
+		return `a lab cluster never contacts Let's Encrypt; set the Router's spec.acme.directory to "local" or to your own CA`
 	}
 	return ""
 }

@@ -91,7 +91,7 @@ func accountHold(c *ingress.TLSCertificate, all []*ingress.TLSCertificate, now t
 	if c.Status.Directory == c.Spec.Directory { // renewals are exempt
 		return h
 	}
-	return h.or(limit(sameDomain, now, domainOrders, ingress.Week, "%d new names in this domain got a certificate within a week",
+	return h.or(limit(sameDomain, now, domainOrders, ingress.Week, "certificates were issued for %d new names in this domain within a week",
 		func(o ingress.Order) bool { return o.Stage == ingress.OrderFinalized && !o.Renewal }))
 }
 

@@ -176,7 +176,7 @@ func (c *Monitor) Run(ctx context.Context) error {
 	c.step(ctx, verdict.Term{})
 	c.Throttles.hold(Throttle{
 		Name: throttleNewLeader, Until: time.Now().Add(verdict.Defaults().Settle),
-		Why: c.Name + " just became leader and declares no node lost until it has heard from the others",
+		Why: c.Name + " just became leader and will not declare any node lost until it has heard from the other nodes",
 	})
 	for {
 		c.mu.Lock()

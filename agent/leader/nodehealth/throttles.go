@@ -112,7 +112,7 @@ func (l *nodeLoss) throttleMoves(more bool) {
 		verb = "is"
 	}
 	why := fmt.Sprintf("%s on lost nodes %s waiting to be replaced, in order of node name; the limit is %d per "+
-		"minute (the Pod count of the two fullest nodes, but at least 64)", controller.PodsText(l.waiting), verb, l.budget.Allowance())
+		"minute (the number of Pods on the two fullest nodes, or 64 if that is higher)", controller.PodsText(l.waiting), verb, l.budget.Allowance())
 	if l.Throttles.hold(Throttle{Name: ThrottleMoves, Until: until, Open: true, Why: why}) {
 		l.Log.Warn("too many Pods to replace at once; delaying the rest", "count", l.waiting, "allowance", l.budget.Allowance())
 		l.Term.Events.Eventf(controller.AboutNode(l.Name, l.Cache.NodeUID(l.Name)), corev1.EventTypeWarning, "MovesSlowed", "%s", why)

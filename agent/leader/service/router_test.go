@@ -46,7 +46,7 @@ func putSite(w *leadertest.World) (remove func()) {
 
 func TestRouterPolicies(t *testing.T) {
 	const system = "namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: skein-system}}"
-	const denied = "NetworkPolicy default/fence does not admit the router to port 8080 of service web"
+	const denied = "NetworkPolicy default/fence does not allow the router to connect to port 8080 of service web"
 	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
 		w.Deploy("web", 2, "a:1", func(d *appsv1.Deployment) {
 			d.Spec.Template.Spec.Containers[0].Ports = []corev1.ContainerPort{{Name: "http", ContainerPort: 8080, Protocol: "TCP"}}
@@ -75,7 +75,7 @@ func TestRouterPolicies(t *testing.T) {
 			"ingress: [{ports: [{port: 8000, endPort: 9000}]}]":                                                         "",
 			"ingress: [{ports: [{port: 80}, {port: admin}, {port: 8080, protocol: UDP}]}]":                              denied,
 			"ingress: [{from: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: ingress-nginx}}}]}]": denied +
-				" (it admits ingress-nginx, but the router runs in the namespace skein-system)",
+				" (it allows ingress-nginx, but the router runs in the namespace skein-system)",
 		} {
 			key := putManifest(w, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: fence}, spec: {"+spec+"}}")
 			w.Settle()
@@ -166,7 +166,7 @@ func TestRouterAddressFollowsReadyRouter(t *testing.T) {
 			if u := poolUse(w); u.Service != networking.UsedByRouter || u.Address != netip.MustParseAddr("192.0.2.50") || u.Node != node {
 				t.Errorf("got %+v, want the router's address on node %q", u, node)
 			}
-			if got := routernet.AddressProblem(w.Store); strings.Contains(got, "requires a node whose router is ready") != (node == "") {
+			if got := routernet.AddressProblem(w.Store); strings.Contains(got, "must have a ready router") != (node == "") {
 				t.Errorf("router ready on %q: got the problem %q, want a problem only if no router is ready", node, got)
 			}
 		}

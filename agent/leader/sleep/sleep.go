@@ -233,7 +233,7 @@ func (c *Controller) releaseDeployments(ctx context.Context, targets []*target) 
 			delete(d.Annotations, autoscaling.AnnotationAsleep)
 			_, err = c.put(ctx, d)
 		case !wakeable[object.KeyOf(d)]:
-			err = c.scale(ctx, d, 1, "it may no longer sleep")
+			err = c.scale(ctx, d, 1, "the Deployment is no longer eligible to sleep")
 		default:
 			continue
 		}
@@ -258,7 +258,7 @@ func (c *Controller) condition(t *target) *autoscalingv2.HorizontalPodAutoscaler
 		return nil
 	case len(failed) > 0:
 		return newCondition(corev1.ConditionFalse, autoscaling.ReasonUsageUnknown,
-			fmt.Sprintf("deployment/%s does not sleep while its use on node %s is unknown: %s", t.Name, failed[0], c.failures[failed[0]].text))
+			fmt.Sprintf("deployment/%s does not sleep while its traffic on node %s is unknown: %s", t.Name, failed[0], c.failures[failed[0]].text))
 	case c.idle(t) && c.shared(t):
 		return newCondition(corev1.ConditionFalse, autoscaling.ReasonCannotWake,
 			fmt.Sprintf("deployment/%s does not sleep, because its Services also select other Pods, so no request would wake it", t.Name))

@@ -184,7 +184,7 @@ func TestUnknownUsePreventsSleep(t *testing.T) {
 	run(t, func(w *world) {
 		w.change(func() { w.silent = true })
 		w.stays(2 * idle)
-		w.wantCondition("its use on node n2 is unknown")
+		w.wantCondition("its traffic on node n2 is unknown")
 		w.change(func() { w.silent = false })
 		w.sleepsAfter(idle)
 	})

@@ -54,7 +54,7 @@ func (o *owners) load(now time.Time) {
 		o.written, err = data, json.Unmarshal(data, &list)
 	}
 	if err != nil {
-		o.cfg.Logger.Warn("failed to read the owners of the router's ports", "err", err)
+		o.cfg.Logger.Warn("failed to read the router's port owners", "err", err)
 		return
 	}
 	for _, c := range list {
@@ -66,7 +66,7 @@ func (o *owners) load(now time.Time) {
 func (o *owners) forget() {
 	clear(o.byPort)
 	if err := os.Remove(o.cfg.File); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		o.cfg.Logger.Warn("failed to delete the owners of the router's ports", "err", err)
+		o.cfg.Logger.Warn("failed to delete the router's port owners", "err", err)
 	}
 	o.written = nil
 }
@@ -136,6 +136,6 @@ func (o *owners) save(list []routernet.Conflict) {
 		err = atomicfile.Write(o.cfg.File, data)
 	}
 	if err != nil {
-		o.cfg.Logger.Warn("failed to save the owners of the router's ports", "err", err)
+		o.cfg.Logger.Warn("failed to save the router's port owners", "err", err)
 	}
 }

@@ -245,7 +245,7 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 			return refuse(hint, "%s cannot fail over: %s", v.claimName(), plan.problem)
 		}
 		if p.needsForce(plan) && consent != Force {
-			return refuse(fmt.Sprintf("restore a backup, or accept that the claims may not match each other: \"skein volume failover %s -n %s --node-is-off --force\"", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace),
+			return refuse(fmt.Sprintf("restore a backup, or run \"skein volume failover %s -n %s --node-is-off --force\" to fail over even though the claims may be inconsistent", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace),
 				"%s cannot fail over: %s (%s)", v.claimName(), mixedProblem, g.times(plan.to))
 		}
 		replica := g.representativeReplica(v, plan.to)

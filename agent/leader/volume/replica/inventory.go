@@ -88,7 +88,7 @@ func (p *pass) checkInventory(v *volume) error {
 		if key, expected := v.expectedOn(node); expected && p.absent[node][key] {
 			problem := "node " + node + " has lost its replica"
 			v.Copies[i] = storage.VolumeReplica{Node: node, Lost: true, Problem: problem, Since: p.now.UTC().Truncate(time.Second)}
-			p.event(v, corev1.EventTypeWarning, "CopyLost", problem+"; a new one will be sent")
+			p.event(v, corev1.EventTypeWarning, "CopyLost", problem+"; a new replica will be created")
 		}
 	}
 	key, expected := v.expectedOn(v.owner())

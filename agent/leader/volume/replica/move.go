@@ -117,7 +117,7 @@ func (p *pass) move(v *volume) error {
 		return nil // the first volume handles the whole group
 	}
 	if missing := g.missing(); missing != nil {
-		p.cancelMove(g, "node "+v.owner()+" no longer has the data of "+missing.claimName())
+		p.cancelMove(g, "node "+v.owner()+" no longer has the data for "+missing.claimName())
 		return nil
 	}
 	if v.Move == nil || v.Move.To == "" {
@@ -211,7 +211,7 @@ func (p *pass) startMove(g *group, to storage.VolumeMove) {
 		if to.To != "" {
 			p.event(v, corev1.EventTypeNormal, "VolumeMoves", "moving the data from "+v.owner()+" to "+to.To+"; the Pods keep running until the final transfer")
 		} else {
-			p.event(v, corev1.EventTypeWarning, "VolumeStays", "no other node can take the data and its Pods: "+to.Problem)
+			p.event(v, corev1.EventTypeWarning, "VolumeStays", "no other node can take both the volume and its Pods: "+to.Problem)
 		}
 	}
 }
@@ -297,7 +297,7 @@ func (c *Controller) Move(ctx context.Context, claim state.Key, to string) (stri
 		from, disk := p.nodes[v.owner()], p.stuckDisk(v)
 		switch {
 		case g.missing() != nil:
-			return refuse(failoverCommand(g.missing()), "node %s no longer has the data of %s", v.owner(), g.missing().claimName())
+			return refuse(failoverCommand(g.missing()), "node %s no longer has the data for %s", v.owner(), g.missing().claimName())
 		case to == v.owner():
 			return refuse("", "the data of %s is already on %s", v.claimName(), to)
 		case from != nil && from.ready && disk != "":
@@ -312,7 +312,7 @@ func (c *Controller) Move(ctx context.Context, claim state.Key, to string) (stri
 		case to == "":
 			var refused string
 			if to, refused = p.target(g); to == "" {
-				return refuse("", "no other node can take the data of %s and its Pods: %s", v.claimName(), refused)
+				return refuse("", "no other node can take both %s and its Pods: %s", v.claimName(), refused)
 			}
 		case p.nodes[to] == nil:
 			return refuse(`list the nodes with "skein node ls"`, "node %s not found", to)
@@ -337,7 +337,7 @@ func refuse(hint, format string, args ...any) error {
 // result.
 func (c *Controller) change(ctx context.Context, claim state.Key, apply func(*pass, *volume, *group) error) error {
 	if c.Format() < storage.FormatVolumeCopies {
-		return refuse("upgrade every node first", "a node runs an older build that does not support moving volumes")
+		return refuse("upgrade every node first", "a node runs an older version that does not support moving volumes")
 	}
 	return c.Step(ctx, claim, func(ctx context.Context, _ state.Key) (time.Duration, error) {
 		release, err := c.TakeTurn(ctx)

@@ -87,7 +87,7 @@ func (c *Controller) Placed(node string, places Places) map[string]int64 {
 		if v, err := c.read(row); err == nil && v != nil && v.owner() != node {
 			out[id] = storage.VolumeGeneration(v.PersistentVolume)
 			if changed && places.Own[id] > out[id] && !c.mayBeNewer(v, node) {
-				c.Log.Warn("ignoring a node's claim to a volume that it was never assigned", "node", node, "volume", id, "owner", v.owner())
+				c.Log.Warn("ignoring a volume reported by a node that it was never assigned to", "node", node, "volume", id, "owner", v.owner())
 			}
 		}
 	}
@@ -144,7 +144,7 @@ func (p *pass) place(v *volume) error {
 	}
 	text := "now using the data found on " + best + " because " + v.owner() + " has left the cluster or lost the data"
 	if bestGeneration > generation {
-		text = "now using the data on " + best + " because that data is newer than the cluster's Raft log"
+		text = "now using the data on " + best + " because that data is newer than the cluster's record of the volume"
 	}
 	p.event(v, corev1.EventTypeWarning, "DataFound", text)
 	if best != v.owner() {

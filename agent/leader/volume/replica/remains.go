@@ -67,14 +67,14 @@ func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node 
 			return err
 		}
 		if n := p.nodes[node]; n == nil || !n.ready {
-			return refuse("see \"skein node ls\"", "node %s does not exist or is not ready", node)
+			return refuse(`run "skein node ls" to check the nodes`, "node %s does not exist or is not ready", node)
 		}
 		g = g.filter(func(other *volume) bool { return other == v || other.used || other.sourceOn(node) != source{} })
 		sources, texts := make([]source, len(g.volumes)), make([]string, len(g.volumes))
 		for i, member := range g.volumes {
 			from := member.sourceOn(node)
 			if from.replica == nil && from.quarantined == nil {
-				return refuse(`run "skein volume describe `+member.Spec.ClaimRef.Name+`" to see which nodes have data`, "there is no quarantined data of %s on node %s", member.claimName(), node)
+				return refuse(`run "skein volume describe `+member.Spec.ClaimRef.Name+`" to see which nodes have data`, "there is no quarantined data for %s on node %s", member.claimName(), node)
 			}
 			sources[i], texts[i] = from, g.prefix(member)+from.text()
 		}
@@ -113,7 +113,7 @@ func (p *pass) checkFailover(v *volume, hint string) error {
 		return refuse(hint, "node %s has the data of %s and is still running", v.owner(), v.claimName())
 	}
 	if owner != nil && owner.Away() {
-		return refuse("restart the node's agent, or power off the host", "the host of node %s, which has the data of %s, still responds", v.owner(), v.claimName())
+		return refuse("restart the node's agent, or power off the host", "node %s stores %s, and its host still responds", v.owner(), v.claimName())
 	}
 	return nil
 }

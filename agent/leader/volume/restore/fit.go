@@ -140,7 +140,7 @@ func (c *chooser) refusal(node string, level fit) string {
 		if n := c.cache.Nodes[node]; n != nil && n.Place.Cordoned {
 			return "the node is cordoned"
 		}
-		return "the node cannot currently run them"
+		return "the node cannot currently run the Pods"
 	}
 	return ""
 }

@@ -126,7 +126,7 @@ func (d *Controller) contentHash(row *state.Row) (string, error) {
 	}
 	hash, err := object.ContentHash(d.Sealer)(row)
 	if err != nil {
-		d.Log.Error("cannot read config for a new revision", "kind", row.Key.Kind, "name", row.Key.Namespace+"/"+row.Key.Name, "err", err)
+		d.Log.Error("cannot read configuration for a new revision", "kind", row.Key.Kind, "name", row.Key.Namespace+"/"+row.Key.Name, "err", err)
 		return "", err
 	}
 	d.config.known[row.Key] = content{row.Version, hash}

@@ -109,11 +109,11 @@ func (w strategy) unblockNewPod(d *step, current podCounts, old []*cache.Pod, av
 		return
 	}
 	if p := current.conflictingPod; p != nil && slices.Contains(old, p) {
-		d.removeAll([]*cache.Pod{p}, "a new Pod cannot run alongside it")
+		d.removeAll([]*cache.Pod{p}, "old and new Pods cannot run at the same time")
 		return
 	}
 	if p := current.holdsQuota; p != nil && slices.Contains(old, p) {
-		d.removeAll([]*cache.Pod{p}, "a new Pod needs its share of the quota")
+		d.removeAll([]*cache.Pod{p}, "a new Pod needs the quota that the old Pod uses")
 		return
 	}
 	if len(ports) == 0 {
@@ -126,5 +126,5 @@ func (w strategy) unblockNewPod(d *step, current podCounts, old []*cache.Pod, av
 			holders = append(holders, p)
 		}
 	}
-	d.removeAll(workload.Surplus(holders, 1), "a new Pod needs its host port")
+	d.removeAll(workload.Surplus(holders, 1), "a new Pod needs the same host port")
 }

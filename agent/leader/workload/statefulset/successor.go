@@ -15,7 +15,7 @@ func (u *update) holdUpdate(p *cache.Pod) bool {
 	if refused == nil {
 		return false
 	}
-	u.held = fmt.Sprintf("pod/%s is not updated because its replacement fits on no node: %s", p.Key.Name, refused)
+	u.held = fmt.Sprintf("pod/%s is not updated because its replacement does not fit on any node: %s", p.Key.Name, refused)
 	u.out.RequeueIn(capacityPollInterval)
 	return true
 }
