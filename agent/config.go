@@ -151,7 +151,7 @@ func (c *Config) check() error {
 		c.SnapshotKeep = 24
 	}
 	if c.SnapshotEvery < time.Second || c.SnapshotKeep < 1 {
-		return &UsageError{Text: "the snapshot interval must be at least 1s, and at least one snapshot must be kept"}
+		return &UsageError{Text: "--snapshot-every must be at least 1s, and --snapshot-keep must be at least 1"}
 	}
 	if c.Format == 0 {
 		c.Format = DefaultFormat

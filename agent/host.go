@@ -160,7 +160,7 @@ func openRunc(cfg Config, log *slog.Logger) (Driver, error) {
 			resident, err = runc.Seal("resident", binary)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("load embedded resident program: %w", err)
+			return nil, fmt.Errorf("load embedded shim and router binary: %w", err)
 		}
 	}
 	return runc.New(runc.Config{

@@ -41,7 +41,7 @@ func routerConfig(cfg Config) process.Config {
 func (a *Agent) openRouting() error {
 	key, err := a.id.LocalKey()
 	if err != nil {
-		return fmt.Errorf("derive the key for the router's Secrets: %w", err)
+		return fmt.Errorf("derive the encryption key for router Secrets: %w", err)
 	}
 	supervisor := routerConfig(a.cfg)
 	supervisor.OnWait = a.dataplane.WakeBackend

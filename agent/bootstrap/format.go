@@ -37,7 +37,7 @@ const (
 func formatTooNewError(source string, current, supported uint32) error {
 	return &UsageError{
 		Text: fmt.Sprintf("%s has format %d, but this build supports only up to format %d", source, current, supported),
-		Hint: "use the newer build again; the format cannot be downgraded",
+		Hint: "switch back to the newer build; the stored format cannot be downgraded",
 	}
 }
 
@@ -151,7 +151,7 @@ func (f *Format) Raise(ctx context.Context, _ uint64) error {
 		}
 		previous = latest
 		if err != nil {
-			f.Logger.Warn("cannot raise the format", "err", err) // retried at the next tick
+			f.Logger.Warn("cannot upgrade the stored format", "err", err) // retried at the next tick
 		}
 		select {
 		case <-ctx.Done():

@@ -75,7 +75,7 @@ func (e *Enrollment) initialize(ctx context.Context) (*identity.Identity, error)
 	if e.Token == "" {
 		return nil, &UsageError{
 			Text: fmt.Sprintf("%s already belongs to a cluster; refusing to create a second one", found[0]),
-			Hint: `to join it, remove the old node from that cluster ("skein node rm ` + e.Name + `") and pass a token ("skein token create") with --token`,
+			Hint: `to join that cluster, remove the old node from it ("skein node rm ` + e.Name + `") and pass a token ("skein token create") with --token`,
 		}
 	}
 	e.Logger.Info("found an existing cluster, joining it", "by", found)

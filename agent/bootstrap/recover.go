@@ -80,7 +80,7 @@ func Recover(ctx context.Context, r Recovery) (err error) {
 func (r Recovery) open(id *identity.Identity, dataDir string) (*voterLog, *consensus.Stores, error) {
 	dir := filepath.Join(dataDir, RaftDir)
 	if _, err := os.Stat(filepath.Join(dir, "log")); err != nil {
-		return nil, nil, &UsageError{Text: dataDir + " has no Raft log", Hint: "only voters have one; run this command on a voter, or restore a snapshot into a new cluster"}
+		return nil, nil, &UsageError{Text: dataDir + " has no Raft log", Hint: "run this command on a voter (only voters have a Raft log), or restore a snapshot into a new cluster"}
 	}
 	f := &voterLog{name: id.Name(), dir: dataDir}
 	var err error
@@ -138,7 +138,7 @@ func (r Recovery) check(ctx context.Context, id *identity.Identity, own *voterLo
 	for _, other := range copies[1:] {
 		if other.gen.Newer(own.gen) || other.gen.Number == own.gen.Number && other.copy.NewerThan(own.copy) {
 			if !r.Force {
-				return &UsageError{Text: fmt.Sprintf("the Raft log of %s is more recent than this one; recover on that node", other.name), Hint: "use --force to continue here and lose the entries that only that node has"}
+				return &UsageError{Text: fmt.Sprintf("the Raft log of %s is more recent than this node's log; run the recovery on that node", other.name), Hint: "use --force to continue here and lose the entries that only that node has"}
 			}
 		}
 	}
@@ -149,7 +149,7 @@ func (r Recovery) check(ctx context.Context, id *identity.Identity, own *voterLo
 		}
 	}
 	if (1+alive)*2 > voters && voters > 1 && !r.Force {
-		return &UsageError{Text: "a majority of the voters is reachable, so the cluster can recover by itself", Hint: `run "skein status" to see why the cluster has not recovered; use --force to re-form it anyway`}
+		return &UsageError{Text: "a majority of the voters is reachable, so the cluster can recover by itself", Hint: `run "skein status" to see why the cluster has not recovered; use --force to recover it anyway`}
 	}
 	if !r.Yes {
 		fmt.Fprintf(r.Out, "\nNothing was changed. To make %s the only voter of a new generation, run this command again with --yes.\n", own.name)

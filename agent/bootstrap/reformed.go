@@ -80,7 +80,7 @@ func (w *GenerationWatch) query(ctx context.Context, addr string, enrolled func(
 	reply, err := w.id.QueryGeneration(queryCtx, addr, w.dial)
 	cancel()
 	if err != nil {
-		w.log.Debug("cannot query the generation of a node that rejected the connection", "addr", addr, "err", err)
+		w.log.Debug("cannot query the cluster generation from a node that rejected the connection", "addr", addr, "err", err)
 		return "", nil // retried at the next rejection
 	}
 	own := w.id.Generation()

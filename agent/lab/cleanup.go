@@ -74,7 +74,7 @@ func Clean(ctx context.Context, inst Installation, out io.Writer) error {
 	}
 	_ = os.Remove(filepath.Dir(inst.Socket)) // fails if the directory contains labs
 	if err := logfiles.Remove(data); err != nil {
-		return fmt.Errorf("remove log files for collectors: %w", err)
+		return fmt.Errorf("remove log files exported to log collectors: %w", err)
 	}
 	if inst.KeepData {
 		return nil
@@ -181,7 +181,7 @@ func stopAgent(ctx context.Context, dir string, printf func(string, ...any)) err
 	defer lock.Close()
 	free := poll(ctx, killTimeout, func() bool { return unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil }) //nolint:gosec // file descriptors are small
 	if !free {
-		return hintError(`find it with "fuser -v `+lock.Name()+`" and stop it manually`, "another shim is using %s, and the pid file does not identify it", dir)
+		return hintError(`run "fuser -v `+lock.Name()+`" to find the process, and stop it manually`, "another shim is using %s, and the pid file does not identify it", dir)
 	}
 	return nil
 }

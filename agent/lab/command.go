@@ -215,7 +215,7 @@ func partitionCommand() *cli.Command {
 
 func healCommand() *cli.Command {
 	return &cli.Command{
-		Name: "heal", Usage: `undo all injected failures and restore the settings of "up"`,
+		Name: "heal", Usage: `undo all injected failures and restore the settings given to "lab up"`,
 		Flags: flags(),
 		Action: func(c *cli.Context) error {
 			if _, err := operands(c, 0, 0, "[--name default]"); err != nil {

@@ -9,8 +9,8 @@ import (
 // environmentFlags are the flags of "lab up" that set the environment of all nodes.
 func environmentFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.BoolFlag{Name: "filter", Usage: "drop packets with addresses other than the nodes' own, as a cloud subnet does"},
-		&cli.StringFlag{Name: "firewall", Usage: "host firewalls on every node: a `LIST` of ufw, firewalld and docker, or none"},
+		&cli.BoolFlag{Name: "filter", Usage: "drop packets whose source or destination is not a node address, as a cloud subnet does"},
+		&cli.StringFlag{Name: "firewall", Usage: "enable a `LIST` of host firewalls on every node: any of ufw, firewalld and docker, or none"},
 		&cli.StringFlag{Name: "mtu", Usage: "MTU of every node's interface in `BYTES`, or off"},
 		&cli.StringFlag{Name: "blackhole", Usage: "silently drop packets larger than `BYTES`, or off"},
 		&cli.BoolFlag{Name: "nat", Usage: "put each node behind 1:1 NAT"},
@@ -122,7 +122,7 @@ func blackHoleCommand() *cli.Command {
 	return &cli.Command{
 		Name: "blackhole", ArgsUsage: usage,
 		Usage: "silently drop large packets to and from nodes",
-		Flags: flags(&cli.BoolFlag{Name: "agents", Usage: "also drop large packets of the agents' TCP connections"}),
+		Flags: flags(&cli.BoolFlag{Name: "agents", Usage: "also drop large packets on TCP connections between agents"}),
 		Action: func(c *cli.Context) error {
 			args, err := operands(c, 2, 2, usage)
 			if err != nil {

@@ -103,7 +103,7 @@ func (f Firewalls) loadersFrom(old Firewalls) []ruleLoader {
 func (f Firewalls) checkPrograms() error {
 	for _, loader := range f.loadersFrom(Firewalls{}) {
 		if _, err := exec.LookPath(loader.argv[0]); err != nil {
-			return hintError("apt install "+loader.pkg, "firewall %s needs the program %s", f, loader.argv[0])
+			return hintError(`run "apt install `+loader.pkg+`" to install it`, "firewall %s needs the program %s", f, loader.argv[0])
 		}
 	}
 	return nil

@@ -279,7 +279,7 @@ func (l *Lab) rejoin(ctx context.Context, n *node) error {
 
 // rejoinHint returns the hint for a node that was removed from the cluster.
 func (l *Lab) rejoinHint(name string) string {
-	return `run "skeind lab start ` + name + l.nameFlag() + `" to wipe it and join it again`
+	return `run "skeind lab start ` + name + l.nameFlag() + `" to wipe the node and rejoin it to the cluster`
 }
 
 func (l *Lab) runningNode(name string) (*node, error) {

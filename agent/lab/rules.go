@@ -52,12 +52,12 @@ func (l *Lab) setRules() error {
 	defer func() { _ = ns.Close() }()
 	c, err := nftables.New(nftables.WithNetNSFd(int(ns)), nftables.WithSockOptions(largeBuffers))
 	if err != nil {
-		return fmt.Errorf("open nftables of the switch: %w", err)
+		return fmt.Errorf("open nftables on the lab switch: %w", err)
 	}
 	replaceTable(c, nftables.TableFamilyBridge, l.bridgeChains())
 	replaceTable(c, nftables.TableFamilyIPv4, l.natChains())
 	if err := c.Flush(); err != nil {
-		return fmt.Errorf("set the rules of the switch: %w", err)
+		return fmt.Errorf("set nftables rules on the lab switch: %w", err)
 	}
 	return nil
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-const hintForce = `overwrite it with --force, or update the manifest to match; "skein diff" shows all differences`
+const hintForce = `use --force to overwrite the current value, or update the manifest to match; run "skein diff" to see all differences`
 
 // Conflicts returns an error for each field whose value would be lost by replacing old with next,
 // the result of applying m. Only fields that another manager has set since the last apply are
@@ -52,7 +52,7 @@ func (m *Manifest) Conflicts(next, old object.Object, now time.Time) ([]*Error, 
 			live, want := narrowDiff(live, want)
 			lost.Hint(want.at, conflictHint(want.at), "is %s %s), but the manifest specifies %s", conflictValue(old, live), setBy, conflictValue(next, want))
 		default:
-			lost.Hint(live.at, "add it to the manifest, or discard it with --force", "is %s %s), but the manifest omits it", conflictValue(old, live), setBy)
+			lost.Hint(live.at, "add the field to the manifest, or use --force to discard the current value", "is %s %s), but the manifest omits it", conflictValue(old, live), setBy)
 		}
 	}
 	return m.locate(lost.List), nil
@@ -70,7 +70,7 @@ func (s exportSource) covers(old object.Object, path string) bool {
 // a manifest omits it, the hint suggests omitting the field.
 func conflictHint(at string) string {
 	if at == "spec.replicas" || at == "spec.paused" || strings.HasPrefix(at, "metadata.") {
-		return "overwrite it with --force, or leave " + at + " out of the manifest to keep the current value"
+		return "use --force to overwrite the field, or leave " + at + " out of the manifest to keep the current value"
 	}
 	return hintForce
 }

@@ -196,7 +196,7 @@ func otherFormat(doc *value) (msg, hint string) {
 	case kind != nil:
 		return "", ""
 	case has("services", mapping):
-		return "is a Compose file, not a manifest", "the CLI converts Compose files: skein apply -f FILE"
+		return "is a Compose file, not a manifest", "run \"skein apply -f FILE\" to convert and apply a Compose file"
 	case version != nil && has("name", text) && doc.at("version") != nil:
 		return "is a Helm chart definition, not a manifest", "render the chart first: helm template NAME CHART | skein apply -f -"
 	}

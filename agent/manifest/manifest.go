@@ -243,7 +243,7 @@ func (p *parser) document(doc *value) {
 			hint = "the equivalent of a Nomad job is a Deployment; generate one with \"skein run NAME --image " +
 				"IMAGE --dry-run -o yaml\""
 		case strings.HasPrefix(doc.text, "FROM "):
-			hint = "docker build -t NAME . && skein image push NAME; then skein run NAME --image NAME"
+			hint = `run "docker build -t NAME . && skein image push NAME" to build and push the image, then "skein run NAME --image NAME" to start it`
 		}
 		p.errorf(doc.line, "", hint, "expected an object with apiVersion and kind, got %s", doc.describe())
 		return

@@ -97,7 +97,7 @@ func (p *patcher) checkContainerNames(next, old object.Object) {
 		}
 		for i, c := range lists[1] {
 			if c.Image == "" && c.Name != "" && !slices.Contains(names, c.Name) {
-				p.Hint(schema.Indexed(schema.Dotted(schema.Dotted(after.Path, "spec"), name), i), "a new container needs an image",
+				p.Hint(schema.Indexed(schema.Dotted(schema.Dotted(after.Path, "spec"), name), i), "check the container name, or set an image to add a new container",
 					"container %s not found; existing containers: %s", strconv.Quote(schema.Clip(c.Name)), cmp.Or(strings.Join(names, ", "), "none"))
 			}
 		}

@@ -117,7 +117,7 @@ func (p *patcher) editPatch(edit *skeinv1.Edit) ([]byte, error) {
 			return nil, textError(edit.GetFilename(), err)
 		}
 		if len(docs) != 1 || docs[0].shape != mapping {
-			return nil, &Error{File: edit.GetFilename(), Line: 1, Msg: "expected exactly one object, the one being edited"}
+			return nil, &Error{File: edit.GetFilename(), Line: 1, Msg: "the file must contain only the object being edited"}
 		}
 		var r decoder // ignores cluster-set fields, as when parsing a manifest
 		r.read(p.kind, docs[0])

@@ -98,7 +98,7 @@ func TestRestoreKeepsRecreatedClaimVolume(t *testing.T) {
 	if got.Spec.VolumeName != "pvc-new" || got.Spec.AccessModes[0] != corev1.ReadWriteOncePod || got.Spec.Resources.Requests.Storage().String() != "2Gi" || action != Configured {
 		t.Errorf("Update = %s with spec %+v; want configured with the live volume and access mode and the saved size", action, got.Spec)
 	}
-	if text := saved.OtherVolume(next); !strings.Contains(text, "keeps its current volume pvc-new") || !strings.Contains(text, "had volume pvc-old") {
+	if text := saved.OtherVolume(next); !strings.Contains(text, "keeps its current volume pvc-new") || !strings.Contains(text, "refers to volume pvc-old") {
 		t.Errorf("OtherVolume = %q, want a message that names both volumes", text)
 	}
 }

@@ -189,7 +189,7 @@ func (s *Saved) OtherVolume(live object.Object) string {
 		return ""
 	}
 	if current := live.(*corev1.PersistentVolumeClaim).Spec.VolumeName; current != saved.Spec.VolumeName {
-		return fmt.Sprintf("the claim was recreated and keeps its current volume %s; the snapshot had volume %s", current, saved.Spec.VolumeName)
+		return fmt.Sprintf("the claim was recreated and keeps its current volume %s; the snapshot refers to volume %s", current, saved.Spec.VolumeName)
 	}
 	return ""
 }

@@ -22,7 +22,7 @@ skeind cleanup --keep-data --yes`,
 			"such data, it queries the running agent, or reads the stored state of an agent that " +
 			"stopped recently. To move the data first, run \"skein node drain NAME --move-volumes\".",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "the agent's state directory, `DIR`", EnvVars: []string{"SKEIN_DATA_DIR"}},
+			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "`DIR` where the agent stores its state", EnvVars: []string{"SKEIN_DATA_DIR"}},
 			&cli.StringFlag{Name: "socket", Value: "/run/skein/skein.sock", Usage: "`PATH` of the agent's socket", EnvVars: []string{"SKEIN_SOCKET"}},
 			&cli.StringFlag{Name: "cgroup-parent", Value: "/skein", Hidden: true},
 			&cli.BoolFlag{Name: "keep-data", Usage: "keep the data directory, so that this node remains in its cluster"},

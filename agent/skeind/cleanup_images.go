@@ -39,6 +39,6 @@ func checkOnlyCopies(store *state.Store, self string, confirmed bool, warnings i
 	}
 	return &agent.UsageError{
 		Text: fmt.Sprintf("this node has the only copy of pushed images: %s; nothing was changed", imagecopies.References(only)),
-		Hint: "with the agent running, \"skein node drain " + self + "\" copies them to another node; --images deletes them",
+		Hint: "run \"skein node drain " + self + "\" while the agent is running to copy the images to another node, or pass --images to delete them",
 	}
 }

@@ -54,7 +54,7 @@ func checkVolumes(ctx context.Context, dataDir, socket string) error {
 	if atRisk := unreplicatedData(self, volumes, own, replicas); len(atRisk) > 0 {
 		return &agent.UsageError{
 			Text: fmt.Sprintf("%s contains data that exists on no other node: %s; nothing was changed", dataDir, strings.Join(atRisk, ", ")),
-			Hint: "\"skein node drain " + self + ` --move-volumes" moves the volumes that are in use; --volumes deletes the data, and --keep-data keeps it`,
+			Hint: "run \"skein node drain " + self + ` --move-volumes" to move the volumes that are in use, or pass --volumes to delete the data or --keep-data to keep it`,
 		}
 	}
 	return nil
@@ -68,7 +68,7 @@ const maxStateAge = 15 * time.Minute
 // or if the agent's stored state is too old to rule that out.
 func checkStoredState(self, dataDir string, own []string, replicas map[string]bool, now time.Time) error {
 	const hint = "start the agent and retry, or check the replicas with \"skein volume ls\" on another node; " +
-		"--volumes deletes the data, and --keep-data keeps it"
+		"pass --volumes to delete the data, or --keep-data to keep it"
 	var volumes []*skeinv1.VolumeInfo
 	store, at, err := bootstrap.LastKnownState(dataDir)
 	if err == nil {

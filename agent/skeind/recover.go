@@ -20,8 +20,8 @@ skeind recover --yes
 # Compare with the disk of another voter.
 skeind recover --peer-dir /mnt/disk2/var/lib/skein`,
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "the agent's state directory, `DIR`", EnvVars: []string{"SKEIN_DATA_DIR"}},
-			&cli.StringSliceFlag{Name: "peer-dir", Usage: "another voter's state directory, `DIR`; can be repeated"},
+			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "`DIR` where the agent stores its state", EnvVars: []string{"SKEIN_DATA_DIR"}},
+			&cli.StringSliceFlag{Name: "peer-dir", Usage: "compare with another voter's state in `DIR`; can be repeated"},
 			&cli.BoolFlag{Name: "yes", Usage: "confirm that changes stored only on the lost voters will be discarded"},
 			&cli.BoolFlag{Name: "force", Usage: "continue even if a --peer-dir has newer state"},
 		},

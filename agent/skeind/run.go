@@ -50,14 +50,14 @@ func runFlags() []cli.Flag {
 		&cli.DurationFlag{Name: "snapshot-every", Usage: "`DURATION` between snapshots", Value: time.Hour, EnvVars: env("SNAPSHOT_EVERY")},
 		&cli.IntFlag{Name: "snapshot-keep", Usage: "`NUMBER` of snapshots to keep", Value: 24, EnvVars: env("SNAPSHOT_KEEP")},
 		&cli.StringFlag{Name: "snapshot-passphrase-file", Usage: "`FILE` with the passphrase that lets another cluster decrypt the Secrets in snapshots", EnvVars: env("SNAPSHOT_PASSPHRASE_FILE")},
-		&cli.StringFlag{Name: "registry-config", Usage: "registry settings in `DIR`, in the format of containerd's certs.d", Value: "/etc/skein/certs.d", EnvVars: env("REGISTRY_CONFIG")},
+		&cli.StringFlag{Name: "registry-config", Usage: "read registry settings from `DIR`, in the format of containerd's certs.d", Value: "/etc/skein/certs.d", EnvVars: env("REGISTRY_CONFIG")},
 		&cli.StringFlag{Name: "docker-config", Usage: "Docker configuration `FILE` with registry credentials", Value: dockerConfig(), EnvVars: env("DOCKER_CONFIG")},
 		&cli.StringFlag{Name: "pod-network", Usage: "routing `MODE` for Pod traffic between nodes: auto, tunnel or direct", Value: "auto", EnvVars: env("POD_NETWORK")},
 		&cli.BoolFlag{Name: "encrypt-pods", Usage: "encrypt Pod traffic between nodes with WireGuard; must be the same on all nodes", EnvVars: env("ENCRYPT_PODS")},
 		&cli.StringFlag{Name: "seccomp-dir", Usage: "`DIR` with the seccomp profiles that Pods may use", Value: "/etc/skein/seccomp", EnvVars: env("SECCOMP_DIR")},
 		&cli.Float64Flag{Name: "image-gc-high", Usage: "disk usage, in `PERCENT`, at which unused images are deleted", Value: 85, EnvVars: env("IMAGE_GC_HIGH")},
 		&cli.Float64Flag{Name: "image-gc-low", Usage: "disk usage, in `PERCENT`, at which image deletion stops", Value: 80, EnvVars: env("IMAGE_GC_LOW")},
-		&cli.DurationFlag{Name: "image-max-age", Usage: "delete images that are unused for `DURATION`; -1s disables this", Value: 30 * 24 * time.Hour, EnvVars: env("IMAGE_MAX_AGE")},
+		&cli.DurationFlag{Name: "image-max-age", Usage: "delete images that are unused for `DURATION`; -1s disables deletion by age", Value: 30 * 24 * time.Hour, EnvVars: env("IMAGE_MAX_AGE")},
 		&cli.DurationFlag{Name: "image-min-age", Usage: "keep an image for at least `DURATION` after its last use, even if the disk is full", Value: 2 * time.Minute, EnvVars: env("IMAGE_MIN_AGE")},
 		&cli.StringFlag{Name: "runc", Usage: "use the runc binary `FILE` instead of the embedded one", EnvVars: env("RUNC")},
 		&cli.StringFlag{Name: "way-out", Hidden: true, Usage: "reach registries through a lab's `SOCKET`", EnvVars: env("WAY_OUT")},
@@ -248,7 +248,7 @@ func config(c *cli.Context) (agent.Config, error) {
 		MaxAge: c.Duration("image-max-age"), MinAge: c.Duration("image-min-age"),
 	}
 	if r := cfg.ImageGC; r.High <= 0 || r.High > 1 || r.Low <= 0 || r.Low > r.High {
-		return cfg, &agent.UsageError{Text: "--image-gc-low and --image-gc-high must be percentages, and the first must not exceed the second"}
+		return cfg, &agent.UsageError{Text: "--image-gc-low and --image-gc-high must be percentages, and --image-gc-low must not exceed --image-gc-high"}
 	}
 	if socket := c.String("way-out"); socket != "" {
 		cfg.RegistryDial = lab.Egress(socket)

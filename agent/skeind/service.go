@@ -59,7 +59,7 @@ systemctl reload skein`,
 		Description: "Replace the skeind binary first. The command returns when the cluster reports the node as " +
 			"ready, so you can upgrade nodes one after another.",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "the agent's state directory, `DIR`", EnvVars: []string{"SKEIN_DATA_DIR"}},
+			&cli.StringFlag{Name: "data-dir", Value: "/var/lib/skein", Usage: "`DIR` where the agent stores its state", EnvVars: []string{"SKEIN_DATA_DIR"}},
 			&cli.StringFlag{Name: "socket", Value: "/run/skein/skein.sock", Usage: "`PATH` of the agent's socket; ignored if the agent was started with --socket", EnvVars: []string{"SKEIN_SOCKET"}},
 		},
 		Action: func(c *cli.Context) error {

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrNoSealer is returned when this node cannot read or write Secrets.
-var ErrNoSealer = errors.New("this node has no sealing key")
+var ErrNoSealer = errors.New("this node has no encryption key for Secrets")
 
 // Unsealed returns row with its values decrypted if it is a Secret, and unchanged otherwise. The
 // result must not be retained, logged or written.
@@ -111,8 +111,8 @@ func (s *Store) checkFormat(obj object.Object) error {
 	}
 	if current := s.cfg.Format(); need > current {
 		return errorf(Refused,
-			"upgrade all nodes, then try again a few seconds after the last one is back (\"skein get "+
-				"nodes -o wide\" shows their versions)",
+			"upgrade all nodes, wait a few seconds after the last node is ready, and try again (run \"skein get "+
+				"nodes -o wide\" to see their versions)",
 			"%s in %s requires stored format %d, but the cluster is at format %d because a node is "+
 				"down or runs an older version; nothing was changed",
 			feature, object.KeyOf(obj), need, current)
@@ -184,8 +184,8 @@ func (s *Store) CheckNotRevisionCopy(row *state.Row) error {
 	}
 	for _, rev := range s.state().List(object.KindRevision, row.Key.Namespace, "") {
 		if rev.UID == uid {
-			return errorf(Refused, "change the original instead, which creates a new revision",
-				"%s %q belongs to revision %s and is deleted with it; nothing was changed", row.Key.Kind, row.Key.Name, rev.Key.Name)
+			return errorf(Refused, "change the original object instead, to create a new revision",
+				"%s %q belongs to revision %s and is deleted only with that revision; nothing was changed", row.Key.Kind, row.Key.Name, rev.Key.Name)
 		}
 	}
 	return nil

@@ -68,7 +68,7 @@ func (s *Store) allow(set *applySet, violations []violation) (bool, error) {
 func (s *Store) writeAllowed(set *applySet) error {
 	for _, name := range slices.Sorted(maps.Keys(set.allowed)) {
 		key := state.Key{Kind: object.KindNamespace, Name: name}
-		warning := "its Pods are now allowed to use: " + strings.Join(privilegeNames(set.allowed[name]), ", ")
+		warning := "Pods in this namespace are now allowed to use: " + strings.Join(privilegeNames(set.allowed[name]), ", ")
 		at := slices.IndexFunc(set.txn.GetOps(), func(op *logv1.Op) bool { return op.GetPut() != nil && state.KeyOf(op.GetKey()) == key })
 		if at >= 0 { // the manifest also creates or changes the namespace
 			op := set.txn.GetOps()[at]

@@ -29,7 +29,7 @@ func TestApplyAllow(t *testing.T) {
 		for _, r := range done.Results {
 			warnings = append(warnings, r.Warnings...)
 		}
-		if !strings.Contains(strings.Join(warnings, "\n"), "namespace/"+namespace+": its Pods are now allowed to use: hostPath volumes, privileged containers") {
+		if !strings.Contains(strings.Join(warnings, "\n"), "namespace/"+namespace+": Pods in this namespace are now allowed to use: hostPath volumes, privileged containers") {
 			t.Errorf("%s: warnings = %q, want one that lists the granted privileges", name, warnings)
 		}
 		again, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})

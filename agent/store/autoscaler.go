@@ -193,5 +193,5 @@ func (s *Store) warnManualScale(old, next object.Object) ([]string, error) {
 		return []string{fmt.Sprintf("horizontalpodautoscaler/%s will scale up from %s to its minReplicas of %d; change the "+
 			"limit with \"skein edit hpa/%s\"", a.Name, from, *a.Spec.MinReplicas, a.Name)}, nil
 	}
-	return []string{fmt.Sprintf("horizontalpodautoscaler/%s will continue scaling from %s, between %d and %d", a.Name, from, *a.Spec.MinReplicas, a.Spec.MaxReplicas)}, nil
+	return []string{fmt.Sprintf("horizontalpodautoscaler/%s will continue scaling from %s, within its range of %d to %d", a.Name, from, *a.Spec.MinReplicas, a.Spec.MaxReplicas)}, nil
 }

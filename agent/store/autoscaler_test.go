@@ -82,8 +82,8 @@ func TestApplyKeepsAutoscaledReplicas(t *testing.T) {
 	s.apply(ApplyOptions{}, scaledWeb, 2, main)
 	warnings, _ := s.apply(ApplyOptions{}, autoscaler, "web", "Deployment", "web")
 	s.wantWarning(warnings, "")
-	s.wantWarning(s.scale(1), "horizontalpodautoscaler/web will continue scaling from 1 replica, between 1 and 9")
-	s.wantWarning(s.scale(8), "horizontalpodautoscaler/web will continue scaling from 8 replicas, between 1 and 9")
+	s.wantWarning(s.scale(1), "horizontalpodautoscaler/web will continue scaling from 1 replica, within its range of 1 to 9")
+	s.wantWarning(s.scale(8), "horizontalpodautoscaler/web will continue scaling from 8 replicas, within its range of 1 to 9")
 
 	_, diff := s.apply(ApplyOptions{Diff: true}, scaledWeb, 2, main)
 	if r := diff.Results[0]; r.Diff != "" || len(r.Conflicts) > 0 {
@@ -165,8 +165,8 @@ func TestScaleOutsideAutoscalerRange(t *testing.T) {
 	s.apply(ApplyOptions{}, scaledWeb, 4, main)
 	s.apply(ApplyOptions{}, strings.Replace(autoscaler, "maxReplicas: 9", "minReplicas: 3, maxReplicas: 6", 1), "web", "Deployment", "web")
 	s.wantWarning(s.scale(8), `horizontalpodautoscaler/web will scale down from 8 replicas to its maxReplicas of 6; change the limit with "skein edit hpa/web"`)
-	s.wantWarning(s.scale(6), "continue scaling from 6 replicas, between 3 and 6")
-	s.wantWarning(s.scale(3), "continue scaling from 3 replicas, between 3 and 6")
+	s.wantWarning(s.scale(6), "continue scaling from 6 replicas, within its range of 3 to 6")
+	s.wantWarning(s.scale(3), "continue scaling from 3 replicas, within its range of 3 to 6")
 	s.wantWarning(s.scale(1), "horizontalpodautoscaler/web will scale up from 1 replica to its minReplicas of 3")
 	s.wantWarning(s.scale(0), "deployment/web is scaled to zero")
 }

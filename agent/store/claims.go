@@ -194,7 +194,7 @@ func (*Store) warnImageFiles(all *applySet, i int) ([]string, error) {
 	var out []string
 	for _, name := range storage.ImageFiles(template.Meta.Annotations) {
 		if !slices.Contains(claims, name) {
-			out = append(out, fmt.Sprintf("%s %q: annotation %s refers to %q, but its Pods have no such claim", object.KindOf(obj).Singular, obj.GetName(), storage.AnnotationImageFiles, name))
+			out = append(out, fmt.Sprintf("%s %q: annotation %s refers to %q, but the Pod template uses no claim with that name", object.KindOf(obj).Singular, obj.GetName(), storage.AnnotationImageFiles, name))
 		}
 	}
 	return out, nil

@@ -129,7 +129,7 @@ func TestImageFilesUnknownClaimWarning(t *testing.T) {
 	for _, tt := range []struct{ kind, more, names, want string }{
 		{"Deployment", "", "site", ""},
 		{"Deployment", "", "web-data", ""},
-		{"Deployment", "", "site,data", `deployment "web": annotation skein.dev/image-files refers to "data", but its Pods have no such claim`},
+		{"Deployment", "", "site,data", `deployment "web": annotation skein.dev/image-files refers to "data", but the Pod template uses no claim with that name`},
 		{"StatefulSet", template, "site,data", ""},
 	} {
 		done, err := newStore().Apply(t.Context(), Writer{}, manifests(t, fmt.Sprintf(workload, tt.kind, tt.more, tt.names)), ApplyOptions{})

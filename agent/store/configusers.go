@@ -144,7 +144,7 @@ func (s *Store) restartWarnings(key state.Key, changed []object.Object) (out []s
 		scaledToZero := kind.Scale != nil && *kind.Scale(obj) != nil && **kind.Scale(obj) == 0
 		if !replaced && !scaledToZero && reads(startupSpec(template.Spec), key) {
 			name := kind.Singular + "/" + obj.GetName()
-			out = append(out, fmt.Sprintf("%s keeps the old values of %s %q until its Pods restart: skein rollout restart %s%s",
+			out = append(out, fmt.Sprintf("%s keeps the old values of %s %q until its Pods restart; to restart them, run: skein rollout restart %s%s",
 				name, strings.ToLower(key.Kind), key.Name, name, namespaceFlag(key.Namespace)))
 		}
 	}

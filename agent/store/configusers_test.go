@@ -20,7 +20,7 @@ func TestRestartNeededWarning(t *testing.T) {
 	s := newFixture(t)
 	const secret = "\n---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: shop}, data: {a: %s}}"
 	workloads := strings.ReplaceAll(strings.ReplaceAll(shopWorkloads, "secretRef", "configMapRef"), "secret: {secretName", "configMap: {name")
-	restart := `statefulset/db keeps the old values of configmap "shop" until its Pods restart: skein rollout restart statefulset/db`
+	restart := `statefulset/db keeps the old values of configmap "shop" until its Pods restart; to restart them, run: skein rollout restart statefulset/db`
 	for _, step := range []struct{ text, value, want string }{
 		{workloads + secret, "b", ""},
 		{secret, "b", ""},

@@ -56,7 +56,7 @@ func (s *Store) checkManualEndpoints(obj object.Object, before *state.Row) error
 		case owners[a] != "":
 			problems = append(problems, text+" belongs to "+owners[a])
 		case networking.PodRange.Contains(a) && !slices.Contains(pods, text):
-			problems = append(problems, text+" is in the Pod range, but no Pod in namespace "+key.Namespace+" has it")
+			problems = append(problems, text+" is in the Pod CIDR, but no Pod in namespace "+key.Namespace+" has that address")
 		}
 	}
 	if len(problems) == 0 {
@@ -90,7 +90,7 @@ func (s *Store) checkNotGenerated(row *state.Row) error {
 	if owner == nil {
 		return nil
 	}
-	return errorf(MethodNotAllowed, "change "+strings.ToLower(owner.Kind)+"/"+owner.Name, "endpointslice %q is generated from %s/%s%s", slice.Name, strings.ToLower(owner.Kind), owner.Name, nothingChanged)
+	return errorf(MethodNotAllowed, "change "+strings.ToLower(owner.Kind)+"/"+owner.Name+" instead", "endpointslice %q is generated from %s/%s%s", slice.Name, strings.ToLower(owner.Kind), owner.Name, nothingChanged)
 }
 
 // addressOwners maps the addresses of nodes and AddressPools to a description of their owner.

@@ -47,8 +47,8 @@ func TestManualEndpointsRejectClusterAddresses(t *testing.T) {
 	}{
 		{Writer{}, "db", "198.51.100.7", ""},
 		{Writer{}, "db", "10.64.0.4", ""},
-		{Writer{}, "db", "10.64.0.5", "no Pod in namespace default has it"},
-		{Writer{}, "db", "10.64.0.6", "no Pod in namespace default has it"},
+		{Writer{}, "db", "10.64.0.5", "no Pod in namespace default has that address"},
+		{Writer{}, "db", "10.64.0.6", "no Pod in namespace default has that address"},
 		{Writer{}, "db", "192.0.2.1", "belongs to node n1"},
 		{Writer{}, "db", "198.51.100.1", "belongs to node n1"},
 		{Writer{}, "db", "192.0.2.55", "belongs to addresspool/public"},

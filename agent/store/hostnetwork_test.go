@@ -14,8 +14,8 @@ import (
 // delete the Pod.
 func TestPortConflictNamesHostNetworkPod(t *testing.T) {
 	for program, want := range map[string][2]string{
-		"sshd":           {"sshd is listening on it on node n1", "stop that program"},
-		"pod shop/proxy": {"pod shop/proxy is listening on it on node n1", "delete that Pod"},
+		"sshd":           {"sshd is already listening on that port on node n1", "stop that program"},
+		"pod shop/proxy": {"pod shop/proxy is already listening on that port on node n1", "delete that Pod"},
 	} {
 		s := newStore()
 		node := &corev1.Node{}

@@ -158,10 +158,10 @@ func (s *Store) classWarnings(after *sites.Resolver, class *networkingv1.Ingress
 	}
 	if len(lost) > 0 {
 		out = append(out, fmt.Sprintf("%sthe router stops serving the Ingresses of this class (%s), because the class belongs to "+
-			"the controller %s; delete the IngressClass to undo that", prefix, kind.ClipTo(strings.Join(lost, ", "), 200), class.Spec.Controller))
+			"the controller %s; delete the IngressClass to serve them again", prefix, kind.ClipTo(strings.Join(lost, ", "), 200), class.Spec.Controller))
 	}
 	if after.DefaultClass() == class.Name {
-		out = append(out, prefix+"it is the default class, so the router will not serve new Ingresses that name no class")
+		out = append(out, prefix+"this is the default class, so the router will not serve new Ingresses that do not specify a class")
 	}
 	return out
 }
@@ -177,7 +177,7 @@ func (s *Store) SkipUnavailable(by Writer, all []manifest.Manifest) (kept []mani
 		case s.cfg.Format != nil && s.cfg.Format() < m.Kind.Since:
 			why = "a node is down or runs a version that does not support this kind"
 		case m.Kind.Writer == object.RoleAdmin && by.Denied != nil:
-			why = "only an administrator may write it"
+			why = "writing this kind requires the admin role"
 		}
 		if why == "" {
 			kept = append(kept, m)

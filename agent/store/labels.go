@@ -68,7 +68,7 @@ func (s *Store) warnAdoption(pod *corev1.Pod) (out []string, err error) {
 				return nil, err
 			}
 			if match, err := metav1.LabelSelectorAsSelector(kind.Selector(owner)); err == nil && match.Matches(labels.Set(pod.Labels)) {
-				out = append(out, fmt.Sprintf("pod/%s matches the selector of %s/%s, which will adopt it instead of creating a new Pod; "+
+				out = append(out, fmt.Sprintf("pod/%s matches the selector of %s/%s, which will adopt the Pod instead of creating a new Pod; "+
 					"change the Pod's labels if that is not intended", pod.Name, kind.Singular, owner.GetName()))
 			}
 		}

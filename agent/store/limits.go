@@ -76,7 +76,7 @@ func (s *Store) checkLimits(obj object.Object, before *state.Row, set []manifest
 		return err
 	}
 	if reason := violation(ranges); reason != "" {
-		return withField(field, errorf(Forbidden, "change the resources, or ask an administrator to change the limitrange",
+		return withField(field, errorf(Forbidden, "change the resource requests or limits, or ask a user with the admin role to change the LimitRange",
 			"%s/%s: %s; nothing was changed", object.KindOf(obj).Singular, obj.GetName(), reason))
 	}
 	return nil
@@ -103,7 +103,7 @@ func (s *Store) warnLimitRange(set *applySet, i int) (out []string, err error) {
 		for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceEphemeralStorage} {
 			maxQty, bounded := l.Max[name]
 			if request, given := l.DefaultRequest[name]; bounded && given && request.Cmp(maxQty) == 0 {
-				out = append(out, fmt.Sprintf("%sa container that does not specify %s will request the max of %s, which fills nodes "+
+				out = append(out, fmt.Sprintf("%sa container that does not specify %s will request the maximum (%s), so nodes will fill up "+
 					"quickly; set a lower default and defaultRequest", prefix, name, maxQty.String()))
 			}
 		}

@@ -40,8 +40,8 @@ func TestLimitRangeWarnings(t *testing.T) {
 		want   []string
 	}{
 		"max only": {"{type: Container, max: {memory: 2Gi}}", []string{
-			"limitrange/team: a container that does not specify memory will request the max of 2Gi, " +
-				"which fills nodes quickly; set a lower default and defaultRequest",
+			"limitrange/team: a container that does not specify memory will request the maximum (2Gi), " +
+				"so nodes will fill up quickly; set a lower default and defaultRequest",
 			"deployment/large: new Pods will not start: " + by + "allows a container at most 2Gi of memory, but container front specifies 4Gi",
 		}},
 		"with defaults": {"{type: Container, max: {memory: 4Gi}, default: {memory: 512Mi}}", nil},

@@ -111,7 +111,7 @@ func (a *serviceIPs) openPorts(svc *corev1.Service, self string) error {
 				remedy = "delete that Pod"
 			}
 			return reject(hintPort(svc, p, "")+", or "+remedy+"; to exclude a node, give it the label "+corev1.LabelNodeExcludeBalancers,
-				"%s is listening on it on %s", program, owner)
+				"%s is already listening on that port on %s", program, owner)
 		}
 		pods, err := a.podPorts()
 		if err != nil {
@@ -168,10 +168,10 @@ func (a *serviceIPs) checkPooled(svc *corev1.Service, self string, pools map[net
 			path = "spec.loadBalancerIP"
 		}
 		if owner := a.owner(text, self); owner != "" {
-			return withField(path, errorf(Refused, "request a different address, or omit it", "address %s is already used by %s; nothing was changed", text, owner))
+			return withField(path, errorf(Refused, "request a different address, or omit the field to have one assigned", "address %s is already used by %s; nothing was changed", text, owner))
 		}
 		if pools[addr] == "" && !slices.Contains(held, text) {
-			return withField(path, errorf(Refused, `an administrator can add addresses with an AddressPool; see "skein get addresspools"`,
+			return withField(path, errorf(Refused, `run "skein get addresspools" to list the pools, or ask a user with the admin role to add the address to one`,
 				"address %s is not in any AddressPool; nothing was changed", text))
 		}
 		a.pending[text] = self

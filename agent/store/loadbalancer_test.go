@@ -33,7 +33,7 @@ func TestLoadBalancerPortConflicts(t *testing.T) {
 	}
 	for port, want := range map[string]string{
 		"80":   "", // waits for the port
-		"22":   "port 22/TCP is not available on the nodes: sshd is listening on it on node n1",
+		"22":   "port 22/TCP is not available on the nodes: sshd is already listening on that port on node n1",
 		"7373": "port 7373/TCP is not available on the nodes: the agent uses it",
 		"443":  "port 443/TCP is not available on the nodes: pod default/proxy uses it as a hostPort",
 		"53":   "",

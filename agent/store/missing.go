@@ -44,7 +44,7 @@ func (s *Store) warnMissingConfig(set *applySet) {
 		obj := set.out.Objects[i]
 		warning := fmt.Sprintf("%s %q is waiting for %s %q, which does not exist", object.KindOf(obj).Singular, obj.GetName(), key.Kind, key.Name)
 		if key.Kind == object.KindSecret {
-			warning += ": skein create secret generic " + key.Name + namespaceFlag(key.Namespace) + secretKeyFlags(keys[key])
+			warning += "; to create it, run: skein create secret generic " + key.Name + namespaceFlag(key.Namespace) + secretKeyFlags(keys[key])
 		}
 		set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, warning)
 	}

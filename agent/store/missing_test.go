@@ -19,9 +19,9 @@ func TestMissingConfigWarnings(t *testing.T) {
 		want []string
 	}{
 		{db + "\n---\n" + web, []string{
-			`deployment "db" is waiting for Secret "shop", which does not exist: skein create secret generic shop --random PASSWORD --random root-password --from-literal user=VALUE`,
+			`deployment "db" is waiting for Secret "shop", which does not exist; to create it, run: skein create secret generic shop --random PASSWORD --random root-password --from-literal user=VALUE`,
 			`pod "web" is waiting for ConfigMap "settings", which does not exist`,
-			`pod "web" is waiting for Secret "all", which does not exist: skein create secret generic all --from-literal KEY=VALUE`,
+			`pod "web" is waiting for Secret "all", which does not exist; to create it, run: skein create secret generic all --from-literal KEY=VALUE`,
 		}},
 		{db + "\n---\n" + settings, nil}, // unchanged workloads get no warning
 	} {

@@ -96,6 +96,6 @@ func (s *Store) otherDefaults(obj object.Object, batch []object.Object) ([]strin
 	}
 	other := slices.MinFunc(slices.Collect(maps.Values(all)), byValue)
 	effective := slices.MinFunc([]*schedulingv1.PriorityClass{class, other}, byValue)
-	return []string{fmt.Sprintf("priorityclass/%s: %s also sets globalDefault; Pods without a class get the one with the lowest value: %s (%d)",
+	return []string{fmt.Sprintf("priorityclass/%s: %s also sets globalDefault; Pods without a class get the default class with the lowest value: %s (%d)",
 		class.Name, other.Name, effective.Name, effective.Value)}, nil
 }

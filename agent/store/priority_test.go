@@ -60,9 +60,9 @@ func TestMultipleDefaultPriorityClasses(t *testing.T) {
 		want  string
 	}{
 		{"usual", 10, ""},
-		{"high", 20, "priorityclass/high: usual also sets globalDefault; Pods without a class get the one with " +
+		{"high", 20, "priorityclass/high: usual also sets globalDefault; Pods without a class get the default class with " +
 			"the lowest value: usual (10)"},
-		{"low", 5, "priorityclass/low: usual also sets globalDefault; Pods without a class get the one with " +
+		{"low", 5, "priorityclass/low: usual also sets globalDefault; Pods without a class get the default class with " +
 			"the lowest value: low (5)"},
 	} {
 		text := fmt.Sprintf("{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: %s}, value: %d, globalDefault: true}", tt.name, tt.value)

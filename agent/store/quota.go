@@ -153,10 +153,10 @@ func checkCounts(store *state.Store, q *corev1.ResourceQuota, ops []*logv1.Op, k
 		grows = true
 		if after > hard.Value() {
 			used, next := quota.CountQuantity(name, before), quota.CountQuantity(name, after)
-			reason := fmt.Sprintf("quota %q in namespace %s limits %s to %s, but this request would raise it to %s (currently %s)", q.Name, q.Namespace, name, hard.String(), next.String(), used.String())
+			reason := fmt.Sprintf("quota %q in namespace %s limits %s to %s, but this request would raise usage to %s (currently %s)", q.Name, q.Namespace, name, hard.String(), next.String(), used.String())
 			return false, &Error{
 				Reason: Forbidden, Why: reason, Message: reason + "; nothing was changed",
-				Hint: fmt.Sprintf(`delete unused objects ("skein get %s -n %s"), or ask an administrator to raise %s in the quota`, last.Plural, q.Namespace, name),
+				Hint: fmt.Sprintf(`delete unused objects ("skein get %s -n %s"), or ask a user with the admin role to raise %s in the quota`, last.Plural, q.Namespace, name),
 			}
 		}
 	}
@@ -180,7 +180,7 @@ func (s *Store) blockedPodWarnings(obj object.Object, set []manifest.Manifest) (
 	namespace, name := obj.GetNamespace(), object.KindOf(obj).Singular+"/"+obj.GetName()
 	prefix := name + ": its Pods will not start: "
 	if template.Path == "" {
-		prefix = name + ": it will not start: "
+		prefix = name + ": the Pod will not start: "
 	}
 	ranges, err := listWithSet[corev1.LimitRange](s, set, object.KindLimitRange, namespace)
 	if err != nil {
@@ -202,7 +202,7 @@ func (s *Store) blockedPodWarnings(obj object.Object, set []manifest.Manifest) (
 		}
 	}
 	if absent := podspec.Unavailable(spec); len(absent) > 0 {
-		out = append(out, prefix+"no node has "+strings.Join(absent, " or ")+"; remove it from the spec to run without it")
+		out = append(out, prefix+"no node has "+strings.Join(absent, " or ")+"; remove the request from the spec to run without that resource")
 	}
 	if missing := s.missingClass(spec, set); missing != "" {
 		out = append(out, prefix+missing)

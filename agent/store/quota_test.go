@@ -31,7 +31,7 @@ func TestCountQuota(t *testing.T) {
 	}
 	_, err := s.Apply(t.Context(), Writer{}, manifests(t, configMap("c")+"\n---\n"+configMap("d")), ApplyOptions{})
 	var storeErr *Error
-	const want = `quota "team" in namespace default limits configmaps to 3, but this request would raise it to 4 (currently 2); nothing was changed`
+	const want = `quota "team" in namespace default limits configmaps to 3, but this request would raise usage to 4 (currently 2); nothing was changed`
 	if !errors.As(err, &storeErr) || storeErr.Message != want || !strings.Contains(storeErr.Hint, "skein get configmaps") {
 		t.Errorf("two more ConfigMaps: got %v, want %s", err, want)
 	}
@@ -41,7 +41,7 @@ func TestCountQuota(t *testing.T) {
 		}
 	}
 	claim := "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 4Gi}}}}"
-	if _, err = s.Apply(t.Context(), Writer{}, manifests(t, claim), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "limits requests.storage to 3Gi, but this request would raise it to 4Gi (currently 0)") {
+	if _, err = s.Apply(t.Context(), Writer{}, manifests(t, claim), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "limits requests.storage to 3Gi, but this request would raise usage to 4Gi (currently 0)") {
 		t.Errorf("oversized claim: Apply() = %v, want a quota error", err)
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindResourceQuota, Namespace: DefaultNamespace, Name: "team"})

@@ -159,7 +159,7 @@ func violationErrors(violations []violation) []*violationError {
 		out = append(out, &violationError{violations: byNamespace[ns], cause: &Error{
 			Reason: Forbidden, Field: byNamespace[ns][0].Path,
 			Message: fmt.Sprintf("namespace %q does not allow its Pods to use %s%s", ns, strings.Join(parts, ", "), nothingChanged),
-			Hint:    fmt.Sprintf(`an administrator can allow this with "skein apply --allow", or in advance with: skein annotate namespace %s %s`, ns, strings.Join(set, " ")),
+			Hint:    fmt.Sprintf(`ask a user with the admin role to run "skein apply --allow", or to allow this in advance with: skein annotate namespace %s %s`, ns, strings.Join(set, " ")),
 		}})
 	}
 	return out

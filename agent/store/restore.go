@@ -97,7 +97,7 @@ func (s *Store) restoreOne(by Writer, saved *manifest.Saved, prerequisites []man
 			return nil, out, err
 		}
 		for _, text := range dropped {
-			out.Warnings = append(out.Warnings, describeKey(key)+" does not keep "+text)
+			out.Warnings = append(out.Warnings, describeKey(key)+" cannot keep "+text)
 		}
 	}
 	out.Warnings = append(out.Warnings, claims.restore(next, saved)...)

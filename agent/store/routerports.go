@@ -76,7 +76,7 @@ func (a *serviceIPs) reserveRouterAddress(r *ingress.Router) error {
 	reject := func(hint, why string) error {
 		return withField("spec.address", errorf(Refused, hint, "address %s %s%s", addr, why, nothingChanged))
 	}
-	const otherAddress = `choose a free address; see "skein describe addresspools"`
+	const otherAddress = `choose a free address; run "skein describe addresspools" to see which are in use`
 	if owner := a.owner(addr.String(), routerOwner); owner != "" {
 		return reject(otherAddress, "is already used by "+owner)
 	}
@@ -85,7 +85,7 @@ func (a *serviceIPs) reserveRouterAddress(r *ingress.Router) error {
 		return err
 	}
 	if pools[addr] == "" {
-		return reject(`add it to an AddressPool first; see "skein get addresspools"`, "is not in any AddressPool")
+		return reject(`add the address to an AddressPool first; run "skein get addresspools" to list the pools`, "is not in any AddressPool")
 	}
 	usage, err := a.reservedFor(addr)
 	if err != nil {
@@ -172,6 +172,6 @@ func (s *Store) warnRouterPorts(set *applySet) {
 		r.Warnings = append(r.Warnings, c.String())
 	}
 	if n := len(conflicts) - maxWarnings; n > 0 {
-		r.Warnings = append(r.Warnings, fmt.Sprintf(`the router has %d more port conflicts; see "skein status"`, n))
+		r.Warnings = append(r.Warnings, fmt.Sprintf(`the router has %d more port conflicts; run "skein status" to list them`, n))
 	}
 }

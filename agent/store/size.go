@@ -56,7 +56,7 @@ func warnSize(obj object.Object) []string {
 	if err != nil || len(spec) <= safeWorkloadSpec {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s/%s: its spec is %d KiB as JSON, and above %d KiB an update may not complete; move large values into a ConfigMap or Secret",
+	return []string{fmt.Sprintf("%s/%s: its spec is %d KiB as JSON, and an update might not complete if the spec exceeds %d KiB; move large values into a ConfigMap or Secret",
 		kind.Singular, obj.GetName(), (len(spec)+1023)>>10, safeWorkloadSpec>>10)}
 }
 

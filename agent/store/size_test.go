@@ -31,7 +31,7 @@ func TestOversizedWorkloadsAreRejected(t *testing.T) {
 	s := newStore()
 	for size, warnings := range map[int]int{510 << 10: 0, 1270 << 10: 1} {
 		done, err := newStore().Apply(t.Context(), Writer{}, manifests(t, workload("DaemonSet", size)), ApplyOptions{})
-		if err != nil || strings.Count(strings.Join(done.Results[0].Warnings, ""), "an update may not complete") != warnings {
+		if err != nil || strings.Count(strings.Join(done.Results[0].Warnings, ""), "an update might not complete") != warnings {
 			t.Errorf("%d bytes: got error %v, want %d warnings", size, err, warnings)
 		}
 	}

@@ -48,11 +48,11 @@ func (s *Store) warnSleep(a *autoscalingv2.HorizontalPodAutoscaler, workload obj
 		case networking.Headless(svc):
 			out = append(out, fmt.Sprintf("service/%s is headless: Pods that connect to it neither wake deployment/%s nor keep it awake", svc.Name, d.Name))
 		case slices.ContainsFunc(svc.Spec.Ports, func(p corev1.ServicePort) bool { return p.Protocol == corev1.ProtocolUDP }):
-			out = append(out, fmt.Sprintf("UDP packets to service/%s do not wake deployment/%s, and are refused while it sleeps", svc.Name, d.Name))
+			out = append(out, fmt.Sprintf("UDP packets to service/%s do not wake deployment/%s, and are refused while the Deployment sleeps", svc.Name, d.Name))
 		}
 		if svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal {
 			out = append(out, fmt.Sprintf("service/%s has externalTrafficPolicy Local, so external clients cannot rely on waking deployment/%s: "+
-				"no node has its Pod while it sleeps", svc.Name, d.Name))
+				"no node runs a Pod for a sleeping Deployment", svc.Name, d.Name))
 		}
 	}
 	return out, nil

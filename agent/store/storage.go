@@ -191,7 +191,7 @@ func (s *Store) warnVolume(v *corev1.PersistentVolume) ([]string, error) {
 			"with an empty volume, remove this object and the claim's volumeName", subject, source)}, nil
 	}
 	if where := storage.AffinityText(v); where != "" && !matched && nodes > 0 {
-		out = append(out, fmt.Sprintf(`%s requires a node with %s, but no node matches; see "skein get nodes"`, subject, where))
+		out = append(out, fmt.Sprintf(`%s requires a node with %s, but no node matches; run "skein get nodes" to list the nodes`, subject, where))
 	}
 	if v.Spec.HostPath != nil && v.Spec.NodeAffinity == nil && nodes > 1 {
 		out = append(out, fmt.Sprintf("%s does not specify a node, so it will permanently use %s on the node where its first Pod "+
@@ -232,7 +232,7 @@ func (s *Store) checkGrowth(obj object.Object, before *state.Row) error {
 	}
 	const field = "spec.resources.requests.storage"
 	if class := inventory.Classes[inventory.ClassOf(c)]; !storage.AllowsExpansion(class) {
-		return withField(field, errorf(Refused, "an administrator can set allowVolumeExpansion: true on the StorageClass",
+		return withField(field, errorf(Refused, "ask a user with the admin role to set allowVolumeExpansion: true on the StorageClass",
 			"persistentvolumeclaim %q cannot grow from %s to %s: StorageClass %s does not allow "+
 				"expansion; nothing was changed", c.Name, oldSize.String(), size.String(), class.Name))
 	}
@@ -243,7 +243,7 @@ func (s *Store) checkGrowth(obj object.Object, before *state.Row) error {
 	if v == nil || v.Spec.Capacity.Storage().Cmp(size) >= 0 {
 		return nil
 	}
-	return withField(field, errorf(Refused, "enlarge the disk, then ask an administrator to raise spec.capacity.storage on the PersistentVolume",
+	return withField(field, errorf(Refused, "enlarge the disk, then ask a user with the admin role to raise spec.capacity.storage on the PersistentVolume",
 		"persistentvolumeclaim %q cannot grow to %s: persistentvolume %s has a capacity of %s; nothing was changed", c.Name, size.String(), v.Name, v.Spec.Capacity.Storage()))
 }
 

@@ -44,6 +44,6 @@ func (s *Store) checkKeyPair(by Writer, secret *corev1.Secret, before *state.Row
 		}
 	}
 	_, problems := ingress.CheckTLSSecret(secret.Data, nil, s.cfg.Now())
-	return errorf(Invalid, "set tls.crt and tls.key together, to a certificate and the key that it was issued for",
+	return errorf(Invalid, "set tls.crt to a certificate and tls.key to the matching private key",
 		"%s: %s; nothing was changed", describeKey(object.KeyOf(secret)), problems[0].Message)
 }

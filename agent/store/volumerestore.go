@@ -106,7 +106,7 @@ func (s *Store) checkReplaceable(namespace, name string) error {
 		return err
 	}
 	if claim.DeletionTimestamp != nil {
-		return errorf(Refused, "wait until it is deleted, or use a different name", "persistentvolumeclaim %q is being deleted; nothing was changed", name)
+		return errorf(Refused, "wait until the claim is deleted, or use a different name", "persistentvolumeclaim %q is being deleted; nothing was changed", name)
 	}
 	if row, exists = s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}); !exists {
 		return nil

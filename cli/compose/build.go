@@ -43,7 +43,7 @@ func (c *converter) planBuilds() {
 		}
 		image := build.Tags[0]
 		if other, ok := builders[image]; ok && !reflect.DeepEqual(other.Build, s.Build) {
-			c.refuse(build.At, "give each service its own image", "%s and %s build the image %s differently", other.Name, name, image)
+			c.refuse(build.At, "give each service its own image", "%s and %s build the same image %s with different settings", other.Name, name, image)
 		}
 		builders[image] = s
 		if s.Image == "" || build.Always {

@@ -120,7 +120,7 @@ func (c *converter) planClaims() {
 			continue
 		}
 		if other, ok := c.claims.names[source]; ok {
-			c.refuse("", "detach the claim that you do not need: "+c.annotateCommand(claim.Name, sourceNone), "the claims %s and %s both store %s", other, claim.Name, source)
+			c.refuse("", "detach the claim that you do not need by running: "+c.annotateCommand(claim.Name, sourceNone), "the claims %s and %s both store %s", other, claim.Name, source)
 		}
 		c.claims.names[source] = claim.Name
 	}
@@ -213,7 +213,7 @@ func (c *converter) externalClaim(key string) string {
 	}
 	at := c.sources.at("volumes", key)
 	if claim := c.claims.find(name); claim != nil && !recorded && !slices.Contains([]string{"", sourceNone}, claim.Annotations[SourceAnnotation]) {
-		c.refuse(at, "to use that claim for this volume: "+c.annotateCommand(name, source), "the volume %s is external, but the claim %s already stores %s", key, name, claim.Annotations[SourceAnnotation])
+		c.refuse(at, "reassign the claim to this volume by running: "+c.annotateCommand(name, source), "the volume %s is external, but the claim %s already stores %s", key, name, claim.Annotations[SourceAnnotation])
 	}
 	c.external(at, "persistentvolumeclaim", name, "volume "+key, "skein create pvc "+name)
 	return name

@@ -142,7 +142,7 @@ volumes: {all: {}}`,
 			want:   []string{"a /1 files", "a /2 key", "a /tmp/x a-tmp-x"},
 		},
 		"ambiguous legacy claim": {file: volumeAndDirectory, stored: Stored{Claims: []StoredClaim{{Name: "data"}}}, refusal: "may store dir:data or volume:data"},
-		"separate legacy copies": {file: nested, stored: Stored{Claims: []StoredClaim{{Name: "data"}, {Name: "data-up"}}}, refusal: "twice, and the copies may differ"},
+		"separate legacy copies": {file: nested, stored: Stored{Claims: []StoredClaim{{Name: "data"}, {Name: "data-up"}}}, refusal: "twice, first in claim "},
 		"one legacy copy detached by the user": {
 			file: nested, stored: Stored{Claims: []StoredClaim{{Name: "data"}, claimWithSource("data-up", "none")}},
 			want: []string{"a /data data", "b /up data/up"},

@@ -135,7 +135,7 @@ func (c *converter) checkNames() {
 			c.refuse(c.sources.at("services", name), "", "service name %s must contain a letter or digit", quote(name))
 		}
 		if other, ok := taken[short]; ok {
-			c.refuse(c.sources.at("services", name), "rename one of them", "%s and %s (%s) would both be named %s in the cluster", name, other, c.sources.at("services", other), short)
+			c.refuse(c.sources.at("services", name), "rename one of the services", "%s and %s (%s) would both be named %s in the cluster", name, other, c.sources.at("services", other), short)
 		}
 		taken[short] = name
 	}

@@ -100,14 +100,14 @@ func (p *pod) checkDeploy(s types.ServiceConfig) {
 		if s.Scale != nil {
 			at = p.at(s, "scale")
 		}
-		p.c.warn(at, "the number of replicas is ignored: %s runs in the Pods of %s", s.Name, first.Name)
+		p.c.warn(at, "the number of replicas is ignored: %s shares its Pods with service %s", s.Name, first.Name)
 	}
 	if s.Deploy == nil || s.Deploy.UpdateConfig == nil {
 		return
 	}
 	switch at := p.at(s, "deploy", "update_config"); {
 	case s.Name != first.Name:
-		p.c.warn(at, "update_config is ignored: %s runs in the Pods of %s", s.Name, first.Name)
+		p.c.warn(at, "update_config is ignored: %s shares its Pods with service %s", s.Name, first.Name)
 	case s.Deploy.Mode == "global":
 		p.c.warn(at, "update_config is ignored: a global service is updated on one node at a time")
 	case (p.writes || p.hostPorts) && (s.Deploy.UpdateConfig.Order == "start-first" || s.GetScale() > 1):

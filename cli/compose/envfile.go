@@ -145,7 +145,7 @@ func (p *pod) unsetEnvironment(s types.ServiceConfig) {
 		switch {
 		case s.Environment[name] != nil:
 		case p.c.oldCluster:
-			p.c.warn(p.at(s, "environment", name), "%s keeps the image's value, if any, until all nodes are upgraded", name)
+			p.c.warn(p.at(s, "environment", name), "the variable %s cannot be unset until all nodes are upgraded; any value set by the image still applies", name)
 		default:
 			names = append(names, name)
 		}

@@ -233,7 +233,7 @@ func suggestFile(missing string) string {
 	for _, entry := range list {
 		name := entry.Name()
 		if strings.HasPrefix(name, filepath.Base(missing)+".") || strings.TrimSuffix(name, filepath.Ext(name)) == filepath.Base(missing) {
-			return "did you mean " + name + ", or do you need to copy it first?"
+			return "did you mean " + name + ", or do you need to create the missing file from it?"
 		}
 		if d := distance(name, filepath.Base(missing)); d < bestDistance {
 			best, bestDistance = name, d
@@ -405,7 +405,7 @@ func (c *converter) contents(name string, defined types.FileObjectConfig, at str
 	case defined.Environment != "" && defined.Content == "":
 		value, set := c.project.Environment[defined.Environment]
 		if !set {
-			c.refuse(at, "", "variable %s is not set, but it provides the value of %s", defined.Environment, name)
+			c.refuse(at, "", "variable %s is not set, but %s takes its value from that variable", defined.Environment, name)
 			return nil, false
 		}
 		text = []byte(value)

@@ -170,7 +170,7 @@ func TestSharedNetworkWaitsForHealthySidecar(t *testing.T) {
 	if vpn, _ := initContainers[0].(object); vpn["name"] != "vpn" || vpn["restartPolicy"] != "Always" || vpn["startupProbe"] == nil {
 		t.Errorf("init container = %v, want vpn as a sidecar with a startup probe", vpn)
 	}
-	const want = "compose.yaml:3: app waits until vpn is healthy, but neither the file nor its image has a health check"
+	const want = "compose.yaml:3: app waits until vpn is healthy, but that service has no health check in the Compose file or in its image"
 	if _, err := convertWithImage(t, Image{}, map[string]string{"compose.yaml": strings.Replace(file, "%s", "", 1)}); err == nil || !strings.HasSuffix(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}

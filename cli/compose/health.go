@@ -90,9 +90,9 @@ func (c *converter) checkHealthy(s types.ServiceConfig) {
 		case c.image(other) == nil:
 			c.warn(at, "%s waits until %s is healthy, but the file has no healthcheck for that service and its image was not inspected", s.Name, name)
 		case d.Required:
-			c.refuse(at, "add a healthcheck to "+name+", or use condition: service_started", "%s waits until %s is healthy, but neither the file nor its image has a health check", s.Name, name)
+			c.refuse(at, "add a healthcheck to "+name+", or use condition: service_started", "%s waits until %s is healthy, but that service has no health check in the Compose file or in its image", s.Name, name)
 		default:
-			c.warn(at, "%s has no health check, so %s only waits for it to start", name, s.Name)
+			c.warn(at, "%s has no health check, so %s waits only until that service has started", name, s.Name)
 		}
 	}
 }
@@ -109,7 +109,7 @@ func (p *pod) addIfInit(s types.ServiceConfig, container object) bool {
 			startup["failureThreshold"] = 1_000_000 // never restart the container for starting slowly
 			container["startupProbe"], container["restartPolicy"] = startup, "Always"
 		case condition == types.ServiceConditionHealthy && p.c.oldCluster:
-			p.c.refuse(p.at(other, "depends_on", s.Name), "add a healthcheck for that service to the file", "%s waits until %s is healthy, but that service has no healthcheck", other.Name, s.Name)
+			p.c.refuse(p.at(other, "depends_on", s.Name), "add a healthcheck for that service to the Compose file", "%s waits until %s is healthy, but that service has no healthcheck", other.Name, s.Name)
 			return false
 		case condition == types.ServiceConditionCompletedSuccessfully && s.Name != p.group[0].Name:
 			delete(container, "readinessProbe")

@@ -117,7 +117,7 @@ func (c *converter) labelRoutes(s types.ServiceConfig) []route {
 		case name != objectName(name) || suffix == ".":
 			c.refuse(at, "use lowercase letters, digits and hyphens after the dot", "the label %s has an invalid suffix", key)
 		case !hasHost:
-			c.refuse(at, "add "+hostLabel+suffix, "the label %s has no effect without a host", key)
+			c.refuse(at, "add "+hostLabel+suffix, "the label %s has no effect without a host name", key)
 		case base == hostLabel && strings.TrimSpace(labels[key]) != "": // an empty variable disables the route
 			routes = append(routes, c.labelRoute(s, labels, suffix))
 		}
@@ -219,9 +219,9 @@ func (c *converter) routePort(s types.ServiceConfig, r route) int {
 	case image == nil:
 		c.warn(r.at, "the HTTP port of %s is unknown because its image was not inspected, so port 80 is used; %s", s.Name, hint)
 	case len(ports) == 0:
-		c.refuse(r.at, hint, "%s has a host name, but neither the file nor its image declares a port", s.Name)
+		c.refuse(r.at, hint, "%s has a host name, but no port is declared in the Compose file or in the image", s.Name)
 	default:
-		c.refuse(r.at, hint, "the HTTP port of %s is ambiguous: it has several ports, such as %d and %d", s.Name, ports[0], ports[1])
+		c.refuse(r.at, hint, "the HTTP port of %s is ambiguous: the service has several ports, such as %d and %d", s.Name, ports[0], ports[1])
 	}
 	return 80
 }

@@ -118,16 +118,16 @@ func TestIngresses(t *testing.T) {
 			"",
 		},
 		{"Traefik middleware", traefik + site + router + "site.middlewares: auth@file", nil, ":8: the Traefik router site is not used"},
-		{"Traefik entry point", traefik + site + router + "site.entrypoints: lan", nil, "may not be public"},
+		{"Traefik entry point", traefik + site + router + "site.entrypoints: lan", nil, "might be private"},
 		{"Traefik client certificates", traefik + site + router + "site.tls.options: mtls", nil, "its option tls.options"},
-		{"Traefik dashboard", traefik + site + router + "site.service: api@internal", nil, "is defined elsewhere"},
+		{"Traefik dashboard", traefik + site + router + "site.service: api@internal", nil, "is not defined in the same service's labels"},
 		{
 			"Traefik protects a path", traefik + site + router + "admin.rule: PathPrefix(´/admin´)\n" + router + "admin.middlewares: auth",
 			nil, "its middleware auth",
 		},
 		{
 			"Traefik protects a path elsewhere", traefik + site + "  admin:\n    image: web\n    restart: always\n    labels:\n" +
-				router + "admin.rule: Host(´a.test´) && ClientIP(´10.0.0.0/8´)", nil, "another router for a.test is not used",
+				router + "admin.rule: Host(´a.test´) && ClientIP(´10.0.0.0/8´)", nil, "another router for the host a.test is not supported",
 		},
 		{
 			"Traefik protects the entry point", traefik + site +

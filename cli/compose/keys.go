@@ -78,13 +78,13 @@ var decisions = []decision{
 	warn(svc+".blkio_config", "device_read_bps device_read_iops device_write_bps device_write_iops", "disk throughput cannot be limited"),
 	warn(svc, "storage_opt", "the size of the container's root file system is not limited; set read_only: true and mount a volume"),
 	warn(svc, "cgroup_parent", "skein manages the cgroups; set cpus and mem_limit on the service instead"),
-	refuse(svc, "gpus", "list the GPU's device files under devices"),
+	refuse(svc, "gpus", "list the GPU's device files under the service's devices key"),
 
 	// Deployment.
 	honor(svc, "scale deploy"),
 	honor(svc+".deploy", "replicas labels resources placement update_config"),
 	warn(svc+".deploy", "mode", `the service is replicated; set restart: "no" to run it once`).except("replicated global"),
-	warn(svc+".deploy", "endpoint_mode", "it applies to Swarm only").except("vip"),
+	warn(svc+".deploy", "endpoint_mode", "the setting applies only to Docker Swarm").except("vip"),
 	warn(svc+".deploy", "rollback_config", "a rollback uses the settings in update_config"),
 	honor(svc+".deploy.update_config", "parallelism order"),
 	warn(svc+".deploy.update_config", "delay monitor max_failure_ratio", "an update continues as soon as the new replicas are healthy"),
@@ -96,7 +96,7 @@ var decisions = []decision{
 	honor(limitsKey+" "+reservationsKey, "cpus memory"),
 	honor(limitsKey, "pids"),
 	refuse(reservationsKey, "pids", "move it to limits"),
-	refuse(limitsKey+" "+reservationsKey, "devices generic_resources", "list the device files under the service's devices"),
+	refuse(limitsKey+" "+reservationsKey, "devices generic_resources", "list the device files under the service's devices key"),
 
 	// Security.
 	honor(svc, "cap_add cap_drop group_add privileged read_only"),
@@ -107,11 +107,11 @@ var decisions = []decision{
 	honor(svc, "pid").withNote("`host` only"),
 	honor(svc, "ipc").withNote("`service:NAME` only together with `network_mode: service:NAME`"),
 	warn(svc, "cgroup", "a container has its own cgroup namespace on cgroup v2, and shares the node's cgroup namespace on v1").except("private"),
-	refuse(svc, "userns_mode", "remove it, and set user").except("host"),
+	refuse(svc, "userns_mode", "remove it, and set the user key to run as a non-root user").except("host"),
 	refuse(svc, "uts", "remove it: a container has its own host name"),
 	refuse(svc, "runtime", "remove it: containers run under runc").except("runc"),
 	refuse(svc, "credential_spec", "containers run on Linux"),
-	refuse(svc, "device_cgroup_rules", "list the devices under devices"),
+	refuse(svc, "device_cgroup_rules", "list the device files under the service's devices key"),
 	refuse(svc, "use_api_socket", "remove it: skein does not run Docker Engine"),
 
 	// Names, ports and networks.
@@ -155,7 +155,7 @@ var decisions = []decision{
 	honor("volumes.*", "name").withNote("not shared between projects"),
 	honor("secrets.* configs.*", "name").withNote("selects an external object"),
 	honor("secrets.* configs.*", "file environment content external"),
-	refuse("secrets.* configs.*", "driver driver_opts template_driver", "use file or environment"),
+	refuse("secrets.* configs.*", "driver driver_opts template_driver", "use the file or environment key instead"),
 	warn("networks.* volumes.* secrets.* configs.* "+svc+".volumes.volume", "labels", "only the labels of services are kept"),
 
 	// Keys from version 1 of the Compose format. compose-go's schema rejects them, so checkKeys

@@ -139,7 +139,7 @@ func (c *converter) warnLabels(s types.ServiceConfig, deployLabels types.Labels,
 		} else if readers["Traefik"] || readers["Caddy"] {
 			advice = "; to route a host name to the service, add the label " + hostLabel
 		}
-		c.warn(at, "labels for %s have no effect: there is no Docker API to read them from%s", strings.Join(sortedKeys(readers), ", "), advice)
+		c.warn(at, "labels for %s have no effect: skein has no Docker API through which programs can read labels%s", strings.Join(sortedKeys(readers), ", "), advice)
 	}
 	if dropped = slices.DeleteFunc(dropped, isMisspelledHostLabel); len(dropped) > 0 { // labelRoutes reports those
 		c.warn(at, "labels are ignored because Kubernetes does not allow their names: %s", strings.Join(dropped, ", "))

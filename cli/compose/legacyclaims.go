@@ -107,10 +107,10 @@ func (c *converter) adoptLegacyClaims() {
 			case len(found) == 0:
 				rest = append(rest, claim)
 			case len(found) > 1:
-				c.refuse(found[0].at, "record which of the two the claim stores, for example: "+c.assignCommand(claim, found[0].source),
+				c.refuse(found[0].at, "annotate the claim with the data that it stores, for example: "+c.assignCommand(claim, found[0].source),
 					"the claim %s is from an older release, and may store %s or %s (%s)", claim.Name, found[0].source, found[1].source, found[1].at)
 			case c.claims.names[found[0].source] != "":
-				c.refuse(found[0].at, "record which claim to use, for example: "+c.assignCommand(claim, found[0].source),
+				c.refuse(found[0].at, "annotate the claim that you want to use, for example: "+c.assignCommand(claim, found[0].source),
 					"the claims %s and %s are from an older release, and either may store %s", c.claims.names[found[0].source], claim.Name, found[0].source)
 			default:
 				c.claims.names[found[0].source], adopted = claim.Name, append(adopted, found[0])
@@ -155,12 +155,12 @@ func (c *converter) checkSeparateCopy(m candidate) {
 		}
 		uses := c.claims.usesOf(claim.Name)
 		if len(uses) > 0 && !slices.ContainsFunc(uses, func(u ClaimUse) bool { return !u.ReadOnly }) {
-			c.warn(m.at, "%s now comes from the claim %s; its read-only copy in the claim %s is no longer used", c.displayPath(m.Source), c.claims.names[source], claim.Name)
+			c.warn(m.at, "%s is now mounted from claim %s; the read-only copy in claim %s is no longer used", c.displayPath(m.Source), c.claims.names[source], claim.Name)
 			delete(c.claims.names, m.source)
 			return
 		}
 		c.refuse(m.at, `merge the copies with "skein cp", then keep the first copy with "`+c.assignCommand(*claim, m.source)+`"; to keep the second copy instead, set the annotation to `+sourceNone,
-			"an older release stored %s twice, and the copies may differ: in the claim %s, and inside the claim %s", c.displayPath(m.Source), claim.Name, c.claims.names[source])
+			"an older release stored %s twice, first in claim %s and second in a subdirectory of claim %s, and the copies may differ", c.displayPath(m.Source), claim.Name, c.claims.names[source])
 		return
 	}
 }

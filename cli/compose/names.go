@@ -249,9 +249,9 @@ func (p *pod) links(s types.ServiceConfig) map[string]string {
 	switch at := p.at(s, "external_links"); {
 	case len(s.ExternalLinks) == 0:
 	case !p.resolvesNetworks():
-		p.c.refuse(at, "use the name SERVICE.PROJECT in the program's settings", "external_links cannot be used with network_mode: host, or until all nodes are upgraded")
+		p.c.refuse(at, "configure the application to connect to SERVICE.PROJECT instead", "external_links is not supported with network_mode: host, or while some nodes run an older build")
 	case !slices.ContainsFunc(attachedNetworks(s), p.c.isShared):
-		p.c.warn(at, "external_links: the container must be a service in this cluster, on an external network that %s also joins", s.Name)
+		p.c.warn(at, "external_links: the linked container must be a service in this cluster, on an external network that %s also joins", s.Name)
 	}
 	return links
 }
@@ -273,7 +273,7 @@ func (p *pod) extraHosts(s types.ServiceConfig, links map[string]string) []any {
 			case gateway && p.resolvesNetworks():
 				links[name] = dockerHost
 			case gateway:
-				p.c.warn(p.at(s, "extra_hosts"), "extra_hosts: %s is ignored; use the name %s for the node", host, dockerHost)
+				p.c.warn(p.at(s, "extra_hosts"), "extra_hosts: %s is ignored; use the name %s to reach the node", host, dockerHost)
 			case addr.Is4() && p.resolvesNetworks():
 				links[name] = cmp.Or(links[name], address)
 			default:

@@ -65,7 +65,7 @@ func (p *pod) placement(spec object) {
 // requireLabel adds a label to the Pod's node selector.
 func (p *pod) requireLabel(at, label, value string) {
 	if other, set := p.selector[label]; set && other != value {
-		p.c.refuse(at, "remove one of the constraints: a node must satisfy all of them", "no node can have both %s=%s and %s=%s", label, other, label, value)
+		p.c.refuse(at, "remove one of the constraints: a node must satisfy every constraint", "no node can have both %s=%s and %s=%s", label, other, label, value)
 	}
 	p.selector[label] = value
 }
@@ -84,7 +84,7 @@ func (p *pod) constrain(at, constraint string) []any {
 	case isLabel && value != "":
 	case (key == "node.hostname" || key == "node.id") && value != "":
 		if key == "node.id" {
-			p.c.warn(at, `node.id is matched against the node name; see "skein node ls"`)
+			p.c.warn(at, `node.id is matched against the node name; run "skein node ls" to list the names`)
 		}
 		label, value = hostnameLabel, strings.ToLower(value)
 	case key == "node.platform.arch" && arch != "":

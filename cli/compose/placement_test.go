@@ -100,7 +100,7 @@ func TestLabels(t *testing.T) {
 		{"labels: [traefik.enable=false]", meta + "labels traefik.enable", `"false"`, ""},
 		{
 			"labels: [traefik.enable=true, 'traefik.tls.domains[0].main=a', backup.enabled=true]", meta + "labels traefik.enable", `"true"`,
-			"stdin:4: labels for Traefik, backup have no effect: there is no Docker API to read them from; to route a host name to the service, add the label skein.dev/host",
+			"stdin:4: labels for Traefik, backup have no effect: skein has no Docker API through which programs can read labels; to route a host name to the service, add the label skein.dev/host",
 		},
 		{
 			"labels: {a b: c, skein.dev/exclusive: 'true'}", meta + "labels", "{" + builtin + "}",
@@ -121,7 +121,7 @@ func TestUpdateConfig(t *testing.T) {
 				"replicas stop before the new ones start",
 		},
 		{"deploy: {mode: global, update_config: {parallelism: 2}}", rolling, "null", "stdin:4: update_config is ignored: a global service is updated on one node at a time"},
-		{"\n  vpn: {image: vpn, network_mode: 'service:web', scale: 2}", "spec replicas", "null", "stdin:5: the number of replicas is ignored: vpn runs in the Pods of web"},
+		{"\n  vpn: {image: vpn, network_mode: 'service:web', scale: 2}", "spec replicas", "null", "stdin:5: the number of replicas is ignored: vpn shares its Pods with service web"},
 	})
 }
 

@@ -109,12 +109,12 @@ func (c *converter) jobRetries(s types.ServiceConfig) int {
 	case policy.condition == "" || policy.condition == "no":
 		return 0
 	case policy.condition == "always":
-		c.warn(at, "another service waits for %s to complete, so it is not restarted on success, and is "+
+		c.warn(at, "another service waits for %s to complete, so the awaited service is not restarted on success, and is "+
 			"restarted at most %d times on failure", s.Name, defaultJobRetries)
 	case policy.retries > 0:
 		return policy.retries
 	default:
-		c.warn(at, "another service waits for %s to complete, so it is restarted at most %d times; use "+
+		c.warn(at, "another service waits for %s to complete, so the awaited service is restarted at most %d times; use "+
 			"on-failure:N to change the limit", s.Name, defaultJobRetries)
 	}
 	return defaultJobRetries

@@ -98,7 +98,7 @@ func (p *pod) checkNamespaces(s types.ServiceConfig) {
 		p.c.refuse(p.at(s, "pid"), "", "pid: %s is not supported", s.Pid)
 	}
 	if !slices.Contains([]string{"", "host", "private", "shareable", "none"}, s.Ipc) && !inSamePod(s.Ipc) {
-		p.c.refuse(p.at(s, "ipc"), "also set network_mode to that service, so that both run in one Pod", "ipc: %s is not supported", s.Ipc)
+		p.c.refuse(p.at(s, "ipc"), "also set network_mode to that service, so that both services run in one Pod", "ipc: %s is not supported", s.Ipc)
 	}
 	switch mode := s.NetworkMode; {
 	case mode == "", mode == "host", mode == "none", mode == "bridge", mode == "default", inSamePod(mode):

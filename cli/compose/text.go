@@ -78,7 +78,7 @@ func plainYAML(displayName string, data []byte) ([]byte, error) {
 	}
 	if len(fences) > 1 && slices.ContainsFunc(slices.Concat(lines[:fences[0]], lines[fences[1]:]), hasContent) {
 		return nil, Refusals{{
-			At: lineAt(displayName, fences[0]+1), Text: "the file is Markdown: it has text outside the code fence", Hint: "keep only the lines between the fences",
+			At: lineAt(displayName, fences[0]+1), Text: "the file is Markdown, not YAML: it has text outside the code block", Hint: "keep only the lines inside the code block",
 		}}
 	}
 	text := bytes.Join(lines, nil)

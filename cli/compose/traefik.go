@@ -76,7 +76,7 @@ func (c *converter) traefikRoutes() map[string][]route {
 		routes[name] = slices.DeleteFunc(all, func(r route) bool {
 			i := slices.IndexFunc(r.matches, func(m match) bool { return blocked[m.host] })
 			if i >= 0 {
-				c.warn(r.at, "the Traefik router %s is not used, because another router for %s is not used", r.name, r.matches[i].host)
+				c.warn(r.at, "the Traefik router %s is not used, because another router for the host %s is not supported", r.name, r.matches[i].host)
 			}
 			return i >= 0 || len(r.matches) == 0
 		})
@@ -120,7 +120,7 @@ func (c *converter) traefikRoute(s types.ServiceConfig, name string, options map
 				if slices.Contains([]string{"websecure", "web-secure", "https"}, entry) {
 					r.tls = "auto"
 				} else if entry != "web" && entry != "http" {
-					return r, "its entry point " + entry + " may not be public"
+					return r, "its entry point " + entry + " might be private"
 				}
 			}
 		case option == "tls" && slices.Equal(values, []string{"false"}):
@@ -152,11 +152,11 @@ func traefikBackend(s types.ServiceConfig, name string, r *route) (reason string
 	name = strings.TrimSuffix(name, "@docker")
 	switch {
 	case name == "" && len(services) > 1:
-		return "it does not name one of the Traefik services"
+		return "it does not specify which Traefik service to use"
 	case name == "" && len(services) == 1:
 		name = sortedKeys(services)[0]
 	case name != "" && services[name] == nil:
-		return "its service " + name + " is defined elsewhere"
+		return "its service " + name + " is not defined in the same service's labels"
 	}
 	r.port, r.portKey = services[name]["loadbalancer.server.port"], "traefik.http.services."+cmp.Or(name, r.name)+".loadbalancer.server.port"
 	r.annotations = object{}

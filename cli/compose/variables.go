@@ -73,7 +73,7 @@ func (c *converter) warnUnset(settings *project.ProjectOptions) {
 	for _, file := range c.sources.files {
 		for _, u := range findUnset(string(file.text), false, isSet) {
 			if u.midWord {
-				c.warn(fmt.Sprintf("%s:%d", file.displayName, u.line), "%s is treated as a variable and removed from the value because it is not set; to keep it, write $%s", u.text, u.text)
+				c.warn(fmt.Sprintf("%s:%d", file.displayName, u.line), "%s is treated as an unset variable and removed from the value; to keep the text, write $%s", u.text, u.text)
 				continue
 			}
 			c.warn(fmt.Sprintf("%s:%d", file.displayName, u.line), "the variable %s is not set; using an empty string", u.name)
@@ -87,7 +87,7 @@ func (c *converter) warnUnset(settings *project.ProjectOptions) {
 		}
 		seen[path] = true
 		for _, u := range findUnset(string(text), true, isSet) {
-			c.warn(fmt.Sprintf("%s:%d", c.sources.displayPath(path), u.line), "%s is treated as a variable and removed from the value because it is not set; to keep it, "+
+			c.warn(fmt.Sprintf("%s:%d", c.sources.displayPath(path), u.line), "%s is treated as an unset variable and removed from the value; to keep the text, "+
 				"write $%s or put the value in single quotes", u.text, u.text)
 		}
 	}

@@ -48,7 +48,7 @@ func (g *VolumeGroup) merge(other VolumeGroup) bool {
 	for _, key := range sortedKeys(other.NodeSelector) {
 		if existing, ok := g.NodeSelector[key]; ok && existing != other.NodeSelector[key] {
 			g.Conflict = &Note{
-				At: g.At, Hint: "place both on the same node, or share an NFS volume",
+				At: g.At, Hint: "place both services on the same node, or share an NFS volume",
 				Text: fmt.Sprintf("the service needs a node with %s=%s, but shares the volume %s with a service that needs %s (%s)", key, existing, other.Claims[i], other.NodeSelector[key], other.At),
 			}
 		}

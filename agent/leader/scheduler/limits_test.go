@@ -156,7 +156,7 @@ func TestStatefulSetWaitsForRejectedClaims(t *testing.T) {
 				t.Errorf("got %d claims of 2Gi under a 3Gi quota, want 1", n)
 			}
 			w.WantStatefulPods("db", "db-0 v1 ready")
-			const want = `1 of 2 available, 1 of 2 updated; persistentvolumeclaim data-db-1 is blocked: quota "team" in namespace default limits requests.storage to 3Gi, but this request would raise it to 4Gi (currently 2Gi)`
+			const want = `1 of 2 available, 1 of 2 updated; persistentvolumeclaim data-db-1 is blocked: quota "team" in namespace default limits requests.storage to 3Gi, but this request would raise usage to 4Gi (currently 2Gi)`
 			if got := apps.StatefulSetText(leadertest.Decode[appsv1.StatefulSet](w, leadertest.MustGet(w, leadertest.StatefulSetKey("db")))); got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}

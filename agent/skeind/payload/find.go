@@ -168,14 +168,14 @@ func (f finder) moduleProgram(name, pkg string) (func() ([]byte, error), error) 
 	if strings.HasPrefix(f.version, "v") {
 		version, _, _ = strings.Cut(f.version, "+") // a "+dirty" version cannot be downloaded
 	}
-	hint := "CGO_ENABLED=0 go install " + pkg + "@" + version + `, or build skeind with "make", which embeds it`
+	hint := `run "CGO_ENABLED=0 go install ` + pkg + "@" + version + `" to install the program, or build skeind with "make" to embed it`
 	path := f.lookPath(name)
 	if path == "" {
 		return nil, &MissingError{text: "this skeind was built without " + name + ", which was not found in " + f.dir + " or in PATH", hint: hint}
 	}
 	info, err := buildinfo.ReadFile(path)
 	if err != nil || info.Path != pkg {
-		return nil, &MissingError{text: path + " is not skein's " + name, hint: hint}
+		return nil, &MissingError{text: path + " is not skein's " + name + " program", hint: hint}
 	}
 	if found := info.Main.Version; knownVersion(found) && knownVersion(f.version) && found != f.version {
 		return nil, &MissingError{text: fmt.Sprintf("%s has version %s, but this skeind has version %s", path, found, f.version), hint: hint}
@@ -196,8 +196,8 @@ func (f finder) demo() (func() ([]byte, error), error) {
 	}
 	if path := f.lookPath("demo"); !static(path) {
 		return nil, &MissingError{
-			text: path + " is dynamically linked, but its image has no libraries",
-			hint: "CGO_ENABLED=0 go install " + demoPackage + "@latest",
+			text: path + " is dynamically linked, but the demo image has no shared libraries",
+			hint: `run "CGO_ENABLED=0 go install ` + demoPackage + `@latest" to install a static binary`,
 		}
 	}
 	return func() ([]byte, error) {

@@ -101,7 +101,7 @@ func TestFindRejectsForeignShim(t *testing.T) {
 		if !errors.As(err, &missing) || !strings.Contains(err.Error(), want) {
 			t.Fatalf("got %v, want %q", err, want)
 		}
-		if !strings.Contains(missing.Hint(), shimPackage+"@v1.2.3,") {
+		if !strings.Contains(missing.Hint(), shimPackage+`@v1.2.3"`) {
 			t.Errorf("hint = %q, want the install command", missing.Hint())
 		}
 	}
