@@ -49,9 +49,9 @@ func TestJobImmutableFields(t *testing.T) {
 	old.Status.StartTime = &start
 	row := objecttest.Row(t, old, 1)
 	for change, want := range map[string]string{
-		"images:v1>images:v2":           `spec.template.spec.containers[0].image: is "images:v1" and cannot be changed to "images:v2" in a Job`,
-		"[--all]>[--all, -v]":           `spec.template.spec.containers[0].args: is ["--all"] and cannot be changed to ["--all","-v"] in a Job`,
-		"completions: 3>completions: 4": "spec.completions: is 3 and cannot be changed to 4 in a Job",
+		"images:v1>images:v2":           `spec.template.spec.containers[0].image: cannot be changed in a Job (current: "images:v1", new: "images:v2")`,
+		"[--all]>[--all, -v]":           `spec.template.spec.containers[0].args: cannot be changed in a Job (current: ["--all"], new: ["--all","-v"])`,
+		"completions: 3>completions: 4": "spec.completions: cannot be changed in a Job (current: 3, new: 4)",
 	} {
 		from, to, _ := strings.Cut(change, ">")
 		_, _, err := parseOne(t, strings.Replace(objecttest.Job, from, to, 1)).Update(row)

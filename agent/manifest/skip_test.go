@@ -64,7 +64,7 @@ func TestParseSupportedKeepsRestrictions(t *testing.T) {
 func TestNoopFieldsIgnoredWithWarning(t *testing.T) {
 	for _, tt := range []struct{ manifest, from, to, warnings string }{
 		{objecttest.PersistentVolumeClaim, "{requests: {storage: 10Gi}}", "{requests: {storage: 10Gi}, limits: {storage: 20Gi}}", "spec.resources.limits: is ignored: a claim's size is set by"},
-		{objecttest.PersistentVolume, "Retain", "Recycle", "spec.persistentVolumeReclaimPolicy: is ignored: with Retain"},
+		{objecttest.PersistentVolume, "Retain", "Recycle", "spec.persistentVolumeReclaimPolicy: is ignored: use Retain"},
 		{objecttest.Service, "10.96.7.7", "10.96.7.7\n  ipFamilyPolicy: PreferDualStack", "spec.ipFamilyPolicy: is ignored: only IPv4 is supported"},
 		{objecttest.Service, "10.96.7.7", "10.96.7.7\n  trafficDistribution: PreferClose", "spec.trafficDistribution: is ignored"},
 		{objecttest.Service, "sessionAffinity: ClientIP", "sessionAffinity: ClientIP\n  sessionAffinityConfig: {clientIP: {timeoutSeconds: 60}}", "timeoutSeconds: is ignored: a client stays"},

@@ -21,7 +21,7 @@ import (
 func BackupTarget(store *state.Store, sealer Sealer, plan *backup.Plan, namespace, claim string) (*skeinv1.BackupTarget, error) {
 	row, ok := store.Get(state.Key{Kind: KindSecret, Namespace: namespace, Name: plan.Secret})
 	if !ok {
-		return nil, fmt.Errorf("secret %q with the bucket's credentials not found in namespace %s: create it with \"skein "+
+		return nil, fmt.Errorf("secret %q not found in namespace %s: store the bucket's credentials in it with \"skein "+
 			"create secret generic %s -n %s --from-literal=AWS_ACCESS_KEY_ID=… "+
 			"--from-literal=AWS_SECRET_ACCESS_KEY=…\"",
 			plan.Secret, namespace, plan.Secret, namespace)

@@ -56,6 +56,6 @@ var metadataRules = []schema.Rule{
 		"uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp",
 		"deletionGracePeriodSeconds", "ownerReferences", "managedFields", "selfLink",
 	),
-	schema.Refuse("set metadata.name, or use a Deployment, which names its Pods", "generateName"),
-	schema.NotYetSupported("deletion only waits for a Pod's containers to stop", "finalizers"),
+	schema.Refuse("set metadata.name, or use a Deployment to get generated Pod names", "generateName"),
+	schema.NotYetSupported("remove it; deletion waits for nothing except a Pod's containers to stop", "finalizers"),
 }

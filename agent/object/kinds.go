@@ -276,7 +276,7 @@ var NeverKinds = map[string]string{
 	"PodSecurityPolicy":              "use Namespace annotations to control what Pods may do on their hosts",
 	"APIService": "\"skein top\" and HorizontalPodAutoscalers work without metrics-server; run other API " +
 		"servers as plain Deployments",
-	"Lease":                          "to ensure that a Pod never runs twice, use the annotation skein.dev/exclusive",
+	"Lease":                          "to ensure that two instances of a Pod never run at once, use the annotation skein.dev/exclusive",
 	"CertificateSigningRequest":      `grant users access with "skein token create"; add nodes with "skeind run --join"`,
 	"FlowSchema":                     "remove it; the API server balances requests automatically",
 	"PriorityLevelConfiguration":     "remove it; the API server balances requests automatically",

@@ -18,7 +18,7 @@ var skippableKinds = map[string]string{
 	"FlowSchema": builtInFairness, "PriorityLevelConfiguration": builtInFairness,
 	"CSIDriver": noDriver, "CSIStorageCapacity": noDriver,
 	"VolumeSnapshotClass": "volumes are replicated automatically",
-	"APIService":          `nothing uses the API that it would add; "skein top" and HorizontalPodAutoscalers work without it`,
+	"APIService":          `extension APIs are not used; "skein top" and HorizontalPodAutoscalers work without it`,
 }
 
 const (

@@ -122,7 +122,7 @@ func validateMetadata(p *schema.Problems, obj Object) {
 		if strings.HasPrefix(key, annotationPrefix) && (k.Name != KindNode || key != LabelVoter || value != "never") {
 			hint := "remove it"
 			if k.Name == KindNode {
-				hint = LabelVoter + ": never prevents a node from becoming a voter"
+				hint = "set " + LabelVoter + "=never to prevent a node from becoming a voter"
 			}
 			p.Hint(schema.Keyed("metadata.labels", key), hint, "skein.dev labels are reserved for the cluster")
 		}
@@ -150,7 +150,7 @@ func validateAnnotations(p *schema.Problems, set map[string]string, path string)
 		case validateRollout(p, key, set[key], keyPath):
 		case key == AnnotationExclusive:
 			if v := set[key]; v != "true" {
-				p.Hint(keyPath, "remove it if the Pod may run twice", `%q: must be "true"`, schema.Clip(v))
+				p.Hint(keyPath, "remove it to allow two instances of the Pod to run at once", `%q: must be "true"`, schema.Clip(v))
 			}
 		case key == AnnotationWhenIsolated:
 			switch v := set[key]; {
@@ -203,7 +203,7 @@ func validateRollout(p *schema.Problems, key, value, keyPath string) bool {
 		}
 	case AnnotationCanary:
 		if n, err := strconv.Atoi(value); err != nil || n < 1 || strings.HasPrefix(value, "+") {
-			p.Hint(keyPath, "remove it to roll out new revisions without promotion", "%q: must be the number of canary Pods, at least 1", schema.Clip(value))
+			p.Hint(keyPath, "remove it to roll out new revisions without a canary step", "%q: must be the number of canary Pods, at least 1", schema.Clip(value))
 		}
 	case AnnotationPromoted, AnnotationRollbackTarget:
 	default:

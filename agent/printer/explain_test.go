@@ -88,7 +88,7 @@ The Pod was scheduled to n1: it had the fewest Pods of the same workload
   n1    0         0            12%   0%    nothing
   n2    1         0            6%    28%   64 MiB
   n3    2         0            0%    0%    nothing
-  1 of 4 nodes could not run it: 1 cordoned
+  1 of 4 nodes could not run the Pod: 1 cordoned
 `},
 		"replacement and startup time": {
 			pod: explainedPod(lost),
@@ -238,8 +238,8 @@ The Pod is pending: 0 of 3 nodes can run it
   2 nodes  with insufficient cpu: needs 5
   1 node   cordoned
 
-The Pod cannot preempt others: it would not fit even without all Pods of
-  priority below 9
+The Pod cannot preempt others: it would not fit even if all Pods with a priority
+  below 9 were evicted
   3 nodes  with insufficient cpu: needs 5, most free 4 on n1
   preemption: 0/3 nodes are available: 1 No preemption victims found for
     incoming pod, 2 Preemption is not helpful for scheduling.
@@ -433,7 +433,7 @@ func TestExplainDeploymentBlockedByOldPods(t *testing.T) {
 	})
 	unreadyPod := newPod("new-2", "web-2", func(p *corev1.Pod) { unready(p, "container web is not ready: connection refused") })
 	old := newPod("old-1", "web-1", nil)
-	const title = "pod/new-1 has an anti-affinity to the Deployment's old Pods"
+	const title = "pod/new-1 has an anti-affinity rule that conflicts with the Deployment's old Pods"
 	for _, tt := range []struct {
 		pods []*corev1.Pod
 		want []string
@@ -461,7 +461,8 @@ func TestExplainNodeAfterShutdownDrain(t *testing.T) {
 
 The node accepts no new Pods: it is shutting down
   it was drained for a host shutdown
-  it accepts Pods again once it is back, or at 12:01:10 UTC at the latest
+  it will accept Pods again after the host restarts, or at 12:01:10 UTC at the
+    latest
 `
 	if diff := cmp.Diff(want, ExplainNode(n, nil, nil, noon).String()); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
@@ -485,7 +486,7 @@ func TestExplainNode(t *testing.T) {
 The node accepts no new Pods: it is cordoned
   Run "skein node uncordon n2" to allow new Pods.
 
-Delayed by the leader until 12:01:00 UTC
+The leader is delaying some actions until 12:01:00 UTC
   node n2 is flapping
 
 The node was declared lost
@@ -525,7 +526,7 @@ func TestExplainAutoscaledDeployment(t *testing.T) {
 	a := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: metav1.ObjectMeta{Name: "busy"}}
 	autoscaling.RecordDecision(a, autoscaling.Decision{At: noon.Add(-time.Minute), From: 2, To: 1, Why: "cpu: 3%/50%"})
 	got := ExplainDeployment(d, DeploymentFacts{Autoscaler: a}, noon).String()
-	for _, want := range []string{"The replica count is 1: hpa/busy sets it", "from 2 to 1: cpu: 3%/50%"} {
+	for _, want := range []string{"The replica count is 1, set by hpa/busy", "from 2 to 1: cpu: 3%/50%"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q is missing in\n%s", want, got)
 		}

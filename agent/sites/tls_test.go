@@ -88,7 +88,7 @@ func TestCertificateForAnotherName(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	warnings := c.apply(c.tlsSecret("a", "good", time.Hour), ing("a/i", "*.x.test/", "w.x.test/", "y.test/", "+tls: [{secretName: good}]"))
-	if strings.Count(warnings, "\n") != 1 || !strings.Contains(warnings, "does not cover y.test: it is for *.x.test") {
+	if strings.Count(warnings, "\n") != 1 || !strings.Contains(warnings, "does not cover y.test: it is only valid for *.x.test") {
 		t.Errorf("warnings = %q, want only one, about y.test", warnings)
 	}
 }

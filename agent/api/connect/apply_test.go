@@ -409,7 +409,7 @@ func TestCronJobDryRunShowsScheduleAndWarnings(t *testing.T) {
 	if got := strings.Join(out.GetNotes(), "; "); !strings.HasPrefix(got, "cronjob/one would run next ") || strings.Count(got, " 00:00") != 3 {
 		t.Errorf("got notes %q, want three midnights", got)
 	}
-	if got := strings.Join(out.GetWarnings(), "; "); !strings.Contains(got, "is not every 36 hours") {
+	if got := strings.Join(out.GetWarnings(), "; "); !strings.Contains(got, "does not mean every 36 hours") {
 		t.Errorf("got warnings %q, want one about the step", got)
 	}
 }

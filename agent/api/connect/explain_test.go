@@ -114,7 +114,7 @@ func TestExplainNodeShowsThrottles(t *testing.T) {
 	w.Server.Cfg.Throttles = func() []backend.Throttle {
 		return []backend.Throttle{{Name: "node", Node: "n1", Until: time.Now().Add(time.Minute), Why: "n1 came and went"}, {Name: "node", Node: "n2", Why: "n2 came and went"}}
 	}
-	wantExplanation(w, "node", "n1", "Delayed by the leader", "n1 came and went")
+	wantExplanation(w, "node", "n1", "The leader is delaying some actions", "n1 came and went")
 	if text, _ := w.Explain("node", "n1"); strings.Contains(text, "n2 came") {
 		t.Errorf("the explanation mentions another node:\n%s", text)
 	}

@@ -40,7 +40,7 @@ func TestExplainGroupsPendingPods(t *testing.T) {
 	w := apitest.New(t)
 	putQuotaBlockedSet(w)
 	text, _ := w.Explain("rs", "w")
-	wantText(w, text, "3 Pods are pending for this reason: this one and pod/waits-1, pod/waits-2 Smallest fix for one of them: raise it to 3")
+	wantText(w, text, "3 Pods are pending for this reason: this one and pod/waits-1, pod/waits-2 Smallest fix to schedule one of these Pods: raise it to 3")
 	wantExplanation(w, "pod", "waits-0", "Smallest fix: raise it to 3")
 }
 

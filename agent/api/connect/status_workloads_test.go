@@ -120,10 +120,10 @@ func TestApplyWarnsAboutIneffectiveFields(t *testing.T) {
 		return "{apiVersion: v1, kind: ResourceQuota, metadata: {name: q}, spec: {hard: {" + name + ": 0}}}"
 	}
 	for manifest, want := range map[string]string{
-		antiAffinity(corev1.LabelTopologyZone): `so the rule does not keep Pods apart; set it on each node: "skein label node NAME topology.kubernetes.io/zone=VALUE"`,
+		antiAffinity(corev1.LabelTopologyZone): `so the rule does not keep Pods apart; run "skein label node NAME topology.kubernetes.io/zone=VALUE" to label each node`,
 		antiAffinity("rakc"):                   "did you mean rack?",
 		antiAffinity("rack"):                   "",
-		spread("DoNotSchedule"):                "pod/p: no node has the label row, the topologyKey of its topologySpreadConstraints, so its Pods will stay pending",
+		spread("DoNotSchedule"):                "pod/p: no node has the label row (the topologyKey in topologySpreadConstraints), so its Pods will stay pending",
 		spread("ScheduleAnyway"):               "",
 
 		pod("nodeSelector: {kubernetes.io/os: Linux}"):      "did you mean kubernetes.io/os=linux?",

@@ -44,7 +44,7 @@ func TestRemoveNodeConsidersReplicas(t *testing.T) {
 	}
 
 	status, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
-	if err != nil || !strings.Contains(status.GetText(), "default/data (the newest is 120m old: it failed)") {
+	if err != nil || !strings.Contains(status.GetText(), "default/data (the newest replica is 120m old: it failed)") {
 		t.Errorf("Status() = %v, %v; want the stale replica reported", status.GetText(), err)
 	}
 	text, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: &skeinv1.ObjectRef{Kind: "pvc", Name: "data"}})

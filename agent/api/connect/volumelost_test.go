@@ -183,7 +183,7 @@ func TestNoFailoverHintWithoutReachableReplica(t *testing.T) {
 		t.Errorf("the older, reachable replica is not named:\n%s", text)
 	}
 	putNode(w, "n4", corev1.ConditionUnknown, object.ReasonNodeLost)
-	if text := status(); strings.Contains(text, "volume failover") || !strings.Contains(text, "bring back node n2 or n3 or n4, or restore a backup") {
+	if text := status(); strings.Contains(text, "volume failover") || !strings.Contains(text, "bring back node n2 or n3 or n4, or run \"skein volume restore") {
 		t.Errorf("without a reachable replica, want status to suggest bringing back a node instead of a failover:\n%s", text)
 	}
 }

@@ -43,8 +43,8 @@ func TestServiceWithoutSelectorReachesExternalHosts(t *testing.T) {
 	l.serveExternal(out, "10.213.0.241")
 	l.apply(shop)
 	l.apply(selectorlessService)
-	contains(l, "describe svc/db", l.skein("describe", "svc/db"), "it has no selector and no endpoints yet")
-	contains(l, "status", l.skein("status"), "service default/db: it has no selector and no endpoints yet")
+	contains(l, "describe svc/db", l.skein("describe", "svc/db"), "the Service has no selector and no endpoints")
+	contains(l, "status", l.skein("status"), "service default/db: the Service has no selector and no endpoints")
 	for addr, wantErr := range map[string]string{"10.213.0.2": "node n", "127.0.0.1": "is a loopback address", "10.96.0.1": "is in the Service range"} {
 		if r := l.tryApply(strings.Replace(manualEndpoints, "10.213.0.240", addr, 1)); r.code == 0 || !strings.Contains(r.err, wantErr) {
 			t.Errorf("apply Endpoints with address %s: got %+v, want an error with %q", addr, r, wantErr)

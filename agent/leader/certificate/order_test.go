@@ -22,7 +22,7 @@ func TestCAIsDown(t *testing.T) {
 		w.putSite(shop, ingress.IssuerAuto)
 		w.putSite("nas.test", ingress.IssuerAuto)
 		w.Sleep(time.Second)
-		w.wantState(shop, "Failed", "connection refused", "skein router renew "+shop, "4 of 4 orders")
+		w.wantState(shop, "Failed", "connection refused", "skein router renew "+shop, "4 of 4 certificate orders")
 		w.wantState("nas.test", "Ready")
 		if w.Sleep(day); w.calls < 24 || w.calls > 40 {
 			t.Errorf("got %d attempts in a day, want about one an hour", w.calls)
@@ -70,7 +70,7 @@ func TestWeeklyLimit(t *testing.T) {
 		}
 		w.wantIssued(4)
 		w.wantState(shop, "Postponed")
-		if notes := w.cert(shop).Health(time.Now()).Notes; len(notes) != 1 || !strings.Contains(notes[0], "0 of 4 orders") {
+		if notes := w.cert(shop).Health(time.Now()).Notes; len(notes) != 1 || !strings.Contains(notes[0], "0 of 4 certificate orders") {
 			t.Errorf("notes = %q, want one note with the number of remaining orders", notes)
 		}
 		w.Sleep(ingress.Week)

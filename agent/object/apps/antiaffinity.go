@@ -64,7 +64,7 @@ func explainSelfBlocking(e *kind.Explanation, d *appsv1.Deployment, pods []*core
 		return pods
 	}
 	others := slices.DeleteFunc(slices.Clone(pods), func(p *corev1.Pod) bool { return WaitsForOld(p, pods) })
-	title := fmt.Sprintf("The rollout is stuck: pod/%s has an anti-affinity to the Deployment's old Pods", pods[blocked].Name)
+	title := fmt.Sprintf("The rollout is stuck: pod/%s has an anti-affinity rule that conflicts with the Deployment's old Pods", pods[blocked].Name)
 	line := "An old Pod will be deleted once enough Pods are available."
 	if worst := core.WorstPod(others); worst != nil {
 		line = fmt.Sprintf("The next old Pod will be deleted once pod/%s is ready: %s", worst.Name, core.WhyNotReady(worst))

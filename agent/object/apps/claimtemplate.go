@@ -99,7 +99,7 @@ func immutableClaimTemplates(next, old *appsv1.StatefulSet, p *schema.Problems) 
 		}
 		size, oldSize := nextClaim.Spec.Resources.Requests[corev1.ResourceStorage], oldClaim.Spec.Resources.Requests[corev1.ResourceStorage]
 		if size.Cmp(oldSize) < 0 {
-			p.Hint(path+".spec.resources.requests.storage", "a claim can only grow", "%s is less than %s", size.String(), oldSize.String())
+			p.Hint(path+".spec.resources.requests.storage", "keep or increase the size; a claim cannot shrink", "%s is less than %s", size.String(), oldSize.String())
 		}
 		nextClaim.Spec.Resources = oldClaim.Spec.Resources
 		if !schema.SameJSON(nextClaim.Spec, oldClaim.Spec) {

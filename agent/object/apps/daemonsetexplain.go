@@ -73,7 +73,7 @@ func daemonSetHealth(d *appsv1.DaemonSet, pods func() []*corev1.Pod) kind.Health
 		}
 	}
 	if s.DesiredNumberScheduled+s.NumberMisscheduled == 0 && s.ObservedGeneration >= d.Generation && daemonCondition(d, DaemonSetNodesAway) == "" {
-		out.Notes = []string{fmt.Sprintf(`daemonset %s/%s has no Pods because no node is eligible: "skein explain ds/%[2]s -n %[1]s"`, d.Namespace, d.Name)}
+		out.Notes = []string{fmt.Sprintf(`daemonset %s/%s has no Pods because no node is eligible; run "skein explain ds/%[2]s -n %[1]s" to see why`, d.Namespace, d.Name)}
 	}
 	if len(text) > 0 {
 		out.Problems = []string{fmt.Sprintf("daemonset %s/%s: %s", d.Namespace, d.Name, strings.Join(text, "; "))}
@@ -135,7 +135,7 @@ func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, facts kind.Facts
 			fmt.Sprintf(`Run "skein rollout undo %s" to return to the last healthy revision.`, name))
 	}
 	if away := daemonCondition(d, DaemonSetNodesAway); away != "" {
-		e.Add("away", e.Now, "Some nodes are not counted: "+away)
+		e.Add("away", e.Now, "Some nodes are excluded from the Pod counts: "+away)
 	}
 	if d.Status.DesiredNumberScheduled == 0 {
 		explainNoNodes(e, &d.Spec.Template.Spec, facts)

@@ -49,12 +49,12 @@ func explainDeployment(e *kind.Explanation, d *appsv1.Deployment, facts kind.Fac
 	if a, ok := facts.Scaler(d).(*autoscalingv2.HorizontalPodAutoscaler); ok {
 		if all := autoscaling.Decisions(a); len(all) > 0 {
 			last := all[len(all)-1]
-			e.Add("scaled", last.At, fmt.Sprintf("The replica count is %d: hpa/%s sets it", kind.Deref(d.Spec.Replicas), a.Name),
+			e.Add("scaled", last.At, fmt.Sprintf("The replica count is %d, set by hpa/%s", kind.Deref(d.Spec.Replicas), a.Name),
 				e.When(last.At), fmt.Sprintf("scaled from %d to %d: %s", last.From, last.To, last.Why))
 		}
 		for _, c := range a.Status.Conditions {
 			if c.Type == autoscaling.ConditionIdle && c.Status == corev1.ConditionFalse {
-				e.Add("held", c.LastTransitionTime.Time, "Why it is not scaling to zero: "+kind.OneLine(c.Message))
+				e.Add("held", c.LastTransitionTime.Time, "The Deployment is not scaling to zero: "+kind.OneLine(c.Message))
 			}
 		}
 	}

@@ -130,7 +130,7 @@ func validateReplicas(p *schema.Problems, kindName string, replicas, minReady in
 	p.Between("spec.minReadySeconds", int64(minReady), 0, 1<<31-1)
 	validateLongRunning(p, kindName, &template.Spec)
 	if core.Exclusive(template.Annotations) {
-		p.Hint("spec.template.metadata.annotations", "use a Deployment instead", "%s: not allowed, because Pods of a %s can overlap", core.AnnotationExclusive, kindName)
+		p.Hint("spec.template.metadata.annotations", "use a Deployment instead", "%s: not allowed, because a %s can run a Pod and its replacement at the same time", core.AnnotationExclusive, kindName)
 	}
 }
 

@@ -225,13 +225,13 @@ func explainStatefulSet(e *kind.Explanation, s *appsv1.StatefulSet, facts kind.F
 		e.Add("rollback", e.Now, "The update was rolled back: "+rollback,
 			fmt.Sprintf(`The rollback stays in effect until the template changes. Run "skein restart %s" to retry this template.`, name))
 	case HeldUpdate(s) != "":
-		lines := []string{"The Pod will be replaced once its replacement fits on a node. Free up resources or lower the requests."}
+		lines := []string{"The Pod will be updated once a node has room for the new version. Free up resources or lower the requests."}
 		if claims := s.Spec.VolumeClaimTemplates; len(claims) > 0 {
 			lines = append(lines, fmt.Sprintf(`To move its data to another node, run "skein volume move %s-%s-N%s", where N is the Pod's ordinal.`, claims[0].Name, s.Name, strings.TrimPrefix(name, "sts/"+s.Name)))
 		}
 		e.Add("rollout", e.Now, "The update is stuck: "+HeldUpdate(s), lines...)
 	case ForbiddenClaim(s) != "":
-		e.Add("claim", e.Now, "A Pod is missing: "+ForbiddenClaim(s), "The Pod will be created once the claim is allowed.")
+		e.Add("claim", e.Now, "A Pod is missing: "+ForbiddenClaim(s), "The Pod will be created once its PersistentVolumeClaim can be created.")
 	case s.Status.UpdatedReplicas < desiredUpdated(s) && s.Status.AvailableReplicas < kind.Deref(s.Spec.Replicas):
 		e.State += "; the next Pod will be replaced once all others are available"
 		if failed := failedUpdate(s, pods); failed != nil {

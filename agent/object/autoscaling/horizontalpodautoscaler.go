@@ -69,9 +69,9 @@ func explainHorizontalPodAutoscaler(e *kind.Explanation, a *autoscalingv2.Horizo
 		c.Message = cmp.Or(c.Message, c.Reason)
 		switch {
 		case c.Type == ConditionIdle && c.Status == corev1.ConditionTrue:
-			e.Add("asleep", c.LastTransitionTime.Time, "Why there are no Pods: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
+			e.Add("asleep", c.LastTransitionTime.Time, "The Deployment has no Pods: "+kind.OneLine(c.Message), e.When(c.LastTransitionTime.Time))
 		case c.Type == ConditionIdle:
-			e.Add("held", c.LastTransitionTime.Time, "Why it is not scaling to zero: "+kind.OneLine(c.Message))
+			e.Add("held", c.LastTransitionTime.Time, "The autoscaler is not scaling to zero: "+kind.OneLine(c.Message))
 		case c.Type == autoscalingv2.ScalingActive && c.Status == corev1.ConditionUnknown:
 			e.Add("unknown", e.Now, "The autoscaler has no metrics yet: "+kind.OneLine(c.Message), "Scaling starts as soon as metrics arrive.")
 		case c.Type == autoscalingv2.ScalingActive && partial:
@@ -135,7 +135,7 @@ var horizontalPodAutoscalerRules = append([]schema.Rule{
 		"spec.metrics.resource.name", "spec.metrics.containerResource.name", "spec.metrics.containerResource.container",
 	),
 	schema.Unservable(noMetrics+": "+useResource, "spec.metrics.pods", "spec.metrics.external"),
-	schema.Refuse("all requests and connections are counted", "spec.metrics.object.metric.selector"),
+	schema.Refuse("remove it; the metric always counts all requests or connections", "spec.metrics.object.metric.selector"),
 	schema.Refuse("use value or averageValue", "spec.metrics.object.target.averageUtilization"),
 	schema.ClusterSets("status"),
 }, append(append(append(
@@ -254,7 +254,7 @@ func validateMetric(p *schema.Problems, m *autoscalingv2.MetricSpec, path string
 	case adapterMetric(m) != "":
 	case m.Type == autoscalingv2.ResourceMetricSourceType, m.Type == autoscalingv2.ContainerResourceMetricSourceType, m.Type == autoscalingv2.ObjectMetricSourceType:
 		field := strings.ToLower(string(m.Type[:1])) + string(m.Type[1:])
-		p.Hint(path, "set "+field+" with a target, and no other metric source", "does not match its type %s", m.Type)
+		p.Hint(path, "set "+field+" with a target, and no other metric source", "has the wrong fields for type %s", m.Type)
 	default:
 		p.Hint(path+".type", useResource, "%q is not supported", schema.Clip(string(m.Type)))
 	}
@@ -264,13 +264,13 @@ func validateTarget(p *schema.Problems, t *autoscalingv2.MetricTarget, path stri
 	switch t.Type {
 	case autoscalingv2.UtilizationMetricType:
 		if t.AverageUtilization == nil || t.AverageValue != nil {
-			p.Hint(path, "set averageUtilization, such as 50, and omit averageValue", "does not match its type Utilization")
+			p.Hint(path, "set target.averageUtilization (for example, 50) and remove target.averageValue", "has the wrong fields for type Utilization")
 			return
 		}
 		p.Between(path+".averageUtilization", int64(*t.AverageUtilization), 1, 1_000_000)
 	case autoscalingv2.AverageValueMetricType:
 		if t.AverageValue == nil || t.AverageUtilization != nil {
-			p.Hint(path, "set averageValue, such as 500m, and omit averageUtilization", "does not match its type AverageValue")
+			p.Hint(path, "set target.averageValue (for example, 500m) and remove target.averageUtilization", "has the wrong fields for type AverageValue")
 			return
 		}
 		if t.AverageValue.Sign() <= 0 {

@@ -125,7 +125,7 @@ func validateScaleToZero(p *schema.Problems, a *autoscalingv2.HorizontalPodAutos
 		return
 	}
 	if k := a.Spec.ScaleTargetRef.Kind; k != "" && k != "Deployment" {
-		p.Hint("spec.minReplicas", `to stop the workload, run "skein scale --replicas 0"`, "cannot be 0, because only a Deployment can sleep")
+		p.Hint("spec.minReplicas", `to stop the workload, run "skein scale --replicas 0"`, "cannot be 0, because only a Deployment can be autoscaled to zero")
 	}
 	if text, ok := a.Annotations[AnnotationIdleTimeout]; ok {
 		if d, err := time.ParseDuration(text); err != nil || d < minIdleTimeout || d > maxIdleTimeout {

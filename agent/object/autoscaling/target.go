@@ -41,7 +41,7 @@ func MetricWarnings(a *autoscalingv2.HorizontalPodAutoscaler, spec *corev1.PodSp
 				names = append(names, container.Name)
 			}
 			if !strings.Contains(" "+strings.Join(names, " ")+" ", " "+c.Container+" ") {
-				out = append(out, fmt.Sprintf("its Pods have no container %q, only %s, so the metric has no value", c.Container, strings.Join(names, ", ")))
+				out = append(out, fmt.Sprintf("the metric has no value, because the Pods have no container %q (available containers: %s)", c.Container, strings.Join(names, ", ")))
 			}
 		}
 		if m.Resource == nil || m.Resource.Target.AverageUtilization == nil {
@@ -79,9 +79,9 @@ func warnWrongUnit(name corev1.ResourceName, target *resource.Quantity) []string
 	switch {
 	case target == nil:
 	case name == corev1.ResourceMemory && target.CmpInt64(64<<10) < 0:
-		return []string{fmt.Sprintf("its memory target %s is %g bytes, which every Pod exceeds: use a value such as 200Mi", target, target.AsApproximateFloat64())}
+		return []string{fmt.Sprintf("the memory target %s is %g bytes, which every Pod exceeds: use a value such as 200Mi", target, target.AsApproximateFloat64())}
 	case name == corev1.ResourceCPU && target.CmpInt64(1024) >= 0:
-		return []string{fmt.Sprintf("its cpu target %s is %.0f cores, which no Pod can reach: use a value such as 500m", target, target.AsApproximateFloat64())}
+		return []string{fmt.Sprintf("the cpu target %s is %.0f cores, which no Pod can reach: use a value such as 500m", target, target.AsApproximateFloat64())}
 	}
 	return nil
 }

@@ -47,9 +47,9 @@ func validateObjectMetric(p *schema.Problems, m *autoscalingv2.ObjectMetricSourc
 			p.Add(path+".target.averageValue", "%s: must be greater than 0", t.AverageValue)
 		}
 	case t.Type == autoscalingv2.ValueMetricType:
-		p.Hint(path+".target", "set value, such as 100, and omit averageValue", "does not match its type Value")
+		p.Hint(path+".target", "set target.value (for example, 100) and remove target.averageValue", "has the wrong fields for type Value")
 	case t.Type == autoscalingv2.AverageValueMetricType:
-		p.Hint(path+".target", "set averageValue, such as 100, and omit value", "does not match its type AverageValue")
+		p.Hint(path+".target", "set target.averageValue (for example, 100) and remove target.value", "has the wrong fields for type AverageValue")
 	default:
 		p.OneOf(path+".target.type", string(t.Type), string(autoscalingv2.ValueMetricType), string(autoscalingv2.AverageValueMetricType))
 	}

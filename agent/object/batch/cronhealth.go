@@ -139,8 +139,8 @@ func explainCronJob(e *kind.Explanation, c *batchv1.CronJob, facts kind.Facts) {
 	case Suspended(c):
 		e.State = e.Object + " is suspended and starts no Jobs"
 	case s.Never():
-		e.State = e.Object + " is never due"
-		e.Add("schedule", e.Now, fmt.Sprintf("The CronJob never runs: the schedule %q names a day that does not exist", c.Spec.Schedule))
+		e.State = e.Object + " has no upcoming runs"
+		e.Add("schedule", e.Now, fmt.Sprintf("The CronJob never runs: the schedule %q specifies a date that does not exist", c.Spec.Schedule))
 	default:
 		e.State = e.Object + " is next due on " + NextText(s.Upcoming(e.Now, 1))
 	}

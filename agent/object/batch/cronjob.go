@@ -57,7 +57,7 @@ var cronJobRules = []schema.Rule{
 	schema.ClusterSets("spec.jobTemplate.metadata.name"), // kubectl sets it, but Job names ignore it
 	schema.Ignorable(schema.Refuse("Jobs are created in the CronJob's namespace and named after it, with a timestamp suffix",
 		"spec.jobTemplate.metadata.generateName", "spec.jobTemplate.metadata.namespace"), "*"),
-	schema.Refuse("deleting a Job only waits for its Pods", "spec.jobTemplate.metadata.finalizers"),
+	schema.Refuse("remove it; a Job is deleted as soon as its Pods have stopped", "spec.jobTemplate.metadata.finalizers"),
 	schema.ClusterSets("status",
 		"spec.jobTemplate.metadata.uid", "spec.jobTemplate.metadata.resourceVersion", "spec.jobTemplate.metadata.generation",
 		"spec.jobTemplate.metadata.creationTimestamp", "spec.jobTemplate.metadata.deletionTimestamp", "spec.jobTemplate.metadata.deletionGracePeriodSeconds",

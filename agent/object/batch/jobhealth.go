@@ -57,7 +57,7 @@ func jobProblem(j *batchv1.Job, pods []*corev1.Pod, now time.Time) string {
 
 // sidecarAdvice is the fix for the problem that lingeringContainer reports.
 const sidecarAdvice = "Make that container exit on its own, or make it an init container with restartPolicy: " +
-	"Always so that it stops with the others."
+	"Always so that it stops when the other containers exit."
 
 // lingeringContainer describes a container that keeps a Pod running after another has succeeded, or
 // returns "".
@@ -125,7 +125,7 @@ func explainJob(e *kind.Explanation, j *batchv1.Job, facts kind.Facts) {
 		e.Add("pod-failed", r.Run.Last.Time, "pod/"+r.LastFailed+" failed: "+kind.OneLine(r.LastWhy), `To see its output, run "skein logs `+r.LastFailed+"\".")
 	}
 	if r.Moved > 0 {
-		e.Add("moved", e.Now, fmt.Sprintf("The Job's Pods were %s: %s", movedText(r), kind.OneLine(r.LastMoved)), "Moves do not count as failures.")
+		e.Add("moved", e.Now, fmt.Sprintf("The Job's Pods were %s: %s", movedText(r), kind.OneLine(r.LastMoved)), "A Pod that is moved does not count as failed.")
 	}
 	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")

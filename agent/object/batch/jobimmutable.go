@@ -34,8 +34,9 @@ func immutableJob(next, old *batchv1.Job, p *schema.Problems) {
 	if n := len(changes) - 1; n > 0 {
 		more = ", and " + otherFieldsText(n)
 	}
-	p.Hint(c.Path, "\"skein delete "+jobArgs(next.Namespace, next.Name)+`", then apply it again; the Job runs from the start`, "is %s and cannot be changed to %s in a Job%s",
-		schema.Clip(cmp.Or(c.Old, "not set")), schema.Clip(cmp.Or(c.New, "nothing")), more)
+	p.Hint(c.Path, `run "skein delete `+jobArgs(next.Namespace, next.Name)+`" and apply the Job again to rerun it from the beginning`,
+		"cannot be changed in a Job (current: %s, new: %s)%s",
+		schema.Clip(cmp.Or(c.Old, "unset")), schema.Clip(cmp.Or(c.New, "unset")), more)
 }
 
 // jobArgs returns the command-line arguments that identify a Job.

@@ -27,7 +27,7 @@ func validateJob(p *schema.Problems, j *batchv1.Job) {
 	if IsIndexed(s) && s.Completions != nil {
 		maxLen -= 1 + len(strconv.Itoa(max(0, int(*s.Completions)-1))) // name-index is the Pod's host name
 		if problems := validation.IsDNS1123Label(j.Name); len(problems) > 0 && len(j.Name) <= maxLen {
-			p.Add("metadata.name", "%q: cannot contain a dot, because an Indexed Job's Pod host names start with it", schema.Clip(j.Name))
+			p.Add("metadata.name", "%q: cannot contain a dot, because an Indexed Job's name is used in Pod host names", schema.Clip(j.Name))
 		}
 	}
 	if len(j.Name) > maxLen {
@@ -67,7 +67,7 @@ func validateIndexed(p *schema.Problems, s *batchv1.JobSpec, path string) {
 		if s.Completions == nil {
 			p.Hint(path+".completions", "set it to the number of indexes", "is required for an Indexed Job")
 		} else if *s.Completions > maxIndexes && (s.BackoffLimitPerIndex != nil || *s.Parallelism > maxIndexes) {
-			p.Add(path+".completions", "%d: per-index limits support at most %d indexes", *s.Completions, maxIndexes)
+			p.Add(path+".completions", "%d: must be at most %d when backoffLimitPerIndex is set or parallelism exceeds that limit", *s.Completions, maxIndexes)
 		}
 	} else {
 		const hint, text = "set completionMode: Indexed", "is only valid for Indexed Jobs"
@@ -119,7 +119,7 @@ func validateFailurePolicy(p *schema.Problems, s *batchv1.JobSpec, path string) 
 		return
 	}
 	if s.Template.Spec.RestartPolicy == corev1.RestartPolicyOnFailure {
-		p.Hint(path, "set restartPolicy: Never in the template", "cannot be combined with restartPolicy: OnFailure, under which Pods do not fail")
+		p.Hint(path, "set restartPolicy: Never in the template", "cannot be combined with restartPolicy: OnFailure, which restarts containers instead of failing the Pod")
 	}
 	if *s.PodReplacementPolicy != batchv1.Failed {
 		p.Hint(path, "remove podReplacementPolicy", "cannot be combined with podReplacementPolicy: %s", *s.PodReplacementPolicy)

@@ -42,7 +42,7 @@ func warnNeverDue(c *batchv1.CronJob) []string {
 	if s, err := ScheduleOf(c); err != nil || !s.Never() || Suspended(c) {
 		return nil
 	}
-	return []string{fmt.Sprintf("cronjob/%s will never run: the schedule %q names a day that does not exist", c.Name, c.Spec.Schedule)}
+	return []string{fmt.Sprintf("cronjob/%s will never run: the schedule %q specifies a date that does not exist", c.Name, c.Spec.Schedule)}
 }
 
 func warnCronJobChanged(c, old *batchv1.CronJob, now time.Time) ([]string, error) {

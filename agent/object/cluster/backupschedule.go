@@ -93,7 +93,7 @@ func (b *BackupSchedule) Due(now time.Time) (time.Time, error) {
 	}
 	next := s.Next(last)
 	if next.IsZero() {
-		return next, errors.New("the schedule is never due")
+		return next, errors.New("the schedule has no upcoming runs")
 	}
 	return next, nil
 }

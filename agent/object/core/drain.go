@@ -54,7 +54,7 @@ func ShutdownDrainReason(n *corev1.Node) string {
 	if err != nil || req == nil || req.Reason != ReasonShutdown {
 		return ""
 	}
-	return fmt.Sprintf("it was drained for a host shutdown; it accepts Pods again once it is back, or at %s UTC at the latest",
+	return fmt.Sprintf("it was drained for a host shutdown; it will accept Pods again after the host restarts, or at %s UTC at the latest",
 		req.Until.Add(DrainRequestGrace).UTC().Format(time.TimeOnly))
 }
 

@@ -33,7 +33,7 @@ func HowToReplace(p *corev1.Pod) string {
 	for _, claim := range podspec.Claims(&p.Spec) {
 		if v, err := PodVolumeOf(p, claim); err == nil && v.Manual == nil {
 			text := fmt.Sprintf("if the host is off and will stay off, run \"skein volume failover %s -n %s --node-is-off\" "+
-				"to recreate the Pod on the node that has its replica", claim, p.Namespace)
+				"to recreate the Pod on the node that has the volume's replica", claim, p.Namespace)
 			if p.DeletionTimestamp != nil { // a restore may have deleted the Pod, leaving nothing to fail over
 				text += fmt.Sprintf("; if the claim has been restored on another node, use \"skein node rm %s\" instead", p.Spec.NodeName)
 			}
@@ -49,7 +49,7 @@ func HowToReplace(p *corev1.Pod) string {
 // StoppingOnLostNode explains why a deleted Pod on a lost node still exists, and how that is
 // resolved.
 func StoppingOnLostNode(p *corev1.Pod) string {
-	text := "its node " + p.Spec.NodeName + " is lost and may still be running it. The Pod will be removed when the node returns; "
+	text := "its node " + p.Spec.NodeName + " is lost, but the Pod may still be running there. The Pod will be removed when the node returns; "
 	switch {
 	case StaysWithNode(p):
 		return text + HowToReplace(p)
@@ -64,7 +64,7 @@ func ExplainStaying(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	if !StaysWithNode(p) || PodFinished(p) || !OnLostNode(p, facts) {
 		return
 	}
-	e.Add("lost", e.Now, fmt.Sprintf("pod/%s is not replaced: %s is lost and may still be running it", p.Name, p.Spec.NodeName),
+	e.Add("lost", e.Now, fmt.Sprintf("pod/%s is not replaced: %s is lost, but the Pod may still be running there", p.Name, p.Spec.NodeName),
 		"Wait for the node to return; "+HowToReplace(p)+".")
 }
 

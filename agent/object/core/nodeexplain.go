@@ -75,7 +75,7 @@ func explainNode(e *kind.Explanation, n *corev1.Node, facts kind.Facts) {
 		if h.Open {
 			until = "until " + h.Until.UTC().Format("15:04:05") + " UTC or later"
 		}
-		e.Add("held", h.Since, "Delayed by the leader "+until, h.Why)
+		e.Add("held", h.Since, "The leader is delaying some actions "+until, h.Why)
 	}
 	if l := kind.JSONAnnotation[kind.NodeLoss](n, kind.AnnotationWasLost); l != nil {
 		title := "The node was unavailable for " + kind.FormatDuration(l.To.Sub(l.From)) + ": it was lost"

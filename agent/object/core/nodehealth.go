@@ -22,7 +22,7 @@ func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 			}
 		case cond.Type == NodeRouterReady: // reported below, because it does not affect Pods
 		case cond.Type == NodeDiskSlow && cond.Status == corev1.ConditionTrue:
-			out = append(out, fmt.Sprintf("node %s accepts no new Pods while enough other nodes are healthy (%s): %s", node.Name, cond.Type, cond.Message))
+			out = append(out, fmt.Sprintf("node %s accepts no new Pods as long as enough other nodes are healthy (%s): %s", node.Name, cond.Type, cond.Message))
 		case cond.Type != corev1.NodeReady && cond.Status == corev1.ConditionTrue:
 			out = append(out, fmt.Sprintf("node %s accepts no new Pods (%s): %s", node.Name, cond.Type, cond.Message))
 		}
@@ -31,7 +31,7 @@ func nodeHealth(node *corev1.Node, _ func() []*corev1.Pod) kind.Health {
 		out = append(out, fmt.Sprintf("node %s accepts no new Pods: %s", node.Name, why))
 	}
 	if len(out) == 0 && node.Spec.Unschedulable {
-		out = append(out, fmt.Sprintf(`node %s is cordoned and accepts no new Pods; undo with "skein node uncordon %s"`, node.Name, node.Name))
+		out = append(out, fmt.Sprintf(`node %s is cordoned and accepts no new Pods; run "skein node uncordon %s" to allow them`, node.Name, node.Name))
 	}
 	if why := RouterProblem(node); why != "" {
 		out = append(out, fmt.Sprintf("node %s %s: %s", node.Name, routerEffect(node), why))

@@ -13,7 +13,7 @@ func TestNodeHealthSlowDisk(t *testing.T) {
 	n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}, Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{
 		{Type: NodeDiskSlow, Status: corev1.ConditionTrue, Message: "writes are slow"},
 	}}}
-	want := "node n2 accepts no new Pods while enough other nodes are healthy (DiskSlow): writes are slow"
+	want := "node n2 accepts no new Pods as long as enough other nodes are healthy (DiskSlow): writes are slow"
 	if got := strings.Join(nodeHealth(n, nil).Problems, "\n"); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

@@ -129,7 +129,7 @@ func explainPending(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	case known:
 		e.Add("waiting", e.Now, "The Pod will be scheduled shortly: a node that can run it is now available")
 	case recorded != "":
-		e.Add("waiting", e.Now, "The Pod is pending, according to the last leader", kind.OneLine(recorded))
+		e.Add("waiting", e.Now, "The Pod is pending (last known state)", kind.OneLine(recorded))
 	}
 	switch node := p.Status.NominatedNodeName; {
 	case refused != nil && refused.Outlook != nil:
@@ -174,7 +174,7 @@ func explainPreemption(e *kind.Explanation, p *corev1.Pod, o *placement.Outlook)
 	case o.Without == nil:
 		add(fmt.Sprintf("%sno Pod has a priority below %d", noPreemption, o.Priority), none)
 	default:
-		add(fmt.Sprintf("%sit would not fit even without all Pods of priority below %d", noPreemption, o.Priority), append(refusals(o.Without), none)...)
+		add(fmt.Sprintf("%sit would not fit even if all Pods with a priority below %d were evicted", noPreemption, o.Priority), append(refusals(o.Without), none)...)
 	}
 }
 
@@ -296,7 +296,7 @@ func explainPlacement(e *kind.Explanation, p *corev1.Pod) {
 		sum += e.Placed.Refused[why]
 	}
 	if len(refused) > 0 {
-		lines = append(lines, fmt.Sprintf("%d of %s could not run it: %s", sum, kind.Count(e.Placed.Nodes, "node"), strings.Join(refused, ", ")))
+		lines = append(lines, fmt.Sprintf("%d of %s could not run the Pod: %s", sum, kind.Count(e.Placed.Nodes, "node"), strings.Join(refused, ", ")))
 	}
 	e.Add("placed", PodCondition(p, corev1.PodScheduled).LastTransitionTime.Time, "The Pod was scheduled to "+best[0].Node+": "+e.Placed.Short(), lines...)
 }

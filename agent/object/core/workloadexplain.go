@@ -62,7 +62,7 @@ func withOthers(lines, others []string) []string {
 	summary := fmt.Sprintf("%d Pods are pending for this reason: this one and %s", all, names)
 	if last := len(lines) - 1; last >= 0 {
 		if change, ok := strings.CutPrefix(lines[last], smallestChangePrefix); ok {
-			return append(slices.Clone(lines[:last]), summary, "Smallest fix for one of them: "+change)
+			return append(slices.Clone(lines[:last]), summary, "Smallest fix to schedule one of these Pods: "+change)
 		}
 	}
 	return append(slices.Clone(lines), summary)

@@ -269,9 +269,9 @@ func (p *annotationParser) basicAuth() {
 	switch {
 	case len(p.Errors) > before:
 	case !enabled:
-		p.fail(NginxPrefix+"auth-secret", "add "+NginxPrefix+"auth-type: basic", "protects nothing without auth-type")
+		p.fail(NginxPrefix+"auth-secret", "add "+NginxPrefix+"auth-type: basic", "does not enable authentication unless auth-type is set")
 	case secret == "":
-		p.fail(NginxPrefix+"auth-type", "name a Secret with an htpasswd file in its key \"auth\"", "requires %sauth-secret", NginxPrefix)
+		p.fail(NginxPrefix+"auth-type", "set auth-secret to a Secret whose \"auth\" key contains an htpasswd file", "requires %sauth-secret", NginxPrefix)
 	default:
 		p.Options.BasicAuth = auth
 	}

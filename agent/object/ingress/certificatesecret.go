@@ -69,7 +69,7 @@ func CheckTLSSecret(data map[string][]byte, hosts []string, now time.Time) (*x50
 		if len(leaf.DNSNames) == 0 {
 			add(TLSNameNotCovered, "does not cover %s: it has no subject alternative names", listNames(missing))
 		} else {
-			add(TLSNameNotCovered, "does not cover %s: it is for %s", listNames(missing), listNames(leaf.DNSNames))
+			add(TLSNameNotCovered, "does not cover %s: it is only valid for %s", listNames(missing), listNames(leaf.DNSNames))
 		}
 	}
 	if !hasIssuer(chain, data[corev1.ServiceAccountRootCAKey]) {

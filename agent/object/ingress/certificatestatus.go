@@ -89,7 +89,7 @@ func (c *TLSCertificate) clauses(now time.Time) []string {
 		add("the certificate expired on %s", formatTime(s.NotAfter.Time))
 	}
 	if c.Spec.Unused {
-		return append(out, "no Ingress uses it, so it is not renewed")
+		return append(out, "no Ingress uses the certificate, so it will not be renewed")
 	}
 	if s.Error != "" {
 		add("the last attempt failed: %s", s.Error)
@@ -98,23 +98,23 @@ func (c *TLSCertificate) clauses(now time.Time) []string {
 		out = append(out, s.Advice...)
 	}
 	if s.Postponed != "" {
-		add("the next order is postponed: %s", s.Postponed)
+		add("the next certificate order is postponed: %s", s.Postponed)
 	}
 	switch {
 	case s.Ordering:
-		add("an order is in progress")
+		add("a certificate order is in progress")
 	case s.Postponed != "":
 		add("the next attempt is at %s", formatTime(s.NextAttempt.Time))
 	case !s.NextAttempt.IsZero():
-		add(`the next attempt is at %s, or run "skein router renew %s"`, formatTime(s.NextAttempt.Time), c.Spec.Host)
+		add(`the next attempt is at %s; run "skein router renew %s" to retry now`, formatTime(s.NextAttempt.Time), c.Spec.Host)
 	case s.Error != "" || s.Secret == "":
 	case c.overdue(now):
-		add("its renewal was due on %s and has not started; only the leader renews certificates", formatTime(s.RenewTime.Time))
+		add("renewal was due on %s and has not started; only the leader renews certificates", formatTime(s.RenewTime.Time))
 	default:
-		add("it will be renewed on %s", formatTime(s.RenewTime.Time))
+		add("the certificate will be renewed on %s", formatTime(s.RenewTime.Time))
 	}
 	if c.Spec.Issuer == IssuerACME && !strings.HasPrefix(c.Spec.Host, "*") {
-		add("%d of %d orders are left for this week", c.OrdersLeft(now), c.OrderLimit())
+		add("%d of %d certificate orders are left for this week", c.OrdersLeft(now), c.OrderLimit())
 	}
 	return out
 }

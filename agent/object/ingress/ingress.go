@@ -244,7 +244,7 @@ func validateBackend(p *schema.Problems, path string, b *networkingv1.IngressBac
 	s := b.Service
 	switch {
 	case s == nil:
-		p.Hint(path, "name a Service and its port: service: {name: web, port: {number: 80}}", "is required")
+		p.Hint(path, "specify a Service and its port, such as service: {name: web, port: {number: 80}}", "is required")
 		return
 	case s.Name == "":
 		p.Add(path+".name", "is required")

@@ -73,7 +73,7 @@ func (s *RouterSpec) Shares(host, namespace string) bool {
 
 func validateRouter(p *schema.Problems, r *Router) {
 	if r.Name != "" && r.Name != RouterName {
-		p.Hint("metadata.name", "a cluster has one Router", "%q: must be %q", schema.Clip(r.Name), RouterName)
+		p.Hint("metadata.name", "rename it; a cluster has only one Router", "%q: must be %q", schema.Clip(r.Name), RouterName)
 	}
 	if text := r.Spec.Address; text != "" {
 		if a, err := netip.ParseAddr(text); err != nil || !a.Is4() || !a.IsGlobalUnicast() {

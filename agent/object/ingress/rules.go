@@ -113,7 +113,7 @@ func setPath(rule *route.Rule, path *networkingv1.HTTPIngressPath, s *Settings) 
 	}
 	for _, ref := range groupReference().FindAllString(o.Rewrite, -1) {
 		if int(ref[1]-'0') > groups {
-			return "has no group for " + ref + " in rewrite-target", "capture the rest of the path, as in /app(/|$)(.*)"
+			return "has no capture group for " + ref + " in rewrite-target", "capture the rest of the path, as in /app(/|$)(.*)"
 		}
 	}
 	return msg, hint

@@ -62,7 +62,7 @@ func (p *annotationParser) unsupported(key, value string) {
 		p.Options.ForceHTTPS = true
 	case restricts(domain, name, value):
 		hint := cmp.Or(p.alternative(key, name), "enforce it in the application or in a proxy in its Pod, and then remove the annotation")
-		p.fail(key, hint, "is not supported, and ignoring it could admit requests that it is meant to stop")
+		p.fail(key, hint, "is not supported, and ignoring it could let through requests that should be blocked")
 	default:
 		p.warn(key, p.alternative(key, name), "is not supported and is ignored")
 	}

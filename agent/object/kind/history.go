@@ -102,7 +102,7 @@ func (p *Placement) Short() string {
 	if len(p.Best) == 1 {
 		return "it was the only node that could run the Pod"
 	}
-	return cmp.Or(p.By, "it was first among equally suitable nodes")
+	return cmp.Or(p.By, "it was the first of several equally suitable nodes")
 }
 
 // How describes how a run terminated, as a phrase that follows a verb.

@@ -122,7 +122,7 @@ func poolHealth(p *AddressPool, _ func() []*corev1.Pod) kind.Health {
 			user, owner = "router", "Router"
 		}
 		out.Problems = append(out.Problems,
-			fmt.Sprintf("%s: %s, which may receive its requests; change the address of the host or of the %s", user, c, owner))
+			fmt.Sprintf("%s: %s, so requests may reach the wrong host; give that host or the %s a different address", user, c, owner))
 	}
 	return out
 }

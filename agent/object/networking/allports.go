@@ -49,7 +49,7 @@ func Memberships(s *corev1.Service) (map[string]Membership, error) {
 	for _, entry := range names {
 		network, name, _ := strings.Cut(entry, "/")
 		if !podspec.IsComposeName(network) || !podspec.IsComposeName(name) {
-			return nil, fmt.Errorf("%s has %q: must be NETWORK/NAME", AnnotationNetworkNames, schema.Clip(entry))
+			return nil, fmt.Errorf("%s has an invalid entry %q: must be NETWORK/NAME", AnnotationNetworkNames, schema.Clip(entry))
 		}
 		out[network] = Membership{Names: append(out[network].Names, name)}
 	}
@@ -57,11 +57,11 @@ func Memberships(s *corev1.Service) (map[string]Membership, error) {
 		network, text, _ := strings.Cut(entry, "/")
 		m, member := out[network]
 		if !member {
-			return nil, fmt.Errorf("%s has %q, but the Service has no name on that network", AnnotationNetworkAddresses, schema.Clip(entry))
+			return nil, fmt.Errorf("%s has the entry %q, but the Service has no name on that network", AnnotationNetworkAddresses, schema.Clip(entry))
 		}
 		var err error
 		if m.Addr, err = parseFixedAddress(text); err != nil {
-			return nil, fmt.Errorf("%s has %q: %w", AnnotationNetworkAddresses, schema.Clip(entry), err)
+			return nil, fmt.Errorf("%s has an invalid entry %q: %w", AnnotationNetworkAddresses, schema.Clip(entry), err)
 		}
 		out[network] = m
 	}

@@ -70,7 +70,7 @@ func PortHeld(s, other *corev1.Service) string {
 			case HasNodePorts(&other.Spec) && o.NodePort == p.Port, OnNodes(other, false) && o.Port == p.Port && !AwaitsPorts(other):
 				return fmt.Sprintf("%s is using port %d/%s on every node", holder, p.Port, p.Protocol)
 			case OnNodes(other, false) && o.Port == p.Port && compareAge(other, s) < 0:
-				return fmt.Sprintf("%s is older and is also waiting for port %d/%s on every node", holder, p.Port, p.Protocol)
+				return fmt.Sprintf("%s was created earlier and is also waiting for port %d/%s on every node", holder, p.Port, p.Protocol)
 			}
 		}
 	}

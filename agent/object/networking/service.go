@@ -56,7 +56,7 @@ var serviceRules = []schema.Rule{
 	schema.Ignorable(schema.AcceptOnly("spec.sessionAffinityConfig.clientIP.timeoutSeconds", []string{"10800"}, "a client stays with its Pod for as long as the Pod is ready"), "*"),
 	schema.Accept("spec.externalIPs", "spec.loadBalancerIP", "spec.loadBalancerSourceRanges", "spec.loadBalancerClass", "spec.allocateLoadBalancerNodePorts"),
 	schema.AcceptOnly("spec.healthCheckNodePort", []string{"0"}, "status.loadBalancer lists the nodes that run one of the Service's Pods"),
-	schema.Ignorable(schema.Refuse("requests are spread across all Pods; use internalTrafficPolicy: Local to keep them on their node", "spec.trafficDistribution"), "*"),
+	schema.Ignorable(schema.Refuse("requests are spread across all Pods; use internalTrafficPolicy: Local to keep them on the client's node", "spec.trafficDistribution"), "*"),
 	schema.ClusterSets("status"),
 }
 
@@ -144,7 +144,7 @@ func validateService(p *schema.Problems, s *corev1.Service) {
 	validateNames(p, s)
 	if text, ok := s.Annotations[AnnotationPublish]; ok {
 		if _, err := Published(s); err != nil {
-			p.Hint(schema.Keyed("metadata.annotations", AnnotationPublish), "list ports of the lab's host, each with an optional Service port: 8080, or 8080:http,8443:443", "%q: %v", schema.Clip(text), err)
+			p.Hint(schema.Keyed("metadata.annotations", AnnotationPublish), "use HOST_PORT or HOST_PORT:SERVICE_PORT, such as 8080 or 8080:http,8443:443", "%q: %v", schema.Clip(text), err)
 		}
 	}
 }
@@ -193,7 +193,7 @@ func validateServiceAddress(p *schema.Problems, spec *corev1.ServiceSpec) {
 
 func validateServicePorts(p *schema.Problems, spec *corev1.ServiceSpec) {
 	if len(spec.Ports) == 0 && spec.ClusterIP != corev1.ClusterIPNone && spec.Type != corev1.ServiceTypeExternalName {
-		p.Hint("spec.ports", "only a headless Service (clusterIP: None) can omit ports", "is required")
+		p.Hint("spec.ports", "add a port, or set clusterIP: None to make the Service headless", "is required")
 	}
 	names, numbers, nodePorts := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for i := range spec.Ports {

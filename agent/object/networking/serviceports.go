@@ -79,15 +79,15 @@ func NoEndpointsReason(s *corev1.Service, slices []*discoveryv1.EndpointSlice) s
 	}
 	switch {
 	case !defined:
-		return "it has no selector and no endpoints yet: create an EndpointSlice for it"
+		return "the Service has no selector and no endpoints; create an EndpointSlice to add endpoints"
 	case !ready:
-		return "none of its endpoints is ready"
+		return "none of the Service's endpoints is ready"
 	case Headless(s):
 		return ""
 	}
 	for _, p := range s.Spec.Ports {
 		if !ports[p.Name] {
-			return fmt.Sprintf("port %d has no endpoints: none has a port named %q", p.Port, p.Name)
+			return fmt.Sprintf("port %d has no endpoints: no endpoint has a port named %q", p.Port, p.Name)
 		}
 	}
 	return ""
@@ -140,7 +140,7 @@ func explainService(e *kind.Explanation, s *corev1.Service, facts kind.Facts) {
 	}
 	switch worst := core.WorstPod(pods); {
 	case len(pods) == 0 && s.Annotations[AnnotationOnDemand] != "":
-		e.Add("asleep", e.Now, "Why it has no Pods: its Deployment is sleeping; the next request starts it")
+		e.Add("asleep", e.Now, "The Service has no Pods: its Deployment is sleeping; the next request starts it")
 	case len(pods) == 0:
 		e.Add("empty", e.Now, "The Service delivers no traffic: no Pod matches its selector")
 	case worst != nil:

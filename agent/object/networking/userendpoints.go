@@ -149,9 +149,9 @@ func checkAddress(p *schema.Problems, text, at string) {
 		p.Hint(at, "use an IPv4 address", "%s: only IPv4 is supported", a)
 	case PodRange.Contains(a):
 	case ServiceRange.Contains(a):
-		p.Hint(at, "use that Service's backend addresses, or connect to it by name", "%s is in the Service range", a)
+		p.Hint(at, "to reach another Service, use its backend addresses or its DNS name", "%s is in the Service range", a)
 	case a.IsLoopback():
-		p.Hint(at, "use an address that other hosts can reach", "%s is a loopback address, which is different on every node", a)
+		p.Hint(at, "use an address that other hosts can reach", "%s is a loopback address, which other hosts cannot reach", a)
 	case a.IsLinkLocalUnicast():
 		p.Hint(at, "use a routable address", "%s is link-local, a range used by node services and cloud metadata", a)
 	default:

@@ -26,7 +26,7 @@ var ClaimFields = append(schema.LabelSelectorRules("selector"), []schema.Rule{
 var templateFields = slices.Concat(schema.Within("spec", ClaimFields), schema.Within("metadata", []schema.Rule{
 	schema.Accept("labels", "annotations"),
 	schema.ClusterSets("creationTimestamp"),
-	schema.Refuse("the claim is always named POD-VOLUME", "name", "generateName", "namespace"),
+	schema.Refuse("remove it; the claim is always named after its Pod and volume (POD-VOLUME)", "name", "generateName", "namespace"),
 	schema.Refuse("a template supports only labels and annotations", "selfLink", "uid", "resourceVersion", "generation", "deletionTimestamp",
 		"deletionGracePeriodSeconds", "ownerReferences", "finalizers", "managedFields"),
 }))

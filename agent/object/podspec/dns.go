@@ -28,7 +28,7 @@ var (
 func (p *specValidator) dns(s *corev1.PodSpec, path string) {
 	c := s.DNSConfig
 	if s.DNSPolicy == corev1.DNSNone && (c == nil || len(c.Nameservers) == 0) {
-		p.Hint(path+".dnsConfig.nameservers", "dnsPolicy None provides no default name server", "is required")
+		p.Hint(path+".dnsConfig.nameservers", "add a name server; dnsPolicy: None does not provide one", "is required")
 	}
 	if c == nil {
 		return

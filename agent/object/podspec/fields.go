@@ -19,7 +19,7 @@ var Fields = append([]schema.Rule{
 		"securityContext.supplementalGroups", "securityContext.seccompProfile.type", "securityContext.seccompProfile.localhostProfile",
 	),
 	schema.Refuse(`use "skein exec" to run a command in a running container`, "ephemeralContainers"),
-	schema.AcceptOnly("dnsPolicy", []string{"ClusterFirst", "ClusterFirstWithHostNet", "Default", "None"}, "these are the policies that Kubernetes defines"),
+	schema.AcceptOnly("dnsPolicy", []string{"ClusterFirst", "ClusterFirstWithHostNet", "Default", "None"}, "use one of the standard Kubernetes DNS policies"),
 	schema.Accept("dnsConfig.nameservers", "dnsConfig.searches", "dnsConfig.options.name", "dnsConfig.options.value"),
 	schema.Accept("hostAliases.ip", "hostAliases.hostnames"),
 	schema.Accept("subdomain", "setHostnameAsFQDN"),
@@ -29,10 +29,10 @@ var Fields = append([]schema.Rule{
 	schema.Accept("hostPID", "hostIPC", "shareProcessNamespace"),
 	schema.Accept("hostUsers"),
 	schema.Accept("imagePullSecrets.name"),
-	schema.Dispensable(schema.AcceptOnly("schedulerName", []string{"default-scheduler"}, "the only scheduler is the one built into the leader")),
+	schema.Dispensable(schema.AcceptOnly("schedulerName", []string{"default-scheduler"}, "remove it; custom schedulers are not supported")),
 	schema.Accept("priorityClassName"),
 	schema.ClusterSets("priority", "preemptionPolicy"), // derived from the priority class
-	schema.NotYetSupported("for now, hold back the Deployment with replicas: 0", "schedulingGates"),
+	schema.NotYetSupported("for now, set replicas: 0 on the Deployment to delay its Pods", "schedulingGates"),
 	schema.Dispensable(schema.NotYetSupported("use a readinessProbe", "readinessGates")),
 	schema.Refuse("containers run under runc", "runtimeClassName", "overhead"),
 	schema.AcceptOnly("os.name", []string{"linux"}, "containers run on Linux"),
@@ -40,7 +40,7 @@ var Fields = append([]schema.Rule{
 	schema.Refuse(hintRequest, "resources.claims"),
 	schema.Refuse("mount a hostPath volume of type CharDevice or BlockDevice", "resourceClaims"),
 	schema.Dispensable(schema.Refuse("Pods are scheduled individually", "schedulingGroup")),
-	schema.Refuse("Pods are evicted without consulting responders", "evictionResponders"),
+	schema.Refuse("remove it; eviction responders are not supported", "evictionResponders"),
 	schema.Accept("securityContext.fsGroup", "securityContext.fsGroupChangePolicy"),
 	schema.Accept("securityContext.sysctls.name", "securityContext.sysctls.value"),
 	schema.AcceptOnly("securityContext.supplementalGroupsPolicy", []string{"Merge"}, hintOwnUser),
@@ -89,7 +89,7 @@ var containerRules = append([]schema.Rule{
 	),
 	schema.AcceptOnly("restartPolicyRules.action", []string{"Restart"}, "a rule can only restart its own container"),
 	schema.Accept("securityContext.privileged", "securityContext.seccompProfile.localhostProfile"),
-	schema.AcceptOnly("securityContext.procMount", []string{"Default"}, "parts of /proc stay masked"),
+	schema.AcceptOnly("securityContext.procMount", []string{"Default"}, "remove it; sensitive paths in /proc cannot be unmasked"),
 	schema.AcceptOnly("securityContext.appArmorProfile.type", []string{"Unconfined"}, "AppArmor is not supported yet; use seccompProfile and capabilities"),
 	schema.NotYetSupported("use seccompProfile and capabilities to confine the container", "securityContext.appArmorProfile.localhostProfile"),
 	schema.Refuse("use seccompProfile and capabilities to confine the container", "securityContext.seLinuxOptions"),
@@ -105,7 +105,7 @@ func hookRules(names ...string) []schema.Rule {
 				"httpGet.httpHeaders.value", "sleep.seconds",
 			),
 			schema.AcceptOnly("httpGet.protocol", []string{"HTTP1"}, "use exec"),
-			schema.Refuse("Kubernetes does not implement it either; use httpGet or exec", "tcpSocket"),
+			schema.Refuse("use httpGet or exec; Kubernetes does not support tcpSocket hooks either", "tcpSocket"),
 		})...)
 	}
 	return out

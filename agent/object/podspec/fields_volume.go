@@ -35,7 +35,7 @@ var volumeRules = slices.Concat(
 			hintItems, "volumes.projected.sources.clusterTrustBundle", "volumes.projected.sources.podCertificate",
 		),
 	},
-	schema.Within("volumes", []schema.Rule{schema.Unservable("no node has a driver for it: "+hintLocal, remoteVolumes...)}),
+	schema.Within("volumes", []schema.Rule{schema.Unservable("no node has a driver for this volume type: "+hintLocal, remoteVolumes...)}),
 	keyRules("volumes.configMap.items", "volumes.secret.items", "volumes.projected.sources.configMap.items", "volumes.projected.sources.secret.items"),
 	schema.Within("volumes.ephemeral.volumeClaimTemplate", templateFields),
 	downwardRules("volumes.downwardAPI.items", "volumes.projected.sources.downwardAPI.items"),

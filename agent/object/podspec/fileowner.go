@@ -22,7 +22,7 @@ func FileOwner(annotations map[string]string, volume string) (ids []uint32, err 
 		for _, text := range []string{user, group} {
 			id, err := strconv.ParseUint(text, 10, 31)
 			if err != nil {
-				return nil, fmt.Errorf("annotation %s has %q: must be VOLUME=UID:GID", AnnotationFileOwners, entry)
+				return nil, fmt.Errorf("annotation %s has an invalid entry %q: must be VOLUME=UID:GID", AnnotationFileOwners, entry)
 			}
 			ids = append(ids, uint32(id))
 		}

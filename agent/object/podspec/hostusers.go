@@ -32,7 +32,7 @@ func (p *specValidator) userNamespace(s *corev1.PodSpec, path string) {
 		"shareProcessNamespace": s.ShareProcessNamespace != nil && *s.ShareProcessNamespace,
 	} {
 		if set {
-			p.Hint(path+"."+field, "with hostUsers: false, the Pod's users only have privileges in the Pod's own namespaces", "cannot be true together with hostUsers: false")
+			p.Hint(path+"."+field, "remove one of the two fields; hostUsers: false limits privileges to the Pod's own Linux namespaces", "cannot be true together with hostUsers: false")
 		}
 	}
 	checkID := func(n *int64, at string) {

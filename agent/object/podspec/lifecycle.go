@@ -48,7 +48,7 @@ func (p *specValidator) termination(c *corev1.Container, at string) {
 	case strings.HasPrefix(file+"/", "/proc/"), strings.HasPrefix(file+"/", "/sys/"):
 		p.Add(at+".terminationMessagePath", "%q is in a kernel file system", schema.Clip(file))
 	case slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return path.Clean(m.MountPath) == file }):
-		p.Add(at+".terminationMessagePath", "%q: a volume is mounted there", schema.Clip(file))
+		p.Add(at+".terminationMessagePath", "%q is already the mount path of a volume", schema.Clip(file))
 	}
 }
 
@@ -64,7 +64,7 @@ func (p *specValidator) restartRules(rules []corev1.ContainerRestartRule, at str
 		}
 		codes := rules[i].ExitCodes
 		if codes == nil {
-			p.Add(at+".exitCodes", "is required, to define when the rule applies")
+			p.Add(at+".exitCodes", "is required; list the exit codes that the rule applies to")
 			continue
 		}
 		if codes.Operator != corev1.ContainerRestartRuleOnExitCodesOpIn && codes.Operator != corev1.ContainerRestartRuleOnExitCodesOpNotIn {

@@ -61,14 +61,14 @@ func MissingTopology(s *corev1.PodSpec, nodes NodeLabels) (out []string) {
 				return
 			}
 		}
-		text := "no node has the label " + key + ", the topologyKey of its " + rule + ", so " + effect
+		text := "no node has the label " + key + " (the topologyKey in " + rule + "), so " + effect
 		switch suggestion := nearest.Key(key, nodes); {
 		case suggestion != "":
 			text += "; did you mean " + suggestion + "?"
 		case effect == noEffect:
 			return
 		default:
-			text += "; set it on each node: \"skein label node NAME " + key + "=VALUE\""
+			text += "; run \"skein label node NAME " + key + "=VALUE\" to label each node"
 		}
 		if !slices.Contains(out, text) {
 			out = append(out, text)

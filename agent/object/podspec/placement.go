@@ -124,7 +124,7 @@ func (p *specValidator) topologyKey(key, path string) {
 // labelKeys validates the label keys whose values a rule takes from the Pod itself.
 func (p *specValidator) labelKeys(keys []string, selector *metav1.LabelSelector, path, name string) {
 	if len(keys) > 0 && selector == nil {
-		p.Hint(path+"."+name, "add a labelSelector for these keys to narrow down", "requires a labelSelector")
+		p.Hint(path+"."+name, "add a labelSelector; these keys only refine an existing selector", "requires a labelSelector")
 		return
 	}
 	for i, key := range keys {
@@ -140,7 +140,7 @@ func (p *specValidator) labelKeys(keys []string, selector *metav1.LabelSelector,
 func (p *specValidator) spread(all []corev1.TopologySpreadConstraint, i int, path string) {
 	c := &all[i]
 	if c.MaxSkew < 1 {
-		p.Hint(path+".maxSkew", "with 1, Pod counts differ by at most one between zones or nodes", "%d is less than 1", c.MaxSkew)
+		p.Hint(path+".maxSkew", "set it to 1 to spread Pods as evenly as possible across zones or nodes", "%d is less than 1", c.MaxSkew)
 	}
 	p.topologyKey(c.TopologyKey, path)
 	p.OneOf(path+".whenUnsatisfiable", string(c.WhenUnsatisfiable), string(corev1.DoNotSchedule), string(corev1.ScheduleAnyway))
@@ -234,7 +234,7 @@ func (p *specValidator) toleration(t *corev1.Toleration, path string) {
 		p.Add(path+".operator", "%q: must be Exists, Equal, Gt or Lt", schema.Clip(string(t.Operator)))
 	}
 	if t.Key == "" && t.Operator != corev1.TolerationOpExists {
-		p.Hint(path+".key", "it can only be omitted with operator: Exists, which then tolerates every taint", "is required")
+		p.Hint(path+".key", "set a key, or set operator: Exists to tolerate every taint", "is required")
 	}
 	if t.Effect != "" {
 		p.taintEffect(t.Effect, path)

@@ -118,7 +118,7 @@ func (p *specValidator) hostPorts(s *corev1.PodSpec, path string) {
 func (p *specValidator) hostPort(s *corev1.PodSpec, port *corev1.ContainerPort, path string) bool {
 	if port.HostPort == 0 {
 		if port.HostIP != "" {
-			p.Hint(path+".hostIP", "add a hostPort, or remove it", "requires a hostPort")
+			p.Hint(path+".hostIP", "add a hostPort, or remove hostIP", "requires a hostPort")
 		}
 		return false
 	}

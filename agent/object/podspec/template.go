@@ -11,7 +11,7 @@ var templateMetadata = []schema.Rule{
 	schema.ClusterSets("creationTimestamp", "name"), // ignored: Pods are named after their Revision
 	schema.Ignorable(schema.Refuse("Pods are created in their workload's namespace", "namespace"), "*"),
 	schema.Ignorable(schema.Refuse(
-		"it is set on each Pod individually",
+		"remove it; the cluster sets this field on each Pod",
 		"generateName", "uid", "resourceVersion", "generation", "deletionTimestamp", "deletionGracePeriodSeconds",
 		"ownerReferences", "managedFields", "selfLink",
 	), "*"),

@@ -65,7 +65,7 @@ func (p *specValidator) pod(s *corev1.PodSpec, path string) {
 		p.Each(path+".hostname", s.Hostname, validation.IsDNS1123Label(s.Hostname))
 	}
 	if s.HostPID && s.ShareProcessNamespace != nil && *s.ShareProcessNamespace {
-		p.Hint(path+".shareProcessNamespace", "hostPID already shares all of the node's processes, including the Pod's", "cannot be true together with hostPID")
+		p.Hint(path+".shareProcessNamespace", "remove it; hostPID already shares all of the node's processes, including the Pod's", "cannot be true together with hostPID")
 	}
 	p.userNamespace(s, path)
 	if s.SecurityContext != nil {
@@ -102,7 +102,7 @@ func (p *specValidator) initContainer(c *corev1.Container, path string) {
 	if IsSidecar(c) {
 		return
 	}
-	const hint = "init containers run to completion; set restartPolicy: Always to make it a sidecar, which supports this field"
+	const hint = "remove the field, or set restartPolicy: Always to make the container a sidecar"
 	for name, set := range map[string]bool{
 		"lifecycle": c.Lifecycle != nil, "startupProbe": c.StartupProbe != nil,
 		"readinessProbe": c.ReadinessProbe != nil, "livenessProbe": c.LivenessProbe != nil,
@@ -230,7 +230,7 @@ func (p *specValidator) fieldRef(ref *corev1.ObjectFieldSelector, path string) {
 	if near := schema.NearestName(ref.FieldPath, fieldPaths); near != "" {
 		hint = "did you mean " + near + "?"
 	}
-	p.Hint(path+".fieldPath", hint, "%q cannot be passed to a container", schema.Clip(ref.FieldPath))
+	p.Hint(path+".fieldPath", hint, "%q is not a supported field path", schema.Clip(ref.FieldPath))
 }
 
 // MinMemory is the least memory with which a container can start. Values above maxCPU and maxMemory
@@ -265,7 +265,7 @@ func (p *specValidator) resources(r *corev1.ResourceRequirements, path string) {
 		if p.quantity(at, name, limit) {
 			switch {
 			case limit.IsZero():
-				p.Add(at, "is 0, so nothing could run; remove it for no limit")
+				p.Add(at, "must be greater than 0; remove it to set no limit")
 			case name == corev1.ResourceMemory && limit.Cmp(MinMemory) < 0:
 				p.Hint(at, BytesHint(limit), "%s is less than %s, the minimum needed to start a container", limit.String(), MinMemory.String())
 			}
@@ -322,7 +322,7 @@ func (p *specValidator) sysctls(s *corev1.PodSpec, path string) {
 		name := strings.ReplaceAll(ctl.Name, "/", ".")
 		switch {
 		case !slices.Contains(sysctls, name):
-			p.Hint(at+".name", "a Pod may set "+strings.Join(sysctls, ", "), "%q is not an allowed sysctl", schema.Clip(ctl.Name))
+			p.Hint(at+".name", "allowed sysctls: "+strings.Join(sysctls, ", "), "%q is not an allowed sysctl", schema.Clip(ctl.Name))
 		case seen[name]:
 			p.Add(at+".name", "%q is set twice", schema.Clip(ctl.Name))
 		case s.HostNetwork && strings.HasPrefix(name, "net."):

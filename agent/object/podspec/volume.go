@@ -236,7 +236,7 @@ var resourcePaths = []string{
 
 func (p *specValidator) resourceFieldRef(s *corev1.PodSpec, ref *corev1.ResourceFieldSelector, at string) {
 	if !slices.Contains(resourcePaths, ref.Resource) {
-		p.Hint(at+".resource", "supported values: "+strings.Join(resourcePaths, ", "), "%q cannot be passed to a container", schema.Clip(ref.Resource))
+		p.Hint(at+".resource", "supported values: "+strings.Join(resourcePaths, ", "), "%q is not a supported resource", schema.Clip(ref.Resource))
 	}
 	if ref.Divisor.Sign() < 0 {
 		p.Add(at+".divisor", "%s: cannot be negative", ref.Divisor.String())

@@ -34,7 +34,7 @@ func validatePodDisruptionBudget(p *schema.Problems, b *policyv1.PodDisruptionBu
 	p.LabelSelector(s.Selector, "spec.selector")
 	switch {
 	case s.MinAvailable == nil && s.MaxUnavailable == nil:
-		p.Hint("spec", "set how many Pods must remain (minAvailable: 2) or how many may be down (maxUnavailable: 1)", "has neither minAvailable nor maxUnavailable, so it protects nothing")
+		p.Hint("spec", "set how many Pods must remain (minAvailable: 2) or how many may be down (maxUnavailable: 1)", "must set minAvailable or maxUnavailable")
 	case s.MinAvailable != nil && s.MaxUnavailable != nil:
 		p.Hint("spec.maxUnavailable", "keep one of them", "cannot be combined with minAvailable")
 	}

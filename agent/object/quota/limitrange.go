@@ -59,7 +59,7 @@ var limitedResources = []corev1.ResourceName{corev1.ResourceCPU, corev1.Resource
 
 func validateRange(p *schema.Problems, r *corev1.LimitRange) {
 	if len(r.Spec.Limits) == 0 {
-		p.Hint("spec.limits", "set limits for containers, such as [{type: Container, max: {memory: 2Gi}}]", "is required; without it nothing is limited")
+		p.Hint("spec.limits", "set limits for containers, such as [{type: Container, max: {memory: 2Gi}}]", "is required")
 	}
 	seen := map[corev1.LimitType]bool{}
 	for i := range r.Spec.Limits {
@@ -106,10 +106,10 @@ func validateItem(p *schema.Problems, at string, l *corev1.LimitRangeItem, names
 			path, q := schema.Keyed(at+"."+list.name, string(name)), list.ResourceList[name]
 			switch {
 			case !slices.Contains(names, name):
-				p.Hint(path, "supported resources: "+joinNames(names), "cannot be limited for this type")
+				p.Hint(path, "supported resources: "+joinNames(names), "is not a supported resource for this limit type")
 				continue
 			case q.Sign() < 0 || q.IsZero() && (list.name == "max" || list.name == "default"):
-				p.Hint(path, "omit it for no limit", "%s: must be greater than 0", q.String())
+				p.Hint(path, "remove it to set no limit", "%s: must be greater than 0", q.String())
 				continue
 			case name == corev1.ResourceMemory && (list.name == "max" || list.name == "default") && q.Cmp(podspec.MinMemory) < 0:
 				p.Hint(path, podspec.BytesHint(q), "%s is less than %s, the minimum needed to start a container", q.String(), podspec.MinMemory.String())
@@ -127,7 +127,7 @@ func validateItem(p *schema.Problems, at string, l *corev1.LimitRangeItem, names
 		path, ratio := schema.Keyed(at+".maxLimitRequestRatio", string(name)), l.MaxLimitRequestRatio[name]
 		switch {
 		case !slices.Contains(names, name):
-			p.Hint(path, "supported resources: "+joinNames(names), "cannot be limited for this type")
+			p.Hint(path, "supported resources: "+joinNames(names), "is not a supported resource for this limit type")
 		case ratio.Cmp(resource.MustParse("1")) < 0:
 			p.Add(path, "%s is less than 1, but a limit cannot be below its request", ratio.String())
 		}

@@ -157,7 +157,7 @@ const (
 
 func validateQuota(p *schema.Problems, q *corev1.ResourceQuota) {
 	if len(q.Spec.Hard) == 0 {
-		p.Hint("spec.hard", "set the namespace's limits, such as pods: 10", "is required; without it the quota limits nothing")
+		p.Hint("spec.hard", "set the namespace's limits, such as pods: 10", "is required")
 	}
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
 		at, hard := schema.Keyed("spec.hard", string(name)), q.Spec.Hard[name]

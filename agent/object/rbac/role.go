@@ -61,7 +61,7 @@ func validateRules(p *schema.Problems, rules []rbacv1.PolicyRule, urls bool) { /
 		case !urls:
 			p.Hint(at+".nonResourceURLs", "use a ClusterRole", "not allowed in a Role, which only covers objects in its namespace")
 		case len(r.APIGroups) > 0 || len(r.Resources) > 0 || len(r.ResourceNames) > 0:
-			p.Hint(at+".nonResourceURLs", "split it into two rules", "a rule can have resources or URLs, but not both")
+			p.Hint(at+".nonResourceURLs", "put resources and nonResourceURLs in separate rules", "a rule can have resources or URLs, but not both")
 		}
 	}
 }

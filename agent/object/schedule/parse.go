@@ -88,7 +88,7 @@ func fieldsError(words []string) error {
 	if len(words) == 6 || len(words) == 7 { // other schedulers start with seconds, and some end with a year
 		suggestion := strings.Join(words[1:6], " ")
 		if _, err := Parse(suggestion, time.UTC); err == nil {
-			return &Error{msg, fmt.Sprintf("without the seconds field, it is %q", suggestion)}
+			return &Error{msg, fmt.Sprintf("remove the seconds field and use %q", suggestion)}
 		}
 	}
 	return &Error{Msg: msg}

@@ -13,8 +13,8 @@ func TestParseErrors(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                   "found 0",
 		"0 3 * *":                            "found 4",
-		"* */15 * * * *":                     `without the seconds field, it is "*/15 * * * *"`,
-		"0 0 12 * * ? 2026":                  `without the seconds field, it is "0 12 * * ?"`,
+		"* */15 * * * *":                     `remove the seconds field and use "*/15 * * * *"`,
+		"0 0 12 * * ? 2026":                  `remove the seconds field and use "0 12 * * ?"`,
 		"a b c d e f":                        "found 6",
 		"60 * * * *":                         `minute "60": 60 is not between 0 and 59`,
 		"* 24 * * *":                         "hour",

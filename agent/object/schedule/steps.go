@@ -30,7 +30,7 @@ func Misleading(text string) (out []string) {
 			if stepSize < period.size {
 				means = fmt.Sprintf("%d and %d", first, first+stepSize)
 			}
-			out = append(out, fmt.Sprintf("%q is not every %d %ss: a step restarts each %s, so it means %s %s", clip(part), stepSize, period.unit, period.within, fields[i].name, means))
+			out = append(out, fmt.Sprintf("%q does not mean every %d %ss: counting restarts each %s, so it matches %s %s", clip(part), stepSize, period.unit, period.within, fields[i].name, means))
 		}
 	}
 	return out

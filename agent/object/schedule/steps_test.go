@@ -7,9 +7,9 @@ import (
 
 func TestMisleadingSteps(t *testing.T) {
 	for text, want := range map[string]string{
-		"*/90 * * * *":    `"*/90" is not every 90 minutes: a step restarts each hour, so it means minute 0 only`,
+		"*/90 * * * *":    `"*/90" does not mean every 90 minutes: counting restarts each hour, so it matches minute 0 only`,
 		"0-59/45 * * * *": "minute 0 and 45",
-		"0 */36 * * *":    "not every 36 hours",
+		"0 */36 * * *":    "does not mean every 36 hours",
 		"0 0 */45 * *":    "day of the month 1 only",
 		"0 0 * * */14":    "weekday 0 only",
 		"*/30 */24 * * *": "",

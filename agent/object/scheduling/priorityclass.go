@@ -51,7 +51,7 @@ func validate(p *schema.Problems, c *schedulingv1.PriorityClass) {
 		return
 	}
 	if strings.HasPrefix(c.Name, "system-") {
-		p.Hint("metadata.name", "system-cluster-critical and system-node-critical are built in", "%q: the prefix system- is reserved", schema.Clip(c.Name))
+		p.Hint("metadata.name", "choose another name, or use the built-in system-cluster-critical or system-node-critical", "%q: the prefix system- is reserved", schema.Clip(c.Name))
 	}
 	if c.Value > maxValue {
 		p.Add("value", "%d is greater than %d", c.Value, maxValue)
@@ -64,7 +64,7 @@ func validate(p *schema.Problems, c *schedulingv1.PriorityClass) {
 func immutable(next, old *schedulingv1.PriorityClass, p *schema.Problems) {
 	const hint = "create another class and use it in the Pod templates"
 	if next.Value != old.Value {
-		p.Hint("value", hint, "cannot be changed from %d, because Pods were scheduled with it", old.Value)
+		p.Hint("value", hint, "cannot be changed from %d, because existing Pods may have been scheduled with that priority", old.Value)
 	}
 	if next.PreemptionPolicy != nil && old.PreemptionPolicy != nil && *next.PreemptionPolicy != *old.PreemptionPolicy {
 		p.Hint("preemptionPolicy", hint, "cannot be changed from %s", *old.PreemptionPolicy)

@@ -93,22 +93,22 @@ func (s *Inventory) Offer(c *corev1.PersistentVolumeClaim) Offer {
 	switch {
 	case c.Spec.VolumeName != "":
 		out.WaitReason = "refers to persistentvolume " + c.Spec.VolumeName + ", which does not exist"
-		out.Remedy = "apply that volume, or delete the claim and apply it without volumeName to get a new one"
+		out.Remedy = "apply that volume, or delete the claim and apply it without volumeName to get a new volume"
 		if Provisioned(c.Spec.VolumeName) {
-			out.Remedy = RestoreCommand(c.Namespace, c.Name) + "; or delete the claim and apply it without volumeName to get a new volume"
+			out.Remedy = RestoreCommand(c.Namespace, c.Name) + ", or delete the claim and apply it without volumeName to get a new volume"
 		}
 		if s.Volumes[c.Spec.VolumeName] != nil {
-			out.WaitReason, out.Remedy = "refers to an unsuitable volume: "+mismatches[0], "change the volume, or delete the claim and apply it with a different volumeName or none"
+			out.WaitReason, out.Remedy = "refers to an unsuitable volume: "+mismatches[0], "change the volume, or delete the claim and apply it with volumeName changed or removed"
 		}
 		return out
 	case c.Spec.Selector != nil:
-		out.WaitReason, out.Remedy = "needs a persistentvolume that matches its selector", "apply or label one, or delete the claim and apply it without a selector to get a new volume"
+		out.WaitReason, out.Remedy = "needs a persistentvolume that matches its selector", "create or label a matching volume, or delete the claim and apply it without a selector to get a new volume"
 	case c.Spec.StorageClassName != nil && *c.Spec.StorageClassName == "":
 		out.WaitReason = "has an empty storageClassName and needs a persistentvolume without a class"
-		out.Remedy = "apply one, or delete the claim and apply it without storageClassName to get a new volume"
+		out.Remedy = "create such a volume, or delete the claim and apply it without storageClassName to get a new volume"
 	case out.Found != nil && out.Found.Provisioner == NoProvisioner, out.Found == nil && out.Class != "" && hasManual:
 		out.WaitReason = "needs a persistentvolume with storageClassName " + out.Class
-		out.Remedy = "apply a suitable one, or delete the claim and apply it without storageClassName to get a new volume"
+		out.Remedy = "create such a volume, or delete the claim and apply it without storageClassName to get a new volume"
 	default:
 		return out
 	}

@@ -55,7 +55,7 @@ func explainClaim(e *kind.Explanation, c *corev1.PersistentVolumeClaim, facts ki
 func explainWaiting(e *kind.Explanation, c *corev1.PersistentVolumeClaim, offer Offer, users int) {
 	switch {
 	case c.Status.Phase == corev1.ClaimLost:
-		e.Add("waiting", e.Now, "The claim is lost: the node with its data was removed", RestoreCommand(c.Namespace, c.Name)+". To start empty, delete the claim and apply it again.")
+		e.Add("waiting", e.Now, "The claim is lost: the node with its data was removed", RestoreCommand(c.Namespace, c.Name)+", or delete the claim and apply it again to get an empty volume")
 	case offer.WaitReason != "":
 		e.Add("waiting", e.Now, "The claim is pending: it "+offer.WaitReason, offer.Remedy)
 	case users == 0:

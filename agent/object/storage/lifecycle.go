@@ -94,7 +94,7 @@ func Provisioned(name string) bool { return strings.HasPrefix(name, provisionedP
 
 // RestoreCommand returns advice for a claim whose volume is missing.
 func RestoreCommand(namespace, claim string) string {
-	return fmt.Sprintf(`"skein volume restore %s FILE -n %s" restores its data from a backup`, claim, namespace)
+	return fmt.Sprintf(`run "skein volume restore %s FILE -n %s" to restore the data from a backup`, claim, namespace)
 }
 
 // RecoveryAdvice explains how to recover a volume whose data exists only on nodes that are down.
@@ -102,9 +102,9 @@ func RestoreCommand(namespace, claim string) string {
 func RecoveryAdvice(v *corev1.PersistentVolume, nodes []string) string {
 	command := fmt.Sprintf("skein volume restore %s FILE -n %s", v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
 	if len(nodes) == 0 {
-		return "restore a backup: \"" + command + "\""
+		return `run "` + command + `" to restore a backup`
 	}
-	return "bring back node " + strings.Join(nodes, " or ") + ", or restore a backup: \"" + command + `", adding --replace --node-is-off if the host is permanently off`
+	return "bring back node " + strings.Join(nodes, " or ") + `, or run "` + command + `" to restore a backup (add --replace --node-is-off if the host is permanently off)`
 }
 
 // A ProvisionedVolume is a volume to create for a claim.

@@ -38,15 +38,15 @@ var volumeRules = append(schema.Within("spec", []schema.Rule{
 		"nodeAffinity.required.nodeSelectorTerms.matchExpressions.values",
 		"csi.driver", "csi.volumeHandle", "csi.readOnly", "csi.fsType", "csi.volumeAttributes.*",
 	),
-	schema.Ignorable(schema.AcceptOnly("persistentVolumeReclaimPolicy", []string{"Retain", "Delete"}, "with Retain, the data is kept for the next claim with the same name until you delete it"), "Recycle"),
+	schema.Ignorable(schema.AcceptOnly("persistentVolumeReclaimPolicy", []string{"Retain", "Delete"}, "use Retain to keep the data for the next claim with the same name"), "Recycle"),
 	schema.ClusterSets("claimRef.uid", "claimRef.resourceVersion", "claimRef.fieldPath"),
 	schema.AcceptOnly("volumeMode", []string{"Filesystem"}, "volumes are directories; to use a node's block device, mount a hostPath volume of type BlockDevice"),
-	schema.Refuse("a volume's only capacity is storage", "capacity.*"),
+	schema.Refuse("set only capacity.storage", "capacity.*"),
 	schema.Refuse("use matchExpressions with the key "+corev1.LabelHostname, "nodeAffinity.required.nodeSelectorTerms.matchFields"),
 	schema.Refuse("mount the disk on its node and specify the directory", "local.fsType"),
 	schema.Refuse("remove it", "volumeAttributesClassName"),
-	schema.Unservable("no node has a driver for it: "+hintNFS, remoteSources...),
-	schema.Refuse("mount it on the nodes and use hostPath, or "+hintNFS, "iscsi", "fc"),
+	schema.Unservable("no node has a driver for this volume type: "+hintNFS, remoteSources...),
+	schema.Refuse("mount the device on the nodes and use hostPath, or "+hintNFS, "iscsi", "fc"),
 }), slices.Concat(
 	schema.Within("spec.csi.controllerPublishSecretRef", secretRef), schema.Within("spec.csi.nodeStageSecretRef", secretRef),
 	schema.Within("spec.csi.nodePublishSecretRef", secretRef), schema.Within("spec.csi.controllerExpandSecretRef", secretRef),
@@ -158,7 +158,7 @@ func validateManaged(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
 		p.Hint("spec.claimRef", "set the namespace and name of the claim that should get the data", "is required")
 	}
 	if s.NodeAffinity == nil {
-		p.Hint("spec.nodeAffinity", "select the node that has the data with the key "+corev1.LabelHostname, "is required")
+		p.Hint("spec.nodeAffinity", "select the node that has the data, using the key "+corev1.LabelHostname, "is required")
 	}
 }
 

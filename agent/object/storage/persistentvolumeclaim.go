@@ -57,7 +57,7 @@ func immutableClaim(next, old *corev1.PersistentVolumeClaim, p *schema.Problems)
 		capacity = oldSize
 	}
 	if size.Cmp(oldSize) < 0 && size.Cmp(capacity) < 0 {
-		p.Hint("spec.resources.requests.storage", "a claim can only grow", "%s is less than %s", size.String(), capacity.String())
+		p.Hint("spec.resources.requests.storage", "keep or increase the size; a claim cannot shrink", "%s is less than %s", size.String(), capacity.String())
 	}
 	for _, f := range []struct {
 		name              string

@@ -75,8 +75,8 @@ const timeLayout = "2006-01-02 15:04:05 UTC"
 // QuarantineAdvice lists the commands that can use a volume's quarantined data.
 func QuarantineAdvice(v *corev1.PersistentVolume, a *QuarantinedData) string {
 	claim := v.Spec.ClaimRef
-	return fmt.Sprintf("\"skein volume failover %s -n %s --remains %s --node-is-off\" switches to that data; \"skein "+
-		"volume backup %s FILE -n %s --remains %s\" saves it",
+	return fmt.Sprintf("run \"skein volume failover %s -n %s --remains %s --node-is-off\" to switch to that data, or \"skein "+
+		"volume backup %s FILE -n %s --remains %s\" to save it",
 		claim.Name, claim.Namespace, a.Node, claim.Name, claim.Namespace, a.Node)
 }
 
@@ -101,6 +101,6 @@ func StuckDiskAdvice(v *corev1.PersistentVolume, s *VolumeState, disk string) st
 	case hasReplica:
 		return failover
 	}
-	return fmt.Sprintf("it has no complete replica: repair the disk of node %s and restart the node, or restore a "+
+	return fmt.Sprintf("the volume has no complete replica: repair the disk of node %s and restart the node, or restore a "+
 		"backup with \"skein volume restore\"", node)
 }

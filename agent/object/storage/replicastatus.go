@@ -55,9 +55,9 @@ func (s *ReplicaStatus) Problem(others int, now time.Time) string {
 	case now.Sub(at) < replicaOverdue:
 		return ""
 	case why == "":
-		return "the newest is " + replicaAge(at, now) + " old"
+		return "the newest replica is " + replicaAge(at, now) + " old"
 	default:
-		return "the newest is " + replicaAge(at, now) + " old: " + why
+		return "the newest replica is " + replicaAge(at, now) + " old: " + why
 	}
 }
 

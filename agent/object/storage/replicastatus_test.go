@@ -22,7 +22,7 @@ func TestReplicaProblems(t *testing.T) {
 		"one of two is recent":   {all: []*ReplicaStatus{state("default/c", 2, fresh, old)}, others: 2},
 		"initial replication":    {all: []*ReplicaStatus{state("default/a", 1, VolumeReplica{Node: "n2"})}, others: 1},
 		"single node":            {all: []*ReplicaStatus{state("default/a", 1)}},
-		"stale replica":          {all: []*ReplicaStatus{state("default/a", 1, old)}, others: 1, want: []string{"default/a (the newest is 3h old: the disk of node n3 is full)"}},
+		"stale replica":          {all: []*ReplicaStatus{state("default/a", 1, old)}, others: 1, want: []string{"default/a (the newest replica is 3h old: the disk of node n3 is full)"}},
 		"no eligible node":       {all: []*ReplicaStatus{state("default/a", 1)}, others: 1, want: []string{"default/a (no other node can hold a replica)"}},
 		"never replicated":       {all: []*ReplicaStatus{state("default/a", 1, VolumeReplica{Node: "n2", Problem: "it failed"})}, others: 1, want: []string{"default/a (it failed)"}},
 		"long list is truncated": {all: []*ReplicaStatus{state("d/a", 1), state("d/b", 1), state("d/c", 1), state("d/d", 1), state("d/e", 1)}, others: 1, want: []string{"d/a", "d/b", "d/c", "and 2 more"}},

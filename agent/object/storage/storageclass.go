@@ -55,8 +55,8 @@ func LocalSharedWarning(c *corev1.PersistentVolumeClaim) string {
 	if !slices.Contains(c.Spec.AccessModes, mode) {
 		mode = corev1.ReadOnlyMany
 	}
-	return "no matching PersistentVolume supports " + string(mode) + ", so it gets a local volume and all Pods that use it run on one node; to share it between " +
-		"nodes, apply an nfs PersistentVolume with the claim"
+	return "no matching PersistentVolume supports " + string(mode) + ", so the claim gets a local volume and all its Pods run on one node; to share the data between " +
+		"nodes, apply an NFS PersistentVolume together with the claim"
 }
 
 // Shared reports whether a claim requests access from several nodes.
@@ -77,7 +77,7 @@ var classRules = []schema.Rule{
 	schema.Accept("provisioner", "parameters.*", "mountOptions", "allowVolumeExpansion"),
 	schema.AcceptOnly("reclaimPolicy", []string{"Delete", "Retain"}, "use Retain, and empty the volume from a Pod before reusing it"),
 	schema.Accept("volumeBindingMode"),
-	schema.Refuse("remove it; a volume is created on the node of its first Pod, so use the Pod's nodeSelector",
+	schema.Refuse("remove it; a volume is created where its first Pod runs, so set a nodeSelector on the Pod instead",
 		"allowedTopologies.matchLabelExpressions.key", "allowedTopologies.matchLabelExpressions.values"),
 }
 

@@ -73,9 +73,9 @@ func (s *Status) State() (State, string) {
 	case s.Problem != "":
 		return StateFailed, s.Problem
 	case !s.Overdue.IsZero():
-		return StateOverdue, "the backup that was due at " + s.Overdue.UTC().Format(time.RFC3339) + " is overdue"
+		return StateOverdue, "the backup scheduled for " + s.Overdue.UTC().Format(time.RFC3339) + " is overdue"
 	case s.VerifyProblem != "":
-		return StateUnverified, "it cannot be verified: " + s.VerifyProblem
+		return StateUnverified, "the backup cannot be verified: " + s.VerifyProblem
 	}
 	return StateOK, ""
 }
@@ -134,7 +134,7 @@ func (s *Status) Stored(out *skeinv1.StoreVolumeResponse) (events []Event) {
 		s.clearDamage()
 	}
 	if out.GetDamage() != "" {
-		events = append(events, Warning("BackupDamaged", out.GetDamage()+"; started a new chain"))
+		events = append(events, Warning("BackupDamaged", out.GetDamage()+"; started a new backup chain"))
 	}
 	for _, notice := range out.GetNotices()[:min(len(out.GetNotices()), maxWarnings)] {
 		events = append(events, Warning("BackupWarning", notice))
