@@ -5,7 +5,7 @@ import (
 )
 
 func TestInterruptRunOnce(t *testing.T) {
-	for flag, want := range map[string]string{"": "job/endless; it is still running", "--rm": "job/endless; it was stopped and deleted because of --rm"} {
+	for flag, want := range map[string]string{"": "job/endless; it is still running", "--rm": "job/endless; the Job was stopped and deleted because of --rm"} {
 		c := onTerminal(t, newFake(), "run endless --once --image x "+flag)
 		c.waitForText("one line")
 		c.press("\x03")

@@ -224,7 +224,7 @@ func TestInterruptDrainSuggestsUncordon(t *testing.T) {
 	c := onTerminal(t, newFake(), "drain slow")
 	c.waitForText("is cordoned")
 	c.press("\x03")
-	if shown := c.waitForExit(130); !shows(shown, "the change continues in the background") || !shows(shown, `"skein node uncordon slow" cancels the drain`) {
+	if shown := c.waitForExit(130); !shows(shown, "the change continues in the background") || !shows(shown, `"skein node uncordon slow" to cancel the drain`) {
 		t.Errorf("the terminal shows:\n%q", shown)
 	}
 }

@@ -57,11 +57,11 @@ skein apply -f manifests/ --prune -l app=shop`,
 			"output is checked only with --if-unchanged. The command also waits for Deployments that " +
 			"use a changed ConfigMap or Secret.",
 		Flags: append(append(append(append(cmdutil.ManifestFlags(), project.Flags()...), project.NodeFlag(), project.PullFlag(), project.BuildFlag(), project.BuilderFlag(),
-			&cli.StringSliceFlag{Name: "scale", Usage: "override the replicas of a Compose service, as `SERVICE=N`; may be repeated"},
+			&cli.StringSliceFlag{Name: "scale", Usage: "set the replica count for a Compose service, as `SERVICE=N`; may be repeated"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "validate and fill in defaults without changing anything"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, yaml or json; with --dry-run, print the resulting objects"},
 			&cli.BoolFlag{Name: "force", Usage: "overwrite values that were set with other commands"},
-			&cli.BoolFlag{Name: "allow", Usage: "grant the Pods' namespaces the host access that the Pods request (hostPath, privileged, capabilities)"},
+			&cli.BoolFlag{Name: "allow", Usage: "allow the host access that the Pods request in their namespaces (hostPath, privileged, capabilities)"},
 			unsupportedFlag(),
 			&cli.BoolFlag{Name: "create-only", Usage: `fail if an object already exists; same as "skein create -f FILE"`},
 			&cli.BoolFlag{Name: "if-unchanged", Usage: "fail if an object's resourceVersion or uid differs from the manifest"},
@@ -73,7 +73,7 @@ skein apply -f manifests/ --prune -l app=shop`,
 // unsupportedFlag returns --allow-unsupported, for commands that read manifests written for other
 // clusters.
 func unsupportedFlag() cli.Flag {
-	return &cli.BoolFlag{Name: "allow-unsupported", Usage: "skip unsupported features with a warning, if nothing else depends on them"}
+	return &cli.BoolFlag{Name: "allow-unsupported", Usage: "warn about unsupported features and skip them, unless other settings depend on them"}
 }
 
 func runApply(s *cmdutil.Session, c *cli.Context) error {
@@ -105,7 +105,7 @@ func runApply(s *cmdutil.Session, c *cli.Context) error {
 	var connectErr *connect.Error
 	if request.GetIfUnchanged() && errors.As(err, &connectErr) && connectErr.Code() == connect.CodeAborted {
 		f := *clierr.From(err)
-		f.Hint = `edit a fresh copy from "skein get -o yaml", or omit --if-unchanged`
+		f.Hint = `run "skein get -o yaml" to get the current version and edit that, or omit --if-unchanged`
 		return &f
 	}
 	return err

@@ -64,7 +64,7 @@ func showDiff(s *cmdutil.Session, c *cli.Context) error {
 		return manifest.Locate(err)
 	}
 	if !response.GetHeeded() {
-		return clierr.Failed(`check its version with "skein version"`, "the leader runs an older version that does not support diff")
+		return clierr.Failed(`run "skein version" to check the version`, "the leader runs an older version that does not support diff")
 	}
 	s.Warn(manifest.LocateAll(response.GetWarnings()))
 	changes := response.GetApplied()

@@ -76,7 +76,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	case err != nil:
 		return err
 	case location.id != "":
-		return clierr.Usage("use "+location.name, "%s is the directory of a single backup", c.Args().First())
+		return clierr.Usage("use "+location.name, "%s is a single backup, not a backup destination", c.Args().First())
 	case c.IsSet("schedule"):
 		return scheduleClusterBackup(s, c, location)
 	case c.IsSet("keep"):

@@ -48,7 +48,7 @@ skein backup restore backups/ --passphrase-file backup.pass \
 			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced data is kept for seven days"},
 			&cli.BoolFlag{Name: "skip-existing", Usage: "skip claims that already have data, and restore everything else"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "verify the backup and print the plan without changing anything"},
-			&cli.BoolFlag{Name: "no-verify", Usage: "skip the initial verification; damage is then only detected during the restore"},
+			&cli.BoolFlag{Name: "no-verify", Usage: "skip the initial verification; corruption is then detected only during the restore"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait until the workloads are ready"},
 			&cli.StringFlag{Name: "timeout", Value: "10m", Usage: "stop waiting for the workloads after `DURATION`; 0 waits forever"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "do not print progress"},
@@ -99,7 +99,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		unschedulable = append(unschedulable, &clierr.Failure{Message: u.GetReason(), Hint: u.GetHint(), Code: clierr.ExitNotConverged})
 	}
 	for _, g := range plan.GetKept() {
-		fmt.Fprintf(r.out, "kept the current data of %s\n", formatClaims(g))
+		fmt.Fprintf(r.out, "kept the existing data in %s\n", formatClaims(g))
 	}
 	if c.Bool("dry-run") {
 		r.printPlan(plan)
@@ -118,7 +118,7 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	err = clierr.Join(append(unschedulable, waitByNamespace(c.Context, wait, workloads)))
 	fmt.Fprintf(s.Text(), "backup %s restored\n", r.backup.Record.ID)
 	if r.backup.Record.Schedule != "" {
-		fmt.Fprintln(s.Stderr, s.Qualify("note: a restore does not create backup schedules; check \"skein backup schedules\""))
+		fmt.Fprintln(s.Stderr, s.Qualify("note: a restore does not create backup schedules; run \"skein backup schedules\" to list the existing ones"))
 	}
 	return err
 }
@@ -190,7 +190,7 @@ func (r *clusterRestore) printPlan(plan *skeinv1.RestoreClusterResponse) {
 		fmt.Fprintf(r.Stdout, "image %s imported (dry run)\n", textutil.Sanitize(image))
 	}
 	for _, g := range plan.GetGroups() {
-		fmt.Fprintf(r.Stdout, "data of %s restored on %s (dry run)\n", formatClaims(g), textutil.Sanitize(g.GetNode()))
+		fmt.Fprintf(r.Stdout, "%s restored to node %s (dry run)\n", formatClaims(g), textutil.Sanitize(g.GetNode()))
 	}
 	printRestoredObjects(r.Stdout, plan, " (dry run)")
 }
@@ -291,7 +291,7 @@ func (r *clusterRestore) restoreGroup(ctx context.Context, g *skeinv1.RestoreGro
 		r.Warn(other.GetFilled().GetNotices())
 		files, size = files+other.GetFilled().GetFiles(), size+other.GetFilled().GetBytes()
 	}
-	fmt.Fprintf(r.out, "data of %s restored on %s: %d files, %s\n", formatClaims(g), textutil.Sanitize(out.GetNode()), files, bytesize.BinaryWithUnit(size))
+	fmt.Fprintf(r.out, "%s restored to node %s: %d files, %s\n", formatClaims(g), textutil.Sanitize(out.GetNode()), files, bytesize.BinaryWithUnit(size))
 	return nil
 }
 

@@ -71,7 +71,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 		action = "replaced"
 	}
 	fmt.Fprintf(s.Text(), "backup schedule %s %s: %s to %s\n", textutil.Sanitize(info.GetName()), action, backupScope(info.GetNamespace()), textutil.Sanitize(info.GetDestination()))
-	fmt.Fprintln(s.Stderr, s.Qualify("the first backup starts now; \"skein backup schedules\" shows the result"))
+	fmt.Fprintln(s.Stderr, s.Qualify("the first backup starts now; run \"skein backup schedules\" to see the result"))
 	return nil
 }
 
@@ -126,7 +126,7 @@ func listBackupSchedules(s *cmdutil.Session, c *cli.Context) error {
 			textutil.Age(time.Duration(b.GetKeepSeconds()) * time.Second), textutil.OrNone(textutil.Sanitize(b.GetLastBackup())), scheduleStatus(b),
 		})
 		if b.GetError() != "" {
-			s.Warn([]string{fmt.Sprintf("the last backup of schedule %s failed: %s", b.GetName(), b.GetError())})
+			s.Warn([]string{fmt.Sprintf("the last backup for schedule %s failed: %s", b.GetName(), b.GetError())})
 		}
 	}
 	return printBackupList(s, c, items, []string{"NAME", "DESTINATION", "NAMESPACE", "SCHEDULE", "KEEP", "LAST BACKUP", "STATUS"}, rows, "no backup schedules")
@@ -162,7 +162,7 @@ func deleteBackupSchedule(s *cmdutil.Session, c *cli.Context) error {
 			return b.GetDestination() != strings.TrimRight(name, "/") || b.GetNamespace() != namespace
 		})
 		if len(schedules) != 1 {
-			return clierr.Failed("use a name from \"skein backup schedules\"", "%d schedules back up %s to %s", len(schedules), backupScope(namespace), name)
+			return clierr.Failed("specify the schedule by name; run \"skein backup schedules\" to list the names", "%d schedules back up %s to %s", len(schedules), backupScope(namespace), name)
 		}
 		name = schedules[0].GetName()
 	}

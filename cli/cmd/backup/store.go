@@ -103,9 +103,9 @@ func (location *backupLocation) explain(err error) error {
 	case errors.Is(err, context.Canceled):
 		return err
 	case errors.Is(err, clusterbackup.ErrWrongKey):
-		return clierr.Failed("use the passphrase that the backup was created with, or the identity of one of its recipients", "%v", err)
+		return clierr.Failed("use the passphrase that the backup was created with, or the age secret key for one of its recipients", "%v", err)
 	case errors.As(err, &damaged), errors.Is(err, clusterbackup.ErrIncomplete):
-		return clierr.Failed(fmt.Sprintf("\"skein backup ls %s\" lists the other backups; choose one with --from ID", location.name), "%v", err)
+		return clierr.Failed(fmt.Sprintf("run \"skein backup ls %s\" to list the other backups, then choose one with --from ID", location.name), "%v", err)
 	case errors.As(err, &bucket):
 		return clierr.Failed(bucket.Remedy(), "%v", err)
 	}
@@ -152,7 +152,7 @@ func chooseBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation) 
 	if err != nil {
 		return nil, err
 	}
-	listHint := fmt.Sprintf("list them with \"skein backup ls %s\"", location.name)
+	listHint := fmt.Sprintf("run \"skein backup ls %s\" to list the backups", location.name)
 	if id := cmp.Or(c.String("from"), location.id); id != "" && id != "latest" {
 		all = slices.DeleteFunc(all, func(b *clusterbackup.Listed) bool { return !strings.HasPrefix(b.ID, id) })
 		switch len(all) {
@@ -188,7 +188,7 @@ func chooseBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation) 
 			return b.Record, location.explain(b.Err)
 		}
 	}
-	return nil, clierr.Usage("choose with -n NAMESPACE or --from ID", "%s has backups of %d namespaces but none of the whole cluster", location.name, len(others))
+	return nil, clierr.Usage("choose a backup with -n NAMESPACE or --from ID", "%s has backups of %d namespaces but none of the whole cluster", location.name, len(others))
 }
 
 func backupScope(namespace string) string {

@@ -68,7 +68,7 @@ func verifyBackups(s *cmdutil.Session, c *cli.Context) error {
 	case c.NArg() > 1:
 		return clierr.UnexpectedArg(c, c.Args().Get(1))
 	case name == "" && c.IsSet("from"):
-		return clierr.MissingArg(c, "a claim with --from")
+		return clierr.MissingArg(c, "a claim name when --from is set")
 	}
 	v := &verification{Session: s, c: c}
 	var err error
@@ -94,7 +94,7 @@ func verifyBackups(s *cmdutil.Session, c *cli.Context) error {
 	return v.result(otherBackupsHint)
 }
 
-const otherBackupsHint = `"skein volume backups CLAIM" lists other backups; "skein volume backup CLAIM" creates a new one`
+const otherBackupsHint = `run "skein volume backups CLAIM" to list other backups, or "skein volume backup CLAIM" to create a new one`
 
 // isBackupFile reports whether name refers to a file rather than a claim.
 func isBackupFile(name string) bool {
@@ -256,7 +256,7 @@ func (v *verification) report(label string, out *skeinv1.VerifyBackupResponse) {
 		v.bad++
 		fmt.Fprintf(v.Stdout, "%s: FAILED: %s\n", textutil.Sanitize(label), textutil.Sanitize(problem))
 	case out.GetNotRestored() != "":
-		fmt.Fprintf(v.Stdout, "%s: the chain and checksums are ok; no restore was tested: %s\n", textutil.Sanitize(label), textutil.Sanitize(out.GetNotRestored()))
+		fmt.Fprintf(v.Stdout, "%s: the backup chain and checksums are ok; no restore was tested: %s\n", textutil.Sanitize(label), textutil.Sanitize(out.GetNotRestored()))
 		if out.GetNoKey() {
 			fmt.Fprintln(v.Stderr, "hint: add --identity-file FILE or --passphrase-file FILE to test a restore")
 		}

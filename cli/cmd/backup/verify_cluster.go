@@ -45,7 +45,7 @@ func verifyClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		if err := clusterbackup.Check(c.Context, location, record); err != nil {
 			return location.explain(err)
 		}
-		fmt.Fprintf(s.Text(), "backup %s: the checksums of %d files (%s) match; no restore was tested, and without the key nothing was decrypted\n", record.ID, len(record.Files), size)
+		fmt.Fprintf(s.Text(), "backup %s: the checksums of %d files (%s) match; no restore was tested, and nothing was decrypted because no key was given\n", record.ID, len(record.Files), size)
 		fmt.Fprintln(s.Stderr, "hint: add --passphrase-file FILE or --identity-file FILE to decrypt and check every part")
 		return nil
 	}

@@ -36,7 +36,7 @@ skein down -p shop -v  also delete its named volumes`,
 			&cli.BoolFlag{Name: "volumes", Aliases: []string{"v"}, Usage: "also delete named volumes, and the namespace if it is then empty"},
 			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Value: -1, Usage: "`SECONDS` to let services shut down; -1 uses each service's own setting"},
 			&cli.BoolFlag{Name: "remove-orphans", Usage: "no effect; services that were removed from the file are always deleted"},
-			&cli.StringFlag{Name: "rmi", Usage: "no effect for any value of `IMAGES`; nodes delete unused images when they need space"},
+			&cli.StringFlag{Name: "rmi", Usage: "no effect (`IMAGES` is ignored); nodes delete unused images when they need space"},
 		}, cmdutil.WaitFlags()...)...),
 		Action: s.Action(runDown),
 	}
@@ -58,7 +58,7 @@ func runDown(s *cmdutil.Session, c *cli.Context) error {
 		proj = cluster.Namespace
 	}
 	if proj == "" {
-		return clierr.Usage("specify the project with -p, or its file with -f", "no Compose file found in this directory")
+		return clierr.Usage("specify the project with -p, or the Compose file with -f", "no Compose file found in this directory")
 	}
 	if c.String("rmi") != "" {
 		fmt.Fprintln(s.Stderr, "warning: --rmi has no effect: nodes delete unused images when they need space; run \"skein "+
@@ -161,9 +161,9 @@ func downVolumes(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, cl
 			}
 		}
 	}
-	hint := "skein down -p " + cluster.Namespace + " -v deletes them"
+	hint := "run \"skein down -p " + cluster.Namespace + " -v\" to delete these volumes"
 	if len(local) > 0 {
-		hint = "\"skein volume rm " + strings.Join(local, " ") + "\" deletes the data of mounted files and directories; -v deletes named volumes"
+		hint = "run \"skein volume rm " + strings.Join(local, " ") + "\" to delete the volumes that hold mounted files and directories; add -v to delete named volumes"
 	}
 	for i, name := range claims {
 		claims[i] = textutil.Sanitize(name) + sizes[name]

@@ -161,7 +161,7 @@ func showContext(s *cmdutil.Session, c *cli.Context) error {
 			fmt.Fprintf(s.Text(), "no context is selected; using the local agent at unix://%s\n", client.DefaultSocket)
 			return nil
 		}
-		return clierr.Failed("skein ctx use NAME; skein ctx ls", "no context is selected")
+		return clierr.Failed(`run "skein ctx ls" to list the contexts, then "skein ctx use NAME" to select one`, "no context is selected")
 	}
 	found, ok := client.FindContext(config, name)
 	if !ok {

@@ -102,7 +102,7 @@ func runCopy(s *cmdutil.Session, c *cli.Context) error {
 	}
 	for _, p := range []location{from, to} {
 		if p.pod != "" && !utf8.ValidString(p.path) {
-			return clierr.Failed("copy the directory that contains it", "container path %q is not valid UTF-8", p.path)
+			return clierr.Failed("copy the parent directory instead", "container path %q is not valid UTF-8", p.path)
 		}
 	}
 	if from.namespace+to.namespace == "" {

@@ -40,7 +40,7 @@ type dataBuilder struct {
 
 func (b *dataBuilder) add(from, key string, value []byte) error {
 	if !dataKey().MatchString(key) || key == "." || strings.HasPrefix(key, "..") {
-		return clierr.Usage("set the key with KEY=", "%s: invalid key %q: use only letters, digits, '-', '_' and '.'", from, key)
+		return clierr.Usage("choose another key; for a file, use --from-file KEY=PATH", "%s: invalid key %q: use only letters, digits, '-', '_' and '.'", from, key)
 	}
 	if _, exists := b.data[key]; exists {
 		return clierr.Usage("", "%s: duplicate key %q", from, key)

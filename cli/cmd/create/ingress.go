@@ -62,7 +62,7 @@ func createIngress(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	if len(ing.Spec.Rules) == 0 && ing.Spec.DefaultBackend == nil {
-		return clierr.MissingArg(c, "a --rule or a --default-backend")
+		return clierr.MissingArg(c, "the --rule or --default-backend flag")
 	}
 	if format := c.String("output"); format == "" || format == "name" {
 		cluster, err := s.Connect(c)

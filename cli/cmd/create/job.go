@@ -70,7 +70,7 @@ func createJob(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if others := activeRuns(object); len(others) > 0 && output.Field(object, "spec", "concurrencyPolicy") == "Forbid" {
-		s.Warn([]string{fmt.Sprintf("job/%s of cronjob/%s has not finished, and the new Job will run alongside it: "+
+		s.Warn([]string{fmt.Sprintf("job/%s from cronjob/%s has not finished, and the new Job will run alongside it: "+
 			"concurrencyPolicy Forbid only applies to scheduled runs", others[0], from)})
 	}
 	document, err := json.Marshal(jobFromCronJob(object, from, c.Args().First(), c.String("namespace")))

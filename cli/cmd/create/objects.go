@@ -48,7 +48,7 @@ func createDeployment(s *cmdutil.Session, c *cli.Context) error {
 	case len(images) == 0:
 		return clierr.MissingArg(c, "an --image")
 	case len(images) > 1 && len(s.Trailing) > 0:
-		return clierr.Usage(`write a manifest; "--dry-run -o yaml" prints one to start from`, "a command cannot be used with more than one --image")
+		return clierr.Usage(`use a manifest instead; omit the command and add "--dry-run -o yaml" to generate one`, "a command cannot be used with more than one --image")
 	}
 	labels := map[string]string{"app": name}
 	object := spec.Deployment{
@@ -152,7 +152,7 @@ skein create quota idle --hard pods=5 --scopes BestEffort`,
 func createPriorityClassCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name: "priorityclass", Aliases: []string{"pc"}, ArgsUsage: "NAME --value NUMBER",
-		Usage:     "create a PriorityClass to rank Pods",
+		Usage:     "create a PriorityClass to set Pod priority",
 		UsageText: `skein create priorityclass high --value 1000 --description "customer-facing"`,
 		Flags: append([]cli.Flag{
 			&cli.IntFlag{Name: "value", Usage: "priority `NUMBER`; higher values take precedence"},

@@ -54,7 +54,7 @@ func createRoleCommand(s *cmdutil.Session, command, kind string) *cli.Command {
 			}
 			verbs, resources := cmdutil.SplitList(c.StringSlice("verb")), cmdutil.SplitList(c.StringSlice("resource"))
 			if len(verbs) == 0 || len(resources) == 0 {
-				return clierr.MissingArg(c, "a --verb and a --resource")
+				return clierr.MissingArg(c, "the --verb and --resource flags")
 			}
 			return createObject(s, c, command, map[string]any{
 				"apiVersion": "rbac.authorization.k8s.io/v1", "kind": kind, "metadata": accessMeta(c, name, kind),
@@ -152,7 +152,7 @@ func createBinding(s *cmdutil.Session, c *cli.Context, command, kind string) err
 	case role["name"] == "" || c.String("role") != "" && c.String("clusterrole") != "":
 		return clierr.MissingArg(c, "exactly one role")
 	case len(subjects) == 0:
-		return clierr.MissingArg(c, "a --serviceaccount, --user or --group")
+		return clierr.MissingArg(c, "the --serviceaccount, --user or --group flag")
 	}
 	return createObject(s, c, command, map[string]any{
 		"apiVersion": "rbac.authorization.k8s.io/v1", "kind": kind, "metadata": accessMeta(c, name, kind), "roleRef": role, "subjects": subjects,

@@ -31,7 +31,7 @@ func createServiceCommand(s *cmdutil.Session) *cli.Command {
 		Subcommands: []*cli.Command{
 			subcommand("clusterip", "ClusterIP", "create a Service that is internal to the cluster"),
 			subcommand("nodeport", "NodePort", "create a Service with a port on every node"),
-			subcommand("loadbalancer", "LoadBalancer", "create a Service that is published on the Service port"),
+			subcommand("loadbalancer", "LoadBalancer", "create a Service that is reachable externally on its own port"),
 		},
 	}
 }
@@ -58,7 +58,7 @@ func createService(s *cmdutil.Session, c *cli.Context, kind string) error {
 		ports = append(ports, map[string]any{"name": strings.ReplaceAll(text, ":", "-"), "port": port, "protocol": "TCP", "targetPort": target})
 	}
 	if len(ports) == 0 {
-		return clierr.MissingArg(c, "a --tcp PORT")
+		return clierr.MissingArg(c, "the --tcp flag")
 	}
 	return createObject(s, c, "service", map[string]any{
 		"apiVersion": "v1", "kind": "Service", "metadata": spec.Meta{Name: name, Namespace: c.String("namespace"), Labels: map[string]string{"app": name}},
@@ -92,7 +92,7 @@ func createBudget(s *cmdutil.Session, c *cli.Context) error {
 	}
 	minAvailable, maxUnavailable := c.String("min-available"), c.String("max-unavailable")
 	if len(labels) == 0 || (minAvailable == "") == (maxUnavailable == "") {
-		return clierr.MissingArg(c, "a --selector, and either --min-available or --max-unavailable")
+		return clierr.MissingArg(c, "the --selector flag, and either --min-available or --max-unavailable")
 	}
 	objSpec := map[string]any{"selector": map[string]any{"matchLabels": labels}}
 	for field, text := range map[string]string{"minAvailable": minAvailable, "maxUnavailable": maxUnavailable} {

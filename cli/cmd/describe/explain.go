@@ -21,7 +21,7 @@ func NewExplainCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:      "explain",
 		Category:  cmdutil.GroupInspect,
-		Usage:     "explain the state of an object or URL, or the fields of a kind",
+		Usage:     "explain the state of an object or URL, or document a kind's fields",
 		ArgsUsage: "KIND/NAME… | URL… | KIND[.FIELD…]",
 		UsageText: `skein explain pod/web-1            placement, delays, restarts and moves
 skein explain deploy/web           why a rollout stalled or was rolled back

@@ -37,8 +37,8 @@ func runStatus(s *cmdutil.Session, c *cli.Context) error {
 	}
 	resp, err := cluster.Status(c.Context, &skeinv1.StatusRequest{Json: asJSON})
 	if err != nil {
-		return clierr.ReplaceSelfHint(err, "skein status", "run this as root on a node, where it works without a leader; \"systemctl status skein\" "+
-			"shows whether the agent is running")
+		return clierr.ReplaceSelfHint(err, "skein status", "run this command as root on a node, where it works without a leader; run \"systemctl status skein\" "+
+			"to check whether the agent is running")
 	}
 	if !asJSON {
 		s.PrintText(resp)

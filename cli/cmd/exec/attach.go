@@ -53,7 +53,7 @@ func runAttach(s *cmdutil.Session, c *cli.Context) error {
 	target.EnterProject(s, c, cluster, c.Args().First())
 	tty := c.Bool("tty")
 	if tty && c.Bool("stdin") && !s.InTTY {
-		fmt.Fprintln(s.Stderr, "warning: standard input is not a terminal; continuing without one")
+		fmt.Fprintln(s.Stderr, "warning: standard input is not a terminal; continuing without a TTY")
 		tty = false
 	}
 	return target.SuggestName(s, c, cluster, Attach(c.Context, s, cluster, &skeinv1.AttachStart{

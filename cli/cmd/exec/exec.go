@@ -83,7 +83,7 @@ func runExec(s *cmdutil.Session, c *cli.Context) error {
 		start.Env = append(start.Env, v.Name+"="+v.Value)
 	}
 	if start.GetTty() && start.GetStdin() && !s.InTTY {
-		fmt.Fprintln(s.Stderr, "warning: standard input is not a terminal; continuing without one")
+		fmt.Fprintln(s.Stderr, "warning: standard input is not a terminal; continuing without a TTY")
 		start.Tty = false
 	}
 	// The name usually refers to a Pod, and looking it up first would make the command about 10%
@@ -243,7 +243,7 @@ func receiveExec(s *cmdutil.Session, stream execStream) error {
 // connectionLostError returns the error for a lost connection to a program. It uses an exit code
 // that programs rarely return themselves.
 func connectionLostError() *clierr.Failure {
-	return &clierr.Failure{Message: "the connection was lost before the command exited; it may still be running", Hint: `check the nodes with "skein node ls"`, Code: clierr.ExitLost}
+	return &clierr.Failure{Message: "the connection was lost before the command exited; the command may still be running", Hint: `run "skein node ls" to check the nodes`, Code: clierr.ExitLost}
 }
 
 // streamError returns connectionLostError if an established connection broke, and otherwise err.

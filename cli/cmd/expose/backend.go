@@ -98,7 +98,7 @@ func httpPort(subject string, ports []containerPort) (int, error) {
 	case len(ports) == 0:
 		return 0, clierr.Usage("specify the port that serves HTTP with --port", "%s does not declare any TCP ports", subject)
 	}
-	return 0, clierr.Usage("choose the one that serves HTTP with --port: "+strings.Join(numbers, ", "), "%s has several ports", subject)
+	return 0, clierr.Usage("choose the port that serves HTTP with --port: "+strings.Join(numbers, ", "), "%s has several ports", subject)
 }
 
 // selects reports whether the Service selects object, if that is a Pod, or else the Pods of the

@@ -429,9 +429,9 @@ func exposedPort(c *cli.Context, subject string, known []containerPort) (spec.Se
 	switch {
 	case err == nil:
 	case len(candidates) == 0:
-		return out, clierr.Usage("specify one: --port 80 --target-port 8080", "%s does not declare any ports", subject)
+		return out, clierr.Usage("specify the ports, for example: --port 80 --target-port 8080", "%s does not declare any ports", subject)
 	default:
-		return out, clierr.Usage("choose one with --target-port: "+strings.Join(numbers, ", "), "%s: %s", subject, err)
+		return out, clierr.Usage("choose a port with --target-port: "+strings.Join(numbers, ", "), "%s: %s", subject, err)
 	}
 	if out.Port == 0 {
 		out.Port = target.number
@@ -471,7 +471,7 @@ func targetPort(text string, port int, known []containerPort) (containerPort, er
 	case port > 0 && len(known) == 0:
 		return containerPort{number: port, protocol: "TCP"}, nil
 	case port > 0:
-		return containerPort{}, fmt.Errorf("port %d is not one of its container ports", port)
+		return containerPort{}, fmt.Errorf("port %d is not a declared container port", port)
 	}
 	return containerPort{}, errors.New("no container ports are declared")
 }

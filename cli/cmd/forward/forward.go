@@ -202,7 +202,7 @@ func resolvePortNames(ctx context.Context, cluster *client.Cluster, ref *skeinv1
 		if number := names[text[at:]]; number != "" {
 			out[i] = text[:at] + number
 		} else if hasNamedPort(text) {
-			hint := "its containers have no named ports; use a port number"
+			hint := "use a port number, because the containers have no named ports"
 			if len(names) > 0 {
 				hint = "available ports: " + strings.Join(slices.Sorted(maps.Keys(names)), ", ")
 			}
@@ -243,7 +243,7 @@ func resolveTarget(ctx context.Context, cluster *client.Cluster, arg string) (*s
 		return nil, nil, err
 	}
 	if len(resp.GetDocument()) == 0 {
-		return nil, nil, clierr.Failed(fmt.Sprintf("see why with \"skein describe %s\"", resource.FormatRef(ref)), "%s has no running Pods", arg)
+		return nil, nil, clierr.Failed(fmt.Sprintf("run \"skein describe %s\" to see why", resource.FormatRef(ref)), "%s has no running Pods", arg)
 	}
 	if resource.LookupKind(kind).Name != "Service" {
 		return ref, nil, nil
@@ -279,7 +279,7 @@ func checkRunning(ctx context.Context, cluster *client.Cluster, pod *skeinv1.Obj
 			}
 		}
 	}
-	return clierr.Failed(fmt.Sprintf("see why with \"skein describe %s\"", resource.FormatRef(pod)), "%s is not running: %s", resource.FormatRef(pod), state)
+	return clierr.Failed(fmt.Sprintf("run \"skein describe %s\" to see why", resource.FormatRef(pod)), "%s is not running: %s", resource.FormatRef(pod), state)
 }
 
 // tunnel forwards local connections to a Pod.

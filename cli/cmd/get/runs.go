@@ -51,7 +51,7 @@ func runRuns(s *cmdutil.Session, c *cli.Context) error {
 	}
 	ref := refs[0]
 	if ref.Kind = resource.LookupKind(ref.GetKind()).Names[0]; ref.GetKind() != "cronjob" {
-		return clierr.Usage(`list its Pods with "skein get pods"`, "%s is not a CronJob", resource.FormatRef(ref))
+		return clierr.Usage(`run "skein get pods" to list Pods`, "%s is not a CronJob", resource.FormatRef(ref))
 	}
 	resp, err := cluster.RolloutHistory(c.Context, &skeinv1.RolloutHistoryRequest{Object: ref})
 	if err != nil {

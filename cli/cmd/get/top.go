@@ -28,7 +28,7 @@ func NewTopCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
 		Name:     "top",
 		Category: cmdutil.GroupInspect,
-		Usage:    "show the resource usage of nodes and Pods, and the requests for Ingresses",
+		Usage:    "show node and Pod resource usage, and Ingress traffic",
 		Subcommands: []*cli.Command{
 			{
 				Name: "nodes", Aliases: []string{"node", "no"}, ArgsUsage: "[NODE]",

@@ -63,7 +63,7 @@ skein image rm web:v1 --force  even if in use; running Pods are unaffected`,
 skein image prune --older-than 168h  only images unused for a week
 skein image prune --all              include images that cannot be pulled`,
 			Flags: []cli.Flag{
-				&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also remove the last two copies of pushed and imported images"},
+				&cli.BoolFlag{Name: "all", Aliases: []string{"a"}, Usage: "also remove pushed and imported images completely (by default, two copies are kept)"},
 				&cli.DurationFlag{Name: "older-than", Usage: "remove only images that have been unused for `DURATION`"},
 				&cli.BoolFlag{Name: "dry-run", Usage: "list the images without removing them"},
 			},
@@ -138,7 +138,7 @@ func pullImage(s *cmdutil.Session, c *cli.Context) error {
 		switch {
 		case !pull.GetDone():
 		case pull.GetError() != "":
-			errs = append(errs, clierr.Failed("check the image name, and that the node has access to the registry", "node %s: %s", textutil.Sanitize(pull.GetNode()), textutil.Sanitize(pull.GetError())))
+			errs = append(errs, clierr.Failed("check that the image name is correct and that the node can access the registry", "node %s: %s", textutil.Sanitize(pull.GetNode()), textutil.Sanitize(pull.GetError())))
 		default:
 			fmt.Fprintf(s.Text(), "%s is on %s\n", textutil.Sanitize(pull.GetImage()), textutil.Sanitize(pull.GetNode()))
 		}
@@ -201,7 +201,7 @@ func pruneImages(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	if n == 0 {
-		fmt.Fprintln(s.Stderr, "nothing to remove: all images are in use or cannot be pulled again")
+		fmt.Fprintln(s.Stderr, "nothing to remove: every image is either in use or not available from a registry")
 		return nil
 	}
 	fmt.Fprintf(s.Text(), "%d %s, %s\n", n, action, textutil.Megabytes(bytes))

@@ -42,7 +42,7 @@ PARENT drain n1 --move-volumes  also move the data of claims
 PARENT drain n1 --force         also delete Pods that have no controller`, "PARENT", parent),
 		Flags: append(
 			cmdutil.WaitFlags(),
-			&cli.BoolFlag{Name: "force", Usage: "delete Pods that have no controller instead of failing"},
+			&cli.BoolFlag{Name: "force", Usage: "continue even if some Pods have no controller, and delete those Pods"},
 			&cli.BoolFlag{Name: "move-volumes", Usage: "also move PersistentVolumeClaims and the Pods that use them, which otherwise stay on the node"},
 			&cli.BoolFlag{Name: "delete-emptydir-data", Usage: "no effect, accepted for kubectl compatibility; an emptyDir is always deleted with its Pod"},
 			&cli.BoolFlag{Name: "ignore-daemonsets", Usage: "no effect; DaemonSet Pods always stay on the node"},
@@ -80,7 +80,7 @@ func runDrain(s *cmdutil.Session, c *cli.Context) error {
 	}
 	subject := "node/" + node
 	waiter.MakesChange = true
-	waiter.Undo = "\"skein node uncordon " + node + `" cancels the drain and allows new Pods on the node`
+	waiter.Undo = "run \"skein node uncordon " + node + `" to cancel the drain and allow new Pods on the node`
 	if err := waiter.Follow(c.Context, subject, s.Now().Add(waiter.Timeout), open); err != nil {
 		return err
 	}

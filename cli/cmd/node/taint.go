@@ -140,7 +140,7 @@ func (t taintChange) apply(taints []any, node string, overwrite bool) ([]any, er
 	i := slices.IndexFunc(taints, matches)
 	switch {
 	case t.remove && i < 0:
-		return nil, clierr.Failed(`list its taints with "skein describe `+node+"\"", "%s has no taint %s; nothing was changed", node, t)
+		return nil, clierr.Failed(`run "skein describe `+node+`" to list the node's taints`, "%s has no taint %s; nothing was changed", node, t)
 	case t.remove:
 		return slices.DeleteFunc(slices.Clone(taints), matches), nil
 	}

@@ -32,8 +32,8 @@ skein restart web     a service of the Compose project in this directory
 skein restart         all services of that project`,
 		Flags: slices.Concat(cmdutil.TargetFlags(), cmdutil.AllFlags(), []cli.Flag{
 			cmdutil.ResultFormatFlag(),
-			&cli.BoolFlag{Name: "no-deps", Usage: `do not restart Compose services that depend on this one with "restart: true"`},
-			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Usage: "no effect for any value of `SECONDS`; each Pod uses its own grace period (stop_grace_period in Compose)"},
+			&cli.BoolFlag{Name: "no-deps", Usage: `do not restart Compose services that set "restart: true" in their depends_on entry for this service`},
+			&cli.Int64Flag{Name: "grace-period", Aliases: []string{"t"}, Usage: "no effect (`SECONDS` is ignored); each Pod uses its own grace period (stop_grace_period in Compose)"},
 		}, cmdutil.WaitFlags()),
 		Action: func(c *cli.Context) error {
 			annotations := map[string]any{spec.AnnotationRestartedAt: s.Now().UTC().Format(time.RFC3339Nano)}

@@ -38,7 +38,7 @@ skein rollout status deploy/web -w && echo done`,
 					"finish on its own.",
 				Flags: []cli.Flag{
 					&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "wait for the rollout to finish, and exit with its result"},
-					&cli.StringFlag{Name: "timeout", Value: cmdutil.DefaultWait, Usage: "wait as with -w, for at most `DURATION`; 0 waits forever"},
+					&cli.StringFlag{Name: "timeout", Value: cmdutil.DefaultWait, Usage: "wait up to `DURATION` for the rollout to finish (implies -w); 0 waits forever"},
 				},
 				Action: s.Action(rolloutStatus),
 			},
@@ -71,7 +71,7 @@ skein rollout undo deploy/web --to-revision 2`,
 				Action:    restart.Action,
 			},
 			{
-				Name: "pause", ArgsUsage: "deploy/NAME", Usage: "pause the rollout and hold later template changes",
+				Name: "pause", ArgsUsage: "deploy/NAME", Usage: "pause the rollout; template changes wait until it is resumed",
 				UsageText: "skein rollout pause deploy/web",
 				Action:    changeRollout(s, skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE),
 			},
@@ -156,22 +156,22 @@ func rolloutStatus(s *cmdutil.Session, c *cli.Context) error {
 func rolloutHint(object map[string]any, name string) string {
 	switch progressReason(object) {
 	case "RolledBack":
-		return fmt.Sprintf(`the rollout failed; see why with "skein explain %s"`, name)
+		return fmt.Sprintf(`the rollout failed; run "skein explain %s" to see why`, name)
 	case "RevisionFailed", "ProgressDeadlineExceeded":
-		return fmt.Sprintf(`see why with "skein explain %s", or roll back with "skein rollout abort %s"`, name, name)
+		return fmt.Sprintf(`run "skein explain %s" to see why, or "skein rollout abort %s" to roll back`, name, name)
 	case "RollingBack":
 		return "rolling back to the previous revision; use -w to wait"
 	case "CanaryReady":
 		return promoteHint(name)
 	}
 	if paused, _ := output.Field(object, "spec", "paused").(bool); paused {
-		return fmt.Sprintf(`resume it with "skein rollout resume %s"`, name)
+		return fmt.Sprintf(`run "skein rollout resume %s" to resume the rollout`, name)
 	}
 	if findCondition(object, "ConfigMissing") != nil {
-		return fmt.Sprintf(`the rollout continues once the missing object exists; cancel it with "skein rollout abort %s"`, name)
+		return fmt.Sprintf(`the rollout continues once the missing object exists; run "skein rollout abort %s" to cancel the rollout`, name)
 	}
 	if output.Field(object, "spec", "updateStrategy", "type") == "OnDelete" && isAvailable(object) {
-		return `Pods are only updated when you delete them: "skein delete pod POD"`
+		return `run "skein delete pod POD" to update a Pod; Pods are only updated when you delete them`
 	}
 	if partition := intField(object, "spec", "updateStrategy", "rollingUpdate", "partition"); partition > 0 && isAvailable(object) &&
 		intField(object, "status", "updatedReplicas") >= intField(object, "spec", "replicas")-partition {
@@ -300,7 +300,7 @@ func rolloutHistory(s *cmdutil.Session, c *cli.Context) error {
 func changeRollout(s *cmdutil.Session, change skeinv1.RolloutChange) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		if c.IsSet("to-revision") && c.Int("to-revision") < 1 {
-			return clierr.Usage(`list the revisions with "skein rollout history"`, "--to-revision %d: must be at least 1", c.Int("to-revision"))
+			return clierr.Usage(`run "skein rollout history" to list the revisions`, "--to-revision %d: must be at least 1", c.Int("to-revision"))
 		}
 		cluster, ref, err := deploymentArg(s, c)
 		if err != nil {

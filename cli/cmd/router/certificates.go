@@ -65,7 +65,7 @@ func runCA(s *cmdutil.Session, c *cli.Context) error {
 
 func renewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "renew", ArgsUsage: "HOST", Usage: "order a host's certificate now and wait for it",
+		Name: "renew", ArgsUsage: "HOST", Usage: "request a new certificate for a host and wait until it is issued",
 		UsageText: "skein router renew shop.example.com",
 		Description: "Certificates are renewed automatically. Use this command to retry a failed certificate " +
 			"order after you fix the cause, or to replace a certificate's key. The certificate " +
@@ -99,7 +99,7 @@ func runRenew(s *cmdutil.Session, c *cli.Context) error {
 	if exists, err := read(c, cluster, ref, &before); err != nil {
 		return err
 	} else if !exists || before.Spec.Unused {
-		return clierr.Failed(`"skein get cert" lists the hosts; to replace your own certificate, update its Secret`,
+		return clierr.Failed(`run "skein get cert" to list the hosts; to replace your own certificate, update its Secret`,
 			"no Ingress requests an automatic certificate for %s", host)
 	}
 	request := s.Now().UTC().Format(time.RFC3339Nano)
@@ -126,9 +126,9 @@ func runRenew(s *cmdutil.Session, c *cli.Context) error {
 			return nil
 		case status.RenewRequest != request || status.Ordering:
 		case status.Postponed != "":
-			return clierr.Failed(hint, "the order for %s is postponed until %s UTC: %s", host, status.NextAttempt.UTC().Format(time.DateTime), status.Postponed)
+			return clierr.Failed(hint, "the certificate order for %s is postponed until %s UTC: %s", host, status.NextAttempt.UTC().Format(time.DateTime), status.Postponed)
 		case status.Error != "":
-			return clierr.Failed(hint, "the order for %s failed: %s", host, status.Error)
+			return clierr.Failed(hint, "the certificate order for %s failed: %s", host, status.Error)
 		}
 		if !client.Sleep(c.Context, renewPoll) {
 			return c.Context.Err()

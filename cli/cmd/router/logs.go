@@ -75,7 +75,7 @@ func emptyLogNotice(access bool) string {
 	if access {
 		return `no requests have been logged; enable the access log with "skein router set --access-log"`
 	}
-	return "the log is empty; the router starts with the first Ingress"
+	return "the log is empty; the router starts when the first Ingress is created"
 }
 
 // writeLogLines prints the lines in msg. It escapes control characters, because the lines may

@@ -26,7 +26,7 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		Usage:    "inspect and configure the router that serves Ingresses",
 		Subcommands: []*cli.Command{
 			{
-				Name: "status", Usage: "show the router on each node",
+				Name: "status", Usage: "show the router's status on each node",
 				UsageText: "skein router status\nskein router status -o json",
 				Description: "The router runs on every node while an Ingress exists. ERRORS counts responses with a " +
 					"status of 500 or above. \"skein describe router default\" shows the settings.",
@@ -123,7 +123,7 @@ func runStatus(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintf(s.Text(), "\n%s\n", textutil.Sanitize(s.Qualify(strings.Join(messages, "\n"))))
 	}
 	if resp.GetSites() == 0 {
-		fmt.Fprintf(s.Stderr, "note: %s\n", s.Qualify(`the router starts with the first Ingress; see "skein expose --help"`))
+		fmt.Fprintf(s.Stderr, "note: %s\n", s.Qualify(`the router starts when the first Ingress is created; see "skein expose --help"`))
 	}
 	return nil
 }

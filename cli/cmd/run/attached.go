@@ -74,7 +74,7 @@ func podManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolum
 // useTTY reports whether the Pod gets a terminal.
 func useTTY(s *cmdutil.Session, c *cli.Context) bool {
 	if c.Bool("tty") && c.Bool("stdin") && !s.InTTY {
-		fmt.Fprintln(s.Stderr, "warning: standard input is not a terminal; continuing without one")
+		fmt.Fprintln(s.Stderr, "warning: standard input is not a terminal; continuing without a TTY")
 		return false
 	}
 	return c.Bool("tty")

@@ -99,7 +99,7 @@ func runOnce(s *cmdutil.Session, c *cli.Context) error {
 func removedJobError(ref *skeinv1.ObjectRef, err error) error {
 	f := *clierr.From(err)
 	if f.Code == clierr.ExitCanceled {
-		return &clierr.Failure{Message: "stopped waiting for " + resource.FormatRef(ref) + "; it was stopped and deleted because of --rm", Code: f.Code}
+		return &clierr.Failure{Message: "stopped waiting for " + resource.FormatRef(ref) + "; the Job was stopped and deleted because of --rm", Code: f.Code}
 	}
 	for _, suffix := range []string{"; it stays accepted", "; the change stays accepted"} {
 		f.Message, _, _ = strings.Cut(f.Message, suffix)

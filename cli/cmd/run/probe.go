@@ -25,7 +25,7 @@ func readinessProbe(ready string, ports []spec.Port) (*spec.Probe, error) {
 	}
 	i := slices.IndexFunc(ports, func(p spec.Port) bool { return p.Protocol != "UDP" })
 	if i < 0 {
-		return nil, clierr.Usage("add the port that the container listens on, such as --port 8080", "--ready %s requires a TCP --port", ready)
+		return nil, clierr.Usage("add the port that the container listens on, such as --port 8080", "--ready %s requires a TCP port, set with --port", ready)
 	}
 	port := spec.ProbePort{Port: ports[i].ContainerPort}
 	if ready == "tcp" {

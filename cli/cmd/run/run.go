@@ -108,10 +108,10 @@ func runImage(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	if line := dockerRun(s, c); line != "" {
-		return clierr.Usage(line, "%s requires a name and an --image", c.Command.HelpName)
+		return clierr.Usage(line, "%s requires a name and the --image flag", c.Command.HelpName)
 	}
 	if c.NArg() > 1 && c.String("image") == "" {
-		return clierr.Usage(suggestImageFlag(c.Args().Slice()), "%s requires an --image", c.Command.HelpName)
+		return clierr.Usage(suggestImageFlag(c.Args().Slice()), "%s requires the --image flag", c.Command.HelpName)
 	}
 	if c.NArg() > 1 {
 		return clierr.Usage("put the command after --: "+clierr.UsageLine(c.Command), "%s: unexpected argument %q", c.Command.HelpName, c.Args().Get(1))
@@ -206,7 +206,7 @@ func checkRestartPolicy(c *cli.Context) error {
 	case required == "Never":
 		return clierr.Usage("omit --restart", "--restart %s: --once, --every, -i, -t and --rm run a single Pod that never restarts", policy)
 	}
-	return clierr.Usage("use --once to run it to completion as a Job",
+	return clierr.Usage("use --once to run the container to completion as a Job",
 		"--restart %s: %s creates a Deployment, whose Pods always restart", policy, c.Command.HelpName)
 }
 

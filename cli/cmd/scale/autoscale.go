@@ -57,7 +57,7 @@ skein describe hpa/web`,
 			"a Deployment off until it is scaled up again.",
 		Flags: []cli.Flag{
 			&cli.IntFlag{Name: "min", Value: 1, Usage: "run at least `N` Pods; with 0, an idle Deployment sleeps until its next request"},
-			&cli.IntFlag{Name: "max", Usage: "run at most `N` Pods (required, except that --min 0 alone means 1)"},
+			&cli.IntFlag{Name: "max", Usage: "run at most `N` Pods (required; with --min 0, defaults to 1)"},
 			&cli.StringFlag{Name: "cpu", Usage: "target average CPU `USAGE` per Pod, such as 70% of its request or 500m (default: " + defaultCPU + " unless --memory or --requests is set)"},
 			&cli.IntFlag{Name: "cpu-percent", Usage: "same as --cpu, with a `PERCENTAGE` as a plain number"},
 			&cli.StringFlag{Name: "memory", Usage: "target average memory `USAGE` per Pod, such as 80% of its request or 200Mi"},
@@ -252,7 +252,7 @@ func createAutoscaler(s *cmdutil.Session, c *cli.Context, cluster *client.Cluste
 	var connectErr *connect.Error
 	if errors.As(err, &connectErr) && connectErr.Code() == connect.CodeAlreadyExists {
 		f := clierr.From(err)
-		f.Hint = fmt.Sprintf(`change it with "skein edit hpa/%[1]s", or run "skein delete hpa/%[1]s" first`, name)
+		f.Hint = fmt.Sprintf(`run "skein edit hpa/%[1]s" to change the existing autoscaler, or run "skein delete hpa/%[1]s" first`, name)
 		return f
 	}
 	if err != nil {

@@ -42,8 +42,8 @@ skein set env deploy/web --list
 env | grep ^RAILS_ | skein set env -e - deploy/web`,
 		Flags: slices.Concat(cmdutil.TargetFlags(), cmdutil.AllFlags(), []cli.Flag{
 			containersFlag(),
-			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set `NAME=VALUE`, or - to read such lines from standard input; may be repeated"},
-			&cli.StringFlag{Name: "from", Usage: "add a variable that references each key of `configmap/NAME` or secret/NAME"},
+			&cli.StringSliceFlag{Name: "env", Aliases: []string{"e"}, Usage: "set `NAME=VALUE`, or - to read NAME=VALUE lines from standard input; may be repeated"},
+			&cli.StringFlag{Name: "from", Usage: "add one variable for each key in `configmap/NAME` or secret/NAME"},
 			&cli.StringSliceFlag{Name: "keys", Usage: "with --from, use only the keys `KEY,…`"},
 			&cli.StringFlag{Name: "prefix", Usage: "with --from, prefix the variable names with `TEXT`"},
 			&cli.BoolFlag{Name: "overwrite", Value: true, Usage: "overwrite existing variables; --overwrite=false fails instead"},

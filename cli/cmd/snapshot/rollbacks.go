@@ -65,6 +65,6 @@ func noteRolledBack(s *cmdutil.Session, deployments rolledBack) {
 func warnRolledBack(s *cmdutil.Session, deployments rolledBack) {
 	for _, ref := range deployments {
 		fmt.Fprintf(s.Stderr, "warning: %s starts with a revision that was incomplete or had failed when the snapshot "+
-			"was saved, because the snapshot has no complete one; check it with \"skein rollout status %s\"\n", resource.DisplayName(ref), resource.FormatRef(ref))
+			"was saved, because the snapshot has no complete revision; run \"skein rollout status %s\" to check the rollout\n", resource.DisplayName(ref), resource.FormatRef(ref))
 	}
 }

@@ -285,7 +285,7 @@ func restoreSnapshot(s *cmdutil.Session, c *cli.Context) error {
 	}
 	warnUnfinished(s, filterCreated(jobs, response.GetApplied()), outcome)
 	if n := len(response.GetUnopened()); n > 0 {
-		return clierr.Failed("recreate them, or restore a snapshot that was saved with --passphrase-file; all other objects were restored",
+		return clierr.Failed("recreate the Secrets, or restore a snapshot that was saved with --passphrase-file; all other objects were restored",
 			"%d Secrets were not restored: only the original cluster can decrypt them", n)
 	}
 	return nil

@@ -92,13 +92,13 @@ func createToken(s *cmdutil.Session, c *cli.Context) error {
 	case c.Bool("quiet"):
 		fmt.Fprintln(s.Stdout, response.GetToken())
 	case c.String("role") == roleMetrics:
-		fmt.Fprintf(s.Stderr, "this token can only read metrics and will not be shown again (revoke it with skein token revoke %s):\n", response.GetId())
+		fmt.Fprintf(s.Stderr, "this token can only read metrics and will not be shown again (revoke the token with skein token revoke %s):\n", response.GetId())
 		fmt.Fprintln(s.Stdout, response.GetToken())
 	case access != "":
-		fmt.Fprintf(s.Stderr, "this command grants %s access and will not be shown again (revoke it with skein token revoke %s):\n", c.String("role"), response.GetId())
+		fmt.Fprintf(s.Stderr, "this command grants %s access and will not be shown again (revoke the token with skein token revoke %s):\n", c.String("role"), response.GetId())
 		fmt.Fprintln(s.Stdout, access)
 	default:
-		fmt.Fprintf(s.Stderr, "run this command on each new node; it will not be shown again (revoke it with skein token revoke %s):\n", response.GetId())
+		fmt.Fprintf(s.Stderr, "run this command on each new node; it will not be shown again (revoke the token with skein token revoke %s):\n", response.GetId())
 		fmt.Fprintln(s.Stdout, response.GetJoinCommand())
 	}
 	return nil

@@ -32,7 +32,7 @@ import (
 func backupCommands(s *cmdutil.Session) []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "backup", ArgsUsage: "CLAIM [FILE|DIRECTORY/|-]", Usage: "back up a claim at a single point in time while its Pods run",
+			Name: "backup", ArgsUsage: "CLAIM [FILE|DIRECTORY/|-]", Usage: "create a point-in-time backup of a claim while its Pods run",
 			UsageText: `skein volume backup data data.tar.zst
 
 # Name the file after the claim and the time
@@ -61,7 +61,7 @@ skein volume backup data`,
 			Action: s.Action(backupVolume),
 		},
 		{
-			Name: "backups", ArgsUsage: "CLAIM", Usage: "list the backups in the bucket of an existing or deleted claim",
+			Name: "backups", ArgsUsage: "CLAIM", Usage: "list a claim's backups in its bucket, even if the claim was deleted",
 			UsageText: "skein volume backups data",
 			Action:    s.Action(listBackups),
 		},
@@ -86,11 +86,11 @@ skein volume restore copy --from data/2026-12-20T030000Z`,
 				"is listed by \"skein volume ls\". On a terminal, the command asks for confirmation before " +
 				"it replaces data with a backup of another claim, unless you pass --force.",
 			Flags: append([]cli.Flag{
-				&cli.StringFlag{Name: "from", Usage: "`ID` of a backup in the bucket, or CLAIM/ID for another claim in the namespace"},
+				&cli.StringFlag{Name: "from", Usage: "restore backup `ID` from the bucket; use CLAIM/ID for a backup of another claim in the namespace"},
 				&cli.BoolFlag{Name: "replace", Usage: "restore a claim that is in use, and restart its Pods"},
 				&cli.BoolFlag{Name: "force", Usage: "do not ask for confirmation if the backup is of another claim"},
 				&cli.BoolFlag{Name: "only", Usage: "restore only this claim and omit the other claims in the backup"},
-				&cli.BoolFlag{Name: "node-is-off", Usage: "with --replace, confirm that the lost node that ran the Pods is powered off"},
+				&cli.BoolFlag{Name: "node-is-off", Usage: "with --replace, confirm that the unreachable node where the Pods ran is powered off"},
 				&cli.StringFlag{Name: "node", Usage: "restore to the node `NAME` (default: a node where the claim's Pods can run and mount their other claims)"},
 				encryption.PassphraseFlag("that the backup was encrypted with"),
 				&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the age secret key that decrypts the backup"},

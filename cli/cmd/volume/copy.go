@@ -18,7 +18,7 @@ import (
 
 func copyVolumeCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "copy", ArgsUsage: "CLAIM", Usage: "update the replicas of a claim now and wait",
+		Name: "copy", ArgsUsage: "CLAIM", Usage: "sync a claim's replicas now and wait until they are up to date",
 		UsageText: `skein volume copy data
 skein volume copy data && skein apply -f new.yaml  replicate before a change`,
 		Description: `Replicas are updated automatically every few minutes. "skein volume ls" shows their age.`,

@@ -204,7 +204,7 @@ func describeVolume(s *cmdutil.Session, c *cli.Context) error {
 	for i, name := range names {
 		found := slices.DeleteFunc(slices.Clone(resp.GetVolumes()), func(v *skeinv1.VolumeInfo) bool { return v.GetClaim() != name })
 		if len(found) == 0 {
-			failures = append(failures, clierr.Failed(`"skein volume ls" lists claims, including deleted ones whose data is kept`, "persistentvolumeclaim %q not found in namespace %s", name, cluster.Namespace))
+			failures = append(failures, clierr.Failed(`run "skein volume ls" to list claims, including deleted claims that can be recovered`, "persistentvolumeclaim %q not found in namespace %s", name, cluster.Namespace))
 			continue
 		}
 		for j, v := range found {
@@ -267,7 +267,7 @@ func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
 		line("Remains", remainsText(v, old))
 	}
 	if until := v.GetKeptUntil(); until > 0 && !v.GetRemoving() {
-		text := "until " + formatDate(until) + ", or until its disk is 90% full; \"skein volume undelete " + textutil.Sanitize(v.GetClaim()) + " --volume " + textutil.Sanitize(v.GetVolume()) + `" recovers it`
+		text := "until " + formatDate(until) + ", or until its disk is 90% full; run \"skein volume undelete " + textutil.Sanitize(v.GetClaim()) + " --volume " + textutil.Sanitize(v.GetVolume()) + `" to recover the data`
 		if v.GetDiscarded() {
 			text += "; a new claim with the same name starts empty"
 		}

@@ -22,7 +22,7 @@ func moveVolumeCommand(s *cmdutil.Session) *cli.Command {
 skein volume move data --to n2`,
 		Description: "The data is copied while the Pods keep running. The Pods are stopped only for the final " +
 			"sync. Claims that are used by the same Pod move together.",
-		Flags:  append(cmdutil.WaitFlags(), &cli.StringFlag{Name: "to", Usage: "destination `NODE` (default: the best fit)"}),
+		Flags:  append(cmdutil.WaitFlags(), &cli.StringFlag{Name: "to", Usage: "destination `NODE` (default: chosen automatically)"}),
 		Action: s.Action(moveVolume),
 	}
 }
@@ -37,7 +37,7 @@ skein volume failover data --remains n1   last resort: use data left on n1`,
 			"the data on that node is kept for seven days, or longer if it may be newer than any other copy.",
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "node-is-off", Usage: "confirm that the node is powered off; a node that is only unreachable may still be writing"},
-			&cli.BoolFlag{Name: "force", Usage: "with --node-is-off, fail over even if the replicas of a Pod's claims are from different times"},
+			&cli.BoolFlag{Name: "force", Usage: "with --node-is-off, fail over even if a Pod's volumes were last replicated at different times"},
 			&cli.StringFlag{Name: "remains", Usage: "use the data that an earlier failover left on `NODE`, as shown by \"skein volume describe\""},
 		},
 		Action: s.Action(failoverVolume),

@@ -46,11 +46,11 @@ func (g *overwriteGuard) check(next grouparchive.Member) error {
 	case existing.Moment.After(next.Moment):
 		reason = "which is newer than this backup from " + next.Moment.UTC().Format(time.RFC3339)
 	case g.only && len(g.existing.Others) > 0:
-		reason = "and other claims, which --only would drop"
+		reason = "and other claims, which would be lost with --only"
 	default:
 		return nil
 	}
-	return clierr.Failed("choose another file, or replace it with --force", "%s contains volume %s of %s as of %s, %s; nothing was changed",
+	return clierr.Failed("choose another file, or use --force to overwrite this file", "%s contains volume %s of %s as of %s, %s; nothing was changed",
 		g.file, textutil.Sanitize(existing.Volume), textutil.Sanitize(existing.Claim), existing.Moment.UTC().Format(time.RFC3339), reason)
 }
 

@@ -39,7 +39,7 @@ func removeVolumes(s *cmdutil.Session, c *cli.Context) error {
 	for _, name := range names { // one at a time, so that a failure does not block the others
 		resp, err := cluster.RemoveVolumes(c.Context, &skeinv1.RemoveVolumesRequest{Namespace: cluster.Namespace, Claims: []string{name}, Now: c.Bool("now")})
 		if client.IsUnimplemented(err) {
-			err = clierr.Failed("skein delete pvc "+name+`, then: skein delete pv NAME, with the name from "skein volume ls"`, "the leader runs an older version that cannot delete a claim and its data in one step")
+			err = clierr.Failed(`run "skein delete pvc `+name+`", then "skein delete pv NAME" with the volume name from "skein volume ls"`, "the leader runs an older version that cannot delete a claim and its data in one step")
 		}
 		if err != nil {
 			failures = append(failures, err)
@@ -80,7 +80,7 @@ func PrintRemoved(s *cmdutil.Session, removed *skeinv1.RemovedVolume) {
 	case removed.GetVolume() == "":
 		text = "it had no data yet"
 	case removed.GetAtRisk():
-		text = s.Qualify("until its data is removed, \"skein volume undelete " + textutil.Sanitize(removed.GetClaim()) + `" recovers it`)
+		text = s.Qualify("run \"skein volume undelete " + textutil.Sanitize(removed.GetClaim()) + `" to recover its data before the data is removed`)
 	case removed.GetKeptUntil() > 0:
 		text = s.Qualify("its data is kept until " + formatDate(removed.GetKeptUntil()) + `; recover it with "skein volume undelete ` + textutil.Sanitize(removed.GetClaim()) + "\"")
 	}

@@ -30,7 +30,7 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 	case !c.Args().Present():
 		return clierr.MissingArg(c, "a claim")
 	case from == "" && len(files) == 0:
-		return clierr.Usage("\"skein volume backups "+c.Args().First()+`" lists the backups in its bucket`, "restore requires a FILE or --from ID")
+		return clierr.Usage("run \"skein volume backups "+c.Args().First()+`" to list the claim's backups`, "restore requires a FILE or --from ID")
 	case from != "" && len(files) > 0:
 		return clierr.Usage("", "--from cannot be used with a file")
 	case len(files) > maxFiles:

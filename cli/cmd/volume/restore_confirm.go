@@ -113,7 +113,7 @@ func (r *restoreOp) interruptedError(ctx context.Context) error {
 		case err != nil:
 			return &clierr.Failure{
 				Message: "stopped waiting for the restore: " + subject + " has either the restored data or its previous data",
-				Hint:    hint + " shows its volume, which was " + textutil.OrNone(r.oldVolume) + " before the restore", Code: clierr.ExitCanceled,
+				Hint:    `run "` + hint + `" to see which volume the claim uses; before the restore, the volume was ` + textutil.OrNone(r.oldVolume), Code: clierr.ExitCanceled,
 			}
 		case current != r.oldVolume:
 			return &clierr.Failure{Message: "stopped waiting: " + subject + " was restored, and its Pods are still being restarted", Hint: hint, Code: clierr.ExitCanceled}

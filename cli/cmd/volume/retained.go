@@ -72,11 +72,11 @@ func historyText(v *skeinv1.VolumeInfo, until time.Time) (text string) {
 
 // remainsText describes the data that a failover left on a node, and how to save it.
 func remainsText(v *skeinv1.VolumeInfo, old *skeinv1.VolumeRemains) string {
-	text := fmt.Sprintf("node %s still has its data from before the failover, set aside at %s", textutil.Sanitize(old.GetNode()), formatTime(old.GetSince()))
+	text := fmt.Sprintf("node %s still has the data from before the failover, kept since %s", textutil.Sanitize(old.GetNode()), formatTime(old.GetSince()))
 	if old.GetWritten() > 0 {
 		text += ", last written at " + formatTime(old.GetWritten())
 	}
-	return fmt.Sprintf("%s; \"skein volume backup %s FILE --remains %s\" saves it", text, textutil.Sanitize(v.GetClaim()), textutil.Sanitize(old.GetNode()))
+	return fmt.Sprintf("%s; run \"skein volume backup %s FILE --remains %s\" to save that data", text, textutil.Sanitize(v.GetClaim()), textutil.Sanitize(old.GetNode()))
 }
 
 // formatTime formats a Unix time with seconds, to distinguish times that are close together.

@@ -168,10 +168,10 @@ func runUndelete(s *cmdutil.Session, c *cli.Context) error {
 	case last == nil && index >= 0:
 		return clierr.Failed("", "persistentvolumeclaim %q exists in namespace %q, and there is no deleted data to recover", name, cluster.Namespace)
 	case last == nil:
-		hint := `"skein volume ls -A" lists the data that is kept from deleted claims`
+		hint := `run "skein volume ls -A" to list the deleted claims that can be recovered`
 		for i := range volumes {
 			if other := volumes[i].Spec.ClaimRef; other.Name == name && lastDeleted(volumes, other.Namespace, name, "") != nil {
-				hint = fmt.Sprintf("to recover the one in namespace %s: skein volume undelete %s -n %s", other.Namespace, textutil.ShellQuote(name), textutil.ShellQuote(other.Namespace))
+				hint = fmt.Sprintf("to recover the claim in namespace %s: skein volume undelete %s -n %s", other.Namespace, textutil.ShellQuote(name), textutil.ShellQuote(other.Namespace))
 			}
 		}
 		return clierr.Failed(hint, "no data is kept for a deleted persistentvolumeclaim %q in namespace %q", name, cluster.Namespace)

@@ -42,7 +42,7 @@ func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.
 		current := readAnnotations(ctx, cluster, ref)
 		maps.DeleteFunc(settings.Annotations, func(key, _ string) bool { return current[key] != "" })
 		if len(settings.Annotations) > 0 {
-			s.Warn([]string{fmt.Sprintf(`namespace %s is missing settings that it had before it was deleted; "%s" restores them`, ref.GetName(), annotateNamespace(ref, settings.Annotations))})
+			s.Warn([]string{fmt.Sprintf(`namespace %s is missing settings that it had before it was deleted; run "%s" to restore them`, ref.GetName(), annotateNamespace(ref, settings.Annotations))})
 		}
 		return nil
 	}

@@ -9,14 +9,14 @@ import (
 
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name: "volume", Category: cmdutil.GroupManage, Usage: "manage, back up and recover the data of claims",
+		Name: "volume", Category: cmdutil.GroupManage, Usage: "manage, back up and restore persistent volumes",
 		Subcommands: append([]*cli.Command{
 			{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list volumes and their replicas, including deleted claims",
 				UsageText: `skein volume ls          all namespaces, unless -n is given
 skein volume ls -o wide  the PersistentVolumes, by name
 skein volume ls -o json  the PersistentVolumes as JSON`,
-				Flags:  append(cmdutil.OutputFlags(), cmdutil.SelectorFlag(), &cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "list all namespaces (the default without -n)"}),
+				Flags:  append(cmdutil.OutputFlags(), cmdutil.SelectorFlag(), &cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces (the default without -n)"}),
 				Action: s.Action(listVolumes),
 			},
 			{
@@ -48,7 +48,7 @@ skein volume undelete data --volume pvc-…  choose among several volumes`,
 					"--volume, the most recently deleted volume is used. If a Pod still uses the claim, the " +
 					"pending deletion is canceled.",
 				Flags: []cli.Flag{
-					&cli.StringFlag{Name: "volume", Usage: "volume `NAME`, or the prefix that \"skein volume ls\" shows"},
+					&cli.StringFlag{Name: "volume", Usage: "`NAME` of the volume to recover, or its short form from \"skein volume ls\""},
 				},
 				Action: s.Action(runUndelete),
 			},

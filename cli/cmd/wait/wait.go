@@ -80,13 +80,13 @@ func waitFor(s *cmdutil.Session, c *cli.Context) error {
 	case want.kind == created && !named:
 		return clierr.Usage("specify a name: skein wait --for create KIND/NAME", "--for create requires a name; a selector only matches existing objects")
 	case named == selected:
-		return clierr.MissingArg(c, "exactly one of names, a selector or --all")
+		return clierr.MissingArg(c, "exactly one of the following: object names, a selector or --all")
 	case selected:
 		if refs, err = resource.Find(cluster, c, refs); err != nil {
 			return err
 		}
 		if len(refs) == 0 && want.kind != "" {
-			return clierr.Failed(`list them with "skein get `+c.Args().First()+"\"", "no matching objects found")
+			return clierr.Failed(`run "skein get `+c.Args().First()+`" to list the existing objects`, "no matching objects found")
 		}
 	}
 	if want.kind == "" {
@@ -190,7 +190,7 @@ func (w condition) await(ctx context.Context, s *cmdutil.Session, cluster *clien
 	case errors.Is(err, wait.ErrConditionMet):
 		return nil
 	case errors.As(err, &final):
-		return clierr.Failed("see why with \"skein explain "+resource.FormatRef(ref)+"\"", "%s will never be %s=%s: %s", resource.FormatRef(ref), w.kind, w.status, final.reason)
+		return clierr.Failed("run \"skein explain "+resource.FormatRef(ref)+"\" to see why", "%s will never be %s=%s: %s", resource.FormatRef(ref), w.kind, w.status, final.reason)
 	case errors.Is(context.Cause(ctx), wait.ErrTimeout), connect.CodeOf(err) == connect.CodeDeadlineExceeded: // the client or the server may time out first
 		text := fmt.Sprintf("%s is not %s=%s after %s", resource.FormatRef(ref), w.kind, w.status, timeout)
 		if last, _, err := resource.Read(context.WithoutCancel(ctx), cluster, ref); err == nil && w.missingCondition(last) != "" {
@@ -198,7 +198,7 @@ func (w condition) await(ctx context.Context, s *cmdutil.Session, cluster *clien
 		}
 		return &clierr.Failure{
 			Message: text,
-			Hint:    "see why with \"skein describe " + resource.FormatRef(ref) + "\"", Code: clierr.ExitNotConverged,
+			Hint:    "run \"skein describe " + resource.FormatRef(ref) + "\" to see why", Code: clierr.ExitNotConverged,
 		}
 	}
 	return err

@@ -125,14 +125,14 @@ func (p *Packer) Add(file, name string) error {
 		return clierr.Unreadable(err)
 	}
 	if truncated {
-		p.Warn(name + " beyond its first MiB")
+		p.Warn("everything after the first MiB of " + name)
 	}
 	if err := p.Out.WriteHeader(h); err != nil {
 		return err
 	}
 	n, err := io.CopyN(p.Out, text, h.Size)
 	if errors.Is(err, io.EOF) {
-		return clierr.Failed("", "%s shrank while it was copied, at byte %d", file, n)
+		return clierr.Failed("", "%s was truncated while it was being copied (at byte %d)", file, n)
 	}
 	return err
 }

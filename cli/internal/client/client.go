@@ -65,7 +65,7 @@ func LabHint(target *skeinv1.ClientContext) string {
 	if named {
 		flag = " --name " + textutil.ShellQuote(name)
 	}
-	return fmt.Sprintf(`"skeind lab status%s" shows which lab nodes are running, and "skeind lab heal%s" restarts killed nodes`, flag, flag)
+	return fmt.Sprintf(`run "skeind lab status%s" to see which lab nodes are running, or "skeind lab heal%s" to restart killed nodes`, flag, flag)
 }
 
 func ChooseTarget(c *cli.Context) (*skeinv1.ClientContext, error) {

@@ -190,7 +190,7 @@ func fallbackHint(code connect.Code) string {
 	case connect.CodeUnauthenticated:
 		return `ask an admin to run "skein token create --role edit", then run the "skein ctx add" command that it prints`
 	case connect.CodeUnimplemented:
-		return "the cluster may run a different version: skein version"
+		return "check whether the cluster runs a different version: skein version"
 	case connect.CodeUnavailable:
 		return "skein status"
 	default:

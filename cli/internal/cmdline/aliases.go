@@ -71,14 +71,14 @@ var aliases = map[string]string{
 
 // advice maps commands and flags that have no direct equivalent to a hint.
 var advice = map[string]string{
-	"skein config": `"skein convert -f compose.yaml" shows the objects for a Compose file; "skein ctx use" selects a context`,
-	"--kubeconfig": "clusters are stored as contexts: \"skein ctx ls\" lists them, --context NAME selects one, " +
-		"and SKEIN_CONFIG sets the config file",
-	"skein port": "\"skein get svc\" lists published ports (add -n PROJECT for a Compose project); \"skein " +
-		"port-forward deploy/NAME PORT\" forwards a local port",
-	"skein restore":                   "\"skein backup restore\" restores a cluster backup, \"skein volume restore\" one claim, and \"skein snapshot restore\" a snapshot",
-	"skein pull":                      `"skein apply -f . --pull" updates the images of a Compose project, and "skein image pull" pulls one image`,
-	"skein build":                     `"skein apply -f . --build" builds the images of a Compose project; for one image, run "docker build -t NAME . && skein image push NAME"`,
+	"skein config": `run "skein convert -f compose.yaml" to show the objects for a Compose file, or "skein ctx use" to select a context`,
+	"--kubeconfig": "clusters are stored as contexts: run \"skein ctx ls\" to list them, pass --context NAME to select one, " +
+		"or set SKEIN_CONFIG to use another config file",
+	"skein port": "run \"skein get svc\" to list published ports (add -n PROJECT for a Compose project), or \"skein " +
+		"port-forward deploy/NAME PORT\" to forward a local port",
+	"skein restore":                   "use \"skein backup restore\" for a cluster backup, \"skein volume restore\" for a volume, or \"skein snapshot restore\" for a snapshot",
+	"skein pull":                      `run "skein apply -f . --pull" to update a Compose project's images, or "skein image pull" to pull one image`,
+	"skein build":                     `run "skein apply -f . --build" to build a Compose project's images; for one image, run "docker build -t NAME . && skein image push NAME"`,
 	"skein apply -d":                  applyDetachHint,
 	"skein apply --detach":            applyDetachHint,
 	"skein apply --force-recreate":    `run "skein apply -f ." and then "skein restart", which creates new containers`,
@@ -89,15 +89,15 @@ var advice = map[string]string{
 	"skein node drain --grace-period": gracePeriodHint,
 	"skein debug": "containers cannot be added to a running Pod; use \"skein exec POD -- sh\", or start a " +
 		"separate Pod with \"skein run NAME -it --rm --image IMAGE -- sh\"",
-	"skein compose down": `"skein down" deletes a Compose project`,
+	"skein compose down": `run "skein down" to delete a Compose project`,
 	"skein install":      `to install a Helm chart: "helm template NAME CHART | skein apply -f -"`,
-	"skein kustomize":    `apply its output: "kubectl kustomize DIR | skein apply -f -", or "kustomize build DIR | skein apply -f -"`,
-	"skein network":      `all Pods share one network, and NetworkPolicies restrict access: "skein get netpol -A"`,
-	"skein replace": "\"skein apply -f FILE\" updates existing objects; to recreate them like --force, which also " +
-		"reruns a Job: \"skein delete -f FILE && skein apply -f FILE\"",
-	"skein start": "\"skein apply -f compose.yaml\" starts the stopped services of a project; \"skein scale " +
-		"deploy/NAME --replicas 1\" starts a Deployment",
-	"skein stop": "\"skein scale deploy/NAME --replicas 0\" stops a Deployment; \"skein scale SERVICE=0\" stops " +
+	"skein kustomize":    `to apply a Kustomize directory, run "kubectl kustomize DIR | skein apply -f -", or "kustomize build DIR | skein apply -f -"`,
+	"skein network":      `all Pods share one network, and NetworkPolicies restrict access; run "skein get netpol -A" to list the policies`,
+	"skein replace": "run \"skein apply -f FILE\" to update existing objects; to recreate them, or to " +
+		"rerun a Job: \"skein delete -f FILE && skein apply -f FILE\"",
+	"skein start": "run \"skein apply -f compose.yaml\" to start a project's stopped services, or \"skein scale " +
+		"deploy/NAME --replicas 1\" to start a Deployment",
+	"skein stop": "run \"skein scale deploy/NAME --replicas 0\" to stop a Deployment, or \"skein scale SERVICE=0\" to stop " +
 		"a service of the Compose project in this directory",
 	"skein up": composeHint,
 	"skein upgrade": "to upgrade a Helm chart: \"helm template NAME CHART | skein apply -f -\"; to change an " +
@@ -105,7 +105,7 @@ var advice = map[string]string{
 	"skein volume create": "use \"skein create pvc NAME\"; \"skein run NAME --image IMAGE --volume data:/PATH\" also " +
 		"creates the claims that it needs",
 	"skein volume prune": "the data of deleted claims is removed automatically after seven days or when the disk is " +
-		"full; \"skein volume ls\" lists it, and \"skein volume rm NAME --now\" removes it",
+		"full; run \"skein volume ls\" to list that data, or \"skein volume rm NAME --now\" to remove it now",
 }
 
 const (
@@ -117,5 +117,5 @@ const applyDetachHint = "omit the flag: services always run in the background; -
 const execDetachHint = "a command stops when its connection closes; run it in the background of your shell " +
 	"instead: \"skein exec POD -- COMMAND &\""
 
-const composeHint = "\"skein apply -f compose.yaml\" deploys a Compose file, and \"skein convert -f compose.yaml\" " +
-	"shows the resulting objects"
+const composeHint = "run \"skein apply -f compose.yaml\" to deploy a Compose file, or \"skein convert -f compose.yaml\" " +
+	"to show the resulting objects"

@@ -40,7 +40,7 @@ var compatFlags = map[string]compatFlag{
 	},
 	"skein delete --cascade": {
 		accepted: []string{"background", "foreground", "true"}, reason: "dependent objects are always deleted with their owner",
-		hint: "omit the flag to also delete its Pods; to keep a Pod that is not exclusive and not part " +
+		hint: "omit the flag to delete the object and its Pods; to keep a Pod that is not exclusive and not part " +
 			"of a Job, first remove a selector label: \"skein label pod POD KEY-\"",
 	},
 	"skein delete --dry-run": {

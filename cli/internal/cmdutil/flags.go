@@ -18,7 +18,7 @@ func GlobalFlags() []cli.Flag {
 		&cli.StringFlag{Name: "server", EnvVars: []string{"SKEIN_SERVER"}, Usage: "API `URL` of any node, as https://HOST:PORT"},
 		&cli.StringFlag{Name: "token", EnvVars: []string{"SKEIN_TOKEN"}, Usage: "user `TOKEN` from \"skein token create --role\""},
 		&cli.StringFlag{Name: "ca", EnvVars: []string{"SKEIN_CA"}, Usage: "PEM `FILE` with the cluster's CA certificate"},
-		&cli.StringFlag{Name: "request-timeout", Usage: "time out requests after `DURATION`, except waits and streams"},
+		&cli.StringFlag{Name: "request-timeout", Usage: "time out each request after `DURATION`; does not apply to waiting or streaming"},
 		&cli.StringFlag{Name: "socket", EnvVars: []string{"SKEIN_SOCKET"}, Usage: "`PATH` of the local agent's socket"},
 	}
 }

@@ -136,7 +136,7 @@ func (s *Session) Qualify(text string) string {
 // HintUpdate explains how to turn the command that creates an object into one that updates it.
 func (s *Session) HintUpdate() string {
 	if len(s.Trailing) > 0 { // the command line ends with a program's arguments
-		return `repeat the command with "--dry-run -o yaml" before "--" and "| skein apply -f -" at the end`
+		return `repeat the command, adding "--dry-run -o yaml" before "--" and appending "| skein apply -f -"`
 	}
 	return `repeat the command with "--dry-run -o yaml | skein apply -f -" at the end`
 }

@@ -45,11 +45,11 @@ func TestQualifyHintAddsClusterFlags(t *testing.T) {
 		`see "skein describe pod/web-1"`:                                            `see "skein --context 'lab bad' -n shop describe pod/web-1"`,
 		`"skein volume rm data && skein volume undelete data"`:                      `"skein --context 'lab bad' -n shop volume rm data && skein --context 'lab bad' -n shop volume undelete data"`,
 		`skein status`: `skein --context 'lab bad' status`,
-		`the cluster may run a different version: skein version`: `the cluster may run a different version: skein --context 'lab bad' version`,
-		`see your contexts with "skein ctx ls"`:                  `see your contexts with "skein ctx ls"`,
-		`usage: skein node rm NODE`:                              `usage: skein node rm NODE`,
-		`skein node --help`:                                      `skein node --help`,
-		`see the annotation skein.dev/config of skein`:           `see the annotation skein.dev/config of skein`,
+		`check whether the cluster runs a different version: skein version`: `check whether the cluster runs a different version: skein --context 'lab bad' version`,
+		`see your contexts with "skein ctx ls"`:                             `see your contexts with "skein ctx ls"`,
+		`usage: skein node rm NODE`:                                         `usage: skein node rm NODE`,
+		`skein node --help`:                                                 `skein node --help`,
+		`see the annotation skein.dev/config of skein`:                      `see the annotation skein.dev/config of skein`,
 	} {
 		got := s.QualifyHint(text)
 		if got != want {

@@ -63,7 +63,7 @@ func TestReport(t *testing.T) {
 
 func TestReportUnreachableLab(t *testing.T) {
 	for name, want := range map[string]string{
-		"lab": `"skeind lab status" shows`, "lab-x": `"skeind lab status --name x" shows`, "office": "no agent is listening at that address", "labels": "no agent is listening at that address",
+		"lab": `run "skeind lab status" to see`, "lab-x": `run "skeind lab status --name x" to see`, "office": "no agent is listening at that address", "labels": "no agent is listening at that address",
 	} {
 		var b strings.Builder
 		s := &Session{Stderr: &b, labHint: client.LabHint(&skeinv1.ClientContext{Name: name, Server: "https://127.0.0.1:7400"})}

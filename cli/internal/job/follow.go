@@ -162,7 +162,7 @@ func ReportResult(s *cmdutil.Session, c *cli.Context, ref *skeinv1.ObjectRef, re
 		}
 		return nil
 	}
-	out := &clierr.Failure{Message: resource.FormatRef(ref) + " failed: " + result.failureReason(), Hint: "see why with \"skein explain " + resource.FormatRef(ref) + "\"", Code: cmp.Or(result.record().LastExit, clierr.ExitFailed)}
+	out := &clierr.Failure{Message: resource.FormatRef(ref) + " failed: " + result.failureReason(), Hint: "run \"skein explain " + resource.FormatRef(ref) + "\" to see why", Code: cmp.Or(result.record().LastExit, clierr.ExitFailed)}
 	if c.Bool("rm") {
 		out.Hint = ""
 	}

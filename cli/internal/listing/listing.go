@@ -396,9 +396,9 @@ func Run(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requests [
 		copies += resp.GetCopies()
 	}
 	if copies == 1 {
-		fmt.Fprintln(s.Stderr, "1 immutable copy that belongs to a revision is hidden; -o name includes it")
+		fmt.Fprintln(s.Stderr, "1 immutable copy used by a Deployment revision is hidden; use -o name to list it")
 	} else if copies > 0 {
-		fmt.Fprintf(s.Stderr, "%d immutable copies that belong to revisions are hidden; -o name includes them\n", copies)
+		fmt.Fprintf(s.Stderr, "%d immutable copies used by Deployment revisions are hidden; use -o name to list them\n", copies)
 	}
 	return clierr.Join(failures)
 }

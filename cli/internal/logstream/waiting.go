@@ -39,7 +39,7 @@ func Follow(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, me
 			lastMessage = ""
 			continue
 		case !request.GetFollow():
-			return clierr.Failed("see why with \"skein explain pod/"+pod+"\", or wait for it with -f", "%s", message)
+			return clierr.Failed("run \"skein explain pod/"+pod+"\" to see why, or add -f to wait for the Pod to start", "%s", message)
 		case message != lastMessage:
 			fmt.Fprintln(s.Stderr, textutil.Sanitize(message))
 			lastMessage = message

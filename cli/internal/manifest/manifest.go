@@ -151,7 +151,7 @@ func readText(from io.Reader, displayName string) ([]byte, error) {
 		return nil, clierr.Unreadable(err)
 	}
 	if len(data) > maxManifestBytes {
-		return nil, clierr.Usage("split it into smaller files", "%s is larger than %d MiB", displayName, maxManifestBytes>>20)
+		return nil, clierr.Usage("split the manifest into smaller files", "%s is larger than %d MiB", displayName, maxManifestBytes>>20)
 	}
 	return compose.ToUTF8(data), nil
 }

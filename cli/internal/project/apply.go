@@ -144,7 +144,7 @@ func legacyConfigMaps(s *cmdutil.Session, c *cli.Context, cluster *client.Cluste
 func warnOrphans(s *cmdutil.Session, c *cli.Context, names []string) {
 	if len(names) > 0 {
 		fmt.Fprintf(s.Stderr, "warning: found orphan services that are no longer in the file but are still running: %s\n"+
-			"hint: \"%s\" deletes them and keeps their volumes\n",
+			"hint: run \"%s\" to delete these services and keep their volumes\n",
 			textutil.Sanitize(strings.Join(names, ", ")), textutil.Sanitize(applyCommand(c, "--prune")))
 	}
 }

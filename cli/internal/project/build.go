@@ -216,7 +216,7 @@ func buildHint(c *cli.Context, users []compose.ImageRequest) string {
 	if !slices.ContainsFunc(users, func(r compose.ImageRequest) bool { return r.Build != nil }) {
 		return ""
 	}
-	return "build it: " + applyCommand(c, "--build")
+	return "build the image: " + applyCommand(c, "--build")
 }
 
 // WarnUnbuilt warns about the images in a converted manifest that have a build section, because

@@ -44,7 +44,7 @@ func Dir(c *cli.Context) string {
 
 // NodeFlag returns the --node flag of commands that apply Compose files.
 func NodeFlag() cli.Flag {
-	return &cli.StringFlag{Name: "node", Usage: "`NAME` of the node with the host directories that a Compose file mounts, such as " +
+	return &cli.StringFlag{Name: "node", Usage: "`NAME` of the node that has the Compose file's bind-mounted directories, such as " +
 		"/srv/media; services that mount them stay on that node"}
 }
 

@@ -92,7 +92,7 @@ func (v *volumeSetup) saveImageVolumes(all []unsavedVolume, node string) (string
 		fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: copied %s from %s into the new volume %s; further writes by that Pod will be lost", claim.At, claim.Target, resource.FormatRef(all[0].pod), claim.Name)))
 		return out.GetNode(), nil
 	}
-	return "", clierr.Failed(v.QualifyHint("stop the process that writes to the directory and apply again; or "+hint), "%s: %s of %s is not in a volume and keeps changing, so it cannot be copied into one", claim.At, claim.Target, claim.App)
+	return "", clierr.Failed(v.QualifyHint("stop the process that writes to the directory and apply again; or "+hint), "%s: cannot copy %s from %s into a volume, because the directory keeps changing", claim.At, claim.Target, claim.App)
 }
 
 // readImageVolume adds the files of a VOLUME directory to an archive. It returns a checksum of

@@ -211,7 +211,7 @@ func (v *volumeSetup) copyHint(dir compose.LocalCopy) string {
 	if dir.Target == "" || dir.IsFile {
 		return fmt.Sprintf("to replace the volume with the local files: \"skein down && skein volume rm %s\", then \"%s\"", dir.Claim, applyCommand(v.c))
 	}
-	return fmt.Sprintf(`"skein cp %s deploy/%s:%s" copies the directory into the volume, overwriting files with the same names`, textutil.ShellQuote(DisplayPath(dir.Path)+"/."), dir.App, textutil.ShellQuote(dir.Target))
+	return fmt.Sprintf(`run "skein cp %s deploy/%s:%s" to copy the directory into the volume, overwriting files with the same names`, textutil.ShellQuote(DisplayPath(dir.Path)+"/."), dir.App, textutil.ShellQuote(dir.Target))
 }
 
 // A volumeAccess is a running container through which the files of a volume can be read and

@@ -253,7 +253,7 @@ func (v *volumeSetup) bind(group *compose.VolumeGroup, claims []string, node str
 			return "", v.c.Context.Err()
 		}
 	}
-	fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: no node fits all the services that share the volumes %s", group.At, strings.Join(group.Claims, ", "))))
+	fmt.Fprintf(v.Stderr, "warning: %s\n", textutil.Sanitize(fmt.Sprintf("%s: no single node can run all the services that share the volumes %s", group.At, strings.Join(group.Claims, ", "))))
 	return node, nil
 }
 

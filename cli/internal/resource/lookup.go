@@ -133,7 +133,7 @@ func suggestKind(ctx context.Context, cluster *client.Cluster, name string) stri
 			return "did you mean " + kind + "/" + name + "?"
 		}
 		if client.IsTransient(err) || ctx.Err() != nil {
-			return "include its kind, such as deploy/" + name
+			return "include the object's kind, such as deploy/" + name
 		}
 	}
 	return "no object has this name in namespace " + cluster.Namespace + "; see \"skein get all\""

@@ -143,8 +143,8 @@ func (p *prober) await(ctx context.Context, w *wait.Waiter, out io.Writer, req *
 			}
 		}
 		if deferred {
-			s.Warn([]string{fmt.Sprintf(`%[1]s has no certificate yet; one is ordered automatically once the name points to the `+
-				`cluster, and "skein explain %[2]s" shows the progress`, report.GetHost(), textutil.ShellQuote(url))})
+			s.Warn([]string{fmt.Sprintf(`%[1]s has no certificate yet; a certificate is ordered automatically once the name points to the `+
+				`cluster; run "skein explain %[2]s" to see the progress`, report.GetHost(), textutil.ShellQuote(url))})
 		}
 	}
 	if len(failures) == 0 && slices.ContainsFunc(resp.GetSites(), (*skeinv1.SiteReport).GetLocalCa) {
@@ -204,6 +204,6 @@ func Announce(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) {
 		}
 	}
 	if resp.GetOmitted() > 0 || len(refs) > maxAnnounced {
-		w.Progress.Update("ingress", w.Session.Qualify(`"skein get ingresses" lists the other hosts`), "")
+		w.Progress.Update("ingress", w.Session.Qualify(`run "skein get ingresses" to list the other hosts`), "")
 	}
 }

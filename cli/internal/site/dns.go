@@ -69,13 +69,13 @@ func (r *resolution) check() *skeinv1.SiteCheck {
 		check = newCheck("dns", problem, "the name resolves to %s", r.describe(unknown))
 	case len(unknown) > 0 && !slices.ContainsFunc(unknown, netip.Addr.Is4):
 		check = newCheck("dns", warning, "the name has an AAAA record for %s, which is not a known address of your nodes", formatAddrs(unknown))
-		check.Details = []string{"Browsers and certificate authorities prefer IPv6, so a stale record breaks the site for them."}
+		check.Details = []string{"Browsers and certificate authorities prefer IPv6, so they cannot reach the site if the AAAA record is out of date."}
 		check.Hint = "delete the AAAA record, unless it is a node's address and ports 80 and 443 are open for IPv6"
 	case len(unknown) > 0:
 		check = newCheck("dns", warning, "the name also resolves to %s", r.describe(unknown))
 		check.Hint = "delete the DNS records for " + formatAddrs(unknown) + ", unless those addresses forward to the cluster"
 	case slices.ContainsFunc(r.local, func(a netip.Addr) bool { return !r.serves(a) }):
-		check = newCheck("dns", ok, "the name resolves to %s, where the cluster's certificate is presented", formatAddrs(r.local))
+		check = newCheck("dns", ok, "the name resolves to %s, which serves the cluster's certificate", formatAddrs(r.local))
 	default:
 		check = newCheck("dns", ok, "the name resolves to %s", formatAddrs(r.local))
 	}

@@ -122,7 +122,7 @@ func (p *prober) connect(ctx context.Context, r *resolution, port string) (open 
 		if !standard {
 			check.Hint = "remove the port from the URL: the router serves ports 80 and 443"
 		} else if r.serves(addr) && !addr.IsLoopback() {
-			check.Hint = "allow TCP ports 80 and 443 in the firewalls of the node and of your provider"
+			check.Hint = "allow TCP ports 80 and 443 in the node's firewall and your hosting provider's firewall"
 		}
 		closed = append(closed, check)
 	}
@@ -233,11 +233,11 @@ func (p *prober) checkTrust(check *skeinv1.SiteCheck, report *skeinv1.SiteReport
 		check.Summary += ", but this computer does not trust the certificate: " + err.Error()
 	default:
 		check.Result = problem
-		check.Summary += ", but its certificate is not the cluster's and is not trusted: " + err.Error()
+		check.Summary += ", but presented an untrusted certificate that does not belong to the cluster: " + err.Error()
 	}
 }
 
-const trustHint = `"skein router ca" prints the CA certificate to install`
+const trustHint = `run "skein router ca" to print the CA certificate, then install it`
 
 // reason returns the cause of a network error without the addresses.
 func reason(err error) string {

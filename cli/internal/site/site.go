@@ -35,7 +35,7 @@ func Require(ctx context.Context, cluster *client.Cluster) error {
 // implement the call. It returns other errors unchanged.
 func Unsupported(err error) error {
 	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return clierr.Failed(`upgrade all nodes; "skein version" shows the current version`,
+		return clierr.Failed(`upgrade all nodes; run "skein version" to see the current version`,
 			"the cluster runs an older version of skein that does not support Ingress")
 	}
 	return err

@@ -76,7 +76,7 @@ func TestExplain(t *testing.T) {
 		{name: "works", addrs: node1, result: "ok", want: []string{"https://example.com works.", "192.0.2.1 responded with 200 OK", "skein router ca"}},
 		{name: "no record", result: "problem", want: []string{"does not resolve", "with the addresses 192.0.2.1, 192.0.2.2", "bypassing DNS, 192.0.2.1 responded"}},
 		{name: "elsewhere", addrs: stranger, result: "problem", want: []string{"does not work: the name resolves to 203.0.113.9, which is not one of your nodes."}},
-		{name: "NAT", addrs: gateway, result: "ok", want: []string{"where the cluster's certificate is presented"}},
+		{name: "NAT", addrs: gateway, result: "ok", want: []string{"which serves the cluster's certificate"}},
 		{name: "stale AAAA", addrs: node1 + " 2001:db8::1", result: "warning", want: []string{"AAAA record for 2001:db8::1"}},
 		{name: "excluded node", addrs: node3, result: "problem", want: []string{"192.0.2.3, an address of node n3 on which the router does not listen"}},
 		{name: "firewall", addrs: node2, result: "problem", want: []string{"port 443 of 192.0.2.2: timed out", "firewalls"}},
@@ -90,7 +90,7 @@ func TestExplain(t *testing.T) {
 		{name: "backend", addrs: node1, path: "/down", result: "problem", want: []string{"does not work: refused.", "502 Bad Gateway"}},
 		{
 			name: "other server", addrs: gateway, change: func(r *skeinv1.SiteReport) { r.CertificateSha256 = []byte("other") },
-			result: "problem", want: []string{"not one of your nodes", "its certificate is not the cluster's"},
+			result: "problem", want: []string{"not one of your nodes", "certificate that does not belong to the cluster"},
 		},
 		{
 			name: "two causes", change: func(r *skeinv1.SiteReport) { r.Checks = append(r.Checks, newCheck("rule", problem, "no rule")) },

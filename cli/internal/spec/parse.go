@@ -95,7 +95,7 @@ func ParseVolume(text string) (v MountedVolume, err error) {
 		return v, clierr.Usage(form, "--volume %q: Docker's --mount syntax is not supported", text)
 	case strings.ContainsAny(name, `/\~`) || name == "." || name == "..", len(name) == 1 && strings.HasPrefix(v.Path, `\`):
 		if !hasPath {
-			return v, clierr.Usage("give it a name: --volume data:"+name, "--volume %q: a volume name is required", text)
+			return v, clierr.Usage("give the volume a name: --volume data:"+name, "--volume %q: a volume name is required", text)
 		}
 		return v, clierr.Usage("--volume data:"+textutil.ShellQuote(path.Clean("/"+v.Path))+" stores data in a volume, and \"skein cp\" copies files into it; for config files, use "+
 			"\"skein create configmap\"; for a host directory, use a manifest with hostPath", "--volume %q: %s is a host directory, but Pods can run on any node", text, name)

@@ -65,7 +65,7 @@ const maxListing = 4 << 20
 func PushArchive(s *cmdutil.Session, c *cli.Context, start *skeinv1.PushStart, archive io.ReadSeeker, out io.Writer) error {
 	entries, err := listEntries(archive)
 	if err != nil {
-		return clierr.Failed(`create it with "docker save `+start.GetReference()+` -o FILE.tar", or use a tar archive of an OCI layout`, "read archive: %v", err)
+		return clierr.Failed(`create the archive with "docker save `+start.GetReference()+` -o FILE.tar", or use a tar archive of an OCI layout`, "read archive: %v", err)
 	}
 	cluster, err := s.Connect(c)
 	if err != nil {
@@ -148,11 +148,11 @@ func save(ctx context.Context, ref string, w io.Writer) error {
 		var stderr bytes.Buffer
 		cmd.Stdout, cmd.Stderr = w, &stderr
 		if err := cmd.Run(); err != nil {
-			return clierr.Failed("use -f to give an image archive instead", "%s save %s: %s", program, ref, textutil.Sanitize(firstLine(stderr.String())))
+			return clierr.Failed("use -f to specify an image archive instead", "%s save %s: %s", program, ref, textutil.Sanitize(firstLine(stderr.String())))
 		}
 		return nil
 	}
-	return clierr.Failed(`use -f to give an image archive, or pull it from a registry with "skein image pull"`, "cannot export %s: neither docker nor podman is installed", ref)
+	return clierr.Failed(`use -f to specify an image archive, or pull the image from a registry with "skein image pull"`, "cannot export %s: neither docker nor podman is installed", ref)
 }
 
 func firstLine(text string) string {

@@ -117,10 +117,10 @@ func (w *Waiter) All(ctx context.Context, objects []*skeinv1.Applied, gone bool)
 // interruptHint returns a hint on how to check on subject after the wait was interrupted.
 func (w *Waiter) interruptHint(subject string) string {
 	if w.deleting { // a deleted object cannot be described
-		return `"skein get pods" shows which Pods are still terminating`
+		return `run "skein get pods" to see which Pods are still terminating`
 	}
 	if w.Undo != "" {
-		return "\"skein describe " + subject + `" shows its progress; ` + w.Undo
+		return "run \"skein describe " + subject + `" to see the progress; ` + w.Undo
 	}
 	return "skein describe " + subject
 }
@@ -169,7 +169,7 @@ func (w *Waiter) Follow(ctx context.Context, subject string, deadline time.Time,
 			if errors.Is(context.Cause(ctx), ErrTimeout) {
 				code = clierr.ExitNoLeader
 			}
-			return &clierr.Failure{Message: "gave up on " + subject + ": no leader accepted the request", Hint: `check which nodes are down with "skein status"`, Code: code}
+			return &clierr.Failure{Message: "gave up on " + subject + ": no leader accepted the request", Hint: `run "skein status" to see which nodes are down`, Code: code}
 		}
 		if errors.Is(context.Cause(ctx), ErrTimeout) {
 			return &clierr.Failure{Message: subject + ": the change was accepted, but no status was received before the timeout", Hint: "skein status", Code: clierr.ExitNotConverged}
