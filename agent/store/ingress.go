@@ -62,16 +62,16 @@ func (s *Store) admitUpdatedIngress(obj object.Object) ([]string, error) {
 	return s.ingressWarnings(obj)[0], nil
 }
 
-// admitIngress records the host claims of an Ingress, and returns the annotation errors for which
+// admitIngress records the host claims of an Ingress, and returns the errors for which
 // the Ingress must be rejected. Errors that the stored Ingress already has do not block other
 // changes.
 func (s *Store) admitIngress(r *sites.Resolver, ing *networkingv1.Ingress) []schema.Problem {
 	if r.RecordClaims(ing, s.cfg.Now()); !r.Accepts(ing) {
 		return nil
 	}
-	errs := ingress.ParseAnnotations(ing.Namespace, ing.Annotations).Errors
+	errs := ingress.Errors(ing)
 	if old, _ := r.Ingress(object.KeyOf(ing)); old != nil && r.Accepts(old) {
-		known := ingress.ParseAnnotations(old.Namespace, old.Annotations).Errors
+		known := ingress.Errors(old)
 		errs = slices.DeleteFunc(errs, func(p schema.Problem) bool { return slices.Contains(known, p) })
 	}
 	return errs

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"regexp/syntax"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -35,7 +36,7 @@ func Rules(ing *networkingv1.Ingress, s *Settings) (byHost map[string][]route.Ru
 		for j, path := range pathsOf(r) {
 			rule := newRule(ing, s, &path.Backend)
 			if msg, hint := setPath(&rule, &path, s); msg != "" {
-				field := schema.Indexed(schema.Indexed("spec.rules", i)+".http.paths", j) + ".path"
+				field := pathField(i, j)
 				warnings = append(warnings, schema.Problem{Path: field, Msg: fmt.Sprintf("%q: %s", schema.Clip(path.Path), msg), Hint: hint})
 			}
 			byHost[r.Host] = append(byHost[r.Host], rule)
@@ -122,7 +123,7 @@ func setPath(rule *route.Rule, path *networkingv1.HTTPIngressPath, s *Settings) 
 // setInvalidRegexp sets the Problem of a rule whose regular expression is invalid. The rule then
 // matches the literal prefix of the expression, so that a less specific rule does not receive its
 // requests. If the expression has no literal prefix, the rule matches nothing, because it would
-// otherwise block the whole host.
+// otherwise block the whole host. Errors rejects that case if the Ingress restricts access.
 func setInvalidRegexp(rule *route.Rule, s *Settings, err error) {
 	cause := "it cannot be compiled"
 	if syntaxErr := (*syntax.Error)(nil); errors.As(err, &syntaxErr) {
@@ -130,11 +131,55 @@ func setInvalidRegexp(rule *route.Rule, s *Settings, err error) {
 	}
 	rule.Problem = fmt.Sprintf("%q is not a valid RE2 regular expression: %s", schema.Clip(rule.Path), cause)
 	rule.Type = route.Regexp
-	if i := strings.IndexAny(rule.Path, regexpSyntax+"."); i > 0 && route.Clean(rule.Path[:i]) != "/" {
-		rule.Path, rule.Type = rule.Path[:i], route.Prefix
+	if prefix := literalPrefix(rule.Path); prefix != "" {
+		rule.Path, rule.Type = prefix, route.Prefix
 		// A Prefix "/adm" would leave "/admin" open, although "/adm(in|x" was meant to protect it.
-		if o := &s.Options; o.BasicAuth != nil || len(o.AllowFrom)+len(o.DenyFrom)+len(s.Errors) > 0 {
+		if s.restricted() {
 			rule.Type = route.Regexp
 		}
 	}
+}
+
+// literalPrefix returns the text before the first special character of an expression, or "" if that
+// is only the root.
+func literalPrefix(expr string) string {
+	if i := strings.IndexAny(expr, regexpSyntax+"."); i > 0 && route.Clean(expr[:i]) != "/" {
+		return expr[:i]
+	}
+	return ""
+}
+
+// restricted reports whether the annotations restrict access, or may have been meant to.
+func (s *Settings) restricted() bool {
+	o := &s.Options
+	return o.BasicAuth != nil || len(o.AllowFrom)+len(o.DenyFrom)+len(s.Errors) > 0
+}
+
+// Errors returns the problems for which an Ingress that the router serves is rejected: the errors in
+// its annotations, and the restricted paths whose requests would go to other rules.
+func Errors(ing *networkingv1.Ingress) []schema.Problem {
+	s := ParseAnnotations(ing.Namespace, ing.Annotations)
+	if !s.restricted() {
+		return nil
+	}
+	errs := slices.Clone(s.Errors)
+	for i, r := range ing.Spec.Rules {
+		for j, path := range pathsOf(r) {
+			if literalPrefix(path.Path) != "" {
+				continue
+			}
+			rule := newRule(ing, s, &path.Backend)
+			if setPath(&rule, &path, s); rule.Problem != "" {
+				errs = append(errs, schema.Problem{
+					Path: pathField(i, j), Msg: rule.Problem + "; the access restrictions would not apply to its requests",
+					Hint: "correct the expression; RE2 has no lookahead, so give exceptions their own Ingress",
+				})
+			}
+		}
+	}
+	return errs
+}
+
+func pathField(rule, path int) string {
+	return schema.Indexed(schema.Indexed("spec.rules", rule)+".http.paths", path) + ".path"
 }
