@@ -111,10 +111,15 @@ func (c *Cluster) damageBackup(f backupFault) {
 func (c *Cluster) backUp(claim string, accept func(*skeinv1.StoredBackup) bool) (accepted *skeinv1.StoredBackup) {
 	c.within(time.Minute, claim+" is backed up", func() string {
 		return c.callLeader(func(ctx context.Context, p *apiClient) error {
+			term := c.leaderTerm()
 			res, err := p.RunBackup(ctx, &skeinv1.RunBackupRequest{Claim: claim})
 			c.trace.add("user", "backed up %s: %v, %v", claim, res, err)
 			if err != nil {
 				return err
+			}
+			// A node that loses leadership during a backup cannot record it, and returns a notice.
+			if len(res.GetNotices()) > 0 && c.leaderTerm() != term {
+				return fmt.Errorf("the leader changed during the backup: %q", res.GetNotices())
 			}
 			if !accept(res.GetBackup()) {
 				return fmt.Errorf("backup %v does not meet the trial's conditions", res.GetBackup())
@@ -124,6 +129,16 @@ func (c *Cluster) backUp(claim string, accept func(*skeinv1.StoredBackup) bool) 
 		})
 	})
 	return accepted
+}
+
+// leaderTerm returns the term of the current leader, or 0 if there is none.
+func (c *Cluster) leaderTerm() uint64 {
+	if lead := c.leader(); lead != nil {
+		if a := lead.proc.current(); a != nil {
+			return a.Consensus().Term()
+		}
+	}
+	return 0
 }
 
 func (c *Cluster) changeBackupKey() {
