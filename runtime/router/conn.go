@@ -19,16 +19,24 @@ import (
 // A clientSet tracks listeners and client connections. Unlike http.Server, it includes upgraded
 // connections.
 type clientSet struct {
+	limit   int
+	created time.Time
+
+	shedMu   sync.Mutex // acquired before mu
+	nextShed time.Time
+
 	mu        sync.Mutex
 	listeners map[net.Listener]struct{}
-	conns     map[*clientConn]struct{}
+	conns     map[*clientConn]clientKey
+	held      map[clientKey]int // number of connections
 	closed    bool
 	gone      chan struct{} // closed once the set is closed and empty
 	setGone   func()
 }
 
-func (cs *clientSet) init() {
-	cs.listeners, cs.conns = map[net.Listener]struct{}{}, map[*clientConn]struct{}{}
+func (cs *clientSet) init(limit int) {
+	cs.limit, cs.created = limit, time.Now()
+	cs.listeners, cs.conns, cs.held = map[net.Listener]struct{}{}, map[*clientConn]clientKey{}, map[clientKey]int{}
 	cs.gone = make(chan struct{})
 	cs.setGone = sync.OnceFunc(func() { close(cs.gone) })
 }
@@ -63,13 +71,28 @@ func (cs *clientSet) closeListeners() {
 	})
 }
 
-func (cs *clientSet) add(c *clientConn) (ok bool) {
+// add adds a connection, or moves it to another client. It reports whether there is room for it.
+func (cs *clientSet) add(c *clientConn, client clientKey) (ok bool) {
 	cs.change(func() {
-		if ok = len(cs.conns) < maxConnections; ok {
-			cs.conns[c] = struct{}{}
+		cs.forget(c)
+		if ok = !c.closed && cs.admits(client); ok {
+			cs.conns[c] = client
+			cs.held[client]++
 		}
 	})
 	return ok
+}
+
+// forget removes a connection, if it is in the set. The caller holds mu.
+func (cs *clientSet) forget(c *clientConn) {
+	client, ok := cs.conns[c]
+	if !ok {
+		return
+	}
+	delete(cs.conns, c)
+	if cs.held[client]--; cs.held[client] == 0 {
+		delete(cs.held, client)
+	}
 }
 
 func (cs *clientSet) count() int64 {
@@ -101,13 +124,17 @@ func (l *listener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		c := &clientConn{Conn: raw, raw: raw, set: &l.server.clients}
-		if from := l.server.settings.Load().ProxyProtocol; len(from) > 0 && contains(from, parsePeer(raw.RemoteAddr().String())) {
+		c.setIdle()
+		settings, peer := l.server.settings.Load(), parsePeer(raw.RemoteAddr().String())
+		if contains(settings.ProxyProtocol, peer) {
 			// Require the header. If it were optional and the load balancer did not send one, the
 			// load balancer's clients could forge their own. The header is read later, on the
 			// connection's goroutine.
 			c.Conn = proxyproto.NewConn(raw, proxyproto.WithPolicy(proxyproto.REQUIRE), proxyproto.SetReadHeaderTimeout(headerTimeout))
+			c.unidentified.Store(settings)
 		}
-		if c.set.add(c) {
+		c.set.shed()
+		if c.set.add(c, newClientKey(peer, settings)) {
 			return c, nil
 		}
 		raw.Close()
@@ -141,6 +168,17 @@ type clientConn struct {
 	set         *clientSet
 	state       atomic.Int32
 	hasDeadline atomic.Bool // the caller has set its own write deadline
+	// idleSince is when the connection was accepted or its last request ended, relative to
+	// set.created.
+	idleSince atomic.Int64
+	// unidentified holds the settings until the PROXY header has named the client.
+	unidentified atomic.Pointer[Settings]
+	closed       bool // guarded by set.mu
+}
+
+func (c *clientConn) setIdle() {
+	c.idleSince.Store(int64(time.Since(c.set.created)))
+	c.state.Store(connIdle)
 }
 
 func trackState(conn net.Conn, state http.ConnState) {
@@ -150,13 +188,21 @@ func trackState(conn net.Conn, state http.ConnState) {
 	c, ok := conn.(*clientConn)
 	switch {
 	case ok && state == http.StateIdle:
-		c.state.Store(connIdle)
+		c.setIdle()
 	case ok && state == http.StateActive:
 		c.state.Store(connActive)
 	}
 }
 
 func (c *clientConn) Read(p []byte) (int, error) {
+	if settings := c.unidentified.Load(); settings != nil {
+		c.unidentified.Store(nil)
+		// RemoteAddr waits for the header.
+		if !c.set.add(c, newClientKey(parsePeer(c.RemoteAddr().String()), settings)) {
+			_ = c.Close() // nothing was delivered
+			return 0, net.ErrClosed
+		}
+	}
 	n, err := c.Conn.Read(p)
 	if n > 0 {
 		c.state.CompareAndSwap(connIdle, connReadingHeader)
@@ -198,7 +244,10 @@ func (c *clientConn) SetWriteDeadline(t time.Time) error {
 func (c *clientConn) CloseWrite() error { return closeWrite(c.raw) }
 
 func (c *clientConn) Close() error {
-	defer c.set.change(func() { delete(c.set.conns, c) })
+	defer c.set.change(func() {
+		c.closed = true
+		c.set.forget(c)
+	})
 	return c.Conn.Close()
 }
 

@@ -5,7 +5,6 @@ import "time"
 // Limits on clients. docs/reference/ingress.md lists all limits.
 const (
 	maxHeaderBytes = 64 << 10
-	maxConnections = 50_000
 	maxStreams     = 250 // per HTTP/2 connection
 	// headerTimeout applies separately to the PROXY header, the TLS handshake and a request's header.
 	headerTimeout = 15 * time.Second
@@ -20,6 +19,24 @@ const (
 	lingerTimeout = 5 * time.Second
 	// drainGrace is how long Drain leaves idle connections open for one more request.
 	drainGrace = 3 * time.Second
+)
+
+// MaxConnections is the default limit on client connections.
+const MaxConnections = 50_000
+
+// Shedding of connections near the limit.
+const (
+	maxClientShare = 100
+	// shedGrace is how long a proxy, or a client within its share, has to send a request.
+	shedGrace = time.Second
+	// shedBackoff is the delay after a scan that found too few connections to close.
+	shedBackoff = 100 * time.Millisecond
+)
+
+// Limits on the requests that RouteStats.RecentRequests counts.
+const (
+	recentRequests = 10
+	recentWindow   = 2 * time.Minute
 )
 
 // Limits on backends.

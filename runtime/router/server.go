@@ -25,6 +25,8 @@ type Config struct {
 	// OnWait is called when a request starts to wait for an endpoint of a Wakeable backend, and then
 	// every second while requests wait. It must not block: it runs on the request's goroutine.
 	OnWait func(backend string)
+	// MaxConnections limits the client connections. It defaults to the constant of the same name.
+	MaxConnections int
 	// AllowLoopback permits loopback endpoints. It is for tests.
 	AllowLoopback bool
 }
@@ -74,7 +76,7 @@ func New(config Config) *Server {
 		hashing:    make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)),
 	}
 	s.settings.Store(&Settings{})
-	s.clients.init()
+	s.clients.init(cmp.Or(config.MaxConnections, MaxConnections))
 	s.tls = s.newTLSConfig()
 
 	// Log at debug level. net/http logs every failed handshake and aborted transfer, so any client

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/skein-dev/skein/runtime/router"
 )
 
 // UID is the router's user and group ID. It is above the ID ranges that systemd assigns and those
@@ -99,6 +101,16 @@ func tune(cgroup string, log *slog.Logger) {
 	if err := unix.Sysinfo(&info); err == nil {
 		debug.SetMemoryLimit(int64(info.Totalram) * int64(info.Unit) / memoryShare) //nolint:gosec // memory sizes fit
 	}
+}
+
+// connectionLimit returns the number of client connections for which this process has descriptors.
+// Each may need a second one for its backend.
+func connectionLimit() int {
+	var limit unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
+		return router.MaxConnections
+	}
+	return int(min(limit.Cur/2, router.MaxConnections)) //nolint:gosec // bounded by min
 }
 
 // confine restricts this process to an empty file system and an otherwise unused user ID, and drops

@@ -121,7 +121,7 @@ func run(build, cgroup string) error {
 		log: log, drain: make(chan struct{}), state: hello{Build: build, Started: time.Now()},
 		waiting: map[string]bool{}, events: notify.New(), peer: &peer{conn: first},
 	}
-	s.server = router.New(router.Config{Logger: log, AccessLog: accessLog, OnWait: s.onWait})
+	s.server = router.New(router.Config{Logger: log, AccessLog: accessLog, OnWait: s.onWait, MaxConnections: connectionLimit()})
 	terminated, stop := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer stop()
 	signal.Ignore(unix.SIGHUP)
