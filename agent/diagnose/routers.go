@@ -39,13 +39,11 @@ const (
 type routerStats struct {
 	Connections int64
 	Routes      []struct {
-		Host, Path, Namespace, Ingress string
-		Requests                       map[int]uint64
-		LastError                      string
-		LastErrorTime                  time.Time
-		LastResponseTime               time.Time
-		Service                        string
-		Failures                       uint64
+		Host, Path, Namespace, Ingress, Service string
+		RecentRequests, RecentFailures          int
+		Requests                                map[int]uint64
+		LastError                               string
+		LastErrorTime                           time.Time
 	}
 	Loops []struct {
 		Host string
@@ -74,6 +72,11 @@ type routerSet struct {
 }
 
 func (dg *Diagnoser) queryRouters(ctx context.Context, req *skeinv1.RouterStatusRequest) (*routerSet, error) {
+	return dg.queryRoutersIf(ctx, req, func(string) bool { return true })
+}
+
+// queryRoutersIf treats the other nodes for which reachable returns false as not ready.
+func (dg *Diagnoser) queryRoutersIf(ctx context.Context, req *skeinv1.RouterStatusRequest, reachable func(node string) bool) (*routerSet, error) {
 	set := &routerSet{}
 	set.pool, set.holder = routernet.Address(dg.Cfg.Consensus.Store())
 	set.poolProblem = routernet.AddressProblem(dg.Cfg.Consensus.Store())
@@ -90,7 +93,7 @@ func (dg *Diagnoser) queryRouters(ctx context.Context, req *skeinv1.RouterStatus
 	var group errgroup.Group
 	group.SetLimit(maxRouterQueries)
 	for _, r := range set.nodes {
-		if core.NodeStatus(r.node) != "Ready" && r.node.Name != dg.Cfg.Name {
+		if r.node.Name != dg.Cfg.Name && (core.NodeStatus(r.node) != "Ready" || !reachable(r.node.Name)) {
 			r.failure = "the node is not ready"
 			continue
 		}

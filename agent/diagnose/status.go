@@ -80,6 +80,11 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err != nil {
 		return nil, err
 	}
+	failing, err := dg.failingRoutes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	o.Problems = append(o.Problems, failing...)
 	health := dg.Cfg.Peers.Health()
 	down := 0
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindNode, "", "") {
@@ -123,9 +128,6 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		if reason := dg.Cfg.FormatHeldBack(); reason != "" {
 			o.Problems = append(o.Problems, reason)
 		}
-	}
-	if err := dg.addFailingBackends(ctx, o); err != nil {
-		return nil, err
 	}
 	lost, err := dg.lostVolumes()
 	if err != nil {

@@ -119,10 +119,10 @@ type RouteStats struct {
 	// LastError is the most recent failure to get a response from the backend.
 	LastError     string    `json:"lastError,omitempty"`
 	LastErrorTime time.Time `json:"lastErrorTime,omitzero"`
-	// LastResponseTime is when the backend last responded, with any status. Failures counts the
-	// requests since then that the router itself answered with 502 or 504.
-	LastResponseTime time.Time `json:"lastResponseTime,omitzero"`
-	Failures         uint64    `json:"failures,omitempty"`
+	// RecentRequests counts the last few forwarded requests, except those that are minutes old or
+	// precede a change of the backend. RecentFailures counts those of them that got no response.
+	RecentRequests int `json:"recentRequests,omitempty"`
+	RecentFailures int `json:"recentFailures,omitempty"`
 }
 
 // Started returns the number of requests that have finished or are in progress.

@@ -41,7 +41,8 @@ type exchange struct {
 	outbound target
 	upgrade  bool
 	watchdog watchdog
-	endpoint *endpoint // acquired for the current attempt
+	state    *backendState // used for the current attempt
+	endpoint *endpoint     // acquired for the current attempt
 
 	status         int
 	latency        time.Duration

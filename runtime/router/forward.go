@@ -69,6 +69,7 @@ func (x *exchange) forward() {
 	if x.in.ProtoMajor == 1 {
 		defer context.AfterFunc(x.in.Context(), x.clientClosed)()
 	}
+	x.state = x.backend.state.Load()
 	x.setTimeouts()
 	defer x.watchdog.awaitBody(0)
 
@@ -109,7 +110,7 @@ func (x *exchange) protocol() route.Protocol {
 var serverName = []string{"skein"}
 
 func (x *exchange) prepareResponse(res *http.Response) {
-	x.counters.responded()
+	x.observe()
 	x.unsent = res.ContentLength
 	// The Ingress conformance tests require a Server header.
 	if res.Header["Server"] == nil {
@@ -148,6 +149,7 @@ func (x *exchange) fail(err error) {
 	}
 	if status >= http.StatusInternalServerError {
 		x.failure = withoutSource(err)
+		x.observe()
 	}
 	if errors.Is(err, errTooManyWaiting) || errors.Is(err, errWakeTimeout) {
 		x.Header().Set("Retry-After", "5")
@@ -177,6 +179,7 @@ func (balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 	var lastErr error = errNoEndpoints
 	for deliveries, stale := 0, 0; ; {
 		state := x.backend.state.Load()
+		x.state = state
 		e := x.pick(state, tried)
 		if e == nil {
 			starting := deliveries == 0 && slices.ContainsFunc(state.endpoints, (*endpoint).starting)

@@ -111,7 +111,7 @@ func TestStatsAndAccessLog(t *testing.T) {
 			Routes: []RouteStats{{Requests: map[int]uint64{404: 2}, Latency: [13]uint64{2}, SentBytes: 20}, {
 				Host: site, Path: "/", Namespace: "ns", Ingress: "ing", Service: "web", Requests: map[int]uint64{200: 2, 503: 1},
 				Latency: [13]uint64{0: 1, 3: 2}, LatencySum: 40 * time.Millisecond, ReceivedBytes: 4, SentBytes: 24,
-				LastError: errNoEndpoints.text, LastErrorTime: time.Now(), LastResponseTime: time.Now(),
+				LastError: errNoEndpoints.text, LastErrorTime: time.Now(), RecentRequests: 1, RecentFailures: 1,
 			}},
 		}
 		if diff := cmp.Diff(want, f.Stats()); diff != "" {
@@ -128,6 +128,35 @@ func TestStatsAndAccessLog(t *testing.T) {
 		if got != wantEntry {
 			t.Errorf("logged %+v, want %+v", got, wantEntry)
 		}
+	})
+}
+
+func TestRecentFailures(t *testing.T) {
+	inVirtualTime(t, Config{}, func(t *testing.T, f *fixture) {
+		check := func(when string, status, n, requests, failures int) {
+			t.Helper()
+			for range n {
+				f.want(f.get(fmt.Sprint("/?", status)), status)
+			}
+			synctest.Wait()
+			if r := f.Stats().Routes[0]; r.RecentRequests != requests || r.RecentFailures != failures {
+				t.Errorf("%s: %d of %d requests failed, want %d of %d", when, r.RecentFailures, r.RecentRequests, failures, requests)
+			}
+		}
+		f.expose(route.Options{}, netip.MustParseAddrPort("192.0.2.99:81"))
+		check("wrong port", 502, 3, 3, 3)
+		time.Sleep(recentWindow)
+		check("no traffic", 0, 0, 0, 0)
+		check("more traffic", 502, 2*recentRequests, recentRequests, recentRequests)
+		f.expose(route.Options{}, f.pod(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.RawQuery == "502" {
+				panic(http.ErrAbortHandler)
+			}
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}))
+		check("port fixed", 0, 0, 0, 0)
+		check("no response", 502, 1, 1, 1)
+		check("application errors", 503, recentRequests, recentRequests, 0)
 	})
 }
 

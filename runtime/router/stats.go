@@ -3,7 +3,6 @@ package router
 import (
 	"cmp"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -17,11 +16,10 @@ type routeKey struct{ path, namespace, ingress, service string }
 type counters struct {
 	active         atomic.Int64
 	sent, received atomic.Uint64
-	lastResponse   atomic.Int64 // Unix nanoseconds; 0 if the backend has never responded
-	failures       atomic.Uint64
 
-	mu    sync.Mutex
-	stats *RouteStats // nil until a request has finished
+	mu     sync.Mutex
+	stats  *RouteStats // nil until a request has finished
+	recent *outcomes   // nil until a request has been forwarded
 }
 
 func (c *counters) finish(status int, latency time.Duration, failure error) {
@@ -38,17 +36,7 @@ func (c *counters) finish(status int, latency time.Duration, failure error) {
 	if failure != nil {
 		// The error may quote a malformed response.
 		c.stats.LastError, c.stats.LastErrorTime = printable(failure.Error(), 300), time.Now()
-		if status == http.StatusBadGateway || status == http.StatusGatewayTimeout {
-			c.failures.Add(1)
-		}
 	}
-}
-
-// responded records that the backend has sent a response header. It does not wait for the request
-// to finish, because a stream may last for hours.
-func (c *counters) responded() {
-	c.lastResponse.Store(time.Now().UnixNano())
-	c.failures.Store(0)
 }
 
 // printable truncates s to limit bytes and escapes any bytes that a terminal could interpret.
@@ -65,12 +53,11 @@ func (c *counters) appendTo(routes []RouteStats, host string, key routeKey) []Ro
 	} else if c.active.Load() == 0 {
 		return routes
 	}
+	if c.recent != nil {
+		r.RecentRequests, r.RecentFailures = c.recent.count()
+	}
 	r.Host, r.Path, r.Namespace, r.Ingress, r.Service = host, key.path, key.namespace, key.ingress, key.service
 	r.Active, r.SentBytes, r.ReceivedBytes = c.active.Load(), c.sent.Load(), c.received.Load()
-	if at := c.lastResponse.Load(); at != 0 {
-		r.LastResponseTime = time.Unix(0, at)
-	}
-	r.Failures = c.failures.Load()
 	return append(routes, r)
 }
 

@@ -241,30 +241,90 @@ func TestStatusReportsIngressWithoutPods(t *testing.T) {
 	check("")
 }
 
-func TestStatusReportsFailingBackend(t *testing.T) {
-	w := newSiteWorld(t)
-	w.Put(w.slice)
-	ago := func(d time.Duration) string { return time.Now().Add(-d).Format(time.RFC3339) }
-	const never = "0001-01-01T00:00:00Z"
+// routerPeers answers for the routers of other nodes. A node without a status never responds.
+type routerPeers struct {
+	apitest.NoPeers
+	status map[string]*skeinv1.RouterStatusResponse
+}
+
+func (p routerPeers) Router(node string) skeinv1connect.RouterPeerServiceClient {
+	return peerRouter{status: p.status[node]}
+}
+
+type peerRouter struct {
+	skeinv1connect.RouterPeerServiceClient
+	status *skeinv1.RouterStatusResponse
+}
+
+func (r peerRouter) RouterStatus(ctx context.Context, _ *skeinv1.RouterStatusRequest) (*skeinv1.RouterStatusResponse, error) {
+	if r.status == nil {
+		<-ctx.Done()
+	}
+	return r.status, ctx.Err()
+}
+
+func TestStatusReportsFailingRoute(t *testing.T) {
+	t.Parallel()
+	stats := func(path string, recent [2]int) []byte {
+		return fmt.Appendf(nil, `{"routes":[{"host":"shop.test","path":%q,"namespace":"default","ingress":"web","service":"web",
+"requests":{"502":99},"recentFailures":%d,"recentRequests":%d,"lastError":"connection refused","lastErrorTime":"2026-01-01T00:00:00Z"}]}`,
+			path, recent[0], recent[1])
+	}
+	const cause = ", because the router gets no response from service web: connection refused"
 	for _, tt := range []struct {
-		name              string
-		failures          int
-		failed, responded string
-		want              bool
+		name, path    string
+		n1, n2        [2]int // failures and requests
+		hung, stopped bool
+		want          string
 	}{
-		{"never responded", 1, ago(0), never, true},
-		{"stopped responding", 3, ago(0), ago(time.Minute), true},
-		{"single failure", 1, ago(0), ago(time.Minute), false},
-		{"recovered", 3, ago(time.Minute), ago(0), false},
-		{"long ago", 3, ago(time.Hour), never, false},
-		{"no endpoints", 0, ago(0), never, false},
+		{name: "all nodes", path: "/app", n1: [2]int{2, 2}, n2: [2]int{1, 2}, want: "requests for shop.test/app fail" + cause},
+		{name: "one node", path: "/app", n1: [2]int{0, 10}, n2: [2]int{4, 4}, want: "requests for shop.test/app fail on n2" + cause},
+		{name: "hung node", path: "/app", n1: [2]int{3, 3}, hung: true, want: "requests for shop.test/app fail" + cause},
+		{name: "stray error", path: "/app", n1: [2]int{1, 1}},
+		{name: "recovered", path: "/app", n1: [2]int{5, 10}},
+		{name: "rule deleted", path: "/old", n1: [2]int{9, 9}},
+		{name: "no Pods", path: "/app", n1: [2]int{9, 9}, stopped: true},
 	} {
-		w.router.Stats = fmt.Appendf(nil, `{"routes":[{"host":"shop.test","namespace":"default","ingress":"web","service":"web",
-			"lastError":"refused","failures":%d,"lastErrorTime":%q,"lastResponseTime":%q}]}`, tt.failures, tt.failed, tt.responded)
-		resp, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
-		got := strings.Contains(resp.GetText(), "ingress default/web: requests for service web get no response")
-		if err != nil || got != tt.want {
-			t.Errorf("%s: reported = %v, want %v:\n%s%v", tt.name, got, tt.want, resp.GetText(), err)
+		t.Run(tt.name, func(t *testing.T) {
+			w := newSiteWorld(t)
+			w.Put(&corev1.Node{
+				ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"},
+				Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
+			})
+			peers := routerPeers{status: map[string]*skeinv1.RouterStatusResponse{}}
+			if w.Backend.Cfg.Peers = peers; !tt.hung {
+				peers.status["n2"] = &skeinv1.RouterStatusResponse{Stats: stats(tt.path, tt.n2)}
+			}
+			if w.router.Stats = stats(tt.path, tt.n1); !tt.stopped {
+				w.Put(w.slice)
+			}
+			resp, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})
+			if text := resp.GetText(); err != nil || strings.Contains(text, cause) != (tt.want != "") || !strings.Contains(text, tt.want) {
+				t.Errorf("want %q in:\n%s%v", tt.want, text, err)
+			}
+		})
+	}
+}
+
+func TestApplyRejectsUnenforceableRestriction(t *testing.T) {
+	w := apitest.New(t)
+	const allow = "nginx.ingress.kubernetes.io/allowlist-source-range: 10.0.0.0/8"
+	for _, tt := range []struct {
+		path, annotation string
+		rejected         bool
+	}{
+		{"/(admin|ops)", allow, false},
+		{"/admin(?!x)", allow, false},
+		{"/(?!public)", allow, true},
+		{"/(?!public)", "", false},
+		{"/(?!public)", allow, true}, // adds the restriction to the stored Ingress
+		{"/.*(", "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users", true},
+	} {
+		_, err := w.Apply(fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
+  metadata: {name: web, annotations: {nginx.ingress.kubernetes.io/use-regex: "true", %s}}, spec: {rules: [{host: shop.test,
+  http: {paths: [{path: %q, pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, tt.annotation, tt.path))
+		if (err != nil) != tt.rejected || err != nil && !strings.Contains(err.Error(), "not a valid RE2") {
+			t.Errorf("Apply(%+v) = %v", tt, err)
 		}
 	}
 }

@@ -78,14 +78,13 @@ func addRoute(total, r *router.RouteStats) {
 		total.Latency[i] += n
 	}
 	total.Active += r.Active
+	total.RecentRequests += r.RecentRequests
+	total.RecentFailures += r.RecentFailures
 	total.LatencySum += r.LatencySum
 	total.ReceivedBytes += r.ReceivedBytes
 	total.SentBytes += r.SentBytes
-	if r.LastResponseTime.After(total.LastResponseTime) {
-		total.LastResponseTime = r.LastResponseTime
-	}
 	if r.LastErrorTime.After(total.LastErrorTime) {
-		total.LastError, total.LastErrorTime, total.Failures = r.LastError, r.LastErrorTime, r.Failures
+		total.LastError, total.LastErrorTime = r.LastError, r.LastErrorTime
 	}
 }
 
@@ -95,7 +94,8 @@ func retire(retired, last router.Stats, now time.Time) router.Stats {
 	total := sum(retired, last)
 	total.Connections, total.Loops = 0, nil
 	for i := range total.Routes {
-		total.Routes[i].Active = 0
+		r := &total.Routes[i]
+		r.Active, r.RecentRequests, r.RecentFailures = 0, 0, 0
 	}
 	for name, b := range total.Backends {
 		if b.Active > 0 {

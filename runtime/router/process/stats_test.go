@@ -13,6 +13,7 @@ import (
 func sample(n uint64, active int64, last time.Time) router.Stats {
 	r := router.RouteStats{
 		Host: "a.test", Ingress: "a", Requests: map[int]uint64{200: n}, Active: active,
+		RecentRequests: int(active), RecentFailures: int(active),
 		LatencySum: time.Duration(n), ReceivedBytes: n, SentBytes: n,
 	}
 	r.Latency[1] = n
