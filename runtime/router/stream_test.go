@@ -226,6 +226,9 @@ func TestFullDuplex(t *testing.T) {
 func TestStalledClients(t *testing.T) {
 	forBothProtocols(t, func(t *testing.T, f *fixture, client *http.Transport) {
 		f.expose(route.Options{}, f.pod(func(w http.ResponseWriter, r *http.Request) {
+			// Without a length, ReverseProxy flushes on another goroutine. That one may wait for a mutex
+			// behind the stalled write, which would stop virtual time.
+			w.Header().Set("Content-Length", "1000000000")
 			for _, err := io.Copy(io.Discard, r.Body); err == nil; {
 				_, err = w.Write(make([]byte, 32<<10))
 			}

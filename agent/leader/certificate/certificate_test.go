@@ -44,8 +44,8 @@ func TestLocalCA(t *testing.T) {
 		if names := w.served(route.AnyHost).DNSNames; len(names) != 1 || !strings.HasSuffix(names[0], ".invalid") {
 			t.Errorf("the default certificate is for %v, want one name under .invalid", names)
 		}
-		if n := len(w.Store.List(object.KindTLSCertificate, "", "")); n != len(hosts)+1 || w.calls > 0 {
-			t.Errorf("got %d certificates and %d orders, want %d and 0", n, w.calls, len(hosts)+1)
+		if n := len(w.Store.List(object.KindTLSCertificate, "", "")); n != len(hosts)+1 || w.orders() > 0 {
+			t.Errorf("got %d certificates and %d orders, want %d and 0", n, w.orders(), len(hosts)+1)
 		}
 
 		old := w.cert("nas").Status
@@ -69,7 +69,7 @@ func TestLabNeverUsesLetsEncrypt(t *testing.T) {
 		}
 		w.putRouter(ingress.ACME{Directory: certificate.LetsEncrypt})
 		w.settle()
-		if w.wantState(shop, "RenewalFailed", "a lab cluster never contacts"); w.calls > 0 {
+		if w.wantState(shop, "RenewalFailed", "a lab cluster never contacts"); w.orders() > 0 {
 			t.Error("the CA was called, want no calls")
 		}
 	})
@@ -80,7 +80,7 @@ func TestPublicWildcard(t *testing.T) {
 		w.putSite("*.example.com", ingress.IssuerAuto)
 		w.settle()
 		w.renew("*.example.com")
-		if w.wantState("*.example.com", "Failed", "your own certificate", "skein.dev/tls: local"); w.calls > 0 {
+		if w.wantState("*.example.com", "Failed", "your own certificate", "skein.dev/tls: local"); w.orders() > 0 {
 			t.Error("the CA was called, want no calls")
 		}
 		w.putSite("*.example.com", ingress.IssuerLocal)

@@ -92,9 +92,8 @@ func (w *world) start() {
 	ctx, cancel := context.WithCancel(w.Ctx)
 	term := controller.NewTerm(w.TermConfig(), slog.New(slog.DiscardHandler))
 	var wg sync.WaitGroup
-	wg.Go(func() {
-		certificate.New(term, certificate.Config{Public: w.public, ACME: w, Lookup: w.lookup, AwaitRouter: w.awaitRouter}).Run(ctx)
-	})
+	manager := certificate.New(term, certificate.Config{Public: w.public, ACME: w, Lookup: w.lookup, AwaitRouter: w.awaitRouter})
+	wg.Go(func() { manager.Run(ctx) })
 	events := term.Events.Controller()
 	wg.Go(func() { events.Queue.Run(ctx, events.Name, nil, events.Reconcile) })
 	w.stop = func() { cancel(); wg.Wait() }
@@ -169,6 +168,13 @@ func (w *world) count(events map[string][]time.Time) (n int) {
 		n += len(times)
 	}
 	return n
+}
+
+// orders returns the number of calls to Order.
+func (w *world) orders() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.calls
 }
 
 func step(ctx context.Context) error {

@@ -24,8 +24,8 @@ func TestCAIsDown(t *testing.T) {
 		w.Sleep(time.Second)
 		w.wantState(shop, "Failed", "connection refused", "skein router renew "+shop, "4 of 4 certificate orders")
 		w.wantState("nas.test", "Ready")
-		if w.Sleep(day); w.calls < 24 || w.calls > 40 {
-			t.Errorf("got %d attempts in a day, want about one an hour", w.calls)
+		if w.Sleep(day); w.orders() < 24 || w.orders() > 40 {
+			t.Errorf("got %d attempts in a day, want about one an hour", w.orders())
 		}
 		w.set(func(c *conditions) { c.down = false })
 		w.Sleep(time.Hour + time.Minute)
@@ -48,8 +48,8 @@ func TestRetryAfter(t *testing.T) {
 		w.deleteSite(shop)
 		w.Sleep(day)
 		w.putSite(shop, ingress.IssuerAuto)
-		if w.Sleep(23 * time.Hour); w.calls != 1 {
-			t.Errorf("got %d attempts before Retry-After, want 1", w.calls)
+		if w.Sleep(23 * time.Hour); w.orders() != 1 {
+			t.Errorf("got %d attempts before Retry-After, want 1", w.orders())
 		}
 		w.Sleep(time.Hour)
 		w.wantState(shop, "Ready")
@@ -105,8 +105,8 @@ func TestAccountLimit(t *testing.T) {
 		for i := range 310 {
 			w.putSite(fmt.Sprintf("example%d.com", i), ingress.IssuerAuto)
 		}
-		if w.Sleep(2 * time.Hour); w.calls < 250 || w.calls >= 300 {
-			t.Errorf("got %d orders, want 250 to 299", w.calls)
+		if w.Sleep(2 * time.Hour); w.orders() < 250 || w.orders() >= 300 {
+			t.Errorf("got %d orders, want 250 to 299", w.orders())
 		}
 		w.Sleep(2 * time.Hour)
 		w.wantIssued(310)
