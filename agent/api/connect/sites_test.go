@@ -103,7 +103,7 @@ func TestCheckSites(t *testing.T) {
 		{name: "rival", target: url, change: rival, want: "WARNING host: ingress other/web is not used"},
 		{
 			name: "class", target: url, change: func(w *siteWorld) { w.MustApply(shopIngress("default", "web", "ingressClassName: internal-only,")) },
-			want: "PROBLEM host: ingress default/web: the router does not serve it",
+			want: "PROBLEM host: ingress default/web: the router does not serve this Ingress",
 		},
 		{
 			name: "stale Site", target: "http://shop.test/app", change: func(w *siteWorld) { w.MustApply(shopIngress("default", "web", "")) },
