@@ -19,7 +19,7 @@ import (
 	"github.com/skein-dev/skein/runtime/image"
 )
 
-// nodeImages adapts the node's images for package node.
+// nodeImages adapts images.Images to the interface that the node package expects.
 type nodeImages struct {
 	*images.Images
 	load *gossip.LoadCache
@@ -28,7 +28,7 @@ type nodeImages struct {
 // DiskUsed returns the used fraction of the disk that holds the data directory.
 func (i nodeImages) DiskUsed() (float64, error) { return fraction(i.load.Load().Disk), nil }
 
-// imagePeers gives package images access to the other nodes.
+// imagePeers lets the images package reach other nodes.
 type imagePeers struct {
 	*cluster.Cluster
 	name   string // this node's name
@@ -52,10 +52,10 @@ func (p imagePeers) Alive() []string {
 	return out
 }
 
-// BlobFilter returns the filter that a node gossips to advertise which image pieces it has.
+// BlobFilter returns the filter that a node gossips to advertise which parts of images it stores.
 func (p imagePeers) BlobFilter(node string) []byte { return p.gossip.Hint(gossip.Pieces, node) }
 
-// AdvertiseBlobs gossips a filter of the image pieces that this node has.
+// AdvertiseBlobs gossips a filter of the digests of the image data stored on this node.
 func (p imagePeers) AdvertiseBlobs(digests []string) error {
 	return p.gossip.SetHint(gossip.Pieces, pull.Filter(digests, gossip.MaxHint))
 }

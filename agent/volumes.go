@@ -151,7 +151,7 @@ func (a *Agent) reportDisk(ctx context.Context, req *skeinv1.PlaceVolumesRequest
 	}
 }
 
-// restorePlacer connects the API to the leader's placement of restores.
+// restorePlacer lets the API ask the leader which node to restore a volume on.
 type restorePlacer struct{ agent *Agent }
 
 func (r restorePlacer) PlaceRestore(ctx context.Context, req backend.RestoreRequest) (backend.RestorePlacement, error) {

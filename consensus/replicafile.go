@@ -20,8 +20,8 @@ import (
 const (
 	minSaveInterval = time.Second // minimum interval between writes
 	// The interval is also at least saveCostFactor times the duration of a write. A file that is a
-	// few seconds stale is harmless, because a restarted agent stops no Pods until it has synced
-	// with a source.
+	// few seconds stale is harmless, because a restarted agent does not stop any Pods until it has
+	// resynced from its upstream server.
 	saveCostFactor = 50
 	// The interval is also at least saveIntervalPerRow for each row, up to maxRowInterval. A large
 	// replica has more to write, so writing it less often keeps the cost over time about the same.

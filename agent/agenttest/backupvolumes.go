@@ -66,7 +66,7 @@ func (v *backupVolumes) Snapshot(ctx context.Context, members []replication.Memb
 	})
 }
 
-// Quarantined fails, because the model keeps no data of earlier owners.
+// Quarantined fails, because the model keeps no data on a volume's earlier owners.
 func (*backupVolumes) Quarantined(context.Context, string, string, func(context.Context, backup.Snapshot) error) error {
 	return errors.ErrUnsupported
 }

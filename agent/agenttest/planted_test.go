@@ -19,7 +19,7 @@ import (
 // These tests cover situations that random seeds rarely reach. Each test finds one of the planted
 // bugs.
 
-// The leader is killed after it has recorded that all data of a move was sent, but before it
+// The leader is killed after it has recorded that a move has sent all its data, but before it
 // records the new owner. The next leader must receive the final report too.
 func TestMoveSurvivesLeaderFailureAfterFinalSync(t *testing.T) {
 	t.Parallel()

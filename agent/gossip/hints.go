@@ -23,7 +23,7 @@ type Topic byte
 
 // Hint topics.
 const (
-	Pieces    Topic = 2 // the image pieces that a node has
+	Pieces    Topic = 2 // the parts of images that a node stores
 	Readiness Topic = 3 // a node's ready Pods, sent while the node has no leader
 )
 

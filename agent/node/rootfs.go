@@ -13,7 +13,7 @@ func isComposeService(pod *corev1.Pod) bool {
 	return pod.Annotations[object.AnnotationImageDigests] != ""
 }
 
-// rootKey returns the key of the root file system of an attempt. As in Kubernetes, each attempt has
+// rootKey returns the key for an attempt's root file system. As in Kubernetes, each attempt has
 // its own root file system. The attempts of a Compose service are the exception: they share one,
 // because Docker keeps a container's files across restarts.
 func rootKey(pod *corev1.Pod, id container.ID, digest string) string {

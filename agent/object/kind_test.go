@@ -105,14 +105,14 @@ func TestKindDescriptorsAreComplete(t *testing.T) {
 	}
 }
 
-// releasedKinds are the only kinds that builds of format 4 support.
+// releasedKinds are the only kinds that versions with stored format 4 support.
 var releasedKinds = strings.Fields(`Pod Deployment Revision Service EndpointSlice NetworkPolicy PodDisruptionBudget ConfigMap Secret
 	Node Namespace Event Image Selection Token Keyring Authority`)
 
 func TestNewKindsDeclareFormat(t *testing.T) {
 	for _, k := range kinds {
 		if released := slices.Contains(releasedKinds, k.Name); released != (k.Since == FormatReleased) {
-			t.Errorf("%s has Since = %d; kinds that builds of format %d do not support need a newer format", k.Name, k.Since, FormatReleased)
+			t.Errorf("%s has Since = %d; kinds that versions with stored format %d do not support need a newer format", k.Name, k.Since, FormatReleased)
 		}
 	}
 }
@@ -129,8 +129,8 @@ func accepted(f *schema.Field, path string) []string {
 	return out
 }
 
-// testdata/format4.txt lists the Pod fields that builds of format 4 support. Every field accepted
-// since then must declare the format that introduced it.
+// testdata/format4.txt lists the Pod fields that versions with stored format 4 support. Every field
+// accepted since then must declare the format that introduced it.
 func TestNewPodFieldsDeclareFormat(t *testing.T) {
 	text, err := os.ReadFile("testdata/format4.txt")
 	if err != nil {
@@ -141,7 +141,7 @@ func TestNewPodFieldsDeclareFormat(t *testing.T) {
 	slices.Sort(current)
 	for _, path := range current {
 		if since := podFieldSince(path); !slices.Contains(released, path) && (since <= FormatReleased || since > FormatNewest) {
-			t.Errorf("builds of format %[2]d do not support %[1]s: add its format to newPodFields", path, FormatReleased)
+			t.Errorf("versions with stored format %[2]d do not support %[1]s: add its format to newPodFields", path, FormatReleased)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func TestChoosePrefers(t *testing.T) {
 			pods:    []Pod{{Key: "default/web-1", Owner: "web", Shape: &small}},
 			want:    map[string]int{"c": 1},
 		},
-		"zones of unequal size in equal shares": {
+		"even spread across zones of different sizes": {
 			nodes: []Node{newNode("a", inZone("z1")), newNode("b", inZone("z1")), newNode("c", inZone("z2"))},
 			pods:  replicas("web", 6, small),
 			want:  map[string]int{"a": 2, "b": 1, "c": 3},
@@ -91,7 +91,7 @@ func TestChoosePrefers(t *testing.T) {
 			pods:  []Pod{{Key: "default/x", Shape: &Shape{CPU: 100, Images: []string{"web:v1"}}}},
 			want:  map[string]int{"c": 1},
 		},
-		"fewer Pods where nothing is requested": {
+		"the node with fewer Pods when there are no resource requests": {
 			nodes:   []Node{newNode("a"), newNode("b")},
 			running: []Pod{{Key: "default/idle", Shape: &Shape{}, Node: "a"}},
 			pods:    []Pod{{Key: "default/x", Shape: &Shape{}}},
@@ -137,7 +137,7 @@ func TestChoosePrefers(t *testing.T) {
 				v.PutPod(p)
 			}
 			got := perNode(Choose(v, tt.pods))
-			if name == "zones of unequal size in equal shares" && got["b"] > got["a"] {
+			if name == "even spread across zones of different sizes" && got["b"] > got["a"] {
 				got["a"], got["b"] = got["b"], got["a"] // the tie-breaker decides which gets more
 			}
 			if diff := cmp.Diff(tt.want, got); diff != "" {
@@ -166,7 +166,7 @@ func TestChooseRefuses(t *testing.T) {
 			want: "0/3 nodes fit: 2 with insufficient memory (needs 4Gi, most free 1.1Gi on n2), 1 cordoned; " +
 				"uncordon n3 to make it fit",
 		},
-		"no possible change": {
+		"no hint when no change would make the Pod fit": {
 			nodes: []Node{newNode("n1", func(n *Node) { n.Unfit = true }), newNode("n2", func(n *Node) { n.Leaving = true })},
 			shape: Shape{CPU: 100},
 			want:  "0/2 nodes fit: 1 under resource pressure or failing, 1 shutting down",

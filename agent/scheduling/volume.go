@@ -50,7 +50,7 @@ func (v *View) claimFilters(n *node, s *Shape) (failed filterSet) {
 	return failed
 }
 
-// anchored reports whether n has the data of one of the shape's claims, in which case Pods of the
+// anchored reports whether n stores a volume that the shape claims, in which case Pods of the
 // shape cannot run elsewhere.
 func (v *View) anchored(n *node, s *Shape) bool {
 	return slices.ContainsFunc(s.Claims, func(key string) bool { return v.claims[key].Node == n.Name })

@@ -77,7 +77,7 @@ func (s *Store) admitIngress(r *sites.Resolver, ing *networkingv1.Ingress) []sch
 	return errs
 }
 
-// A claimRestorer records the host claims of the Ingresses in one transaction of a restore.
+// A claimRestorer records host claims for the Ingresses that one restore transaction writes.
 type claimRestorer struct {
 	resolver *sites.Resolver
 	restored map[state.Key]bool // the prerequisites of the whole restore, including all its Ingresses

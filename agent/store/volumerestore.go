@@ -44,7 +44,7 @@ func (r *Restore) group() (names []string) {
 	return names
 }
 
-// A RestoredVolume is a volume with the data of a backup.
+// A RestoredVolume is a volume that was populated from a backup.
 type RestoredVolume struct {
 	Claim, ID string
 	// With is set if the volume is restored only because the user named another claim in its group.

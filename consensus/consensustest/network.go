@@ -72,7 +72,7 @@ func (n *Network) Isolate(name string) {
 	})
 }
 
-// Delay adds up to maxDelay of one-way latency and drops the fraction loss of all segments.
+// Delay adds up to maxDelay of one-way latency and drops each segment with probability loss.
 func (n *Network) Delay(maxDelay time.Duration, loss float64) {
 	n.change(func() { n.delay, n.loss = maxDelay, loss })
 }

@@ -154,10 +154,10 @@ func keysInOrder(rows []*Row) []string {
 
 func TestCheckedDetectsModifiedRow(t *testing.T) {
 	reads := map[string]func(*Store){
-		"by Get":     func(s *Store) { s.Get(pod("a")) },
-		"by List":    func(s *Store) { s.List("Pod", "", "") },
-		"by Verify":  func(s *Store) { s.Verify() },
-		"by replace": func(s *Store) { _ = s.Apply(2, txn(put(pod("a"), "2"))) },
+		"by Get":       func(s *Store) { s.Get(pod("a")) },
+		"by List":      func(s *Store) { s.List("Pod", "", "") },
+		"by Verify":    func(s *Store) { s.Verify() },
+		"on overwrite": func(s *Store) { _ = s.Apply(2, txn(put(pod("a"), "2"))) },
 		"by a snapshot": func(s *Store) {
 			s.Snapshot()
 		},
@@ -171,7 +171,7 @@ func TestCheckedDetectsModifiedRow(t *testing.T) {
 			if read(s); problems != 0 {
 				t.Fatal("an unmodified row was reported")
 			}
-			if name == "by replace" { // the original row has been replaced
+			if name == "on overwrite" { // the original row has been replaced
 				row, _ = s.Get(pod("a"))
 				row.Body[0] = 'X'
 				_ = s.Apply(3, txn(del(pod("a"))))

@@ -142,7 +142,7 @@ const (
 	Volumes PartKind = "volumes"
 )
 
-// A Part is one file with data of the cluster.
+// A Part is one of the data files in a cluster backup.
 type Part struct {
 	File      string   `json:"file"`
 	Kind      PartKind `json:"kind"`

@@ -43,7 +43,7 @@ func (m Member) Name() string {
 	return name
 }
 
-// An Index lists the volumes of a file.
+// An Index lists the volumes stored in a file.
 type Index struct {
 	Format int      `json:"format"`
 	Main   Member   `json:"main"`

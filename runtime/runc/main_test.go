@@ -109,7 +109,7 @@ func runUnderShim(t *testing.T) bool {
 // the programs are started many times and each start would be slower.
 var buildPrograms = sync.OnceValue(func() error {
 	if os.Geteuid() != 0 {
-		return errors.New("tests with the tag kernel need root")
+		return errors.New("tests with the kernel build tag must run as root")
 	}
 	// Stat the inputs, because go test caches results by the files that this process accesses.
 	for _, name := range []string{"runc", "resident"} {
@@ -187,8 +187,8 @@ func makeImage(root string) error {
 	)
 }
 
-// payloadPath returns the path of a program that "make payload" builds. With SKEIN_RUNC, runc is that
-// file and the other programs are beside it.
+// payloadPath returns the path of a program that "make payload" builds. If SKEIN_RUNC is set, it is
+// the path to runc, and the other programs are in the same directory.
 func payloadPath(name string) (string, error) {
 	path := cmp.Or(os.Getenv("SKEIN_RUNC"), "../../bin/payload/runc")
 	if name != "runc" {

@@ -176,8 +176,8 @@ func TestTerminalBackgroundProcessSurvives(t *testing.T) {
 	}
 }
 
-// If an agent dies, the orphans of its exec command still get time to exit. Each later agent
-// resumes the wait and eventually kills the orphans, but no other process.
+// If an agent dies, the orphans of its exec command still get time to exit. A restarted agent
+// keeps waiting and eventually kills the orphans, leaving other processes alone.
 func TestOrphansAreKilledAfterAgentRestart(t *testing.T) {
 	if runUnderShim(t) {
 		return

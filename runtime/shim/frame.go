@@ -9,7 +9,7 @@ package shim
 //	8  time       nanoseconds since 1970, little-endian
 //	16 data
 //
-// The data of a lost frame is the decimal number of preceding bytes that were dropped because they
+// A lost frame contains the decimal number of preceding bytes that were dropped because they
 // could not be written. A rotated frame starts each file after a rotation. Its data is a [Position]
 // that describes the output before it.
 

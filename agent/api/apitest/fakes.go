@@ -168,8 +168,8 @@ func (NoPeers) Probe(context.Context, string, netip.AddrPort, uint64) skeinv1.Pr
 	return skeinv1.ProbeResult_PROBE_RESULT_SILENT
 }
 
-// Vault holds an unencrypted CA and seals Secrets with a fixed key. The zero Vault has the key
-// of a new World.
+// Vault holds an unencrypted CA and seals Secrets with a fixed key. The zero value uses the same
+// key as a newly created test cluster (World).
 type Vault struct {
 	ca    *identity.Authority
 	keyID byte

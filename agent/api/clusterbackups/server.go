@@ -17,7 +17,7 @@ import (
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
-// Volumes reads the data of claims, on any node.
+// Volumes reads the data stored in claims, on any node.
 type Volumes interface {
 	// WriteArchive does the work of VolumeBackupService.SaveVolume, without authorization.
 	WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error)

@@ -126,7 +126,7 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 	return out, nil
 }
 
-// fillAll creates the volumes of a restore and sets their properties from the backup. If it fails,
+// fillAll creates the volumes being restored and sets their properties from the backup. If it fails,
 // it still returns the volumes that were created.
 func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []restoreSource) (filled []*skeinv1.FilledVolume, err error) {
 	for i, src := range sources {
@@ -146,7 +146,7 @@ func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []
 	return filled, nil
 }
 
-// discard makes the node delete the volumes of a failed restore.
+// discard makes the node delete the volumes left by a failed restore.
 func (s *Server) discard(ctx context.Context, restore store.Restore) {
 	if len(restore.Volumes) == 0 {
 		return

@@ -38,7 +38,7 @@ func (s *Server) justRestored(restore store.Restore, name string) *skeinv1.Resto
 	}
 }
 
-// onlyLostData reports whether all claims of a restore have lost their data permanently. Their Pods
+// onlyLostData reports whether all claims being restored have lost their data permanently. Their Pods
 // cannot run, so the restore may restart them without --replace.
 func (s *Server) onlyLostData(restore store.Restore) bool {
 	return !slices.ContainsFunc(restore.Volumes, func(r store.RestoredVolume) bool {

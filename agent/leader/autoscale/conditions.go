@@ -72,7 +72,7 @@ func (c *Controller) setConditions(e *evaluation, o outcome, s *autoscalingv2.Ho
 		limited = metav1.ConditionFalse
 	}
 	set(autoscalingv2.ScalingLimited, limited, d.Limited, limitMessages[d.Limited])
-	// Sort only at the end, because set returns pointers into the list.
+	// Sort last, because sorting invalidates the pointers that set returns.
 	slices.SortStableFunc(s.Conditions, func(a, b autoscalingv2.HorizontalPodAutoscalerCondition) int {
 		return slices.Index(conditionOrder, a.Type) - slices.Index(conditionOrder, b.Type)
 	})

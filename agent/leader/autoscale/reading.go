@@ -146,8 +146,8 @@ func (t resourceTarget) podShare(p pod) (s share, ok bool, err error) {
 	return s, ok, nil
 }
 
-// load converts a share to a number of Pods. It scales up the usage of a throttled container, which
-// needs more CPU than it is allowed to use.
+// load returns how many Pods this usage would need at the target utilization. It scales up the
+// usage of a throttled container, which needs more CPU than it is allowed to use.
 func (s share) load() float64 {
 	load := s.used / s.target
 	if load >= 1 {

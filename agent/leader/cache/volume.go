@@ -222,7 +222,7 @@ func (c *Cache) removeVolume(name string) {
 	}
 }
 
-// retainedVolume returns a volume with the data of an earlier claim of the same name, or nil.
+// retainedVolume returns the volume retained from an earlier claim with the same name, or nil.
 func (c *Cache) retainedVolume(key state.Key) *Volume {
 	for _, v := range c.Volumes {
 		if v.Claim == key && !v.Manual && !v.Gone && !v.Discarded {

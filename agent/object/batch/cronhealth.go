@@ -75,9 +75,9 @@ func blockedRunAdvice(c *batchv1.CronJob, pods []*corev1.Pod) string {
 	return ""
 }
 
-// stalled describes two Pods. held is the oldest Pod that cannot finish because one of its
-// containers keeps running. waiting is the oldest Pod that cannot run. Every run can add another
-// such Pod, so the others are only counted.
+// stalled returns messages about stuck Pods. held describes the oldest Pod that cannot finish
+// because one of its containers keeps running. waiting describes the oldest Pod that cannot run.
+// Every run can add another such Pod, so the others are only counted.
 func stalled(pods []*corev1.Pod, now time.Time) (held, waiting string) {
 	var allHeld, allWaiting []string
 	for _, p := range slices.SortedStableFunc(slices.Values(pods), func(a, b *corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) }) {
@@ -103,8 +103,8 @@ func summarize(problems []string) string {
 	return fmt.Sprintf("%s (and %s)", problems[0], kind.Count(len(problems)-1, "more Pod"))
 }
 
-// cronJobProgress reports done once the leader has computed the next scheduled times. The summary
-// lists those times.
+// cronJobProgress reports the CronJob as ready once the leader has computed the next scheduled
+// times. The summary lists those times.
 func cronJobProgress(c *batchv1.CronJob, _ []*corev1.Pod) kind.Progress {
 	r := CronRecordOf(c)
 	switch {

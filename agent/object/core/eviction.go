@@ -92,8 +92,8 @@ const (
 	noRoomPrefix    = "nothing else would run it: "
 )
 
-// blockInText parses the eviction block that early builds of stored format 4 append to the
-// DisruptionTarget message. A leader that runs such a build still writes this form in a
+// blockInText parses the reason why an eviction is blocked from the DisruptionTarget message.
+// Older leaders (early stored format 4) append the reason to that message, and can still do so in a
 // mixed-version cluster. Remove this function together with support for format 4.
 func blockInText(message string) (why string, block EvictionBlock, found bool) {
 	why, text, found := strings.Cut(message, "; it stays: ")

@@ -18,7 +18,7 @@ func TestEvictionBlockRoundTrip(t *testing.T) {
 	for _, want := range []EvictionBlock{BlockByBudgets([]string{"web"}, false), BlockByBudgets([]string{"web"}, true), BlockByRoom("3 nodes are full")} {
 		current := evicted(why, 1)
 		SetEvictionBlock(current, want)
-		// Leaders that run early builds of stored format 4 write this form.
+		// Older leaders (early stored format 4) append the blocking reason to the message.
 		legacy := evicted(why+"; it stays: "+want.Message, 1)
 		for form, p := range map[string]*corev1.Pod{"condition": current, "text": legacy} {
 			if got, block, ok := EvictionOf(p); !ok || got != why || block != want {
@@ -27,7 +27,7 @@ func TestEvictionBlockRoundTrip(t *testing.T) {
 		}
 		SetEvictionBlock(legacy, want)
 		if c := PodCondition(legacy, corev1.DisruptionTarget); c.Message != why {
-			t.Errorf("message still contains the block: %q", c.Message)
+			t.Errorf("message still contains the blocking reason: %q", c.Message)
 		}
 	}
 }

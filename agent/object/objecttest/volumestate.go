@@ -6,8 +6,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
-// These functions store part of a volume's state in its annotations, as builds of format 11 do,
-// so that a test needs only one object.
+// These functions store part of a volume's state in its annotations, as versions with stored
+// format 11 do, so that a test needs only one object.
 
 // SetVolumeCopies sets the replicas of a volume.
 func SetVolumeCopies(v *corev1.PersistentVolume, copies []storage.VolumeReplica) error {
@@ -19,7 +19,7 @@ func SetVolumeQuarantined(v *corev1.PersistentVolume, quarantined []storage.Quar
 	return editVolumeState(v, func(s *storage.VolumeState) { s.Quarantined = quarantined })
 }
 
-// SetVolumeMove sets the move of a volume.
+// SetVolumeMove records an in-progress move on the volume.
 func SetVolumeMove(v *corev1.PersistentVolume, move *storage.VolumeMove) error {
 	return editVolumeState(v, func(s *storage.VolumeState) { s.Move = move })
 }

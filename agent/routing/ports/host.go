@@ -14,7 +14,7 @@ import (
 	"github.com/skein-dev/skein/runtime/netprobe"
 )
 
-// HostHasIPv6 reports whether the kernel supports IPv6. It does not require an IPv6 address,
+// HostHasIPv6 reports whether the kernel supports IPv6. It does not check for an IPv6 address,
 // because one may be configured later.
 func HostHasIPv6() bool {
 	_, err := os.Stat("/proc/thread-self/net/if_inet6")
@@ -23,7 +23,7 @@ func HostHasIPv6() bool {
 
 // HostFirewall is the Firewall of the real host.
 type HostFirewall struct {
-	ProbeDir string // the directory of the self-test's netprobe.Prober
+	ProbeDir string // directory used by the netprobe.Prober that runs the self-test
 }
 
 // Detect implements Firewall.

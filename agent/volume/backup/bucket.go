@@ -95,7 +95,7 @@ func (k *bucket) list(ctx context.Context) ([]*stored, error) {
 	}), nil
 }
 
-// parseKey parses the key of any object of a backup. It returns false for other keys.
+// parseKey parses the key of any object that belongs to a backup. It returns false for other keys.
 func (k *bucket) parseKey(key string) (volume string, n name, suffix string, ok bool) {
 	rest, inDir := strings.CutPrefix(key, k.target.GetPrefix())
 	volume, file, _ := strings.Cut(rest, "/")

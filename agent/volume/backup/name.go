@@ -19,7 +19,7 @@ const (
 	encryptedExt    = ".age"
 )
 
-// The key of each object of a backup is the key of the archive, followed by one of these suffixes.
+// Each object in a backup is named with the archive's key, followed by one of these suffixes.
 const (
 	archiveSuffix = ""
 	sumSuffix     = ".sha256"

@@ -218,7 +218,7 @@ func (r *reader) delete(in io.Reader) error {
 // limit, so that a small archive of many empty files cannot fill the disk.
 const entrySize = 512
 
-// file processes one entry of the volume.
+// file processes one tar entry from the volume's data directory.
 func (r *reader) file(h *tar.Header, in *tarReader) error {
 	name := "."
 	if h.Name != dataDir+"/" {

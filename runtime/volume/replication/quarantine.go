@@ -32,7 +32,7 @@ type Quarantined struct {
 	Dir        string    // the data directory
 }
 
-// ListQuarantined lists the quarantined data of previous owners.
+// ListQuarantined lists the data that was quarantined when a volume changed owner.
 func (s *Store) ListQuarantined() ([]Quarantined, error) {
 	if err := s.checkPresent(); err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func (s *Store) Origin(id string) (Replica, error) {
 	return c, nil
 }
 
-// ReadQuarantined calls use with the volume's quarantined data of the given name.
+// ReadQuarantined calls use with the volume's quarantined data that has the given name.
 func (s *Store) ReadQuarantined(ctx context.Context, id, name string, use func(ctx context.Context, a Quarantined) error) error {
 	if err := validateNames(id, name); err != nil {
 		return err

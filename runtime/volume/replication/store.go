@@ -29,7 +29,7 @@ const (
 	dataDir      = "data"
 	identityFile = "volume.json"
 	replicaFile  = "copy.json"
-	indexFile    = "index" // index of the data of a volume or replica
+	indexFile    = "index" // index of a volume's or replica's data
 	partFile     = "part"  // an update that is being received
 	redoFile     = "redo"  // a committed update that has not been applied yet
 )

@@ -82,7 +82,7 @@ func (f *Store) Has(id string) (Data, int64) {
 	return nil, 0
 }
 
-// Restore creates a volume with the data of a backup.
+// Restore creates a volume from a backup.
 func (f *Store) Restore(id string, data Data) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

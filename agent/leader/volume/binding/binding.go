@@ -17,7 +17,7 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// A Transaction binds the claims of Pods to volumes, as part of the transaction that places the Pods.
+// A Transaction binds Pods' claims to volumes, as part of the transaction that places the Pods.
 type Transaction struct {
 	*controller.Term
 	now           time.Time

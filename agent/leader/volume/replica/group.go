@@ -147,7 +147,7 @@ func (g *group) localPods() []*cache.Pod {
 	return slices.DeleteFunc(slices.Clone(g.pods), func(p *cache.Pod) bool { return p.Node != g.volumes[0].owner() })
 }
 
-// names lists the claims of a group, for messages.
+// names lists the claims in a group, for messages.
 func (g *group) names() string {
 	var out []string
 	for _, v := range g.volumes {

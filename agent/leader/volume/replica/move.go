@@ -216,7 +216,7 @@ func (p *pass) startMove(g *group, to storage.VolumeMove) {
 	}
 }
 
-// cancelMove cancels the move of a group. Its Pods restart on the current owner.
+// cancelMove cancels a group's move. The group's Pods restart on the current owner.
 func (p *pass) cancelMove(g *group, why string) {
 	for _, v := range g.volumes {
 		if v.Move != nil && why != "" {

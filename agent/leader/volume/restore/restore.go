@@ -130,7 +130,7 @@ func (c *chooser) choose() string {
 	return slices.MaxFunc(candidates, func(a, b string) int { return cmp.Compare(c.req.Room[a], c.req.Room[b]) })
 }
 
-// nodesOf returns the ready nodes that have the data of claims. The node that most recently
+// nodesOf returns the ready nodes that store the claims' data. The node that most recently
 // received a volume comes first, because it reflects the latest decision of the user or of an
 // earlier restore.
 func (c *chooser) nodesOf(claims []string) (nodes []string) {

@@ -89,14 +89,14 @@ func TestDue(t *testing.T) {
 		due, next string
 		missed    int
 	}{
-		"first is due immediately":  {"", "05-10 14:30", "05-10 14:30", "05-11 03:00", 0},
-		"not yet":                   {"05-10 14:30", "05-11 02:59", "", "05-11 03:00", 0},
-		"now":                       {"05-10 14:30", "05-11 03:00", "05-11 03:00", "05-12 03:00", 0},
-		"not twice":                 {"05-11 03:00", "05-11 03:00", "", "05-12 03:00", 0},
-		"late":                      {"05-11 03:00", "05-12 17:00", "05-12 03:00", "05-13 03:00", 0},
-		"several have passed":       {"05-11 03:00", "05-15 17:00", "05-15 03:00", "05-16 03:00", 3},
-		"clock set back slightly":   {"05-11 03:00", "05-11 02:50", "05-10 03:00", "05-11 03:00", 0},
-		"clock set back six months": {"11-11 03:00", "05-11 02:50", "05-10 03:00", "05-11 03:00", 0},
+		"first is due immediately":      {"", "05-10 14:30", "05-10 14:30", "05-11 03:00", 0},
+		"not yet":                       {"05-10 14:30", "05-11 02:59", "", "05-11 03:00", 0},
+		"now":                           {"05-10 14:30", "05-11 03:00", "05-11 03:00", "05-12 03:00", 0},
+		"each scheduled time runs once": {"05-11 03:00", "05-11 03:00", "", "05-12 03:00", 0},
+		"late":                          {"05-11 03:00", "05-12 17:00", "05-12 03:00", "05-13 03:00", 0},
+		"several times were missed":     {"05-11 03:00", "05-15 17:00", "05-15 03:00", "05-16 03:00", 3},
+		"clock set back slightly":       {"05-11 03:00", "05-11 02:50", "05-10 03:00", "05-11 03:00", 0},
+		"clock set back six months":     {"11-11 03:00", "05-11 02:50", "05-10 03:00", "05-11 03:00", 0},
 	} {
 		due, next, missed := p.Due(at(tt.last), at(tt.now))
 		if !due.Equal(at(tt.due)) || !next.Equal(at(tt.next)) || missed != tt.missed {
@@ -127,12 +127,12 @@ func TestPlanOfGroup(t *testing.T) {
 		bucket, secret          string
 		scheduled               bool
 	}{
-		"inherits everything":            {other: donor, bucket: "donor", secret: "keys", scheduled: true},
-		"keeps its own bucket":           {claim: set{AnnotationTo: "s3://own"}, other: donor, bucket: "own", secret: defaultSecret, scheduled: true},
-		"has only a schedule":            {claim: set{AnnotationSchedule: "@daily"}, other: set{AnnotationTo: "s3://donor"}, bucket: "donor", secret: defaultSecret, scheduled: true},
-		"opts out":                       {claim: set{AnnotationSchedule: never}, other: donor, bucket: "donor", secret: "keys"},
-		"overrides its namespace":        {namespace: set{AnnotationSchedule: never}, other: donor, bucket: "donor", secret: "keys", scheduled: true},
-		"ignores never on another claim": {namespace: donor, other: set{AnnotationSchedule: never}, bucket: "donor", secret: "keys", scheduled: true},
+		"inherits everything":                       {other: donor, bucket: "donor", secret: "keys", scheduled: true},
+		"keeps its own bucket":                      {claim: set{AnnotationTo: "s3://own"}, other: donor, bucket: "own", secret: defaultSecret, scheduled: true},
+		"has only a schedule":                       {claim: set{AnnotationSchedule: "@daily"}, other: set{AnnotationTo: "s3://donor"}, bucket: "donor", secret: defaultSecret, scheduled: true},
+		"opts out":                                  {claim: set{AnnotationSchedule: never}, other: donor, bucket: "donor", secret: "keys"},
+		"overrides its namespace":                   {namespace: set{AnnotationSchedule: never}, other: donor, bucket: "donor", secret: "keys", scheduled: true},
+		"ignores schedule 'never' on another claim": {namespace: donor, other: set{AnnotationSchedule: never}, bucket: "donor", secret: "keys", scheduled: true},
 	} {
 		p, err := PlanOf(tt.claim, tt.namespace, tt.other)
 		if err != nil || p.Bucket != tt.bucket || p.Secret != tt.secret || (p.Schedule != nil) != tt.scheduled || (p.Verify != nil) != tt.scheduled {
