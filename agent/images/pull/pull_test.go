@@ -300,7 +300,7 @@ func TestCorruptPeerIsNotRetried(t *testing.T) {
 		corrupt.data, corrupt.bad, good.data = w.blob, true, w.blob
 		m := w.nodes["n3"]
 		from, err := m.fetch(NewSource(m, nil, []string{"n1", "n2"}))
-		if err != nil || slices.Index(from, "n1") != slices.IndexFunc(from, func(s string) bool { return s == "n1" }) || len(from) > 2 || from[len(from)-1] != "n2" {
+		if err != nil || len(from) > 2 || from[len(from)-1] != "n2" {
 			t.Errorf("fetched from %v, %v; want n2 last and n1 at most once", from, err)
 		}
 	})
