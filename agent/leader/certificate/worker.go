@@ -271,11 +271,11 @@ func (w *worker) save(ctx context.Context, data map[string][]byte, change func(*
 // syncUnused deletes an unused certificate once it has expired and its orders no longer count
 // against any rate limit.
 func (w *worker) syncUnused(ctx context.Context) (time.Duration, error) {
-	c, version, err := w.read()
-	if err != nil || version == 0 && w.currentVersion == 0 {
+	if _, version, err := w.read(); err != nil || version == 0 && w.currentVersion == 0 {
 		return maxDelay, err
 	}
-	if c, version, err = w.update(ctx, nil, func(c *ingress.TLSCertificate) { w.observe(c, target{}) }); err != nil {
+	c, version, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) { w.observe(c, target{}) })
+	if err != nil {
 		return 0, err
 	}
 	if now := w.Now(); c.Valid(now) || len(c.Status.Orders) > 0 || c.Status.RetryAfter.After(now) {

@@ -106,7 +106,8 @@ func read[T any](p *annotationParser, name string, fallback T, parse func(string
 	if text == "" {
 		return fallback
 	}
-	value, err := fallback, error(nil)
+	var value T
+	var err error
 	switch {
 	case len(text) > maxValue:
 		err = fmt.Errorf("must be at most %d characters", maxValue)

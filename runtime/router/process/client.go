@@ -209,7 +209,7 @@ func (c *client) kill(reason error) {
 	if c.err == nil {
 		c.err = reason
 		_ = c.process.Kill() // the process has usually exited already
-		c.conn.Close()
+		_ = c.conn.Close()
 	}
 }
 
@@ -218,7 +218,7 @@ func (c *client) detach() {
 	c.mu.Lock()
 	if c.err == nil {
 		c.err = net.ErrClosed
-		c.conn.Close()
+		_ = c.conn.Close()
 	}
 	c.mu.Unlock()
 	<-c.done

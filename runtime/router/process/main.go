@@ -212,7 +212,7 @@ func (s *service) currentPeer() *peer {
 
 // serve answers a supervisor's requests until it disconnects.
 func (s *service) serve(p *peer) {
-	defer p.conn.Close()
+	defer func() { _ = p.conn.Close() }()
 	for {
 		var req request
 		fds, err := readFrame(p.conn, &req)

@@ -67,7 +67,7 @@ func (s *Supervisor) spawn() (*client, error) {
 		SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 	}
 	if err := startRestricted(cmd); err != nil {
-		conn.Close()
+		_ = conn.Close()
 		return nil, err
 	}
 	c := newClient(cmd.Process, conn, s.cfg.pingInterval, s.onEvent)
@@ -155,7 +155,7 @@ func Kill(ctx context.Context, dir string) error {
 	defer cancel()
 	var errs []error
 	err := forEachRouter(dir, func(p *os.Process, conn *net.UnixConn) {
-		conn.Close()
+		_ = conn.Close()
 		if err := p.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 			errs = append(errs, fmt.Errorf("kill the router (process %d): %w", p.Pid, err))
 			return
