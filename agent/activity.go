@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/agent/cluster"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/routestats"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
-	"github.com/skein-dev/skein/runtime/router"
 	"github.com/skein-dev/skein/runtime/router/process"
 )
 
@@ -28,17 +28,17 @@ type activity struct {
 }
 
 // routerStats returns the router's counters, which are empty if no router is running.
-func (a *Agent) routerStats(ctx context.Context) (router.Stats, error) {
+func (a *Agent) routerStats(ctx context.Context) (routestats.Stats, error) {
 	stats, err := a.router.Stats(ctx)
 	if errors.Is(err, process.ErrNotRunning) {
-		return router.Stats{}, nil
+		return routestats.Stats{}, nil
 	}
 	return stats, err
 }
 
 // backendsByService sums the counters of each Service's ports, by NAMESPACE/NAME.
-func backendsByService(stats *router.Stats) map[string]router.BackendStats {
-	out := map[string]router.BackendStats{}
+func backendsByService(stats *routestats.Stats) map[string]routestats.Backend {
+	out := map[string]routestats.Backend{}
 	for key, b := range stats.Backends {
 		service, _, _ := strings.Cut(key, ":")
 		sum := out[service]

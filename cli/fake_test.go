@@ -298,7 +298,7 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 	case strings.HasPrefix(req.GetKind(), "podz"), f.currentMode() == "released" && slices.Contains(resource.NewerKinds, req.GetKind()):
 		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "did you mean pods?", "unknown kind %q", req.GetKind())
 	case req.GetName() == "checkout" && (req.GetNamespace() != "shop" || kind != "deployment" && kind != "persistentvolumeclaim"):
-		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "there is one with -n shop", "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
+		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "add -n shop to use the one in that namespace", "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
 	case req.GetName() == "ghost", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.currentMode() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "exclusive" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod":
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, `list them with "skein get `+kind+`"`, "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/routernet"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/routestats"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -34,30 +35,12 @@ const (
 	recentTraffic = 5 * time.Minute
 )
 
-// routerStats holds the fields of router.Stats that this package reports. They are duplicated here
-// because this package must not import the router. Their JSON names are stable.
-type routerStats struct {
-	Connections int64
-	Routes      []struct {
-		Host, Path, Namespace, Ingress, Service string
-		RecentRequests, RecentFailures          int
-		Requests                                map[int]uint64
-		LastError                               string
-		LastErrorTime                           time.Time
-	}
-	Loops []struct {
-		Host string
-		Peer netip.Addr
-		Time time.Time
-	}
-}
-
 // A nodeRouter is the router of one node.
 type nodeRouter struct {
 	node    *corev1.Node
 	status  *skeinv1.RouterStatusResponse // nil if the node did not respond
 	failure string                        // why status is nil
-	stats   routerStats
+	stats   routestats.Stats
 }
 
 // A routerSet holds the routers of all nodes.

@@ -26,9 +26,9 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/routestats"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
-	"github.com/skein-dev/skein/runtime/router"
 )
 
 // fakeConsensus is a Consensus whose leader is n1.
@@ -332,7 +332,7 @@ func TestEveryFamilyHasSamples(t *testing.T) {
 	a.put(pod)
 	s.cfg.Samples = samples(pod)
 	s.cfg.Router = func(context.Context) *Router {
-		return &Router{Stats: router.Stats{Routes: []router.RouteStats{{Requests: map[int]uint64{200: 1}}}}}
+		return &Router{Stats: routestats.Stats{Routes: []routestats.Route{{Requests: map[int]uint64{200: 1}}}}}
 	}
 	out := scrape(t, s.Node()) + scrape(t, s.Cluster())
 	for _, section := range sections {

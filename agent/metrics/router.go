@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/skein-dev/skein/runtime/router"
+	"github.com/skein-dev/skein/internal/routestats"
 )
 
 var (
@@ -28,7 +28,7 @@ var (
 type Router struct {
 	Ready    bool
 	Restarts int
-	Stats    router.Stats
+	Stats    routestats.Stats
 	Err      error // error from reading Stats
 }
 
@@ -51,8 +51,8 @@ func (r *Router) collect(out *sink) {
 		}
 		buckets, count := map[float64]uint64{}, uint64(0)
 		for i, n := range s.Latency {
-			if count += n; i < len(router.LatencyBuckets) {
-				buckets[router.LatencyBuckets[i].Seconds()] = count
+			if count += n; i < len(routestats.LatencyBuckets) {
+				buckets[routestats.LatencyBuckets[i].Seconds()] = count
 			}
 		}
 		out.emitHistogram(routerDuration, count, s.LatencySum.Seconds(), buckets, labels...)

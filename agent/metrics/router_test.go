@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/runtime/router"
+	"github.com/skein-dev/skein/internal/routestats"
 )
 
 func TestRouter(t *testing.T) {
@@ -16,12 +16,12 @@ func TestRouter(t *testing.T) {
 	if text := scrape(t, s.Node()); strings.Contains(text, "skein_router") {
 		t.Error("got router metrics without a router")
 	}
-	route := router.RouteStats{
+	route := routestats.Route{
 		Host: "shop.test", Path: `/"a`, Namespace: "default", Ingress: "shop", Service: "web",
 		Requests: map[int]uint64{200: 5, 502: 1}, Active: 2, LatencySum: 21 * time.Second, SentBytes: 900,
 	}
-	route.Latency[0], route.Latency[2], route.Latency[len(router.LatencyBuckets)] = 3, 2, 1
-	state = &Router{Ready: true, Restarts: 4, Stats: router.Stats{Routes: []router.RouteStats{route}}}
+	route.Latency[0], route.Latency[2], route.Latency[len(routestats.LatencyBuckets)] = 3, 2, 1
+	state = &Router{Ready: true, Restarts: 4, Stats: routestats.Stats{Routes: []routestats.Route{route}}}
 	const labels = `host="shop.test",ingress="shop",namespace="default",path="/\"a",service="web"`
 	text := scrape(t, s.Node())
 	for _, want := range []string{

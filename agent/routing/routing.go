@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/routestats"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/router"
 	"github.com/skein-dev/skein/runtime/router/process"
@@ -24,7 +25,7 @@ type Process interface {
 	SetListeners([]process.Listener)
 	Apply(ctx context.Context, u *router.Update) error
 	Configuration(ctx context.Context) (*router.Update, error)
-	Stats(ctx context.Context) (router.Stats, error)
+	Stats(ctx context.Context) (routestats.Stats, error)
 	Status() process.Status
 	Changed() <-chan struct{}
 }

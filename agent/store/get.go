@@ -34,7 +34,7 @@ func (s *Store) Missing(kind object.Kind, namespace, name string) error {
 	if near := schema.NearestName(name, local); near != "" {
 		err.Hint = "did you mean " + near + "?"
 	} else if len(elsewhere) > 0 {
-		err.Hint = "there is one with -n " + elsewhere[0]
+		err.Hint = "add -n " + elsewhere[0] + " to use the one in that namespace" // the CLI looks for "add -n "
 	}
 	return err
 }

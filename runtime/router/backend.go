@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/routestats"
 )
 
 // A backend is updated in place, so that a change of endpoints does not require recompiling any
@@ -23,7 +24,7 @@ type backend struct {
 	known map[netip.AddrPort]*endpoint
 
 	mu       sync.Mutex
-	stats    BackendStats
+	stats    routestats.Backend
 	notified time.Time // last call of Config.OnWait
 }
 

@@ -33,7 +33,7 @@ const (
 	shedBackoff = 100 * time.Millisecond
 )
 
-// Limits on the requests that RouteStats.RecentRequests counts.
+// Limits on the requests that routestats.Route.RecentRequests counts.
 const (
 	recentRequests = 10
 	recentWindow   = 2 * time.Minute

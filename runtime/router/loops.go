@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/skein-dev/skein/internal/routestats"
 )
 
 // A peer that gets the same redirect loopThreshold times within loopWindow is reported as a
@@ -23,7 +25,7 @@ type loopDetector struct {
 	mu    sync.Mutex
 	seed  maphash.Seed
 	slots []loopSlot
-	loops []RedirectLoop // oldest first
+	loops []routestats.RedirectLoop // oldest first
 }
 
 type loopSlot struct {
@@ -50,16 +52,16 @@ func (d *loopDetector) observe(host string, peer netip.Addr, target string, now 
 		return
 	}
 	host = printable(host, 253)
-	d.loops = slices.DeleteFunc(d.loops, func(l RedirectLoop) bool { return l.Host == host && l.Peer == peer })
+	d.loops = slices.DeleteFunc(d.loops, func(l routestats.RedirectLoop) bool { return l.Host == host && l.Peer == peer })
 	if len(d.loops) == maxLoops {
 		d.loops = slices.Delete(d.loops, 0, 1)
 	}
-	d.loops = append(d.loops, RedirectLoop{Host: host, Peer: peer, Time: now})
+	d.loops = append(d.loops, routestats.RedirectLoop{Host: host, Peer: peer, Time: now})
 }
 
-func (d *loopDetector) recent() []RedirectLoop {
+func (d *loopDetector) recent() []routestats.RedirectLoop {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.loops = slices.DeleteFunc(d.loops, func(l RedirectLoop) bool { return time.Since(l.Time) > loopTTL })
+	d.loops = slices.DeleteFunc(d.loops, func(l routestats.RedirectLoop) bool { return time.Since(l.Time) > loopTTL })
 	return slices.Clone(d.loops)
 }

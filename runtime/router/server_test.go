@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/routestats"
 )
 
 func TestDrain(t *testing.T) {
@@ -106,9 +107,9 @@ func TestStatsAndAccessLog(t *testing.T) {
 		f.get("http://random2.test/")
 		synctest.Wait()
 
-		want := Stats{
-			Started: f.started, Backends: map[string]BackendStats{web: {Requests: 3, LastUsed: time.Now()}},
-			Routes: []RouteStats{{Requests: map[int]uint64{404: 2}, Latency: [13]uint64{2}, SentBytes: 20}, {
+		want := routestats.Stats{
+			Started: f.started, Backends: map[string]routestats.Backend{web: {Requests: 3, LastUsed: time.Now()}},
+			Routes: []routestats.Route{{Requests: map[int]uint64{404: 2}, Latency: [13]uint64{2}, SentBytes: 20}, {
 				Host: site, Path: "/", Namespace: "ns", Ingress: "ing", Service: "web", Requests: map[int]uint64{200: 2, 503: 1},
 				Latency: [13]uint64{0: 1, 3: 2}, LatencySum: 40 * time.Millisecond, ReceivedBytes: 4, SentBytes: 24,
 				LastError: errNoEndpoints.text, LastErrorTime: time.Now(), RecentRequests: 1, RecentFailures: 1,

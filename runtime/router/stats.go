@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/skein-dev/skein/internal/routestats"
 )
 
 // A routeKey identifies the counters of a rule within its host.
@@ -18,16 +20,16 @@ type counters struct {
 	sent, received atomic.Uint64
 
 	mu     sync.Mutex
-	stats  *RouteStats // nil until a request has finished
-	recent *outcomes   // nil until a request has been forwarded
+	stats  *routestats.Route // nil until a request has finished
+	recent *outcomes         // nil until a request has been forwarded
 }
 
 func (c *counters) finish(status int, latency time.Duration, failure error) {
-	bucket, _ := slices.BinarySearch(LatencyBuckets[:], latency)
+	bucket, _ := slices.BinarySearch(routestats.LatencyBuckets[:], latency)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.stats == nil {
-		c.stats = &RouteStats{Requests: map[int]uint64{}}
+		c.stats = &routestats.Route{Requests: map[int]uint64{}}
 	}
 	c.active.Add(-1)
 	c.stats.Requests[status]++
@@ -43,10 +45,10 @@ func (c *counters) finish(status int, latency time.Duration, failure error) {
 func printable(s string, limit int) string { return escape(s[:min(len(s), limit)], "") }
 
 // appendTo appends the counters if they have been used.
-func (c *counters) appendTo(routes []RouteStats, host string, key routeKey) []RouteStats {
+func (c *counters) appendTo(routes []routestats.Route, host string, key routeKey) []routestats.Route {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var r RouteStats
+	var r routestats.Route
 	if c.stats != nil {
 		r = *c.stats
 		r.Requests = maps.Clone(r.Requests)
@@ -62,8 +64,8 @@ func (c *counters) appendTo(routes []RouteStats, host string, key routeKey) []Ro
 }
 
 // Stats returns the counters of the configured rules and backends that have had a request.
-func (s *Server) Stats() Stats {
-	stats := Stats{Started: s.started, Connections: s.clients.count(), Backends: map[string]BackendStats{}, Loops: s.loops.recent()}
+func (s *Server) Stats() routestats.Stats {
+	stats := routestats.Stats{Started: s.started, Connections: s.clients.count(), Backends: map[string]routestats.Backend{}, Loops: s.loops.recent()}
 	stats.Routes = s.unmatched.appendTo(nil, "", routeKey{})
 	// Take applyMu instead of mu. An Apply that waited for this scan to release mu would block all
 	// requests.
@@ -81,7 +83,7 @@ func (s *Server) Stats() Stats {
 		b.mu.Unlock()
 	}
 	s.applyMu.Unlock()
-	slices.SortFunc(stats.Routes, func(a, b RouteStats) int {
+	slices.SortFunc(stats.Routes, func(a, b routestats.Route) int {
 		return cmp.Or(strings.Compare(a.Host, b.Host), strings.Compare(a.Path, b.Path), strings.Compare(a.Namespace, b.Namespace),
 			strings.Compare(a.Ingress, b.Ingress), strings.Compare(a.Service, b.Service))
 	})

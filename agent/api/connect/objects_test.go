@@ -177,7 +177,7 @@ func TestNotFoundHints(t *testing.T) {
 		hint string
 	}{
 		"typo":              {&skeinv1.ObjectRef{Kind: "deploy", Name: "wbe"}, "did you mean web?"},
-		"another namespace": {&skeinv1.ObjectRef{Kind: "deploy", Name: "web", Namespace: "shop"}, "there is one with -n default"},
+		"another namespace": {&skeinv1.ObjectRef{Kind: "deploy", Name: "web", Namespace: "shop"}, "add -n default to use the one in that namespace"},
 		"no similar name":   {&skeinv1.ObjectRef{Kind: "deploy", Name: "zebra"}, `list them with "skein get deployment"`},
 		"empty namespace":   {&skeinv1.ObjectRef{Kind: "pod", Name: "zebra", Namespace: "shop"}, `list them with "skein get pod -n shop"`},
 		"unsupported kind":  {&skeinv1.ObjectRef{Kind: "httproute", Name: "web"}, "use an Ingress for now"},

@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/internal/routestats"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
-	"github.com/skein-dev/skein/runtime/router"
 )
 
 // requestWindow is the time over which "top ingress" measures.
@@ -24,7 +24,7 @@ const requestWindow = 2 * time.Second
 // A routeID identifies a row of "top ingress".
 type routeID struct{ namespace, ingress, host, path, service string }
 
-func routeOf(s *router.RouteStats) routeID {
+func routeOf(s *routestats.Route) routeID {
 	return routeID{s.Namespace, s.Ingress, s.Host, s.Path, s.Service}
 }
 
@@ -33,7 +33,7 @@ type routeUsage struct {
 	perSecond                            float64
 	finished, clientErrors, serverErrors uint64
 	active                               int64
-	latency                              [len(router.LatencyBuckets) + 1]uint64
+	latency                              [len(routestats.LatencyBuckets) + 1]uint64
 }
 
 // topIngresses measures the requests for the rules of the selected Ingresses.
@@ -108,7 +108,7 @@ func (c *insideHandler) measureRoutes(ctx context.Context, routes map[routeID]*r
 	)
 	for _, node := range c.Cfg.Consensus.Store().List(object.KindNode, "", "") {
 		wg.Go(func() {
-			var after router.Stats
+			var after routestats.Stats
 			before, err := c.routerStats(ctx, node.Key.Name)
 			start := time.Now()
 			if err == nil {
@@ -133,7 +133,7 @@ func (c *insideHandler) measureRoutes(ctx context.Context, routes map[routeID]*r
 	return notices
 }
 
-func (c *insideHandler) routerStats(ctx context.Context, node string) (stats router.Stats, err error) {
+func (c *insideHandler) routerStats(ctx context.Context, node string) (stats routestats.Stats, err error) {
 	resp, err := c.RouterOn(ctx, node, &skeinv1.RouterStatusRequest{Stats: true})
 	if err == nil && len(resp.GetStats()) > 0 {
 		err = json.Unmarshal(resp.GetStats(), &stats)
@@ -142,8 +142,8 @@ func (c *insideHandler) routerStats(ctx context.Context, node string) (stats rou
 }
 
 // addRequests adds the requests that one router has finished between two samples.
-func addRequests(routes map[routeID]*routeUsage, before, after *router.Stats, elapsed time.Duration) {
-	earlier := map[routeID]router.RouteStats{}
+func addRequests(routes map[routeID]*routeUsage, before, after *routestats.Stats, elapsed time.Duration) {
+	earlier := map[routeID]routestats.Route{}
 	for i := range before.Routes {
 		earlier[routeOf(&before.Routes[i])] = before.Routes[i]
 	}
@@ -154,7 +154,7 @@ func addRequests(routes map[routeID]*routeUsage, before, after *router.Stats, el
 			continue
 		}
 		if !before.Started.Equal(after.Started) || old.Started() > now.Started() { // the counters were reset
-			old = router.RouteStats{}
+			old = routestats.Route{}
 		}
 		for code, total := range now.Requests {
 			n := total - min(total, old.Requests[code])
@@ -189,7 +189,7 @@ func (u *routeUsage) cells() []string {
 // quantile estimates a latency by interpolating within its bucket, as Prometheus does.
 func (u *routeUsage) quantile(q float64) string {
 	rank, lower := q*float64(u.finished), time.Duration(0)
-	for i, upper := range router.LatencyBuckets {
+	for i, upper := range routestats.LatencyBuckets {
 		n := float64(u.latency[i])
 		if rank <= n {
 			return fmt.Sprintf("%.1fms", 1000*(lower.Seconds()+(upper-lower).Seconds()*rank/n))

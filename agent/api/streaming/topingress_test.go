@@ -5,14 +5,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/runtime/router"
+	"github.com/skein-dev/skein/internal/routestats"
 )
 
 func TestAddRequests(t *testing.T) {
-	sample := func(started int64, ok, failed uint64) *router.Stats {
-		r := router.RouteStats{Host: "shop.test", Path: "/", Ingress: "shop", Requests: map[int]uint64{200: ok, 503: failed}, Active: 1}
-		r.Latency[1], r.Latency[len(router.LatencyBuckets)] = ok, failed
-		return &router.Stats{Started: time.Unix(started, 0), Routes: []router.RouteStats{r, {Host: "other.test"}}}
+	sample := func(started int64, ok, failed uint64) *routestats.Stats {
+		r := routestats.Route{Host: "shop.test", Path: "/", Ingress: "shop", Requests: map[int]uint64{200: ok, 503: failed}, Active: 1}
+		r.Latency[1], r.Latency[len(routestats.LatencyBuckets)] = ok, failed
+		return &routestats.Stats{Started: time.Unix(started, 0), Routes: []routestats.Route{r, {Host: "other.test"}}}
 	}
 	u := &routeUsage{}
 	routes := map[routeID]*routeUsage{routeOf(&sample(0, 0, 0).Routes[0]): u}

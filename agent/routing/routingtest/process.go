@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/skein-dev/skein/internal/routestats"
 	"github.com/skein-dev/skein/runtime/router"
 	"github.com/skein-dev/skein/runtime/router/process"
 )
@@ -80,11 +81,11 @@ func (p *Process) Configuration(context.Context) (*router.Update, error) {
 }
 
 // Stats returns no counters.
-func (p *Process) Stats(context.Context) (router.Stats, error) {
+func (p *Process) Stats(context.Context) (routestats.Stats, error) {
 	if p.Status().PID == 0 {
-		return router.Stats{}, process.ErrNotRunning
+		return routestats.Stats{}, process.ErrNotRunning
 	}
-	return router.Stats{}, nil
+	return routestats.Stats{}, nil
 }
 
 // Status reports all listeners as open.

@@ -35,7 +35,8 @@ func SuggestName(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, er
 		if lookupErr == nil {
 			continue
 		}
-		if hint := clierr.From(lookupErr).Hint; strings.HasPrefix(hint, "there is one with -n ") {
+		hint := clierr.From(lookupErr).Hint
+		if strings.HasPrefix(hint, "add -n ") || strings.HasPrefix(hint, "there is one with -n ") { // as older nodes word it
 			failure.Hint = hint
 			return &failure
 		}

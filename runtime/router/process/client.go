@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/internal/notify"
-	"github.com/skein-dev/skein/runtime/router"
+	"github.com/skein-dev/skein/internal/routestats"
 )
 
 // A router is killed if it has not responded for hangTicks pings. Counting pings instead of elapsed
@@ -44,7 +44,7 @@ type client struct {
 	unsent   []frame
 	calls    []*call // calls that await a response
 	silent   int     // ticks since the last answer
-	stats    router.Stats
+	stats    routestats.Stats
 	draining bool
 	err      error // why the connection ended
 }
@@ -234,7 +234,7 @@ func (c *client) exited() bool {
 }
 
 // snapshot returns the last Stats that the router sent, and whether it has reported draining.
-func (c *client) snapshot() (stats router.Stats, draining bool) {
+func (c *client) snapshot() (stats routestats.Stats, draining bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.stats, c.draining

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/internal/routestats"
 	"github.com/skein-dev/skein/runtime/router"
 )
 
@@ -49,12 +50,12 @@ type request struct {
 type response struct {
 	// Event marks a frame that does not answer a request. It carries Waiting, Draining or the
 	// final Stats.
-	Event    bool          `json:"event,omitempty"`
-	Error    string        `json:"error,omitempty"`
-	Hello    *hello        `json:"hello,omitempty"`
-	Stats    *router.Stats `json:"stats,omitempty"`
-	Waiting  []string      `json:"waiting,omitempty"`  // backends that have a waiting request
-	Draining bool          `json:"draining,omitempty"` // the router has closed its listeners
+	Event    bool              `json:"event,omitempty"`
+	Error    string            `json:"error,omitempty"`
+	Hello    *hello            `json:"hello,omitempty"`
+	Stats    *routestats.Stats `json:"stats,omitempty"`
+	Waiting  []string          `json:"waiting,omitempty"`  // backends that have a waiting request
+	Draining bool              `json:"draining,omitempty"` // the router has closed its listeners
 }
 
 // hello is the state that a supervisor needs to adopt a router.

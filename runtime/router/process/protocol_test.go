@@ -7,11 +7,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/skein-dev/skein/internal/routestats"
 	"github.com/skein-dev/skein/runtime/router"
 )
 
 func FuzzDecodeFrame(f *testing.F) {
-	body := encode(response{Hello: &hello{Build: "b", Config: &router.Update{}}, Stats: &router.Stats{}}).body
+	body := encode(response{Hello: &hello{Build: "b", Config: &router.Update{}}, Stats: &routestats.Stats{}}).body
 	f.Add(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))
 	f.Add([]byte("\x00\x00\x00\x02{}next"))
 	f.Add([]byte("\x00\x00\x00\x09{}"))

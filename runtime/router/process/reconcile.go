@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/skein-dev/skein/runtime/router"
+	"github.com/skein-dev/skein/internal/routestats"
 )
 
 const (
@@ -168,7 +168,7 @@ func (s *Supervisor) reconcile(ctx context.Context) (delay time.Duration, retry 
 		s.failure, s.backoff, s.startAt = nil, 0, time.Time{}
 		if len(s.routers) == 0 {
 			s.mu.Lock()
-			s.retired = router.Stats{}
+			s.retired = routestats.Stats{}
 			s.mu.Unlock()
 		}
 	} else if configured && (s.current == nil || outdated) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/skein-dev/skein/internal/routestats"
 	"github.com/skein-dev/skein/runtime/router"
 )
 
@@ -13,7 +14,7 @@ import (
 type ledger struct {
 	// Retired holds the counters of the routers that have exited. Retired.Started is reported as
 	// the start time of the totals.
-	Retired router.Stats `json:"retired"`
+	Retired routestats.Stats `json:"retired"`
 	// Running lists the PIDs of the routers whose counters are not in Retired.
 	Running []int `json:"running"`
 }
@@ -21,9 +22,9 @@ type ledger struct {
 // resume returns the retired counters for a supervisor that has adopted the routers with the given
 // PIDs. oldest is the start time of the oldest of those routers. If a router exited while no agent
 // was running, its counters are lost, so the totals are reset and get a different Started.
-func (l *ledger) resume(pids []int, oldest time.Time) router.Stats {
+func (l *ledger) resume(pids []int, oldest time.Time) routestats.Stats {
 	if l == nil {
-		return router.Stats{Started: oldest}
+		return routestats.Stats{Started: oldest}
 	}
 	if !slices.ContainsFunc(l.Running, func(pid int) bool { return !slices.Contains(pids, pid) }) {
 		return l.Retired
@@ -31,14 +32,14 @@ func (l *ledger) resume(pids []int, oldest time.Time) router.Stats {
 	if !oldest.After(l.Retired.Started) {
 		oldest = l.Retired.Started.Add(time.Millisecond)
 	}
-	return router.Stats{Started: oldest}
+	return routestats.Stats{Started: oldest}
 }
 
 // sum returns the sum of the given Stats. The result takes Started from the first argument, and
 // shares no memory with the arguments.
-func sum(all ...router.Stats) router.Stats {
+func sum(all ...routestats.Stats) routestats.Stats {
 	type routeKey struct{ host, path, namespace, ingress, service string }
-	total := router.Stats{Started: all[0].Started, Backends: map[string]router.BackendStats{}}
+	total := routestats.Stats{Started: all[0].Started, Backends: map[string]routestats.Backend{}}
 	index := map[routeKey]int{}
 	for _, s := range all {
 		total.Connections += s.Connections
@@ -67,7 +68,7 @@ func sum(all ...router.Stats) router.Stats {
 	return total
 }
 
-func addRoute(total, r *router.RouteStats) {
+func addRoute(total, r *routestats.Route) {
 	for code, n := range r.Requests {
 		if total.Requests == nil {
 			total.Requests = map[int]uint64{}
@@ -90,7 +91,7 @@ func addRoute(total, r *router.RouteStats) {
 
 // retire adds the last counters of an exited router to retired, and drops its gauges. now is the
 // time of the exit.
-func retire(retired, last router.Stats, now time.Time) router.Stats {
+func retire(retired, last routestats.Stats, now time.Time) routestats.Stats {
 	total := sum(retired, last)
 	total.Connections, total.Loops = 0, nil
 	for i := range total.Routes {
@@ -108,12 +109,12 @@ func retire(retired, last router.Stats, now time.Time) router.Stats {
 }
 
 // prune deletes the retired counters of hosts and backends that are no longer configured.
-func prune(retired *router.Stats, config *router.Update) {
+func prune(retired *routestats.Stats, config *router.Update) {
 	if config == nil {
 		return
 	}
-	retired.Routes = slices.DeleteFunc(retired.Routes, func(r router.RouteStats) bool {
+	retired.Routes = slices.DeleteFunc(retired.Routes, func(r routestats.Route) bool {
 		return r.Ingress != "" && config.Hosts[r.Host] == nil
 	})
-	maps.DeleteFunc(retired.Backends, func(name string, _ router.BackendStats) bool { return config.Backends[name] == nil })
+	maps.DeleteFunc(retired.Backends, func(name string, _ routestats.Backend) bool { return config.Backends[name] == nil })
 }

@@ -6,20 +6,21 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/skein-dev/skein/internal/routestats"
 	"github.com/skein-dev/skein/runtime/router"
 )
 
 // sample returns the Stats of a router with n requests, of which active are in progress.
-func sample(n uint64, active int64, last time.Time) router.Stats {
-	r := router.RouteStats{
+func sample(n uint64, active int64, last time.Time) routestats.Stats {
+	r := routestats.Route{
 		Host: "a.test", Ingress: "a", Requests: map[int]uint64{200: n}, Active: active,
 		RecentRequests: int(active), RecentFailures: int(active),
 		LatencySum: time.Duration(n), ReceivedBytes: n, SentBytes: n,
 	}
 	r.Latency[1] = n
-	return router.Stats{
-		Connections: active, Routes: []router.RouteStats{r},
-		Backends: map[string]router.BackendStats{"web": {Requests: n, Active: active, Waiting: active, LastUsed: last}},
+	return routestats.Stats{
+		Connections: active, Routes: []routestats.Route{r},
+		Backends: map[string]routestats.Backend{"web": {Requests: n, Active: active, Waiting: active, LastUsed: last}},
 	}
 }
 
@@ -27,7 +28,7 @@ func TestRetiredCounters(t *testing.T) {
 	t.Parallel()
 	t0 := time.Unix(1000, 0)
 	exit := t0.Add(time.Hour)
-	retired := retire(router.Stats{}, sample(5, 2, t0), exit)
+	retired := retire(routestats.Stats{}, sample(5, 2, t0), exit)
 	for range 2 { // sum must not modify its arguments
 		if diff := cmp.Diff(sample(8, 1, exit), sum(retired, sample(3, 1, t0))); diff != "" {
 			t.Errorf("totals (-want +got):\n%s", diff)

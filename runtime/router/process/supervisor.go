@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/internal/notify"
+	"github.com/skein-dev/skein/internal/routestats"
 	"github.com/skein-dev/skein/runtime/router"
 )
 
@@ -96,7 +97,7 @@ type Supervisor struct {
 	applied  bool           // Apply has been called
 	config   *router.Update // the full configuration; nil until it is applied or adopted
 	routers  []*client      // oldest first; written only by Run
-	retired  router.Stats
+	retired  routestats.Stats
 	status   Status
 }
 
@@ -184,25 +185,25 @@ func (s *Supervisor) Configuration(ctx context.Context) (*router.Update, error) 
 
 // Stats returns the sum of the counters of all routers, including those that are draining or have
 // exited. A counter decreases only if Started changes or its route is deleted.
-func (s *Supervisor) Stats(ctx context.Context) (router.Stats, error) {
+func (s *Supervisor) Stats(ctx context.Context) (routestats.Stats, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, callTimeout, errTimeout)
 	defer cancel()
 	if err := s.awaitAdoption(ctx); err != nil {
-		return router.Stats{}, err
+		return routestats.Stats{}, err
 	}
 	s.mu.Lock()
 	wait := s.broadcast(encode(request{Op: opStats}))
 	s.mu.Unlock()
 	if err := wait(ctx); err != nil {
-		return router.Stats{}, err
+		return routestats.Stats{}, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.retired.Started.IsZero() {
-		return router.Stats{}, ErrNotRunning
+		return routestats.Stats{}, ErrNotRunning
 	}
 	prune(&s.retired, s.config)
-	all := []router.Stats{s.retired}
+	all := []routestats.Stats{s.retired}
 	for _, c := range s.routers {
 		stats, _ := c.snapshot()
 		all = append(all, stats)
