@@ -337,7 +337,7 @@ func podNotes(p *corev1.Pod) []string {
 // timedOut returns the response for an Await that reached its deadline. The response names the Pod
 // that best explains the delay, and includes that Pod's last output unless it was already shown.
 //
-// The CLI searches the error for "; it stays accepted", so that text must not change.
+// The CLI searches the error for "; the change was accepted", so that text must not change.
 func (dg *Diagnoser) timedOut(ctx context.Context, s Progress, ref *skeinv1.ObjectRef, timeout time.Duration, outputPod string) *skeinv1.AwaitResponse {
 	out := &skeinv1.AwaitResponse{
 		Done: true, ExitCode: backend.ExitPending, Summary: s.Summary,

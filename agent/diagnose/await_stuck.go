@@ -48,7 +48,7 @@ func (l *stallDetector) check(s *Progress) {
 			s.recheck = remaining
 		}
 	case s.Missing != "":
-		s.Done, s.ExitCode = true, backend.ExitPending // the CLI searches for "; the change stays accepted"
+		s.Done, s.ExitCode = true, backend.ExitPending // the CLI searches for "; the change was accepted"
 		s.Error, s.Hint = s.Missing+"; the change was accepted and will proceed once the missing object is created", s.missingHint
 	default:
 		s.Lines = append(s.Lines, "waiting for old Pods to terminate; a Pod that ignores its stop signal is killed after "+

@@ -119,7 +119,7 @@ func (s *checkedSecret) forHost(host string) *checkedSecret {
 		return s
 	}
 	names := kind.ClipTo(kind.OneLine(strings.Join(s.leaf.DNSNames, ", ")), 200)
-	message := fmt.Sprintf("%s does not cover %s: it is for %s", corev1.TLSCertKey, host, cmp.Or(names, "no DNS names"))
+	message := fmt.Sprintf("%s does not cover %s: it is only valid for %s", corev1.TLSCertKey, host, cmp.Or(names, "no DNS names"))
 	return &checkedSecret{leaf: s.leaf, problems: append(slices.Clone(s.problems), ingress.TLSProblem{Message: message})}
 }
 

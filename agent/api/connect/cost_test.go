@@ -29,7 +29,7 @@ func deleteByPrefix(w *apitest.World, kind, prefix string) {
 // must not be parallel.
 func TestWriteCostIsIndependentOfObjectCount(t *testing.T) {
 	apitest.ForWritableKinds(func(kind string) {
-		if testing.Short() && kind != object.KindService {
+		if kind == object.KindRouter || testing.Short() && kind != object.KindService { // there is only one Router
 			return
 		}
 		w := apitest.Start(t)
@@ -54,6 +54,9 @@ func TestWriteCostIsIndependentOfObjectCount(t *testing.T) {
 // Each iteration applies 100 objects one by one to a store that already holds many of that kind.
 func BenchmarkApplyWithExisting(b *testing.B) {
 	apitest.ForWritableKinds(func(kind string) {
+		if kind == object.KindRouter {
+			return
+		}
 		for _, existing := range []int{0, 5000} {
 			b.Run(fmt.Sprint(kind, "/", existing), func(b *testing.B) {
 				w := apitest.Start(b)

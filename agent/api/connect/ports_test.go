@@ -82,7 +82,7 @@ kind: NetworkPolicy
 metadata: {name: others}
 spec: {podSelector: {matchLabels: {app: db}}, policyTypes: [Ingress]}
 `)
-	wantExplanation(w, "service", "web", "none, because of networkpolicy/closed")
+	wantExplanation(w, "service", "web", "none, because of", "networkpolicy/closed")
 	if text, _ := w.Explain("service", "web"); strings.Contains(text, "others") {
 		t.Errorf("the explanation mentions a policy for other Pods:\n%s", text)
 	}

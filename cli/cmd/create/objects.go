@@ -46,7 +46,7 @@ func createDeployment(s *cmdutil.Session, c *cli.Context) error {
 	images := cmdutil.SplitList(c.StringSlice("image"))
 	switch {
 	case len(images) == 0:
-		return clierr.MissingArg(c, "an --image")
+		return clierr.MissingArg(c, "the --image flag")
 	case len(images) > 1 && len(s.Trailing) > 0:
 		return clierr.Usage(`use a manifest instead; omit the command and add "--dry-run -o yaml" to generate one`, "a command cannot be used with more than one --image")
 	}
@@ -107,9 +107,9 @@ func createCronJob(s *cmdutil.Session, c *cli.Context) error {
 	case err != nil:
 		return err
 	case c.String("image") == "":
-		return clierr.MissingArg(c, "an --image")
+		return clierr.MissingArg(c, "the --image flag")
 	case c.String("schedule") == "":
-		return clierr.MissingArg(c, "a --schedule")
+		return clierr.MissingArg(c, "the --schedule flag")
 	}
 	object := spec.CronJob{APIVersion: "batch/v1", Kind: "CronJob", Metadata: spec.Meta{Name: name, Namespace: c.String("namespace")}}
 	object.Spec = spec.CronJobSpec{Schedule: c.String("schedule"), ConcurrencyPolicy: "Allow"}

@@ -117,7 +117,7 @@ func runImage(s *cmdutil.Session, c *cli.Context) error {
 		return clierr.Usage("put the command after --: "+clierr.UsageLine(c.Command), "%s: unexpected argument %q", c.Command.HelpName, c.Args().Get(1))
 	}
 	if c.String("image") == "" {
-		return clierr.MissingArg(c, "an --image")
+		return clierr.MissingArg(c, "the --image flag")
 	}
 	if name := c.Args().First(); !spec.ValidName().MatchString(name) {
 		return clierr.Usage("", "invalid name %q: use up to 63 lowercase letters, digits and '-', starting and ending with a letter or digit", name)

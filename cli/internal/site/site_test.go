@@ -79,7 +79,7 @@ func TestExplain(t *testing.T) {
 		{name: "NAT", addrs: gateway, result: "ok", want: []string{"which serves the cluster's certificate"}},
 		{name: "stale AAAA", addrs: node1 + " 2001:db8::1", result: "warning", want: []string{"AAAA record for 2001:db8::1"}},
 		{name: "excluded node", addrs: node3, result: "problem", want: []string{"192.0.2.3, an address of node n3 on which the router does not listen"}},
-		{name: "firewall", addrs: node2, result: "problem", want: []string{"port 443 of 192.0.2.2: timed out", "firewalls"}},
+		{name: "firewall", addrs: node2, result: "problem", want: []string{"port 443 of 192.0.2.2: timed out", "provider's firewall"}},
 		{name: "one firewall", addrs: node1 + " " + node2, result: "warning", want: []string{"port 443 of 192.0.2.2: timed out"}},
 		{
 			name: "wrong port", addrs: gateway, path: ":8443", result: "problem",
