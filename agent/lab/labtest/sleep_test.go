@@ -61,7 +61,7 @@ func TestScaleToZero(t *testing.T) {
 			req.Header = http.Header{
 				"Connection": {"Upgrade"}, "Upgrade": {"websocket"}, "Sec-Websocket-Version": {"13"}, "Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="},
 			}
-			res, err := routed.Transport.RoundTrip(req) //nolint:bodyclose // the caller closes it
+			res, err := routed.Transport.RoundTrip(req)
 			if err != nil {
 				return nil, err
 			}
