@@ -110,6 +110,13 @@ func (w *fixture) edit(f func()) {
 	synctest.Wait()
 }
 
+// applied returns the updates that the router has received.
+func (w *fixture) applied() []*router.Update {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.updates
+}
+
 func (w *fixture) sleep(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()

@@ -39,7 +39,7 @@ func TestNothingRunsWithoutSites(t *testing.T) {
 func TestUpdatesAreIncremental(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		last := func() []any {
-			u := w.updates[len(w.updates)-1]
+			u := w.applied()[len(w.applied())-1]
 			return []any{u.Reset, u.Settings != nil, keys(u.Hosts), keys(u.Backends)}
 		}
 		w.put(newSite("a.test", "web", "api"))
