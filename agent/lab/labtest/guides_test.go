@@ -57,11 +57,11 @@ const (
 // guideSequences lists every guide. The pages of a sequence run in order on one lab. The first page
 // uses the namespace "default", and each other page has its own namespace. Sequences run in
 // parallel. With more than one lab per processor, the agents are starved of CPU and lose their
-// leader.
+// leader. Pages that create an Ingress cannot follow deploy/exposing, whose Service takes port 80.
 var guideSequences = [][]string{
 	{"start/install", "start/first-application", "start/concepts", "start/coming-from", "deploy/compose", "deploy/ci", "deploy/examples", "operate/monitoring"},
-	{"operate/backup", "operate/access", "operate/production", "operate/logs", "deploy/https", "operate/troubleshooting", "deploy/jobs"},
-	{"operate/nodes", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/configuration", "deploy/autoscaling"},
+	{"operate/backup", "operate/access", "operate/production", "operate/logs", "deploy/https", "operate/troubleshooting", "deploy/jobs", "deploy/autoscaling"},
+	{"operate/nodes", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/configuration"},
 	{"operate/failures"},
 	{labGuide},
 }
