@@ -23,16 +23,21 @@ import (
 // newCondition returns the RouterReady condition, without a transition time, for a cluster that has
 // Sites. failure is the error from configuring the router, if any.
 func newCondition(plan Plan, status process.Status, failure error) *corev1.NodeCondition {
-	problems, open := slices.Clone(plan.Conflicts), 0
+	problems, open, failed := slices.Clone(plan.Conflicts), 0, 0
 	for _, l := range status.Listeners {
 		switch {
 		case !slices.Contains(plan.Listeners, l.Listener): // about to be closed
 		case l.Open:
 			open++
-		case l.Error != "" && !slices.Contains(problems, l.Error):
-			problems = append(problems, l.Error)
+		case l.Error != "":
+			failed++
+			if !slices.Contains(problems, l.Error) {
+				problems = append(problems, l.Error)
+			}
 		}
 	}
+	// A conflict on one port must not be reported as an outage while the other port is being opened.
+	starting := open+failed < len(plan.Listeners) || open > 0 && status.PID == 0
 	c := &corev1.NodeCondition{Type: core.NodeRouterReady, Status: corev1.ConditionFalse}
 	switch {
 	case plan.Excluded != "":
@@ -41,7 +46,7 @@ func newCondition(plan Plan, status process.Status, failure error) *corev1.NodeC
 		c.Reason, c.Message = core.ReasonRouterFailed, "cannot configure the router: "+failure.Error()
 	case status.PID == 0 && status.Error != "":
 		c.Reason, c.Message = core.ReasonRouterFailed, status.Error
-	case len(problems) > 0:
+	case len(problems) > 0 && !starting:
 		if plan.Firewall != "" {
 			problems = append(problems, plan.Firewall)
 		}
