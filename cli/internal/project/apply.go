@@ -300,7 +300,7 @@ func readJob(ctx context.Context, cluster *client.Cluster, ref *skeinv1.ObjectRe
 // namespace.
 func Adapt(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
 	cluster.Namespace = m.Project.Project
-	m, err := chooseNode(s, c, cluster, m)
+	m, err := chooseNode(c, cluster, m)
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package project
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -11,18 +10,16 @@ import (
 	"github.com/skein-dev/skein/cli/compose"
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
-	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/output"
 	"github.com/skein-dev/skein/cli/internal/resource"
-	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // chooseNode pins the services that mount host directories to one node. That is the node given with
 // --node, in this or an earlier apply. A new project in a single-node cluster does not need the
 // flag.
-func chooseNode(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
+func chooseNode(c *cli.Context, cluster *client.Cluster, m *manifest.Manifest) (*manifest.Manifest, error) {
 	paths, node := m.Project.NodePaths, c.String("node")
 	if len(paths) == 0 && node == "" {
 		return m, nil
@@ -41,8 +38,8 @@ func chooseNode(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, m *
 	case node != "" && !slices.Contains(nodes, node):
 		return nil, clierr.Usage("available nodes: "+strings.Join(nodes, ", "), "node %s not found", node)
 	case len(paths) == 0:
-		fmt.Fprintln(s.Stderr, "warning: --node has no effect, because no service mounts a host directory or device\n"+
-			"hint: to place a service, set deploy.placement.constraints: [node.hostname == "+textutil.Sanitize(node)+"]")
+		return nil, clierr.Usage("omit --node; to place a service, set deploy.placement.constraints: [node.hostname == "+node+"]",
+			"--node has no effect, because no service mounts a host directory or device")
 	case node != "":
 	case recorded != "":
 		node = recorded
