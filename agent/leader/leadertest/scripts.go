@@ -97,10 +97,10 @@ var scripts = map[string]func() []step{
 		}
 		return out
 	},
-	// "spoils" crashes if started after the first hour of the test. "mends" crashes if started in
+	// "fails-late" crashes if started after the first hour of the test. "fails-early" crashes if started in
 	// the first minute.
-	"spoils": func() []step { return crashIf(time.Now().UTC().Hour() > 0) },
-	"mends":  func() []step { return crashIf(time.Now().UTC().Minute() == 0) },
+	"fails-late":  func() []step { return crashIf(time.Now().UTC().Hour() > 0) },
+	"fails-early": func() []step { return crashIf(time.Now().UTC().Minute() == 0) },
 	// Crashes three times and then runs.
 	"late": func() []step { return append(crashLoop(200*time.Millisecond, false, 3), running(0, 3, true)) },
 	// The init container fails for 40 seconds, or for a day.

@@ -17,13 +17,13 @@ func TestRetryRolledBackVersion(t *testing.T) {
 			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 				w.Deploy("web", 3, "web:v1", leadertest.Rolling(1, 0))
 				w.Settle()
-				w.Deploy("web", 3, "web:mends", leadertest.Rolling(1, 0))
+				w.Deploy("web", 3, "web:fails-early", leadertest.Rolling(1, 0))
 				w.Sleep(after)
 				wantImages(w, "initially", map[string]int{"web:v1": 3})
-				undoTo(w, "web:mends")
+				undoTo(w, "web:fails-early")
 				w.Sleep(50 * time.Millisecond)
 				w.WantProgress("immediately", deployment.ReasonProgress)
-				if f := revisionOf(w, "web:mends").Status.Failure; f != nil {
+				if f := revisionOf(w, "web:fails-early").Status.Failure; f != nil {
 					t.Errorf("failure during the retry = %+v, want nil", f)
 				}
 				w.Sleep(20 * time.Second)
@@ -32,7 +32,7 @@ func TestRetryRolledBackVersion(t *testing.T) {
 					w.WantProgress("at the end", object.ReasonRolledBack)
 					return
 				}
-				wantImages(w, "at the end", map[string]int{"web:mends": 3})
+				wantImages(w, "at the end", map[string]int{"web:fails-early": 3})
 				w.WantProgress("at the end", object.ReasonComplete)
 			})
 		})

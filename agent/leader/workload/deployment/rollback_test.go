@@ -343,11 +343,11 @@ func TestRollbackTargetOnTrialCanFail(t *testing.T) {
 		leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 			w.Deploy("web", 2, "web:v1", leadertest.Recreate)
 			w.Settle()
-			w.Deploy("web", 2, "web:spoils", leadertest.Recreate)
+			w.Deploy("web", 2, "web:fails-late", leadertest.Recreate)
 			w.Sleep(time.Hour)
 			w.Deploy("web", 2, "web:crash", leadertest.Recreate)
 			w.Sleep(10 * time.Minute)
-			wantImages(w, "at the end", map[string]int{"web:spoils": 2})
+			wantImages(w, "at the end", map[string]int{"web:fails-late": 2})
 		})
 	})
 }
