@@ -12,8 +12,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 )
 
-// recoverCall converts a panic in a call to ErrPanicked, so that the client is told about a bug in
-// the agent instead of seeing what looks like an unreachable node. It must be deferred.
+// recoverCall converts a panic in a call to ErrPanicked, so that the client gets an internal error
+// instead of a dropped connection, which looks like an unreachable node. It must be deferred.
 func (s *Server) recoverCall(ctx context.Context, call string, err *error) {
 	cause := recover()
 	if cause == nil {

@@ -28,7 +28,7 @@ type Batch struct {
 // snapshot (Reset) instead if since is 0, the store ID differs, or the changes are no longer in the
 // ring. Changes to one object are coalesced if the consumer falls behind.
 //
-// The first step is sent immediately, even if it is empty, so that the follower can tell that it is
+// The first step is sent immediately, even if it is empty, to notify the follower that it is
 // up to date. Later steps may be empty too. If since is ahead of this store, or the follower has a
 // store ID and this store has none yet, the stream starts once the store has caught up.
 //

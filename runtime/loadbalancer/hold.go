@@ -17,7 +17,7 @@ import (
 )
 
 // A frontend with Service.Hold puts each SYN into a netfilter queue, from the chain that would pick
-// its endpoint. To release the packet, the kernel is told to run the NAT hook again. The connection
+// its endpoint. Releasing the packet makes the kernel run the NAT hook again. The connection
 // is therefore translated and filtered like any other. If nothing reads the queue or it is full,
 // the kernel drops the SYN and the client retransmits it.
 
