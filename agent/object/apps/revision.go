@@ -1,11 +1,13 @@
 package apps
 
 import (
+	"slices"
 	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -44,6 +46,20 @@ type Revision struct {
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 	Spec              RevisionSpec   `json:"spec"`
 	Status            RevisionStatus `json:"status,omitzero"`
+}
+
+// DeepCopyObject implements runtime.Object.
+func (r *Revision) DeepCopyObject() runtime.Object {
+	out := *r
+	r.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
+	r.Spec.Template.DeepCopyInto(&out.Spec.Template)
+	out.Spec.Config, out.Status.Healthy = slices.Clone(r.Spec.Config), r.Status.Healthy.DeepCopy()
+	if r.Status.Failure != nil {
+		f := *r.Status.Failure
+		f.Output, f.Probe = slices.Clone(f.Output), slices.Clone(f.Probe)
+		out.Status.Failure = &f
+	}
+	return &out
 }
 
 // RevisionSpec defines a Revision's Pods.

@@ -3,9 +3,11 @@
 package cluster
 
 import (
+	"slices"
 	"strconv"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/internal/bytesize"
@@ -47,6 +49,14 @@ type Image struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
 	Spec              ImageSpec `json:"spec"`
+}
+
+// DeepCopyObject implements runtime.Object.
+func (i *Image) DeepCopyObject() runtime.Object {
+	out := *i
+	i.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
+	out.Spec.Layers, out.Spec.Manifests = slices.Clone(i.Spec.Layers), slices.Clone(i.Spec.Manifests)
+	return &out
 }
 
 // ImageSpec records what a reference resolves to in this cluster.
