@@ -212,6 +212,10 @@ func (d *decoder) shouldDecode(f *schema.Field, p pair, path string) bool {
 		d.Hint(path, f.Hint, "%s is not supported; use %s", p.val.describe(), strings.Join(f.Values, " or "))
 		return false
 	}
+	if d.stored && p.val.empty() { // dropping it would change the template's hash
+		d.key(p.name)
+		d.copy(p.val)
+	}
 	if !p.val.empty() && !d.dropUnsupported(f, path) {
 		d.Hint(path, f.Hint, "%s", map[schema.Verdict]string{schema.NotYet: object.NotSupportedYet, schema.Never: "not supported"}[f.Verdict])
 	}

@@ -32,6 +32,8 @@ type Manifest struct {
 	Alone bool
 	// Lenient means that the user prefers a warning to an error for unsupported settings.
 	Lenient bool
+	// Generated means that the name was generated from metadata.generateName.
+	Generated bool
 
 	listPath string         // path of the object in its List, if any
 	lines    map[string]int // line of each path in the manifest
@@ -320,6 +322,7 @@ func (p *parser) object(kind *object.Kind, doc *value, versionWarning string) {
 	}
 	if decodeErr == nil {
 		m.readSource(doc)
+		m.Generated = generateName(obj)
 		if kind.Namespaced && obj.GetNamespace() == "" {
 			obj.SetNamespace(p.namespace)
 		}

@@ -7,9 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // ErrNoSealer is returned when this node cannot read or write Secrets.
@@ -27,77 +25,28 @@ func (s *Store) Unsealed(row *state.Row) (*state.Row, error) {
 	return object.OpenRow(row, s.cfg.Sealer)
 }
 
-// admit runs the final checks on obj and returns the operation that writes it. before is the
-// current row, or nil for a new object. set holds the manifests that are applied together with obj,
-// and is nil for changes that do not come from a manifest. requested is obj as it was before
-// defaults were applied, or nil.
-func (s *Store) admit(by Writer, obj, requested object.Object, before *state.Row, set []manifest.Manifest) (*logv1.Op, error) {
-	if err := s.checkFormat(obj); err != nil {
-		return nil, err
+// checkWriter rejects a writer that may not change the object.
+func (*Store) checkWriter(w *write) error {
+	if w.kind.Writer == object.RoleAdmin && w.by.Denied != nil {
+		return w.by.Denied
 	}
-	if object.KindOf(obj).Writer == object.RoleAdmin && by.Denied != nil {
-		return nil, by.Denied
+	if err := checkSystemNamespace(w.by, object.KeyOf(w.next)); err != nil {
+		return err
 	}
-	if err := checkSystemNamespace(by, object.KeyOf(obj)); err != nil {
-		return nil, err
+	return checkPolicyChange(w.by, w.next, w.before)
+}
+
+// seal replaces the object to store with a copy whose Secret values are encrypted.
+func (s *Store) seal(w *write) (err error) {
+	secret := w.next.(*corev1.Secret)
+	if s.cfg.Sealer == nil {
+		return ErrNoSealer
 	}
-	if err := checkPolicyChange(by, obj, before); err != nil {
-		return nil, err
+	if err := s.checkKeyPair(w.by, secret, w.before); err != nil {
+		return err
 	}
-	if err := s.checkPodSecurity(obj, set); err != nil {
-		return nil, err
-	}
-	if !by.restoring {
-		if err := s.checkRouterHostPorts(obj, before, set); err != nil {
-			return nil, err
-		}
-		if err := s.checkLimits(obj, before, set); err != nil {
-			return nil, err
-		}
-	}
-	if err := s.CheckNotRevisionCopy(before); err != nil {
-		return nil, err
-	}
-	if err := keepVolumeAnnotations(obj, before); err != nil {
-		return nil, err
-	}
-	if err := s.checkGrowth(obj, before); err != nil {
-		return nil, err
-	}
-	if err := s.notePodAddresses(obj); err != nil {
-		return nil, err
-	}
-	expect := uint64(0)
-	if before != nil {
-		expect = before.Version
-	}
-	if secret, ok := obj.(*corev1.Secret); ok {
-		if s.cfg.Sealer == nil {
-			return nil, ErrNoSealer
-		}
-		if err := s.checkKeyPair(by, secret, before); err != nil {
-			return nil, err
-		}
-		sealed, err := object.SealSecret(secret, before, s.cfg.Sealer)
-		if err != nil {
-			return nil, err
-		}
-		obj = sealed
-	}
-	if svc, ok := obj.(*corev1.Service); ok {
-		if err := s.serviceIPs.allocate(svc); err != nil {
-			return nil, err
-		}
-	}
-	if r, ok := obj.(*ingress.Router); ok && !by.restoring {
-		if err := s.serviceIPs.reserveRouterAddress(r); err != nil {
-			return nil, err
-		}
-	}
-	if err := s.trackFields(by, obj, requested, before, set != nil); err != nil {
-		return nil, err
-	}
-	return object.Put(obj, expect)
+	w.stored, err = object.SealSecret(secret, w.before, s.cfg.Sealer)
+	return err
 }
 
 // checkFormat rejects an object that some node in the cluster would misread.

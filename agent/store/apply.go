@@ -47,6 +47,9 @@ type applySet struct {
 	conflicts     []*manifest.Error  // fields that other writers have set and that would be overwritten
 	changedConfig map[state.Key]bool // ConfigMaps and Secrets whose contents change
 	resolver      *sites.Resolver    // created for the first Ingress
+	// edited is the previous state if the set is a change to one object that does not come from a
+	// manifest. Otherwise it is nil.
+	edited object.Object
 }
 
 // Create atomically creates new objects.
@@ -131,19 +134,9 @@ func (s *Store) planApply(set *applySet) error {
 	if err := rejected.err(); err != nil {
 		return err
 	}
-	for i := range set.out.Objects {
-		for _, warn := range []func(*applySet, int) ([]string, error){s.warnAutoscaler, s.warnReusedData, s.warnStorage, s.warnImageFiles, s.warnCreated, s.warnBlockedPods, s.warnLimitRange, s.warnReplaced, s.warnLabelClash, s.warnExposed, s.warnMetalLB, s.warnUnusedEndpoints, s.warnAPIAccess, s.warnRestartNeeded, s.warnDefaultClass, s.warnTwoWriters, s.warnChanged} {
-			warnings, err := warn(set, i)
-			if err != nil {
-				return err
-			}
-			set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, warnings...)
-		}
+	if err := s.warn(set); err != nil {
+		return err
 	}
-	s.warnMissingConfig(set)
-	s.warnIneffective(set)
-	s.warnRouterPorts(set)
-	s.warnIngresses(set)
 	if len(set.conflicts) > 0 {
 		err := manifest.Join(set.conflicts)
 		return withField(set.conflicts[0].Path, errorf(Refused, err.Hint, "%s; nothing was changed", err))
@@ -204,6 +197,9 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 		return nil, errorf(AlreadyExists, `update it with "skein apply", or delete it first`,
 			"%s %q already exists%s; nothing was changed", m.Kind.Singular, key.Name, inNamespace(key.Namespace))
 	}
+	if m.Generated && !set.Create {
+		return nil, m.Reject("metadata.generateName", `set metadata.name, or use "skein create -f"`, "cannot be applied, because each apply would create another object")
+	}
 	if err := s.checkNamespace(key.Namespace, set.manifests); err != nil {
 		return nil, err
 	}
@@ -217,9 +213,7 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 		action, claimed, err = s.planUpdate(set.by, m, row, out)
 	} else {
 		row = nil
-		if out.next, err = m.Create(s.cfg.UID(), s.cfg.Now()); err == nil {
-			err = s.setLimits(out.next, set.manifests)
-		}
+		out.next, err = m.Create(s.cfg.UID(), s.cfg.Now())
 	}
 	if err != nil {
 		return nil, err
@@ -229,16 +223,7 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 		out.result.Version = row.Version
 	}
 	if action != manifest.Unchanged || claimed {
-		if err := s.admitAppliedIngress(set, m, out); err != nil {
-			return nil, err
-		}
-		if err := checkSize(out.next, row); err != nil {
-			return nil, err
-		}
-		if err := s.checkManualEndpoints(out.next, row); err != nil {
-			return nil, err
-		}
-		out.op, err = s.admit(set.by, out.next, nil, row, set.given)
+		out.op, err = s.planWrite(&write{by: set.by, before: row, old: out.old, next: out.next, set: set.given, batch: set, manifest: m})
 	}
 	return out, err
 }

@@ -23,6 +23,8 @@ const (
 	Forbidden        Reason = "Forbidden"
 	Exhausted        Reason = "Exhausted" // no address or port is free
 	MethodNotAllowed Reason = "MethodNotAllowed"
+	TooManyRequests  Reason = "TooManyRequests"
+	TooLarge         Reason = "RequestEntityTooLarge"
 )
 
 // An Error is a rejected request. Nothing was changed.

@@ -29,37 +29,27 @@ func (s *Store) resolver(set []manifest.Manifest) *sites.Resolver {
 	return sites.New(s.state(), s.cfg.Sealer, s.cfg.Now()).Assume(settings...)
 }
 
-// admitAppliedIngress is like admitIngress, for an Ingress that comes from a manifest. It also sets
-// the default class on a new Ingress that has no class.
+// checkIngress calls admitIngress. It also sets the default class on a new Ingress that has no
+// class.
 //
 // A lenient manifest is accepted despite errors, and the router responds to its rules with status
 // 503. Skipping the manifest instead could let another Ingress serve its paths.
-func (s *Store) admitAppliedIngress(set *applySet, m *manifest.Manifest, plan *objectPlan) error {
-	ing, ok := plan.next.(*networkingv1.Ingress)
-	if !ok {
-		return nil
-	}
+func (s *Store) checkIngress(w *write) error {
+	ing, set := w.next.(*networkingv1.Ingress), w.batch
 	if set.resolver == nil {
 		set.resolver = s.resolver(set.manifests)
 	}
-	if name := set.resolver.DefaultClass(); name != "" && plan.old == nil && ingress.ClassName(ing) == "" {
+	if name := set.resolver.DefaultClass(); name != "" && w.before == nil && ingress.ClassName(ing) == "" {
 		ing.Spec.IngressClassName = &name
+	}
+	m := w.manifest
+	if m == nil {
+		m = &manifest.Manifest{Object: ing}
 	}
 	if errs := s.admitIngress(set.resolver, ing); len(errs) > 0 && !m.Lenient {
 		return m.RejectAll(errs)
 	}
 	return nil
-}
-
-// admitUpdatedIngress is like admitIngress, for a change that does not come from a manifest. It
-// returns the warnings for the change.
-func (s *Store) admitUpdatedIngress(obj object.Object) ([]string, error) {
-	if ing, ok := obj.(*networkingv1.Ingress); ok {
-		if errs := s.admitIngress(s.resolver(nil), ing); len(errs) > 0 {
-			return nil, (&manifest.Manifest{Object: ing}).RejectAll(errs)
-		}
-	}
-	return s.ingressWarnings(obj)[0], nil
 }
 
 // admitIngress records the host claims of an Ingress, and returns the errors for which

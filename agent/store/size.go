@@ -4,9 +4,12 @@ import (
 	"encoding/json"
 	"fmt"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // Limits on the size of a spec as JSON, in bytes.
@@ -20,6 +23,37 @@ const (
 	// maxPodSpec leaves room for the status, and for other Pods in the same transaction.
 	maxPodSpec = consensus.MaxTxnBytes / 2
 )
+
+// maxRow limits a stored object, in bytes of JSON. It is etcd's default limit in Kubernetes.
+const maxRow = 3 << 19
+
+// checkRowSize rejects an operation that stores an oversized object. kubectl's copy of the object
+// does not count, because it would halve the limit. ConfigMaps and Secrets only have to fit into
+// a transaction: their data is limited separately, and its encoding may be much larger.
+//
+// Earlier releases stored larger objects, so the limit applies only to the Kubernetes API and only
+// if the object grows.
+func checkRowSize(w *write, op *logv1.Op) error {
+	size := len(op.GetPut().GetBody())
+	if size <= maxRow || !w.by.Kubernetes || w.before != nil && size <= len(w.before.Body) {
+		return nil
+	}
+	counted, limit := size, maxRow
+	if w.kind.Name == object.KindConfigMap || w.kind.Name == object.KindSecret {
+		limit = consensus.MaxTxnBytes * 7 / 8
+	} else {
+		copied, err := json.Marshal(w.stored.GetAnnotations()[corev1.LastAppliedConfigAnnotation])
+		if err != nil {
+			return err
+		}
+		counted -= len(copied)
+	}
+	if counted <= limit {
+		return nil
+	}
+	return errorf(TooLarge, "split it into several objects", "%s is too large: it is %d KiB as JSON, and the limit is %d KiB%s",
+		describeKey(object.KeyOf(w.next)), (counted+1023)>>10, limit>>10, nothingChanged)
+}
 
 // checkSize rejects a workload that is too large to start. before is nil for a new object. An
 // oversized workload from an earlier release can still be changed if its template does not grow.

@@ -49,6 +49,9 @@ type Writer struct {
 	// Denied is the error to return for operations that require an administrator. It is nil if the
 	// writer is an administrator.
 	Denied error
+	// Kubernetes is set for clients of the Kubernetes API. Their workloads get Kubernetes' behavior
+	// where skein's default differs.
+	Kubernetes bool
 
 	restoring bool // set during a restore, where an object may predate the LimitRanges of its namespace
 }
@@ -64,8 +67,10 @@ type Result struct {
 	Diff       string   // set only if a diff was requested
 	Conflicts  []string // fields that other writers have set and that would be overwritten; set only with a diff
 	Warnings   []string // effects that the user may not intend
-	// Object is the result of an Update, including a dry run. Secret values are unencrypted.
+	// Object is the result of an Update or Write, including a dry run. Secret values are
+	// unencrypted.
 	Object object.Object
+	Gone   bool // the row was removed, and Object is its last state
 }
 
 // Values of Result.Action, in addition to those in package manifest.

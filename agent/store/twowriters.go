@@ -24,6 +24,9 @@ func (s *Store) warnTwoWriters(set *applySet, i int) (out []string, err error) {
 	if set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
 	}
+	if set.edited != nil {
+		return s.newTwoWriters(set.edited, set.out.Objects[i])
+	}
 	switch obj := set.out.Objects[i].(type) {
 	case *appsv1.Deployment:
 		return s.twoWriters(obj, set.out.Objects)

@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"slices"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
@@ -55,61 +54,9 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		if err != nil {
 			return nil, err
 		}
-		if out.Warnings, err = s.warnManualScale(old, next); err != nil {
-			return nil, err
-		}
-		wakeForRollout(old, next)
-		reused, err := s.warnScaleUpData(old, next)
-		if err != nil {
-			return nil, err
-		}
-		kindWarnings, err := s.changeWarnings(next)
-		if err != nil {
-			return nil, err
-		}
-		defaults, err := s.otherDefaults(next, nil)
-		if err != nil {
-			return nil, err
-		}
-		writers, err := s.newTwoWriters(old, next)
-		if err != nil {
-			return nil, err
-		}
-		unleased, err := s.warnUnleased(next)
-		if err != nil {
-			return nil, err
-		}
-		out.Warnings = slices.Concat(out.Warnings, reused, kindWarnings, defaults, writers, unleased)
-		if template, makes := object.PodTemplateOf(next); makes && template.Path != "" {
-			wait, err := s.blockedPodWarnings(next, nil)
-			if err != nil {
-				return nil, err
-			}
-			out.Warnings = append(out.Warnings, wait...)
-		}
-		if next.GetGeneration() != old.GetGeneration() {
-			out.Warnings = append(out.Warnings, slices.Concat(ineffective(next, s.nodeLabels()), warnSize(next))...)
-		}
 		changedConfig = map[state.Key]bool{row.Key: !object.SameContent(old, next)}
-		if changedConfig[row.Key] {
-			restarts, err := s.restartWarnings(row.Key, nil)
-			if err != nil {
-				return nil, err
-			}
-			out.Warnings = append(out.Warnings, restarts...)
-		}
-		routing, err := s.admitUpdatedIngress(next)
-		if err != nil {
-			return nil, err
-		}
-		out.Warnings = append(out.Warnings, routing...)
-		if err := checkSize(next, row); err != nil {
-			return nil, err
-		}
-		if err := s.checkManualEndpoints(next, row); err != nil {
-			return nil, err
-		}
-		op, err := s.admit(by, next, changed.Requested, row, nil)
+		wakeForRollout(old, next)
+		op, err := s.planSingle(&write{by: by, before: row, old: old, next: next, requested: changed.Requested}, &out)
 		if err != nil {
 			return nil, err
 		}
