@@ -210,6 +210,7 @@ func (n *Node) Run(ctx context.Context) error {
 	wg.Go(func() { n.followLeadership(raftCtx, r, notifications) })
 	wg.Go(func() { n.propose(raftCtx, r) })
 	wg.Go(func() { n.limitLogSize(raftCtx, r) })
+	wg.Go(func() { expireHistory(raftCtx, n.store) })
 	dutiesDone := make(chan struct{})
 	go func() {
 		defer close(dutiesDone)

@@ -1,6 +1,9 @@
 package state
 
-import "sort"
+import (
+	"slices"
+	"sort"
+)
 
 // change is an object before and after an entry; either may be nil. Both are kept so that a row
 // that stops matching a selector can be sent as a delete.
@@ -18,7 +21,8 @@ type ring struct {
 	floor    uint64 // all changes after this index are present
 	bytes    int    // approximate size of the rows that only the ring keeps alive
 	max      int
-	sinceLap int // bytes pushed since the last lap
+	sinceLap int    // bytes pushed since the last lap
+	laps     uint64 // number of laps so far
 }
 
 func newRing(maxBytes int) ring {
@@ -62,6 +66,20 @@ func (r *ring) evict() {
 	}
 }
 
+// forget evicts the changes before index and reports whether there were any. That counts as a lap.
+func (r *ring) forget(index uint64) bool {
+	first := r.first
+	for r.head < len(r.changes) && r.changes[r.head].index < index {
+		r.evict()
+	}
+	if r.first == first {
+		return false
+	}
+	r.changes, r.head = slices.Clone(r.changes[r.head:]), 0 // release the capacity left by a burst
+	r.laps++
+	return true
+}
+
 // next returns the position of the next change.
 func (r *ring) next() uint64 {
 	return r.first + uint64(len(r.changes)-r.head)
@@ -93,5 +111,6 @@ func (r *ring) lap() bool {
 		return false
 	}
 	r.sinceLap = 0
+	r.laps++
 	return true
 }
