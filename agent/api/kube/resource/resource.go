@@ -73,6 +73,12 @@ type Source struct {
 	// In returns the object to store for a view. old is the stored object, or nil for a new one.
 	// Passing the unmodified view of old must yield old. In is nil if the rows are read-only.
 	In func(view runtime.Object, old object.Object) (object.Object, error)
+	// Builtin returns the rows of objects that exist without being stored. They never change, and
+	// a stored row with the same key hides one. Builtin may be nil.
+	Builtin func() []*state.Row
+	// Index returns an index string that every row has whose view matches the selectors, or "" if
+	// there is none. It may be nil. See Indexes.
+	Index func(labels.Selector, fields.Selector) string
 }
 
 // Computed describes a resource that is not stored, such as a review, a metric or a stream. The
