@@ -1,0 +1,206 @@
+// Package openapi serves the OpenAPI documents of the Kubernetes API. Clients use them to validate
+// manifests, to compute patches and to explain fields.
+package openapi
+
+import (
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+
+	openapiv2 "github.com/google/gnostic-models/openapiv2"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skein-dev/skein/agent/api/kube/resource"
+	"github.com/skein-dev/skein/agent/ownership/schemas"
+)
+
+const (
+	typeJSON = "application/json"
+	// Older clients spell this type with "v2@v1.0", so only the prefix is compared.
+	typeProtobuf       = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
+	typeProtobufPrefix = "application/com.github.proto-openapi.spec.v2"
+)
+
+// Handler serves /openapi/v2, /openapi/v3 and /openapi/v3/... for the resources that discovery
+// lists. It builds documents on first use and keeps them compressed. The caller authorizes
+// requests.
+func Handler(resources []resource.Resource) http.Handler { return &handler{resources: resources} }
+
+type handler struct {
+	resources []resource.Resource
+
+	mu     sync.Mutex           // also ensures that only one document is built at a time
+	listed []*resource.Resource // the resources that the documents describe
+	v2     map[string]*document // by content type
+	v3     map[string]*document // by URL path
+}
+
+// A document is an immutable response.
+type document struct {
+	contentType string
+	hash        string
+	packed      []byte // gzip
+}
+
+func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		w.Header().Set("Allow", "GET, HEAD")
+		http.Error(w, "method not allowed", http.StatusMethodNotAllowed)
+		return
+	}
+	path := strings.TrimSuffix(r.URL.Path, "/")
+	contentType := negotiate(r.Header.Get("Accept"), path)
+	if contentType == "" {
+		http.Error(w, "the document is available as "+typeJSON, http.StatusNotAcceptable)
+		return
+	}
+	doc, err := h.document(path, contentType)
+	switch hash := r.URL.Query().Get("hash"); {
+	case err != nil:
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+	case doc == nil:
+		http.NotFound(w, r)
+	case hash == "":
+		w.Header().Set("Cache-Control", "no-cache, private")
+		doc.serve(w, r)
+	case hash == doc.hash:
+		w.Header().Set("Cache-Control", "public, immutable, max-age=31536000")
+		doc.serve(w, r)
+	default: // not permanent, because nodes have different documents during an upgrade
+		http.Redirect(w, r, path+"?hash="+doc.hash, http.StatusFound)
+	}
+}
+
+// negotiate returns the first content type in an Accept header that is available, or "".
+func negotiate(accept, path string) string {
+	for clause := range strings.SplitSeq(accept, ",") {
+		name, _, _ := strings.Cut(clause, ";")
+		switch name = strings.TrimSpace(name); {
+		case name == "" || name == "*/*" || name == "application/*" || name == typeJSON:
+			return typeJSON
+		case path == "/openapi/v2" && strings.HasPrefix(name, typeProtobufPrefix):
+			return typeProtobuf
+		}
+	}
+	return ""
+}
+
+// document returns the document at a path, or nil.
+func (h *handler) document(path, contentType string) (*document, error) {
+	var listed []*resource.Resource
+	for i := range h.resources {
+		if r := &h.resources[i]; r.Listed == nil || r.Listed() {
+			listed = append(listed, r)
+		}
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.v2 == nil || !slices.Equal(listed, h.listed) {
+		h.listed, h.v2, h.v3 = listed, map[string]*document{}, nil
+	}
+	var err error
+	if path == "/openapi/v2" {
+		if h.v2[contentType] == nil {
+			h.v2[contentType], err = packV2(listed, contentType)
+		}
+		return h.v2[contentType], err
+	}
+	if h.v3 == nil {
+		h.v3, err = packV3(listed)
+	}
+	return h.v3[path], err
+}
+
+func packV2(resources []*resource.Resource, contentType string) (*document, error) {
+	body, err := build(v2, new(schemas.Loader), resources)
+	if err != nil {
+		return nil, err
+	}
+	if contentType == typeProtobuf {
+		parsed, err := openapiv2.ParseDocument(body)
+		if err != nil {
+			return nil, fmt.Errorf("convert OpenAPI document to protobuf: %w", err)
+		}
+		if body, err = proto.Marshal(parsed); err != nil {
+			return nil, err
+		}
+	}
+	return pack(body, contentType)
+}
+
+// packV3 returns the document of each API version and the index, which contains their hashes.
+func packV3(resources []*resource.Resource) (map[string]*document, error) {
+	byVersion := make(map[string][]*resource.Resource)
+	for _, r := range resources {
+		byVersion[versionPath(r)] = append(byVersion[versionPath(r)], r)
+	}
+	var loader schemas.Loader
+	docs, index := make(map[string]*document), object{}
+	for version, resources := range byVersion {
+		body, err := build(v3, &loader, resources)
+		if err != nil {
+			return nil, err
+		}
+		path := "/openapi/v3" + version
+		if docs[path], err = pack(body, typeJSON); err != nil {
+			return nil, err
+		}
+		index[version[1:]] = object{"serverRelativeURL": path + "?hash=" + docs[path].hash}
+	}
+	body, err := json.Marshal(object{"paths": index})
+	if err != nil {
+		return nil, err
+	}
+	docs["/openapi/v3"], err = pack(body, typeJSON)
+	return docs, err
+}
+
+func pack(body []byte, contentType string) (*document, error) {
+	var buf bytes.Buffer
+	w := gzip.NewWriter(&buf)
+	if _, err := w.Write(body); err != nil {
+		return nil, err
+	}
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+	return &document{contentType: contentType, hash: fmt.Sprintf("%X", sha256.Sum256(body)), packed: bytes.Clone(buf.Bytes())}, nil
+}
+
+func (d *document) serve(w http.ResponseWriter, r *http.Request) {
+	etag := `"` + d.hash + `"`
+	w.Header().Set("Etag", etag)
+	w.Header().Set("Vary", "Accept, Accept-Encoding")
+	if strings.Contains(r.Header.Get("If-None-Match"), etag) {
+		w.WriteHeader(http.StatusNotModified)
+		return
+	}
+	w.Header().Set("Content-Type", d.contentType)
+	if acceptsGzip(r) {
+		w.Header().Set("Content-Encoding", "gzip")
+		_, _ = w.Write(d.packed) // fails only if the client has disconnected
+		return
+	}
+	body, err := gzip.NewReader(bytes.NewReader(d.packed))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	_, _ = io.Copy(w, body) //nolint:gosec // this package compressed the data
+}
+
+func acceptsGzip(r *http.Request) bool {
+	for coding := range strings.SplitSeq(r.Header.Get("Accept-Encoding"), ",") {
+		if strings.TrimSpace(coding) == "gzip" {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,181 @@
+package openapi
+
+import (
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/api/kube/resource"
+	"github.com/skein-dev/skein/agent/ownership/schemas"
+)
+
+// A parameter is a query parameter and its type.
+type parameter struct{ name, typ string }
+
+var (
+	// kubectl leaves validation to the server if the patch operation has fieldValidation.
+	writeParameters  = []parameter{{"dryRun", "string"}, {"fieldManager", "string"}, {"fieldValidation", "string"}}
+	deleteParameters = []parameter{{"dryRun", "string"}, {"gracePeriodSeconds", "integer"}, {"propagationPolicy", "string"}}
+	selectParameters = []parameter{{"fieldSelector", "string"}, {"labelSelector", "string"}}
+	listParameters   = []parameter{
+		{"allowWatchBookmarks", "boolean"},
+		{"continue", "string"},
+		{"limit", "integer"},
+		{"resourceVersion", "string"},
+		{"resourceVersionMatch", "string"},
+		{"sendInitialEvents", "boolean"},
+		{"timeoutSeconds", "integer"},
+		{"watch", "boolean"},
+	}
+
+	patchTypes = []string{string(types.ApplyYAMLPatchType), string(types.JSONPatchType), string(types.MergePatchType), string(types.StrategicMergePatchType)}
+	scaleKind  = schema.GroupVersionKind{Group: "autoscaling", Version: "v1", Kind: "Scale"}
+)
+
+// versionPath returns the URL path of a resource's API version.
+func versionPath(r *resource.Resource) string {
+	if r.Group == "" {
+		return "/api/" + r.Version
+	}
+	return "/apis/" + r.Group + "/" + r.Version
+}
+
+// addResource adds the operations of a resource.
+func (b *builder) addResource(r *resource.Resource) {
+	all := versionPath(r) + "/" + r.Resource
+	collection := all
+	if r.Namespaced {
+		collection = versionPath(r) + "/namespaces/{namespace}/" + r.Resource
+	}
+	item := collection + "/{name}"
+	if r.Subresource != "" {
+		item += "/" + r.Subresource
+		collection = item
+	}
+	if r.Stored != nil || r.Computed.List != nil {
+		b.add(all, "list", r.Kind)
+		b.add(collection, "list", r.Kind)
+	}
+	if c := r.Computed; c != nil {
+		if c.Get != nil {
+			b.add(item, "get", r.Kind)
+		}
+		if c.Create != nil {
+			b.add(collection, "post", r.Kind)
+		}
+		for _, method := range c.ConnectMethods {
+			b.path(item)[strings.ToLower(method)] = object{"x-kubernetes-action": "connect", "responses": b.responses(object{"type": "string"})}
+		}
+		return
+	}
+	actions := []string{"get"}
+	if slices.ContainsFunc(r.Stored.Sources, func(s resource.Source) bool { return s.In != nil }) {
+		actions = append(actions, "put", "patch")
+		b.add(collection, "post", r.Kind)
+		b.add(collection, "deletecollection", r.Kind)
+		b.add(item, "delete", r.Kind)
+	}
+	for _, action := range actions {
+		b.add(item, action, r.Kind)
+		if r.Stored.Status {
+			b.add(item+"/status", action, r.Kind)
+		}
+		if r.Stored.Scale {
+			b.add(item+"/scale", action, scaleKind)
+		}
+	}
+}
+
+// add adds an operation. action is a value of Kubernetes' extension x-kubernetes-action.
+func (b *builder) add(path, action string, gvk schema.GroupVersionKind) {
+	var (
+		query          []parameter
+		body           object
+		method, result = action, b.kindRef(gvk)
+		bodyTypes      = []string{"*/*"}
+	)
+	switch action {
+	case "list":
+		method, query = "get", slices.Concat(selectParameters, listParameters)
+		result = b.kindRef(gvk.GroupVersion().WithKind(gvk.Kind + "List"))
+	case "post", "put":
+		query, body = writeParameters, result
+	case "patch":
+		query, bodyTypes = slices.Concat(writeParameters, []parameter{{"force", "boolean"}}), patchTypes
+		body = b.ref(schemas.MetaPrefix + "Patch")
+	case "delete", "deletecollection":
+		method, query = "delete", deleteParameters
+		body, result = b.ref(schemas.MetaPrefix+"DeleteOptions"), b.ref(schemas.MetaPrefix+"Status")
+		if action != method {
+			query = slices.Concat(query, selectParameters)
+		}
+	}
+	op := object{
+		"x-kubernetes-action": action,
+		extensionGVK:          object{"group": gvk.Group, "version": gvk.Version, "kind": gvk.Kind},
+		"responses":           b.responses(result),
+	}
+	var parameters []object
+	for _, p := range query {
+		parameters = append(parameters, b.parameter(p, "query"))
+	}
+	switch required := method != "delete"; {
+	case body == nil:
+	case b.dialect == v2:
+		op["consumes"] = bodyTypes
+		parameters = append(parameters, object{"name": "body", "in": "body", "required": required, "schema": body})
+	default:
+		op["requestBody"] = object{"required": required, "content": content(body, bodyTypes...)}
+	}
+	if len(parameters) > 0 {
+		op["parameters"] = parameters
+	}
+	b.path(path)[method] = op
+}
+
+// path returns the description of a path. It creates the description if necessary.
+func (b *builder) path(path string) object {
+	if b.paths[path] == nil {
+		b.paths[path] = object{}
+		var parameters []object
+		for _, name := range []string{"name", "namespace"} {
+			if strings.Contains(path, "{"+name+"}") {
+				parameters = append(parameters, b.parameter(parameter{name, "string"}, "path"))
+			}
+		}
+		if len(parameters) > 0 {
+			b.paths[path]["parameters"] = parameters
+		}
+	}
+	return b.paths[path]
+}
+
+func (b *builder) parameter(p parameter, in string) object {
+	out := object{"name": p.name, "in": in}
+	if in == "path" {
+		out["required"] = true
+	}
+	if b.dialect == v2 {
+		out["type"] = p.typ
+	} else {
+		out["schema"] = object{"type": p.typ}
+	}
+	return out
+}
+
+func (b *builder) responses(result object) object {
+	if b.dialect == v2 {
+		return object{"200": object{"description": "OK", "schema": result}}
+	}
+	return object{"200": object{"description": "OK", "content": content(result, typeJSON)}}
+}
+
+func content(body object, mediaTypes ...string) object {
+	out := object{}
+	for _, t := range mediaTypes {
+		out[t] = object{"schema": body}
+	}
+	return out
+}
