@@ -13,7 +13,7 @@ import (
 // DiscardClaim returns the operations that delete a PersistentVolumeClaim and discard its data. The
 // data is retained for a while, but a new claim with the same name starts empty.
 func DiscardClaim(get func(state.Key) (*state.Row, bool), claim *state.Row, now time.Time) ([]*logv1.Op, error) {
-	ops := []*logv1.Op{Delete(claim.Key, claim.Version)}
+	ops := []*logv1.Op{Remove(claim, now)}
 	c, err := Decode[corev1.PersistentVolumeClaim](claim)
 	if err != nil || c.Spec.VolumeName == "" {
 		return ops, err

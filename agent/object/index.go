@@ -106,17 +106,19 @@ func indexOf(obj Object) []string {
 	if k.Index != nil {
 		out = k.Index(obj)
 	}
+	if pod, ok := obj.(*corev1.Pod); ok && core.PodStopped(pod) { // its node must see it as removed
+		out = slices.DeleteFunc(out, func(s string) bool { return s == NodeIndex(pod.Spec.NodeName) })
+	}
 	out = append(out, hintsOf(obj)...)
 	if a := obj.GetAnnotations(); a[autoscaling.AnnotationAsleep] != "" || a[autoscaling.AnnotationOnDemand] != "" {
 		out = append(out, IndexOnDemand)
 	}
+	out = append(out, lifecycleIndexes(obj)...)
+	if k.Name == KindRevision && len(obj.GetOwnerReferences()) == 0 {
+		out = append(out, IndexUnowned)
+	}
 	if k.NoLabelIndex {
 		return out
-	}
-	for _, ref := range obj.GetOwnerReferences() {
-		if ref.Controller != nil && *ref.Controller {
-			out = append(out, OwnerIndex(string(ref.UID)))
-		}
 	}
 	first := len(out)
 	for k, v := range obj.GetLabels() {

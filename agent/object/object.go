@@ -147,7 +147,8 @@ func Put(obj Object, expect uint64) (*logv1.Op, error) {
 	return op, nil
 }
 
-// Delete returns the operation that deletes the object at version expect.
+// Delete returns the operation that removes the row at version expect, even if the object has
+// finalizers. Use [Remove] instead.
 func Delete(key state.Key, expect uint64) *logv1.Op {
 	op := newOp(key, expect)
 	op.Change = &logv1.Op_Delete{Delete: true}

@@ -27,6 +27,7 @@ const (
 	DeleteOwned    = kind.DeleteOwned
 	DeleteInOrder  = kind.DeleteInOrder
 	DeleteContents = kind.DeleteContents
+	DeleteRefused  = kind.DeleteRefused
 	RoleAdmin      = kind.RoleAdmin
 )
 

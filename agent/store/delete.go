@@ -3,6 +3,8 @@ package store
 import (
 	"context"
 	"errors"
+	"slices"
+	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -14,121 +16,207 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// Delete deletes an object and everything it owns. grace is the termination grace period for Pods,
-// in seconds. If grace is negative, each Pod's own grace period applies.
+// DeleteOptions controls how an object is deleted.
+type DeleteOptions struct {
+	Grace *int64 // termination grace period for Pods, in seconds; nil uses each Pod's own
+	// Propagation determines what happens to the object's dependents. If it is empty, the object's
+	// finalizers decide, and then Kubernetes' default for the kind.
+	Propagation metav1.DeletionPropagation
+	UID         string // if set, the object must have this UID
+	Expect      uint64 // if set, the object must have this version
+	DryRun      bool
+}
+
+// Delete deletes an object and everything it owns, on behalf of the cluster. grace is the
+// termination grace period for Pods, in seconds. If grace is negative, each Pod's own grace period
+// applies.
 func (s *Store) Delete(ctx context.Context, kind object.Kind, namespace, name string, grace int64) (Result, error) {
-	out := Result{Key: state.Key{Kind: kind.Name, Namespace: namespace, Name: name}, Action: Deleted, Settles: true}
-	var err error
-	out.Settles = kind.Name != object.KindPersistentVolume // a volume stays listed while its data is retained
-	out.Version, err = s.Commit(ctx, func() (*logv1.Txn, error) {
-		row, err := s.Get(kind, namespace, name, name)
+	key := state.Key{Kind: kind.Name, Namespace: namespace, Name: name}
+	return s.remove(ctx, key, DeleteOptions{Grace: &grace, Propagation: metav1.DeletePropagationBackground})
+}
+
+// Remove deletes an object. Result.Object is the object's last state, and Result.Gone reports
+// whether its row was removed. The row stays while the object has finalizers, a Pod is stopping, a
+// claim is in use or a namespace has contents.
+func (s *Store) Remove(ctx context.Context, by Writer, key state.Key, opt DeleteOptions) (Result, error) {
+	if err := checkSystemNamespace(by, key); err != nil {
+		return Result{}, err
+	}
+	return s.remove(ctx, key, opt)
+}
+
+func (s *Store) remove(ctx context.Context, key state.Key, opt DeleteOptions) (Result, error) {
+	kind, _ := object.KindNamed(key.Kind)
+	out := Result{Key: key, Action: Deleted}
+	var last *state.Row
+	changes := false
+	index, err := s.Commit(ctx, func() (*logv1.Txn, error) {
+		row, err := s.Get(kind, key.Namespace, key.Name, key.Name)
 		if err != nil {
 			return nil, err
 		}
+		if opt.UID != "" && opt.UID != row.UID {
+			return nil, errorf(Conflict, "", "Precondition failed: UID in precondition: %s, UID in object meta: %s", opt.UID, row.UID)
+		}
+		if opt.Expect != 0 && opt.Expect != row.Version {
+			return nil, &state.ConflictError{Key: key, Have: row.Version, Want: opt.Expect}
+		}
 		out.UID = row.UID
-		if kind.Name == object.KindPersistentVolumeClaim {
-			user, err := s.podUsingClaim(row.Key)
+		out.Settles = key.Kind != object.KindPersistentVolume // a volume stays listed while its data is retained
+		if key.Kind == object.KindPersistentVolumeClaim {
+			user, err := s.podUsingClaim(key)
 			if err != nil {
 				return nil, err
 			}
 			out.Settles = user == "" // a claim in use stays until its last Pod is deleted, which may never happen
 		}
-		return s.deleteTxn(row, grace)
+		if err := s.checkDeletable(row); err != nil {
+			return nil, err
+		}
+		ops, err := s.PlanRemoval(row, opt)
+		if err != nil {
+			return nil, err
+		}
+		last, out.Gone, changes = row, len(ops) > 0 && ops[0].GetDelete(), len(ops) > 0 && !opt.DryRun
+		if len(ops) > 0 && ops[0].GetPut() != nil {
+			last = object.Written(ops[0])
+		}
+		if opt.DryRun {
+			return &logv1.Txn{}, nil
+		}
+		return &logv1.Txn{Ops: ops}, nil
 	})
+	if err != nil {
+		return out, err
+	}
+	out.Version = index
+	if unsealed, err := s.Unsealed(last); err == nil { // a Secret that cannot be decrypted can still be deleted
+		last = unsealed
+	}
+	if out.Object, err = object.DecodeAny(last); err == nil && changes {
+		out.Object.SetResourceVersion(strconv.FormatUint(index, 10))
+	}
 	return out, err
 }
 
-// deleteTxn returns the transaction that deletes one object. For a Deployment it includes the
-// Revisions and Pods.
+// checkDeletable rejects the deletion of objects that the cluster maintains for their owners.
+func (s *Store) checkDeletable(row *state.Row) error {
+	if row.Key.Kind == object.KindRevision && !slices.Contains(row.Index, object.IndexUnowned) {
+		return errorf(MethodNotAllowed, "", "a %s cannot be deleted directly", singular(row.Key))
+	}
+	return errors.Join(s.CheckNotRevisionCopy(row), s.checkNotGenerated(row))
+}
+
+// deleteTxn returns the transaction that deletes one object in the background.
 func (s *Store) deleteTxn(row *state.Row, grace int64) (*logv1.Txn, error) {
-	if err := errors.Join(s.CheckNotRevisionCopy(row), s.checkNotGenerated(row)); err != nil {
+	if err := s.checkDeletable(row); err != nil {
 		return nil, err
 	}
-	txn := &logv1.Txn{}
-	kind, _ := object.KindNamed(row.Key.Kind)
-	switch kind.Deletion {
-	case object.DeleteInOrder:
+	ops, err := s.PlanRemoval(row, DeleteOptions{Grace: &grace, Propagation: metav1.DeletePropagationBackground})
+	return &logv1.Txn{Ops: ops}, err
+}
+
+// PlanRemoval returns the operations that delete the object in a row of any kind. The first one
+// applies to that row. If the row of a workload is removed at once, the others include its
+// Revisions and Pods. There are no operations if the deletion has already been requested.
+func (s *Store) PlanRemoval(row *state.Row, opt DeleteOptions) ([]*logv1.Op, error) {
+	grace := int64(-1)
+	if opt.Grace != nil {
+		grace = *opt.Grace
+	}
+	policy, err := s.setPropagation(row, opt.Propagation)
+	if err != nil {
+		return nil, err
+	}
+	if policy != nil {
+		row = object.Written(policy)
+	}
+	op, err := s.deleteOp(row, grace)
+	if err != nil {
+		return nil, err
+	}
+	if op == nil || op.GetCheck() {
+		if op = policy; op == nil {
+			return nil, nil
+		}
+	}
+	var more []*logv1.Op
+	switch kind, _ := object.KindNamed(row.Key.Kind); {
+	case kind.Deletion == object.DeleteContents:
+		more, err = s.saveNamespaceSettings(row)
+	case op.GetDelete() && kind.PodTemplate != nil && kind.Name != object.KindPod:
+		more, err = s.deleteOwned(row, grace)
+	}
+	return append([]*logv1.Op{op}, more...), err
+}
+
+// deleteOp returns the operation that deletes an object by the rules of its kind, or nil.
+func (s *Store) deleteOp(row *state.Row, grace int64) (*logv1.Op, error) {
+	kind, known := object.KindNamed(row.Key.Kind)
+	switch {
+	case kind.Deletion == object.DeleteInOrder:
 		if grace == 0 {
 			if err := s.checkForceDelete(row); err != nil {
 				return nil, err
 			}
 		}
-		op, err := deletePod(row, grace, s.cfg.Now())
-		if err != nil {
-			return nil, err
-		}
-		if op != nil {
-			txn.Ops = append(txn.Ops, op)
-		}
-	case object.DeleteOwned:
-		txn.Ops = append(txn.Ops, object.Delete(row.Key, row.Version))
-		ops, err := s.deleteOwned(row, grace)
-		if err != nil {
-			return nil, err
-		}
-		txn.Ops = append(txn.Ops, ops...)
-		if ops, err = s.deleteClaims(row); err != nil {
-			return nil, err
-		}
-		txn.Ops = append(txn.Ops, ops...)
-	case object.DeleteContents:
-		op, err := deleteNamespace(row, s.cfg.Now())
-		if err != nil {
-			return nil, err
-		}
-		ops, err := s.saveNamespaceSettings(row)
-		if err != nil {
-			return nil, err
-		}
-		txn.Ops = append(append(txn.Ops, op), ops...)
-	case object.DeleteAtOnce:
-		if kind.Name == object.KindPersistentVolumeClaim {
-			op, err := s.deleteClaim(row)
-			if op != nil {
-				txn.Ops = append(txn.Ops, op)
-			}
-			return txn, err
-		}
-		txn.Ops = append(txn.Ops, object.Delete(row.Key, row.Version))
-	default:
-		if kind.Name == object.KindPersistentVolume {
-			op, err := s.deleteVolume(row, grace)
-			if op != nil {
-				txn.Ops = append(txn.Ops, op)
-			}
-			return txn, err
-		}
-		if kind.Name == object.KindNode {
-			return nil, errorf(MethodNotAllowed, "use \"skein node rm "+row.Key.Name+"\"", "nodes cannot be deleted with this command")
-		}
+		return deletePod(row, grace, s.cfg.Now())
+	case kind.Deletion == object.DeleteContents:
+		return deleteNamespace(row, s.cfg.Now())
+	case kind.Name == object.KindPersistentVolumeClaim:
+		return s.deleteClaim(row)
+	case kind.Name == object.KindPersistentVolume:
+		return s.deleteVolume(row, grace)
+	case kind.Name == object.KindNode:
+		return nil, errorf(MethodNotAllowed, "use \"skein node rm "+row.Key.Name+"\"", "nodes cannot be deleted with this command")
+	case known && kind.Deletion == object.DeleteRefused && kind.Name != object.KindRevision:
 		return nil, errorf(MethodNotAllowed, "", "a %s cannot be deleted directly", singular(row.Key))
 	}
-	return txn, nil
+	return object.Remove(row, s.cfg.Now()), nil
 }
 
-// deleteOwned deletes the Pods that owner owns, and any intermediate controllers.
+// PlanFinalized returns the operations that remove the row of an object that has lost its last
+// finalizer; see [object.Finalized]. The garbage collector then deletes the object's dependents.
+func (s *Store) PlanFinalized(row *state.Row) ([]*logv1.Op, error) {
+	claims, err := s.deleteClaims(row)
+	return append([]*logv1.Op{object.Delete(row.Key, row.Version)}, claims...), err //nolint:forbidigo // no finalizer is left
+}
+
+// deleteOwned deletes the Pods and intermediate controllers of a workload whose row is removed in
+// the same transaction. Dependents with a second owner are left to the garbage collector.
 func (s *Store) deleteOwned(owner *state.Row, grace int64) ([]*logv1.Op, error) {
-	var ops []*logv1.Op
+	ops, err := s.deleteClaims(owner)
+	if err != nil {
+		return nil, err
+	}
 	for _, kind := range object.Kinds() {
 		if kind.PodTemplate == nil {
 			continue
 		}
 		for _, row := range s.state().List(kind.Name, owner.Key.Namespace, object.OwnerIndex(owner.UID)) {
-			if kind.Name != object.KindPod {
-				more, err := s.deleteOwned(row, grace)
+			if len(object.OwnerUIDs(row)) > 1 {
+				continue
+			}
+			if kind.Name == object.KindPod {
+				op, err := deletePod(row, grace, s.cfg.Now())
 				if err != nil {
 					return nil, err
 				}
-				ops = append(append(ops, object.Delete(row.Key, row.Version)), more...)
+				if op != nil {
+					ops = append(ops, op)
+				}
 				continue
 			}
-			op, err := deletePod(row, grace, s.cfg.Now())
+			// Only these two kinds are intermediate controllers, so a cycle of owners ends here.
+			intermediate := kind.Name == object.KindRevision && owner.Key.Kind != object.KindRevision || kind.Name == object.KindJob && owner.Key.Kind == object.KindCronJob
+			if !intermediate || object.HasFinalizers(row) {
+				continue
+			}
+			more, err := s.deleteOwned(row, grace)
 			if err != nil {
 				return nil, err
 			}
-			if op != nil {
-				ops = append(ops, op)
-			}
+			ops = append(append(ops, object.Remove(row, s.cfg.Now())), more...)
 		}
 	}
 	return ops, nil
@@ -161,10 +249,10 @@ func deletePod(row *state.Row, grace int64, now time.Time) (*logv1.Op, error) {
 	if err != nil {
 		return nil, err
 	}
-	owner := metav1.GetControllerOf(pod)
+	owner := object.BuiltinController(pod)
 	atMostOnce := core.Exclusive(pod.Annotations) || owner != nil && owner.Kind == object.KindStatefulSet // its node must confirm that it stopped, or its lease must expire
-	if pod.Spec.NodeName == "" || grace == 0 && !atMostOnce {
-		return object.Delete(row.Key, row.Version), nil
+	if pod.Spec.NodeName == "" || core.PodStopped(pod) || grace == 0 && !atMostOnce {
+		return object.Remove(row, now), nil
 	}
 	if grace < 0 {
 		grace = 30
@@ -191,9 +279,40 @@ func deleteNamespace(row *state.Row, now time.Time) (*logv1.Op, error) {
 	if err != nil {
 		return nil, err
 	}
-	if ns.DeletionTimestamp == nil {
-		ns.DeletionTimestamp = &metav1.Time{Time: now.Truncate(time.Second)}
+	if ns.DeletionTimestamp != nil {
+		return nil, nil
 	}
+	ns.DeletionTimestamp = &metav1.Time{Time: now.Truncate(time.Second)}
 	ns.Status.Phase = corev1.NamespaceTerminating
 	return object.Put(ns, row.Version)
+}
+
+// guardNamespaces returns the checks that make a transaction fail if a namespace in which it
+// creates an object is deleted first. open is false if such a namespace is already terminating or
+// does not exist.
+func (s *Store) guardNamespaces(ops []*logv1.Op) (checks []*logv1.Op, open bool) {
+	open = true
+	seen := map[string]bool{"": true, DefaultNamespace: true}
+	for _, op := range ops {
+		if key := op.GetKey(); key.GetKind() == object.KindNamespace {
+			seen[key.GetName()] = true // the transaction already depends on this row
+		}
+	}
+	for _, op := range ops {
+		name := op.GetKey().GetNamespace()
+		if op.GetPut() == nil || op.GetExpect() != 0 || seen[name] {
+			continue
+		}
+		seen[name] = true
+		row, ok := s.state().Get(state.Key{Kind: object.KindNamespace, Name: name})
+		if !ok {
+			open = false
+			continue
+		}
+		if ns, err := object.Meta(row); err != nil || ns.GetDeletionTimestamp() != nil {
+			open = false
+		}
+		checks = append(checks, object.Check(row.Key, row.Version))
+	}
+	return checks, open
 }

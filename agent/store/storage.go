@@ -23,7 +23,7 @@ import (
 // only once its claim is gone.
 func (s *Store) deleteManual(v *corev1.PersistentVolume, row *state.Row) (*logv1.Op, error) {
 	if v.Status.Phase != corev1.VolumeBound {
-		return object.Delete(row.Key, row.Version), nil
+		return object.Remove(row, s.cfg.Now()), nil
 	}
 	v.DeletionTimestamp = &metav1.Time{Time: s.cfg.Now().UTC().Truncate(1e9)}
 	return object.Put(v, row.Version)
@@ -37,7 +37,7 @@ func (s *Store) deleteClaim(row *state.Row) (*logv1.Op, error) {
 		return nil, err
 	}
 	if user == "" || s.cfg.Format != nil && s.cfg.Format() < storage.FormatManual { // builds with an older format would never remove a marked claim
-		return object.Delete(row.Key, row.Version), nil
+		return object.Remove(row, s.cfg.Now()), nil
 	}
 	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 	if err != nil || claim.DeletionTimestamp != nil {

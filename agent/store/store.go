@@ -89,11 +89,16 @@ func (s *Store) Commit(ctx context.Context, plan func() (*logv1.Txn, error)) (ui
 	if !s.cfg.Log.IsLeader() {
 		return 0, consensus.ErrNotLeader
 	}
-	locked := false
+	locked, replanned := false, false
 	for range maxCommitAttempts {
 		txn, err := plan()
 		if err != nil {
 			return 0, err
+		}
+		namespaces, open := s.guardNamespaces(txn.GetOps())
+		if !open && !replanned { // a namespace may have been deleted after plan checked it
+			replanned = true
+			continue
 		}
 		guards, err := CheckCounts(s.state(), txn.GetOps())
 		if err != nil {
@@ -105,7 +110,7 @@ func (s *Store) Commit(ctx context.Context, plan func() (*logv1.Txn, error)) (ui
 			locked = true
 			continue
 		}
-		txn.Ops = append(txn.Ops, guards...)
+		txn.Ops = append(append(txn.Ops, guards...), namespaces...)
 		if len(txn.GetOps()) == 0 {
 			return s.state().Index(), nil
 		}

@@ -34,7 +34,7 @@ func (s *Store) RemoveVolume(ctx context.Context, namespace, name string, now bo
 		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name}
 		row, exists := s.state().Get(key)
 		if exists {
-			txn.Ops = append(txn.Ops, object.Delete(key, row.Version))
+			txn.Ops = append(txn.Ops, object.Remove(row, s.cfg.Now()))
 		}
 		for _, row := range s.state().List(object.KindPersistentVolume, "", "") {
 			v, err := object.Decode[corev1.PersistentVolume](row)

@@ -268,7 +268,7 @@ func (s *Store) restartUsers(r *Restore, out *RestoreResult) (ops []*logv1.Op, e
 		case metav1.GetControllerOf(pod) == nil:
 			return nil, errorf(Refused, "delete the Pod first, and recreate it after the restore", "pod/%s uses persistentvolumeclaim %q and has no controller to recreate it; nothing was changed", pod.Name, r.Volumes[i].Claim)
 		case stranded && r.NodeIsOff:
-			ops = append(ops, object.Delete(row.Key, row.Version))
+			ops = append(ops, object.Remove(row, s.cfg.Now()))
 		default:
 			if stranded {
 				out.Stranded = append(out.Stranded, pod)

@@ -133,7 +133,7 @@ type Kind struct {
 
 	// Without is a space-separated list of the fields that the kind deliberately leaves unset.
 	Without string
-	// NoLabelIndex omits the owner and labels from the index. It is set for kinds that change
+	// NoLabelIndex omits the labels from the index. It is set for kinds that change
 	// often.
 	NoLabelIndex bool
 
