@@ -81,6 +81,8 @@ func (id *Identity) serverConfig(proto, alpn string, verify Verify) *tls.Config 
 	case proto == ProtoJoin:
 		// The certificate only proves which key the joining node holds.
 		c.ClientAuth = tls.RequestClientCert
+	default:
+		c.GetCertificate = id.clientFacingCertificate
 	}
 	return c
 }

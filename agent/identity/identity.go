@@ -54,6 +54,9 @@ type Identity struct {
 	generation atomic.Pointer[Generation] // nil for the first generation
 	now        func() time.Time           // wall clock
 
+	serving        atomic.Pointer[tls.Certificate] // presented to API clients; nil until issued
+	servingPending atomic.Pointer[chan struct{}]   // closed once serving is set; nil without a renewer
+
 	mu      sync.Mutex // also held during disk writes
 	gossip  [][]byte
 	sealing []byte

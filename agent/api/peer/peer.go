@@ -2,6 +2,7 @@ package peer
 
 import (
 	"context"
+	"crypto/ecdsa"
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
@@ -385,7 +386,8 @@ func (p *peerHandler) Probe(ctx context.Context, req *skeinv1.ProbeRequest) (*sk
 	return &skeinv1.ProbeResponse{Result: p.Cfg.Peers.Probe(ctx, req.GetNode(), addr, req.GetEpoch())}, nil
 }
 
-// Renew signs a new certificate for the caller's enrolled key.
+// Renew signs a new node certificate for the caller's enrolled key, or a serving certificate for an
+// ECDSA key.
 func (p *peerHandler) Renew(ctx context.Context, req *skeinv1.RenewRequest) (*skeinv1.RenewResponse, error) {
 	if !p.Cfg.Consensus.IsLeader() {
 		return nil, consensus.ErrNotLeader
@@ -394,6 +396,13 @@ func (p *peerHandler) Renew(ctx context.Context, req *skeinv1.RenewRequest) (*sk
 	key, err := x509.ParsePKIXPublicKey(req.GetPublicKey())
 	if err != nil {
 		return nil, backend.BadRequest("invalid public key: %v", err)
+	}
+	if _, serving := key.(*ecdsa.PublicKey); serving {
+		der, err := p.SignServing(ctx, name, key)
+		if err != nil {
+			return nil, err
+		}
+		return &skeinv1.RenewResponse{Certificate: der}, nil
 	}
 	if err := p.Verify(name, key); err != nil {
 		return nil, backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "renew the certificate of node %s: %v", name, err)

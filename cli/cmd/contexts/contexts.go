@@ -59,6 +59,7 @@ skein ctx add here --server unix:///run/skein/skein.sock`,
 				Flags:  []cli.Flag{&cli.BoolFlag{Name: "force", Usage: "replace an existing context with the same name"}},
 				Action: s.Action(addContext),
 			},
+			kubeconfigCommand(s),
 			{
 				Name: "rm", Aliases: []string{"remove"}, ArgsUsage: "NAME…", Usage: "remove contexts",
 				UsageText: "skein ctx rm old",

@@ -46,9 +46,12 @@ func ParseCAPin(token string) (CAPin, bool) {
 	return CAPin(raw[pinStart:pinEnd]), true
 }
 
+// Matches reports whether c is the pinned certificate.
+func (p CAPin) Matches(c *x509.Certificate) bool { return sha256.Sum256(c.Raw) == p }
+
 // verify accepts a server that presents the pinned CA and a certificate signed by it.
 func (p CAPin) verify(state tls.ConnectionState) error {
-	i := slices.IndexFunc(state.PeerCertificates, func(c *x509.Certificate) bool { return sha256.Sum256(c.Raw) == p })
+	i := slices.IndexFunc(state.PeerCertificates, p.Matches)
 	if i < 0 {
 		return &tls.CertificateVerificationError{
 			UnverifiedCertificates: state.PeerCertificates, Err: errors.New("the server does not belong to the cluster that issued the token"),
