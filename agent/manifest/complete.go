@@ -48,7 +48,7 @@ func FromObject(obj object.Object, status bool) (*Complete, error) {
 func (c *Complete) applyFieldRules() error {
 	kind := object.KindOf(c.object)
 	switch kind.Name {
-	case object.KindConfigMap, object.KindSecret, object.KindEvent, "Lease":
+	case object.KindConfigMap, object.KindSecret, object.KindEvent, object.KindLease:
 		return nil // all of their fields are supported, and they are large or written often
 	}
 	// The metadata and the status have no unsupported fields, and must not count toward the limits

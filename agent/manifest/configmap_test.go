@@ -75,7 +75,6 @@ func TestErrorsRedactValues(t *testing.T) {
 		"basic":              head + "kind: Secret\ntype: kubernetes.io/basic-auth\nstringData: {a: " + objecttest.SecretValue + "}\n",
 		"docker":             head + "kind: Secret\ntype: kubernetes.io/dockerconfigjson\nstringData: {.dockerconfigjson: " + objecttest.SecretValue + "}\n",
 		"docker missing key": head + "kind: Secret\ntype: kubernetes.io/dockercfg\nstringData: {a: " + objecttest.SecretValue + "}\n",
-		"kubectl's":          "apiVersion: v1\nkind: Secret\nmetadata: {name: db, annotations: {kubectl.kubernetes.io/last-applied-configuration: " + objecttest.SecretValue + "}}\n",
 		"token":              head + "kind: Secret\ntype: kubernetes.io/service-account-token\nstringData: {a: " + objecttest.SecretValue + "}\n",
 		"too large":          head + "kind: Secret\nstringData: {a: " + objecttest.SecretValue + strings.Repeat("x", 1<<20) + "}\n",
 		"twice":              head + "kind: ConfigMap\ndata: {a: " + objecttest.SecretValue + "}\nbinaryData: {a: ''}\n",

@@ -233,7 +233,7 @@ func TestMergePatch(t *testing.T) {
 		"not supported":             {deployment, `{"spec":{"template":{"spec":{"volumes":[{"name":"x","fc":{"monitors":["x"]}}]}}}}`, "", 0, `deployment "web": spec.template.spec.volumes[0].fc: not supported`},
 		"a status":                  {deployment, `{"status":{"replicas":9}}`, "", 0, `deployment "web": status: cannot be changed: it is set by the cluster`},
 		"a uid":                     {deployment, `{"metadata":{"uid":"x"}}`, "", 0, `deployment "web": metadata.uid: cannot be changed: it is set by the cluster`},
-		"an owner":                  {deployment, `{"metadata":{"ownerReferences":[{"name":"x"}]}}`, "", 0, `deployment "web": metadata.ownerReferences: cannot be changed: it is set by the cluster`},
+		"an owner":                  {deployment, `{"metadata":{"ownerReferences":[{"apiVersion":"v1","kind":"Pod","name":"x"}]}}`, "", 0, `deployment "web": metadata.ownerReferences[0].uid: is required`},
 		"a name":                    {deployment, `{"metadata":{"name":"x"}}`, "", 0, `deployment "web": metadata.name: cannot be changed`},
 		"a kind":                    {deployment, `{"kind":"Pod"}`, "", 0, `deployment "web": kind: cannot be changed`},
 		"a selector":                {deployment, `{"spec":{"selector":{"matchLabels":{"tier":"front"}},"template":{"metadata":{"labels":{"tier":"front"}}}}}`, "", 0, `deployment "web": spec.selector: cannot be changed`},

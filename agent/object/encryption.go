@@ -2,6 +2,7 @@ package object
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -64,15 +65,45 @@ func checkSealed(obj Object) error {
 			return fmt.Errorf("%s is not sealed", KeyOf(obj))
 		}
 	}
+	if value, ok := sealedCopy(s); ok && !sealed(value) {
+		return fmt.Errorf("%s is not sealed", KeyOf(obj))
+	}
 	return nil
+}
+
+// lastApplied is the annotation in which kubectl keeps a copy of the manifest. On a Secret it
+// contains the values, so it is sealed like one of them, and then encoded as base64. Its name is
+// not a valid key in data.
+const lastApplied = corev1.LastAppliedConfigAnnotation
+
+// sealedCopy returns the ciphertext in the lastApplied annotation of a stored Secret, and reports
+// whether the annotation exists.
+func sealedCopy(s *corev1.Secret) ([]byte, bool) {
+	text, ok := s.Annotations[lastApplied]
+	value, err := base64.StdEncoding.DecodeString(text)
+	if err != nil {
+		return nil, ok
+	}
+	return value, ok
+}
+
+// sealValue seals one value. It returns existing if that is a ciphertext of the same value.
+func sealValue(sealer Sealer, value, existing []byte, purpose string) ([]byte, error) {
+	if sealed(existing) {
+		if old, err := sealer.Unseal(existing[len(sealPrefix):], purpose); err == nil && bytes.Equal(old, value) {
+			return existing, nil
+		}
+	}
+	ciphertext, err := sealer.Seal(value, purpose)
+	return slices.Concat(sealPrefix, ciphertext), err
 }
 
 // SealSecret returns a copy of a Secret with its values sealed. before is the Secret's current row,
 // or nil. Values that have not changed keep their existing ciphertext.
 func SealSecret(s *corev1.Secret, before *state.Row, sealer Sealer) (*corev1.Secret, error) {
-	var old *corev1.Secret
+	old := &corev1.Secret{}
+	var err error
 	if before != nil {
-		var err error
 		if old, err = Decode[corev1.Secret](before); err != nil {
 			return nil, err
 		}
@@ -80,20 +111,18 @@ func SealSecret(s *corev1.Secret, before *state.Row, sealer Sealer) (*corev1.Sec
 	out := *s
 	out.Data = make(map[string][]byte, len(s.Data))
 	for _, key := range slices.Sorted(maps.Keys(s.Data)) {
-		purpose := sealPurpose(s.Namespace, s.Name, key)
-		if old != nil {
-			if existing, ok := old.Data[key]; ok && sealed(existing) {
-				if value, err := sealer.Unseal(existing[len(sealPrefix):], purpose); err == nil && bytes.Equal(value, s.Data[key]) {
-					out.Data[key] = existing
-					continue
-				}
-			}
+		if out.Data[key], err = sealValue(sealer, s.Data[key], old.Data[key], sealPurpose(s.Namespace, s.Name, key)); err != nil {
+			return nil, fmt.Errorf("seal %s: %w", KeyOf(s), err)
 		}
-		ciphertext, err := sealer.Seal(s.Data[key], purpose)
+	}
+	if text, ok := s.Annotations[lastApplied]; ok {
+		existing, _ := sealedCopy(old)
+		value, err := sealValue(sealer, []byte(text), existing, sealPurpose(s.Namespace, s.Name, lastApplied))
 		if err != nil {
 			return nil, fmt.Errorf("seal %s: %w", KeyOf(s), err)
 		}
-		out.Data[key] = slices.Concat(sealPrefix, ciphertext)
+		out.Annotations = maps.Clone(s.Annotations)
+		out.Annotations[lastApplied] = base64.StdEncoding.EncodeToString(value)
 	}
 	return &out, nil
 }
@@ -111,6 +140,13 @@ func OpenSecret(row *state.Row, sealer Sealer) (*corev1.Secret, error) {
 		if s.Data[key], err = sealer.Unseal(value[len(sealPrefix):], sealPurpose(s.Namespace, s.Name, key)); err != nil {
 			return nil, fmt.Errorf("decrypt %s: key %q: %w", row.Key, key, err)
 		}
+	}
+	if value, _ := sealedCopy(s); sealed(value) {
+		text, err := sealer.Unseal(value[len(sealPrefix):], sealPurpose(s.Namespace, s.Name, lastApplied))
+		if err != nil {
+			return nil, fmt.Errorf("decrypt %s: annotation %s: %w", row.Key, lastApplied, err)
+		}
+		s.Annotations[lastApplied] = string(text)
 	}
 	return s, nil
 }

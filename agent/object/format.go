@@ -8,6 +8,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/networking"
@@ -74,6 +75,9 @@ func Format(obj Object) (format uint32, cause string, err error) {
 	if hasTemplate && !podspec.SameSettings(template.Meta.Annotations, nil) && FormatCompose > format {
 		format, cause = FormatCompose, "the annotation "+podspec.AnnotationSettings+"CONTAINER"
 	}
+	if field := newMetadata(obj); field != "" && core.FormatKubernetesAPI > format {
+		format, cause = core.FormatKubernetesAPI, field
+	}
 	if k.NewIn != nil {
 		if since, path := k.NewIn(obj); since > format {
 			format, cause = since, path
@@ -98,6 +102,23 @@ func Format(obj Object) (format uint32, cause string, err error) {
 		}
 	}
 	return format, cause, nil
+}
+
+// newMetadata describes a part of an object's metadata that came with the Kubernetes API, or
+// returns "". Older builds would ignore it, or reject every later change to the object.
+func newMetadata(obj Object) string {
+	annotations := obj.GetAnnotations()
+	switch {
+	case len(obj.GetFinalizers()) > 0:
+		return "metadata.finalizers"
+	case obj.GetGenerateName() != "" && len(obj.GetOwnerReferences()) == 0:
+		return "metadata.generateName"
+	case annotations[core.AnnotationAPIToken] != "":
+		return "the annotation " + core.AnnotationAPIToken
+	case annotations[AnnotationConfig] == apps.ConfigRollout:
+		return "the annotation " + AnnotationConfig + "=" + apps.ConfigRollout
+	}
+	return ""
 }
 
 // newAccountField returns the name of a ServiceAccount field that s sets in a way older builds do

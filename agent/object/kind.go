@@ -31,6 +31,7 @@ func SpecOf(obj Object) ([]byte, error) {
 
 // ValidateUpdate reports the immutable fields that differ between next and old.
 func ValidateUpdate(next, old Object, p *schema.Problems) {
+	validateNoNewFinalizers(p, next, old)
 	if k := KindOf(next); k.Immutable != nil {
 		k.Immutable(next, old, p)
 	}
@@ -51,11 +52,13 @@ func PodTemplateOf(obj Object) (PodTemplate, bool) {
 // docs/reference/fields.md is generated from the rules.
 
 var metadataRules = []schema.Rule{
-	schema.Accept("name", "namespace", "labels", "annotations"),
+	schema.Accept("name", "generateName", "namespace", "labels", "annotations", "finalizers"),
+	schema.Accept(
+		"ownerReferences.apiVersion", "ownerReferences.kind", "ownerReferences.name", "ownerReferences.uid",
+		"ownerReferences.controller", "ownerReferences.blockOwnerDeletion",
+	),
 	schema.ClusterSets(
 		"uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp",
-		"deletionGracePeriodSeconds", "ownerReferences", "managedFields", "selfLink",
+		"deletionGracePeriodSeconds", "managedFields", "selfLink",
 	),
-	schema.Refuse("set metadata.name, or use a Deployment to get generated Pod names", "generateName"),
-	schema.NotYetSupported("remove it; deletion waits for nothing except a Pod's containers to stop", "finalizers"),
 }

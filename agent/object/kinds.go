@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/coordination"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -40,6 +41,7 @@ const (
 	KindNode      = "Node"
 	KindNamespace = "Namespace"
 	KindEvent     = "Event"
+	KindLease     = "Lease"
 	KindImage     = "Image"
 	KindConfigMap = "ConfigMap"
 	KindSecret    = "Secret"
@@ -100,6 +102,7 @@ const (
 //	   CronJobs with "@every" or a schedule that is never due; local volumes for ReadWriteMany and ReadOnlyMany claims;
 //	   the compose.skein.dev/* Pod annotations, which older nodes ignore;
 //	   Services that forward all ports; Compose networks, links and Pod host names;
+//	   Lease; finalizers; the annotation api-token; kubectl's encrypted copy of a Secret;
 //	   Ingress, IngressClass, Router, Site and TLSCertificate;
 //	   HorizontalPodAutoscalers with minReplicas 0 or the metric requests_per_second
 const FormatNewest = 12
@@ -109,7 +112,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	networking.ServiceKind(), networking.EndpointsKind(), networking.EndpointSliceKind(), networking.NetworkPolicyKind(), networking.AddressPoolKind(), policy.PodDisruptionBudgetKind(),
 	ingress.IngressKind(), ingress.IngressClassKind(), ingress.RouterKind(), ingress.TLSCertificateKind(), ingress.SiteKind(),
 	autoscaling.HorizontalPodAutoscalerKind(workloads...), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
-	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
+	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), coordination.LeaseKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
 	networking.ResolvedNetworkPolicyKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(),
 })
@@ -276,7 +279,6 @@ var NeverKinds = map[string]string{
 	"PodSecurityPolicy":              "use Namespace annotations to control what Pods may do on their hosts",
 	"APIService": "\"skein top\" and HorizontalPodAutoscalers work without metrics-server; run other API " +
 		"servers as plain Deployments",
-	"Lease":                          "to ensure that two instances of a Pod never run at once, use the annotation skein.dev/exclusive",
 	"CertificateSigningRequest":      `grant users access with "skein token create"; add nodes with "skeind run --join"`,
 	"FlowSchema":                     "remove it; the API server balances requests automatically",
 	"PriorityLevelConfiguration":     "remove it; the API server balances requests automatically",

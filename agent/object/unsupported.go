@@ -58,10 +58,12 @@ func Dispensable(kind, version string) bool {
 // Optional reports whether the user may choose to skip an object of a supported kind if the object
 // cannot be applied. Earlier releases did not support these kinds and skipped them on request. A
 // manifest that could be applied that way must still be accepted.
-func Optional(kind string) bool { return kind == KindIngress || kind == KindIngressClass }
+func Optional(kind string) bool {
+	return kind == KindIngress || kind == KindIngressClass || kind == KindLease
+}
 
 // Homonym reports whether a kind is a custom resource that only shares its name with one of the
-// router's kinds, such as OpenShift's Ingress.
+// router's kinds or with Lease, such as OpenShift's Ingress.
 func Homonym(kind, version string) bool {
 	return IsExtension(version) && (Optional(kind) || kind == KindRouter || kind == KindSite || kind == KindTLSCertificate)
 }

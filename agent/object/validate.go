@@ -6,9 +6,11 @@ import (
 	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -92,6 +94,12 @@ func validateMetadata(p *schema.Problems, obj Object) {
 	}
 	p.Labels(obj.GetLabels(), "metadata.labels")
 	validateAnnotations(p, obj.GetAnnotations(), "metadata.annotations")
+	validateFinalizers(p, obj.GetFinalizers())
+	validateOwners(p, obj.GetOwnerReferences())
+	if v, ok := obj.GetAnnotations()[core.AnnotationAPIToken]; ok && (k.PodTemplate == nil || v != core.APITokenMount) {
+		p.Hint(schema.Keyed("metadata.annotations", core.AnnotationAPIToken), "to mount no token, set automountServiceAccountToken: false",
+			"%q: must be %q, and is only valid on Pods and workloads", schema.Clip(v), core.APITokenMount)
+	}
 	for _, key := range core.Policies {
 		if _, ok := obj.GetAnnotations()[key]; ok && k.Name != KindNamespace {
 			p.Hint(schema.Keyed("metadata.annotations", key), "set it on the namespace", "is only valid on Namespaces")
@@ -103,8 +111,9 @@ func validateMetadata(p *schema.Problems, obj Object) {
 	if _, ok := obj.GetAnnotations()[ingress.AnnotationTLS]; ok && k.Name != KindIngress {
 		p.Hint(schema.Keyed("metadata.annotations", ingress.AnnotationTLS), "set it on the Ingress", "is only valid on Ingresses")
 	}
-	if v, ok := obj.GetAnnotations()[AnnotationConfig]; ok && (k.Name != KindDeployment || v != ConfigLive) {
-		p.Hint(schema.Keyed("metadata.annotations", AnnotationConfig), "remove it to roll out a new revision when a ConfigMap or Secret changes", "%q: must be %q, and is only valid on Deployments", schema.Clip(v), ConfigLive)
+	if v, ok := obj.GetAnnotations()[AnnotationConfig]; ok && (k.Name != KindDeployment || v != ConfigLive && v != apps.ConfigRollout) {
+		p.Hint(schema.Keyed("metadata.annotations", AnnotationConfig), "remove it to roll out a new revision when a ConfigMap or Secret changes",
+			"%q: must be %q or %q, and is only valid on Deployments", schema.Clip(v), ConfigLive, apps.ConfigRollout)
 	}
 	for _, key := range slices.Sorted(maps.Keys(obj.GetAnnotations())) {
 		if strings.HasPrefix(key, podspec.AnnotationUlimit) && k.Name != KindPod {
@@ -135,6 +144,7 @@ var knownAnnotations = append([]string{
 	AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS,
 	AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames,
 	networking.AnnotationAllPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,
+	core.AnnotationAPIToken, core.AnnotationUnused,
 	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits,
 	networking.AnnotationPodAddresses, networking.AnnotationProbe, ingress.AnnotationTLS, ingress.AnnotationClaims, ingress.AnnotationRenew,
 	autoscaling.AnnotationIdleTimeout, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand,
@@ -144,7 +154,9 @@ func validateAnnotations(p *schema.Problems, set map[string]string, path string)
 	total := 0
 	for _, key := range slices.Sorted(maps.Keys(set)) {
 		keyPath := schema.Keyed(path, key)
-		total += len(key) + len(set[key])
+		if key != corev1.LastAppliedConfigAnnotation || path != "metadata.annotations" { // kubectl's copy is as large as the object
+			total += len(key) + len(set[key])
+		}
 		p.Each(keyPath, key, validation.IsQualifiedName(strings.ToLower(key)))
 		switch {
 		case validateRollout(p, key, set[key], keyPath):

@@ -104,6 +104,7 @@ func (d *description) head(obj object.Object, kind *object.Kind) {
 	delete(annotations, batch.AnnotationRecord)          // shown in the Job's own fields
 	delete(annotations, quota.AnnotationLimits)          // shown with the containers
 	delete(annotations, ingress.AnnotationClaims)
+	delete(annotations, corev1.LastAppliedConfigAnnotation)
 	maps.DeleteFunc(annotations, func(key, _ string) bool { return object.IsHistoryAnnotation(key) })
 	d.putList("Annotations", pairs(annotations, ": "))
 }

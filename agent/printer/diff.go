@@ -65,12 +65,13 @@ func userFields(obj object.Object) (map[string]any, error) {
 	delete(body, "status")
 	meta, _ := body["metadata"].(map[string]any)
 	for _, name := range []string{
-		"uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "ownerReferences", "managedFields",
+		"uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "managedFields",
 	} {
 		delete(meta, name)
 	}
 	annotations, _ := meta["annotations"].(map[string]any)
 	maps.DeleteFunc(annotations, func(key string, _ any) bool { return object.IsClusterAnnotation(key) })
+	delete(annotations, corev1.LastAppliedConfigAnnotation) // on a Secret, it contains the values
 	if len(annotations) == 0 {
 		delete(meta, "annotations")
 	}

@@ -388,6 +388,7 @@ func TestTables(t *testing.T) {
 		object.KindPersistentVolume: {writtenRow(t, objecttest.PersistentVolume)}, object.KindStorageClass: {writtenRow(t, objecttest.StorageClass)}, object.KindPriorityClass: {writtenRow(t, objecttest.PriorityClass)}, object.KindPersistentVolumeClaim: {writtenRow(t, objecttest.PersistentVolumeClaim)},
 		object.KindServiceAccount: {writtenRow(t, objecttest.ServiceAccount)}, object.KindRole: {writtenRow(t, objecttest.Role)}, object.KindClusterRole: {writtenRow(t, objecttest.ClusterRole)},
 		object.KindRoleBinding: {writtenRow(t, objecttest.RoleBinding)}, object.KindClusterRoleBinding: {writtenRow(t, objecttest.ClusterRoleBinding)},
+		object.KindLease:               {writtenRow(t, objecttest.Lease)},
 		object.KindResourceQuota:       {quotaRow(t)},
 		object.KindLimitRange:          {rangeRow(t)},
 		object.KindEndpoints:           {writtenRow(t, objecttest.Endpoints)},

@@ -28,7 +28,7 @@ type WriteRequest struct {
 // version. If the object's version is not req.Expect, the error is a [*state.ConflictError].
 func (s *Store) Write(ctx context.Context, by Writer, req WriteRequest) (Result, error) {
 	kind := object.KindOf(req.Object)
-	if kind == nil || kind.Fields == nil {
+	if kind == nil || kind.Fields == nil && kind.Name != object.KindEvent {
 		return Result{}, errorf(MethodNotAllowed, "", "only the cluster writes objects of this kind")
 	}
 	if req.Expect == 0 && kind.Name == object.KindNode {

@@ -58,6 +58,7 @@ var MinimalManifests = map[string]string{
 	object.KindPersistentVolume:        "{apiVersion: v1, kind: PersistentVolume, metadata: {name: %[1]s}, spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: /mnt/%[1]s}}}",
 	object.KindPriorityClass:           "{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: %[1]s}, value: 10}",
 	object.KindServiceAccount:          "{apiVersion: v1, kind: ServiceAccount, metadata: {name: %[1]s}}",
+	object.KindLease:                   "{apiVersion: coordination.k8s.io/v1, kind: Lease, metadata: {name: %[1]s}, spec: {holderIdentity: web-1}}",
 	object.KindRole:                    "{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: %[1]s}, rules: [{apiGroups: [apps], resources: [deployments], verbs: [get]}]}",
 	object.KindClusterRole:             "{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: %[1]s}, rules: [{apiGroups: [apps], resources: [deployments], verbs: [get]}]}",
 	object.KindRoleBinding:             "{apiVersion: rbac.authorization.k8s.io/v1, kind: RoleBinding, metadata: {name: %[1]s}, roleRef: {kind: Role, name: %[1]s}}",

@@ -35,6 +35,10 @@ const RollbackManual = "manual"
 // revisions. Mounted files are then updated in running Pods, as in Kubernetes.
 const ConfigLive = "live"
 
+// ConfigRollout is the value of [AnnotationConfig] that has the same effect as no value. It lets a
+// client of the Kubernetes API decline ConfigLive when it creates a Deployment.
+const ConfigRollout = "rollout"
+
 // ConfigMissing is the condition of a Deployment that cannot create a new revision because its
 // template references a missing ConfigMap or Secret.
 const ConfigMissing appsv1.DeploymentConditionType = "ConfigMissing"

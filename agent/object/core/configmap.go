@@ -20,39 +20,51 @@ func ConfigMapKind() *kind.Kind {
 	}, kind.Parts[corev1.ConfigMap]{Columns: configMapColumns, Validate: validateConfigMap, Immutable: immutableConfigMap})
 }
 
-// maxData is the maximum total size in bytes of the keys and values in a ConfigMap or Secret, as in
+// maxData is the maximum total size in bytes of the values in a ConfigMap or Secret, as in
 // Kubernetes.
 const maxData = 1 << 20
-
-// lastApplied is the annotation in which kubectl stores the whole manifest, including a Secret's
-// plaintext values.
-const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
 var configMapRules = []schema.Rule{schema.Accept("data", "binaryData", "immutable")}
 
 func validateConfigMap(p *schema.Problems, c *corev1.ConfigMap) {
-	total := 0
+	var size dataSize
 	for _, k := range slices.Sorted(maps.Keys(c.Data)) {
 		validateDataKey(p, "data", k)
-		total += len(k) + len(c.Data[k])
+		size.add(k, len(c.Data[k]))
 	}
 	for _, k := range slices.Sorted(maps.Keys(c.BinaryData)) {
 		validateDataKey(p, "binaryData", k)
-		total += len(k) + len(c.BinaryData[k])
+		size.add(k, len(c.BinaryData[k]))
 		if _, dup := c.Data[k]; dup {
 			p.Add(schema.Keyed("binaryData", k), "duplicates a key in data")
 		}
 	}
-	validateDataSize(p, total)
+	size.validate(p, splitHint)
 }
 
 func validateDataKey(p *schema.Problems, path, key string) {
 	p.Each(schema.Keyed(path, key), key, validation.IsConfigMapKey(key))
 }
 
-func validateDataSize(p *schema.Problems, total int) {
-	if total > maxData {
-		p.Add("data", "total size exceeds %d MiB", maxData>>20)
+const splitHint = "split the data into several objects, or put large files into the image"
+
+// dataSize adds up the values of a ConfigMap or Secret.
+type dataSize struct {
+	total, largest int
+	largestKey     string
+}
+
+func (d *dataSize) add(key string, size int) {
+	d.total += size
+	if size > d.largest {
+		d.largest, d.largestKey = size, key
+	}
+}
+
+func (d *dataSize) validate(p *schema.Problems, hint string) {
+	if d.total > maxData {
+		p.Hint("data", hint, "total size exceeds %d MiB: it is %d bytes, and the largest key, %q, has %d bytes",
+			maxData>>20, d.total, schema.Clip(d.largestKey), d.largest)
 	}
 }
 

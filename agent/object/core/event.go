@@ -9,19 +9,46 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/schema"
 )
 
 // EventKind describes Events.
 func EventKind() *kind.Kind {
 	return kind.New(kind.Kind{
-		Name: "Event", APIVersion: "v1", Short: "ev", Namespaced: true, Since: kind.FormatReleased, NoLabelIndex: true,
+		Name: "Event", APIVersion: "v1", Short: "ev", Namespaced: true, Since: kind.FormatReleased, NoLabelIndex: true, FreeName: true,
 		Restore: kind.RestoreNever, Deletion: kind.DeleteAtOnce, Writer: kind.RoleNone, Awaits: kind.No, OnDrain: kind.DrainNothing,
-		Without:    "Fields Default Validate Immutable Spec Status PodTemplate Scale Health RestoreStatus Explain",
+		Without:    "Fields Default Immutable Spec Status PodTemplate Scale Health RestoreStatus Explain",
 		Selectable: []string{"involvedObject.kind", "involvedObject.name", "involvedObject.namespace", "involvedObject.uid", "reason", "type"},
 	}, kind.Parts[corev1.Event]{
-		Columns: eventColumns,
-		Index:   func(e *corev1.Event) []string { return []string{kind.IndexAbout + string(e.InvolvedObject.UID)} },
+		Columns: eventColumns, Validate: validateEvent,
+		Index: func(e *corev1.Event) []string { return []string{kind.IndexAbout + string(e.InvolvedObject.UID)} },
 	})
+}
+
+// maxEvent limits an Event that a client writes, in bytes of protobuf. Every voter holds thousands
+// of Events in memory.
+const maxEvent = 32 << 10
+
+func validateEvent(p *schema.Problems, e *corev1.Event) {
+	about := e.InvolvedObject.Namespace
+	switch {
+	case about != "" && about != e.Namespace:
+		p.Add("involvedObject.namespace", "%q: must be the namespace of the Event", schema.Clip(about))
+	case about == "" && e.Namespace != "default" && e.Namespace != "kube-system":
+		p.Add("involvedObject.namespace", "is required outside the namespaces default and kube-system")
+	}
+	if !e.EventTime.IsZero() && e.Source.Component == "" { // written through events.k8s.io
+		for _, field := range [][2]string{
+			{"reportingComponent", e.ReportingController}, {"reportingInstance", e.ReportingInstance}, {"action", e.Action}, {"reason", e.Reason},
+		} {
+			if field[1] == "" {
+				p.Add(field[0], "is required")
+			}
+		}
+	}
+	if size := e.Size(); size > maxEvent {
+		p.Hint("message", "shorten the message", "the Event is %d KiB, and the limit is %d KiB", (size+1023)>>10, maxEvent>>10)
+	}
 }
 
 var eventColumns = []kind.ColumnOf[corev1.Event]{
@@ -42,7 +69,7 @@ var eventColumns = []kind.ColumnOf[corev1.Event]{
 // EventSource returns the component and node that reported an Event.
 func EventSource(e *corev1.Event) string {
 	if e.Source.Host == "" {
-		return e.Source.Component
+		return cmp.Or(e.Source.Component, e.ReportingController)
 	}
 	return e.Source.Component + "@" + e.Source.Host
 }
@@ -52,6 +79,8 @@ func LastSeen(e *corev1.Event) time.Time {
 	switch {
 	case !e.LastTimestamp.IsZero():
 		return e.LastTimestamp.Time
+	case e.Series != nil && !e.Series.LastObservedTime.IsZero():
+		return e.Series.LastObservedTime.Time
 	case !e.EventTime.IsZero():
 		return e.EventTime.Time
 	}

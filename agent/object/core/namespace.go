@@ -27,6 +27,14 @@ func NamespaceKind() *kind.Kind {
 	})
 }
 
+// KubernetesNamespaces lists the namespaces that always exist in Kubernetes, besides the default
+// one.
+var KubernetesNamespaces = []string{"kube-system", "kube-public", corev1.NamespaceNodeLease}
+
+// AnnotationUnused marks one of the KubernetesNamespaces that no user has written to. skein's own
+// listings and backups omit such a namespace.
+const AnnotationUnused = "skein.dev/unused"
+
 var namespaceColumns = []kind.ColumnOf[corev1.Namespace]{
 	{Name: "NAME", Cell: func(n *corev1.Namespace, _ *kind.TableOptions) string { return n.Name }},
 	{Name: "STATUS", Cell: func(n *corev1.Namespace, _ *kind.TableOptions) string {

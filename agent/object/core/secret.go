@@ -23,8 +23,11 @@ func SecretKind() *kind.Kind {
 }
 
 // secretFormat requires a newer format for ServiceAccount token Secrets, which older voters do not
-// populate.
+// populate, and for kubectl's copy of the values, which they do not encrypt.
 func secretFormat(s *corev1.Secret) (format uint32, cause string) {
+	if _, ok := s.Annotations[corev1.LastAppliedConfigAnnotation]; ok {
+		return FormatKubernetesAPI, "the annotation " + corev1.LastAppliedConfigAnnotation
+	}
 	if s.Type == corev1.SecretTypeServiceAccountToken {
 		return podspec.FormatToken, "the type " + string(s.Type)
 	}
@@ -62,14 +65,15 @@ var secretKeys = map[corev1.SecretType][][]string{
 
 // validateSecret validates a Secret with plaintext values. Its messages never include the values.
 func validateSecret(p *schema.Problems, s *corev1.Secret) {
-	total := 0
+	var size dataSize
 	for _, k := range slices.Sorted(maps.Keys(s.Data)) {
 		validateDataKey(p, "data", k)
-		total += len(k) + len(s.Data[k])
+		size.add(k, len(s.Data[k]))
 	}
-	validateDataSize(p, total)
-	if _, ok := s.Annotations[lastApplied]; ok {
-		p.Hint(schema.Keyed("metadata.annotations", lastApplied), "remove it; kubectl stores the Secret's values there, and annotations are not encrypted", "not allowed on a Secret")
+	if s.Type == "helm.sh/release.v1" {
+		size.validate(p, "Helm stores the release here, including all files in the chart's directory; exclude the ones that it does not need in .helmignore")
+	} else {
+		size.validate(p, splitHint)
 	}
 	switch {
 	case s.Type == corev1.SecretTypeServiceAccountToken && s.Annotations[corev1.ServiceAccountNameKey] == "":

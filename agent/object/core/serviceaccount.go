@@ -17,6 +17,17 @@ const FormatAccounts = kind.FormatReleased + 4
 // as an object.
 const DefaultAccount = "default"
 
+// AnnotationAPIToken, with the value APITokenMount, gives the new Pods of a workload Kubernetes'
+// default for automountServiceAccountToken. It is set on the workload rather than on its template,
+// so that changing it replaces no Pod.
+const (
+	AnnotationAPIToken = "skein.dev/api-token" //nolint:gosec // a name, not a credential
+	APITokenMount      = "mount"
+)
+
+// FormatKubernetesAPI is the stored format that introduced the Kubernetes API.
+const FormatKubernetesAPI = 12
+
 // ServiceAccountKind describes ServiceAccounts.
 func ServiceAccountKind() *kind.Kind {
 	return kind.New(kind.Kind{

@@ -276,6 +276,14 @@ automountServiceAccountToken: false
 secrets: [{name: token}]
 `
 
+// Lease uses a broad sample of the supported fields.
+const Lease = `
+apiVersion: coordination.k8s.io/v1
+kind: Lease
+metadata: {name: operator}
+spec: {holderIdentity: operator-1, leaseDurationSeconds: 15, renewTime: "2026-01-01T12:00:00.000000Z", leaseTransitions: 2}
+`
+
 // Role uses a broad sample of the supported fields.
 const Role = `
 apiVersion: rbac.authorization.k8s.io/v1

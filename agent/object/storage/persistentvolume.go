@@ -51,12 +51,13 @@ var volumeRules = append(schema.Within("spec", []schema.Rule{
 	schema.Within("spec.csi.controllerPublishSecretRef", secretRef), schema.Within("spec.csi.nodeStageSecretRef", secretRef),
 	schema.Within("spec.csi.nodePublishSecretRef", secretRef), schema.Within("spec.csi.controllerExpandSecretRef", secretRef),
 	schema.Within("spec.csi.nodeExpandSecretRef", secretRef),
-	[]schema.Rule{schema.ClusterSets("status", "metadata.finalizers")},
+	[]schema.Rule{schema.ClusterSets("status")},
 )...)
 
 var secretRef = []schema.Rule{schema.Accept("name", "namespace")}
 
 func defaultVolume(v *corev1.PersistentVolume) {
+	dropDriverFinalizers(v)
 	schema.SetDefault(&v.Spec.VolumeMode, corev1.PersistentVolumeFilesystem)
 	if v.Spec.PersistentVolumeReclaimPolicy == "" {
 		v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain

@@ -36,9 +36,10 @@ func PersistentVolumeClaimKind() *kind.Kind {
 	})
 }
 
-var claimRules = append(schema.Within("spec", podspec.ClaimFields), schema.ClusterSets("status", "metadata.finalizers"))
+var claimRules = append(schema.Within("spec", podspec.ClaimFields), schema.ClusterSets("status"))
 
 func defaultClaim(c *corev1.PersistentVolumeClaim) {
+	dropDriverFinalizers(c)
 	podspec.DefaultClaimSpec(&c.Spec)
 	if class := c.Annotations[corev1.BetaStorageClassAnnotation]; class != "" && c.Spec.StorageClassName == nil {
 		c.Spec.StorageClassName = &class // Kubernetes still honors the beta annotation

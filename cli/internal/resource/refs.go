@@ -58,6 +58,7 @@ var Kinds = []Kind{
 	{Name: "StorageClass", Names: []string{"storageclass", "storageclasses", "sc"}, ClusterScoped: true},
 	{Name: "PriorityClass", Names: []string{"priorityclass", "priorityclasses", "pc"}, ClusterScoped: true},
 	{Name: "ServiceAccount", Names: []string{"serviceaccount", "serviceaccounts", "sa"}},
+	{Name: "Lease", Names: []string{"lease", "leases"}},
 	{Name: "Role", Names: []string{"role", "roles"}},
 	{Name: "ClusterRole", Names: []string{"clusterrole", "clusterroles"}, ClusterScoped: true},
 	{Name: "RoleBinding", Names: []string{"rolebinding", "rolebindings"}},

@@ -1,0 +1,49 @@
+// Package coordination describes the kinds of the API group coordination.k8s.io.
+package coordination
+
+import (
+	"math"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/schema"
+)
+
+// formatLeases is the stored format that introduced Leases.
+const formatLeases = 12
+
+// LeaseKind describes Leases, with which programs elect a leader. The cluster only stores them.
+// They are not restored from backups, because their holders no longer run.
+func LeaseKind() *kind.Kind {
+	return kind.New(kind.Kind{
+		Name: "Lease", APIVersion: "coordination.k8s.io/v1", Namespaced: true, Manifest: true, Since: formatLeases,
+		Restore: kind.RestoreNever, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
+		Without: "Selectable Default Immutable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
+		Fields: schema.Within("spec", []schema.Rule{
+			schema.Accept("holderIdentity", "leaseDurationSeconds", "acquireTime", "renewTime", "leaseTransitions", "strategy", "preferredHolder"),
+		}),
+	}, kind.Parts[coordinationv1.Lease]{Columns: leaseColumns, Validate: validateLease})
+}
+
+func validateLease(p *schema.Problems, l *coordinationv1.Lease) {
+	if n := l.Spec.LeaseDurationSeconds; n != nil {
+		p.Between("spec.leaseDurationSeconds", int64(*n), 1, math.MaxInt32)
+	}
+	if n := l.Spec.LeaseTransitions; n != nil {
+		p.Between("spec.leaseTransitions", int64(*n), 0, math.MaxInt32)
+	}
+}
+
+var leaseColumns = []kind.ColumnOf[coordinationv1.Lease]{
+	{Name: "NAME", Cell: func(l *coordinationv1.Lease, _ *kind.TableOptions) string { return l.Name }},
+	{Name: "HOLDER", Cell: func(l *coordinationv1.Lease, _ *kind.TableOptions) string {
+		if l.Spec.HolderIdentity == nil {
+			return kind.OrNone("")
+		}
+		return kind.OrNone(kind.OneLine(*l.Spec.HolderIdentity))
+	}},
+	{Name: kind.ColumnAge, Cell: func(l *coordinationv1.Lease, _ *kind.TableOptions) string {
+		return kind.Stamp(l.CreationTimestamp.Time)
+	}},
+}
