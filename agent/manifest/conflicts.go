@@ -3,55 +3,53 @@ package manifest
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/ownership"
 )
 
 const hintForce = `use --force to overwrite the current value, or update the manifest to match; run "skein diff" to see all differences`
 
+// A leaf is a value in a conflict message.
+type leaf struct {
+	at   string // path as shown in errors: spec.template.spec.containers[0].image
+	text string // JSON encoding
+}
+
+func leafOf(f *ownership.Field) leaf {
+	text, _ := json.Marshal(f.Value) // it was converted from an object that can be encoded
+	return leaf{at: f.At, text: string(text)}
+}
+
 // Conflicts returns an error for each field whose value would be lost by replacing old with next,
-// the result of applying m. Only fields that another manager has set since the last apply are
-// checked. Objects without managedFields never conflict. Neither does a manifest that was exported
-// from the live object and then edited, because its author has seen the other manager's changes.
-func (m *Manifest) Conflicts(next, old object.Object, now time.Time) ([]*Error, error) {
-	updated := setByUpdate(managersOf(old))
-	if len(updated) == 0 {
-		return nil, nil
-	}
-	oldLeaves, err := leafValues(old)
-	if err != nil {
-		return nil, err
-	}
-	newLeaves, err := leafValues(next)
+// the result of applying m. Only fields that have a manager other than "skein apply" are checked.
+// A manifest that was exported from the live object and then edited never conflicts, because its
+// author has seen the other manager's changes.
+func (m *Manifest) Conflicts(next, old object.Object, w ownership.Writer) ([]*Error, error) {
+	conflicts, err := ownership.Conflicts(next, old, w)
 	if err != nil {
 		return nil, err
 	}
 	var lost schema.Problems
-	for _, path := range slices.Sorted(maps.Keys(updated)) {
-		live, exists := oldLeaves[path]
-		want, kept := newLeaves[path]
-		if !exists || kept && want.text == live.text || m.source.covers(old, live.at) {
+	for _, c := range conflicts {
+		if m.source.covers(old, c.Live.At) {
 			continue
 		}
-		setBy := "(set by " + updated[path].Manager
-		if t := updated[path].Time; t != nil {
-			setBy += ", " + duration.HumanDuration(max(0, now.Sub(t.Time))) + " ago"
+		setBy := "(set by " + c.Manager
+		if c.Time != nil {
+			setBy += ", " + duration.HumanDuration(max(0, w.Time.Sub(c.Time.Time))) + " ago"
 		}
-		switch {
-		case kept && m.declares(want.at):
-			live, want := narrowDiff(live, want)
+		if live := leafOf(&c.Live); c.Next != nil && m.declares(c.Next.At) {
+			live, want := narrowDiff(live, leafOf(c.Next))
 			lost.Hint(want.at, conflictHint(want.at), "is %s %s), but the manifest specifies %s", conflictValue(old, live), setBy, conflictValue(next, want))
-		default:
+		} else {
 			lost.Hint(live.at, "add the field to the manifest, or use --force to discard the current value", "is %s %s), but the manifest omits it", conflictValue(old, live), setBy)
 		}
 	}
@@ -75,23 +73,12 @@ func conflictHint(at string) string {
 	return hintForce
 }
 
-// setByUpdate returns the managedFields entries whose operation is Update, keyed by field path.
-// These fields were changed by something other than a manifest.
-func setByUpdate(managers []manager) map[string]metav1.ManagedFieldsEntry {
-	out := make(map[string]metav1.ManagedFieldsEntry)
-	for _, h := range managers {
-		if h.Operation == metav1.ManagedFieldsOperationUpdate {
-			for path := range h.paths {
-				out[path] = h.ManagedFieldsEntry
-			}
-		}
-	}
-	return out
-}
-
 // declares reports whether the manifest sets the field. A Secret's value may be set under either
 // data or stringData.
 func (m *Manifest) declares(at string) bool {
+	if m.keepReplicas && at == "spec.replicas" {
+		return false
+	}
 	return m.specifies(at) || strings.HasPrefix(at, "data") && m.specifies("stringData"+strings.TrimPrefix(at, "data"))
 }
 
@@ -105,10 +92,10 @@ func conflictValue(obj object.Object, g leaf) string {
 	return schema.Clip(g.text)
 }
 
-// narrowDiff reduces two values of a field to the parts that differ. Values that are short enough
-// to print in full are returned unchanged.
+// narrowDiff reduces two values of a field to the parts that differ. Lists and scalars that are
+// short enough to print in full are returned unchanged.
 func narrowDiff(live, want leaf) (leaf, leaf) {
-	if schema.Clip(live.text) == live.text && schema.Clip(want.text) == want.text {
+	if !strings.HasPrefix(live.text, "{") && schema.Clip(live.text) == live.text && schema.Clip(want.text) == want.text {
 		return live, want
 	}
 	var a, b any
@@ -174,27 +161,9 @@ func onlyDifference(at string, a, b any) (path string, nextA, nextB any, ok bool
 	return path, nextA, nextB, found == 1
 }
 
-// Confirm makes the manifest the manager of each field that an Update has set and that the manifest
-// now declares with the same value. A later manifest can then change those fields without a
-// conflict. Confirm reports whether any field changed its manager.
-func (m *Manifest) Confirm(next object.Object, w Writer) (bool, error) {
-	managers := managersOf(next)
-	updated := setByUpdate(managers)
-	if len(updated) == 0 {
-		return false, nil
-	}
-	newLeaves, err := leafValues(next)
-	if err != nil {
-		return false, err
-	}
-	declared := make(map[string]bool)
-	for path := range updated {
-		if g, exists := newLeaves[path]; exists && m.declares(g.at) {
-			declared[path] = true
-		}
-	}
-	if len(declared) == 0 {
-		return false, nil
-	}
-	return true, assignFields(next, managers, declared, w)
+// Confirm makes the manifest the only manager of each field that an update has set and that the
+// manifest now declares. A later manifest can then change those fields without a conflict. Confirm
+// reports whether any field changed its manager.
+func (m *Manifest) Confirm(next object.Object, w ownership.Writer) (bool, error) {
+	return ownership.Confirm(next, m.declares, w)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -120,6 +121,9 @@ func (s *Saved) Create(uid string, now time.Time) (object.Object, error) {
 	}
 	if s.Kind.RestoreStatus != nil {
 		s.Kind.RestoreStatus(next, s.original)
+	}
+	if ownership.HasKubernetesManager(s.original) { // otherwise Helm's next upgrade would conflict with the restore
+		next.SetManagedFields(s.original.GetManagedFields())
 	}
 	s.restoreAnnotations(next, nil)
 	return next, nil

@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -20,6 +21,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -38,6 +40,8 @@ type applied struct {
 	Annotations         []string `json:"annotations,omitempty"`
 	TemplateLabels      []string `json:"templateLabels,omitempty"`
 	TemplateAnnotations []string `json:"templateAnnotations,omitempty"`
+	Finalizers          []string `json:"finalizers,omitempty"`
+	Owners              []string `json:"owners,omitempty"` // UIDs
 	Alone               bool     `json:"alone,omitempty"`        // see [Manifest.Alone]
 	IngressClass        bool     `json:"ingressClass,omitempty"` // the manifest set spec.ingressClassName
 }
@@ -48,9 +52,11 @@ func appliedOf(obj object.Object) applied {
 	return out
 }
 
-// record stores the keys that m sets in next's AnnotationApplied.
-func (m *Manifest) record(next object.Object) error {
+// record stores the keys that m sets in next's AnnotationApplied. finalizers and owners are the keys
+// of the list items that m has added.
+func (m *Manifest) record(next object.Object, finalizers, owners []string) error {
 	a := applied{Labels: sortedKeys(m.Object.GetLabels()), Annotations: sortedKeys(m.Object.GetAnnotations()), Alone: m.Alone}
+	a.Finalizers, a.Owners = finalizers, owners
 	a.IngressClass = m.specifies("spec.ingressClassName")
 	if t, hasTemplate := object.PodTemplateOf(m.Object); hasTemplate && t.Path != "" {
 		a.TemplateLabels = sortedKeys(t.Meta.Labels)
@@ -93,9 +99,6 @@ func (m *Manifest) copyObject() object.Object {
 // Create returns the object to create if it does not exist. It does not modify m and may be called
 // repeatedly.
 func (m *Manifest) Create(uid string, now time.Time) (object.Object, error) {
-	if m.specifies("metadata.ownerReferences") {
-		return nil, m.fail([]schema.Problem{{Path: "metadata.ownerReferences", Msg: "are set by the cluster", Hint: "remove them"}})
-	}
 	if m.expect != 0 {
 		return nil, &state.ConflictError{Key: m.Key(), Want: m.expect}
 	}
@@ -109,13 +112,16 @@ func (m *Manifest) Create(uid string, now time.Time) (object.Object, error) {
 	if m.Kind.Inherit != nil {
 		m.Kind.Inherit(next)
 	}
-	return next, m.record(next)
+	if err := m.mergeLists(next, &metav1.ObjectMeta{}, applied{}); err != nil {
+		return nil, err
+	}
+	return next, ownership.Declare(next, m.declares)
 }
 
 // Update applies m to the object in row. It returns the result and either Configured or Unchanged.
 // The manifest replaces the live object, with one exception: if the manifest omits spec.replicas,
-// spec.paused, or a label or annotation set by another manager, the live value is kept. Update does
-// not modify m and may be called repeatedly.
+// spec.paused, or a label, annotation, finalizer or owner set by another manager, the live value is
+// kept. Update does not modify m and may be called repeatedly.
 func (m *Manifest) Update(row *state.Row) (object.Object, string, error) {
 	old, err := object.DecodeAny(row)
 	if err != nil {
@@ -130,7 +136,7 @@ func (m *Manifest) Update(row *state.Row) (object.Object, string, error) {
 	keepMeta(next, old)
 	next.SetLabels(threeWay(old.GetLabels(), before.Labels, next.GetLabels()))
 	next.SetAnnotations(threeWay(old.GetAnnotations(), before.Annotations, next.GetAnnotations()))
-	if err := m.record(next); err != nil {
+	if err := m.mergeLists(next, old, before); err != nil {
 		return nil, "", err
 	}
 	object.KeepStatus(next, old)
@@ -142,7 +148,50 @@ func (m *Manifest) Update(row *state.Row) (object.Object, string, error) {
 		return nil, "", m.fail(p.List)
 	}
 	action, err := finishUpdate(next, old)
+	if action == Configured {
+		err = ownership.Declare(next, m.declares)
+	}
 	return next, action, err
+}
+
+// mergeLists sets the finalizers and owner references of next by merging those of m and old. It
+// then records what m has set.
+func (m *Manifest) mergeLists(next object.Object, old metav1.Object, before applied) error {
+	finalizers, addedFinalizers := mergeItems(old.GetFinalizers(), before.Finalizers, m.Object.GetFinalizers(), func(name string) string { return name })
+	owners, addedOwners := mergeItems(old.GetOwnerReferences(), before.Owners, m.Object.GetOwnerReferences(), func(o metav1.OwnerReference) string { return string(o.UID) })
+	next.SetFinalizers(finalizers)
+	next.SetOwnerReferences(owners)
+	return m.record(next, addedFinalizers, addedOwners)
+}
+
+// mergeItems is like threeWay for a list. It also returns the keys that the next manifest may
+// remove. They exclude items that another writer added, which an exported manifest merely repeats.
+func mergeItems[T any](live []T, last []string, desired []T, key func(T) string) (merged []T, added []string) {
+	pending, removable := make(map[string]T, len(desired)), make(map[string]bool, len(last))
+	for _, item := range desired {
+		pending[key(item)] = item
+	}
+	for _, k := range last {
+		removable[k] = true
+	}
+	for _, item := range live {
+		k := key(item)
+		if replacement, ok := pending[k]; ok {
+			merged = append(merged, replacement)
+			delete(pending, k)
+			if removable[k] {
+				added = append(added, k)
+			}
+		} else if !removable[k] {
+			merged = append(merged, item)
+		}
+	}
+	for _, item := range desired {
+		if _, ok := pending[key(item)]; ok {
+			merged, added = append(merged, item), append(added, key(item))
+		}
+	}
+	return merged, added
 }
 
 // checkPreconditions checks that m may be applied to old.
@@ -204,11 +253,10 @@ func (m *Manifest) keepUnspecified(next, old object.Object, before applied) {
 	}
 }
 
-// defersToUpdate reports whether m omits a spec field that was set by an Update. Such a field keeps
-// its value, as with "kubectl apply".
+// defersToUpdate reports whether m omits a spec field that another manager has set. Such a field
+// keeps its value, as with "kubectl apply".
 func (m *Manifest) defersToUpdate(old object.Object, field string) bool {
-	_, updated := setByUpdate(managersOf(old))["f:spec"+pathSeparator+"f:"+field]
-	return updated && !m.specifies("spec."+field)
+	return !m.specifies("spec."+field) && ownership.SetByOther(old, "spec", field)
 }
 
 // threeWay returns the live map without the keys of the last manifest, plus the desired entries.
@@ -228,6 +276,7 @@ func threeWay(live map[string]string, last []string, desired map[string]string) 
 // keepMeta copies the metadata that users cannot set from old to next.
 func keepMeta(next, old object.Object) {
 	next.SetUID(old.GetUID())
+	next.SetGenerateName(cmp.Or(next.GetGenerateName(), old.GetGenerateName()))
 	next.SetResourceVersion(old.GetResourceVersion())
 	next.SetGeneration(old.GetGeneration())
 	next.SetCreationTimestamp(old.GetCreationTimestamp())

@@ -21,6 +21,17 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
+// ManagerApply is the name in managedFields that all users of "skein apply" share, so that their
+// manifests never conflict with each other.
+const ManagerApply = "skein"
+
+// AnnotationAppliedBy names the user and the command that last applied a manifest. It is stored from
+// FormatAppliedBy on.
+const (
+	AnnotationAppliedBy = "skein.dev/applied-by"
+	FormatAppliedBy     = 12
+)
+
 // LastChanged returns who last modified an object, and when. It returns zero values if that is
 // unknown.
 func LastChanged(obj Object) (manager string, at time.Time) {
@@ -28,6 +39,9 @@ func LastChanged(obj Object) (manager string, at time.Time) {
 		if e.Time != nil && !e.Time.Time.Before(at) {
 			manager, at = e.Manager, e.Time.Time
 		}
+	}
+	if user := obj.GetAnnotations()[AnnotationAppliedBy]; manager == ManagerApply && user != "" {
+		manager = user
 	}
 	return manager, at
 }

@@ -140,7 +140,7 @@ func validateMetadata(p *schema.Problems, obj Object) {
 
 // knownAnnotations are the skein.dev annotations that objects may have.
 var knownAnnotations = append([]string{
-	AnnotationKey, AnnotationAdvertise, AnnotationApplied, AnnotationRestarted, AnnotationRevision,
+	AnnotationKey, AnnotationAdvertise, AnnotationApplied, AnnotationAppliedBy, AnnotationRestarted, AnnotationRevision,
 	AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS,
 	AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames,
 	networking.AnnotationAllPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,

@@ -17,7 +17,13 @@ import (
 // Document formats rows as JSON, YAML or kind/name lines. JSON and YAML output is a List, unless
 // single is set and there is exactly one row. Managed fields are omitted.
 func Document(rows []*state.Row, format skeinv1.Format, single bool) ([]byte, error) {
-	return document(rows, format, single, func(meta map[string]any) { delete(meta, "managedFields") })
+	return document(rows, format, single, func(meta map[string]any) {
+		delete(meta, "managedFields")
+		annotations, _ := meta["annotations"].(map[string]any)
+		if delete(annotations, object.AnnotationAppliedBy); len(annotations) == 0 {
+			delete(meta, "annotations")
+		}
+	})
 }
 
 // DocumentWithManagedFields is like Document but includes managed fields.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -172,9 +173,10 @@ func (s *Store) trackFields(by Writer, obj, requested object.Object, before *sta
 		}
 		object.Default(old)
 	}
-	return manifest.RecordManager(obj, old, requested, s.manager(by, whole))
+	return ownership.Record(obj, old, requested, s.manager(by, whole))
 }
 
-func (s *Store) manager(by Writer, whole bool) manifest.Writer { //nolint:revive // see trackFields
-	return manifest.Writer{Name: by.Name, Whole: whole, Time: s.cfg.Now()}
+func (s *Store) manager(by Writer, whole bool) ownership.Writer { //nolint:revive // see trackFields
+	mixed := s.cfg.Format != nil && s.cfg.Format() < object.FormatAppliedBy
+	return ownership.Writer{Name: by.Name, Whole: whole, Time: s.cfg.Now(), Mixed: mixed}
 }

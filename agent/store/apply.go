@@ -243,7 +243,7 @@ func (s *Store) planUpdate(by Writer, m *manifest.Manifest, row *state.Row, out 
 	if out.next, action, err = m.Update(unsealed); err != nil {
 		return action, false, err
 	}
-	if out.conflicts, err = m.Conflicts(out.next, out.old, s.cfg.Now()); err != nil {
+	if out.conflicts, err = m.Conflicts(out.next, out.old, s.manager(by, true)); err != nil {
 		return "", false, err
 	}
 	claimed, err = m.Confirm(out.next, s.manager(by, true))
