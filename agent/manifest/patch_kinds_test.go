@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/objecttest"
+	"github.com/skein-dev/skein/agent/ownership"
 	"github.com/skein-dev/skein/agent/printer"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -160,14 +161,14 @@ func TestApplyExportedManifest(t *testing.T) {
 	if err != nil || action != Configured || summarize(next) != "3 web=web:1ab log=log:1" {
 		t.Fatalf("Update = %v, %s, %v; want configured with 3 replicas", next, action, err)
 	}
-	if conflicts, err := m.Conflicts(next, objecttest.Decode(t, later), objecttest.Now); err != nil || len(conflicts) > 0 {
+	if conflicts, err := m.Conflicts(next, objecttest.Decode(t, later), ownership.Writer{Time: objecttest.Now}); err != nil || len(conflicts) > 0 {
 		t.Errorf("changing a value that was exported: got conflicts %v, %v; want none", conflicts, err)
 	}
 	again := patchedRow(t, later, "ben (skein scale)", `{"spec":{"replicas":9}}`, 0)
 	if next, _, err = m.Update(again); err != nil {
 		t.Fatal(err)
 	}
-	if conflicts, err := m.Conflicts(next, objecttest.Decode(t, again), objecttest.Now); err != nil || len(conflicts) != 1 {
+	if conflicts, err := m.Conflicts(next, objecttest.Decode(t, again), ownership.Writer{Time: objecttest.Now}); err != nil || len(conflicts) != 1 {
 		t.Errorf("value changed after the export: got conflicts %v, %v; want one", conflicts, err)
 	}
 }

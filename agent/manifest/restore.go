@@ -156,6 +156,9 @@ func (s *Saved) Update(row *state.Row) (object.Object, string, error) {
 		return nil, "", s.fail(p.List)
 	}
 	action, err := finishUpdate(next, old)
+	if action == Configured && !ownership.HasKubernetesManager(old) {
+		err = ownership.Declare(next, s.declares)
+	}
 	return next, action, err
 }
 

@@ -41,7 +41,7 @@ type applied struct {
 	TemplateLabels      []string `json:"templateLabels,omitempty"`
 	TemplateAnnotations []string `json:"templateAnnotations,omitempty"`
 	Finalizers          []string `json:"finalizers,omitempty"`
-	Owners              []string `json:"owners,omitempty"` // UIDs
+	Owners              []string `json:"owners,omitempty"`       // UIDs
 	Alone               bool     `json:"alone,omitempty"`        // see [Manifest.Alone]
 	IngressClass        bool     `json:"ingressClass,omitempty"` // the manifest set spec.ingressClassName
 }

@@ -67,7 +67,11 @@ func declare(obj object.Object, declares func(at string) bool, w Writer) (*manag
 	if err != nil {
 		return nil, nil, err
 	}
-	m.manifest = newManager(obj, object.ManagerApply, apply, declared)
+	entry := newManager(obj, object.ManagerApply, apply, declared)
+	if m.manifest != nil {
+		entry.Time = m.manifest.Time
+	}
+	m.manifest = entry
 	return m, declared, nil
 }
 

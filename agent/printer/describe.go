@@ -100,7 +100,7 @@ func (d *description) head(obj object.Object, kind *object.Kind) {
 	d.putList("Labels", pairs(obj.GetLabels(), "="))
 	annotations := maps.Clone(obj.GetAnnotations())
 	delete(annotations, object.AnnotationApplied)
-	delete(annotations, object.AnnotationAppliedBy) // shown as "Last changed"
+	delete(annotations, object.AnnotationAppliedBy)      // shown as "Last changed"
 	delete(annotations, object.AnnotationRollbackTarget) // shown with the rollout
 	delete(annotations, batch.AnnotationRecord)          // shown in the Job's own fields
 	delete(annotations, quota.AnnotationLimits)          // shown with the containers

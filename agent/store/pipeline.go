@@ -1,6 +1,7 @@
 package store
 
 import (
+	"reflect"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -8,6 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -91,6 +93,9 @@ var assignments = []step{
 	{kinds(object.KindRouter), unlessRestoring(func(s *Store, w *write) error { return s.serviceIPs.reserveRouterAddress(w.next.(*ingress.Router)) })},
 	{fromManifest, func(s *Store, w *write) error {
 		if w.tracked {
+			if scale := w.kind.Scale; scale != nil && w.old != nil && !reflect.DeepEqual(scale(w.old), scale(w.next)) {
+				ownership.RecordScaleTime(w.stored, s.cfg.Now())
+			}
 			return nil
 		}
 		return s.trackFields(w.by, w.stored, w.requested, w.before, w.set != nil)

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/ownership"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -77,6 +78,7 @@ func (c *Controller) write(ctx context.Context, e *evaluation, o outcome) error 
 	if scaled {
 		replicas := o.decision.Replicas
 		*e.target.scale = &replicas
+		ownership.ReleaseReplicas(e.target.object)
 		e.target.object.SetGeneration(e.target.object.GetGeneration() + 1)
 		if op, err = object.Put(e.target.object, e.target.row.Version); err != nil {
 			return err

@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -104,6 +105,7 @@ func (c *Controller) scale(ctx context.Context, d *appsv1.Deployment, replicas i
 	} else {
 		autoscaling.Wake(d)
 	}
+	ownership.ReleaseReplicas(d)
 	d.Generation++
 	changed := []object.Object{d}
 	index := object.ScalesIndex(object.KindDeployment, d.Name)
