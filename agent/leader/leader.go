@@ -37,6 +37,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/gc"
 	"github.com/skein-dev/skein/agent/leader/ingress"
 	"github.com/skein-dev/skein/agent/leader/ipam"
+	"github.com/skein-dev/skein/agent/leader/namespaces"
 	"github.com/skein-dev/skein/agent/leader/nodehealth"
 	"github.com/skein-dev/skein/agent/leader/preemption"
 	"github.com/skein-dev/skein/agent/leader/scheduler"
@@ -173,7 +174,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	}}
 	r.restores = restore.New(t)
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
-	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller())
+	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller(), namespaces.New(t))
 	if l.cfg.Sampler != nil {
 		r.controllers = append(r.controllers, autoscale.New(t, l.cfg.Sampler, owners).Controller())
 	}

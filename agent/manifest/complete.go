@@ -25,17 +25,24 @@ import (
 // Unlike a [Manifest], it is not merged with the live object.
 type Complete struct {
 	object   object.Object
-	status   bool // the request is for the status subresource
+	subresource string
 	warnings []schema.Problem
 }
 
+// Subresources through which clients write.
+const (
+	// SubresourceStatus changes only the status, labels and annotations.
+	SubresourceStatus = "status"
+	// SubresourceScale is like a write to the object, but it also overrides an autoscaler.
+	SubresourceScale = "scale"
+)
+
 // FromObject checks obj against the field rules of its kind, and generates its name if requested.
-// If status is true, the result changes only the status, labels and annotations. FromObject does
-// not modify obj.
-func FromObject(obj object.Object, status bool) (*Complete, error) {
-	c := &Complete{object: clone(obj), status: status}
+// subresource may be empty. FromObject does not modify obj.
+func FromObject(obj object.Object, subresource string) (*Complete, error) {
+	c := &Complete{object: clone(obj), subresource: subresource}
 	generateName(c.object)
-	if status {
+	if subresource != "" {
 		return c, nil
 	}
 	if q, ok := c.object.(*corev1.ResourceQuota); ok {
@@ -103,6 +110,18 @@ func generateName(obj object.Object) bool {
 // Key returns the key of the object.
 func (c *Complete) Key() state.Key { return object.KeyOf(c.object) }
 
+// KeepReplicas returns a request with the replica count of old, unless c is for a subresource.
+// It also returns the count that it replaced, which may be nil.
+func (c *Complete) KeepReplicas(old object.Object) (kept *Complete, requested *int32) {
+	scale := object.KindOf(old).Scale
+	if c.subresource != "" || schema.SameJSON(*scale(c.object), *scale(old)) {
+		return c, nil
+	}
+	kept = &Complete{object: object.KindOf(old).Shallow(c.object)}
+	*scale(kept.object) = *scale(old)
+	return kept, *scale(c.object)
+}
+
 // Warnings returns a message for each field that was ignored.
 func (c *Complete) Warnings() []string {
 	return Warnings([]Manifest{{Object: c.object, warnings: c.warnings}})
@@ -137,7 +156,7 @@ func (c *Complete) Create(uid string, now time.Time) (object.Object, error) {
 func (c *Complete) Replace(old object.Object) (object.Object, string, error) {
 	var p schema.Problems
 	var next object.Object
-	if c.status {
+	if c.subresource == SubresourceStatus {
 		next = c.withStatus(old, &p)
 	} else {
 		next = c.withSpec(old)
@@ -155,6 +174,7 @@ func (c *Complete) withSpec(old object.Object) object.Object {
 	next := clone(c.object)
 	keepClusterFields(next, old)
 	object.KeepStatus(next, old)
+	restorePorts(next, old)
 	if service, ok := next.(*corev1.Service); ok {
 		networking.DropService(service, old.(*corev1.Service))
 	}
@@ -162,7 +182,8 @@ func (c *Complete) withSpec(old object.Object) object.Object {
 	if service, ok := next.(*corev1.Service); ok {
 		networking.KeepService(service, old.(*corev1.Service))
 	}
-	if next.GetAnnotations()[autoscaling.AnnotationAsleep] != "" && !autoscaling.Asleep(next) {
+	// Scaling a sleeping Deployment to zero changes no field, but turns it off.
+	if c.subresource == SubresourceScale || !autoscaling.Asleep(next) {
 		delete(next.GetAnnotations(), autoscaling.AnnotationAsleep)
 	}
 	return next
@@ -226,10 +247,11 @@ func keepClusterFields(next, old object.Object) {
 	if status := fieldOf(next, "Status"); status.IsValid() {
 		status.Set(fieldOf(old, "Status"))
 	}
+	if template, ok := object.PodTemplateOf(next); ok { // both are derived from the priority class
+		before, _ := object.PodTemplateOf(old)
+		template.Spec.Priority, template.Spec.PreemptionPolicy = before.Spec.Priority, before.Spec.PreemptionPolicy
+	}
 	switch n := next.(type) {
-	case *corev1.Pod: // both are derived from the priority class
-		spec := &old.(*corev1.Pod).Spec
-		n.Spec.Priority, n.Spec.PreemptionPolicy = spec.Priority, spec.PreemptionPolicy
 	case *corev1.Node:
 		spec := &old.(*corev1.Node).Spec
 		n.Spec.PodCIDR, n.Spec.PodCIDRs, n.Spec.ProviderID = spec.PodCIDR, spec.PodCIDRs, spec.ProviderID

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -73,6 +74,9 @@ func FromSnapshot(row *state.Row) (*Saved, error) {
 // SkipRestore reports whether obj is never restored from a snapshot, because the cluster generated
 // it or is deleting it.
 func SkipRestore(obj object.Object) bool {
+	if object.KindOf(obj).Name == object.KindLease || obj.GetAnnotations()[core.AnnotationUnused] != "" {
+		return true
+	}
 	v, ok := obj.(*corev1.PersistentVolume)
 	return len(obj.GetOwnerReferences()) > 0 || obj.GetDeletionTimestamp() != nil || ok && !storage.IsManual(v)
 }

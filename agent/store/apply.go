@@ -193,7 +193,8 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 	if err != nil || system != nil && !set.Create {
 		return system, err
 	}
-	if (exists || system != nil) && set.Create {
+	unused := exists && IsUnusedNamespace(row)
+	if (exists && !unused || system != nil) && set.Create {
 		return nil, errorf(AlreadyExists, `update it with "skein apply", or delete it first`,
 			"%s %q already exists%s; nothing was changed", m.Kind.Singular, key.Name, inNamespace(key.Namespace))
 	}
@@ -217,6 +218,9 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 	}
 	if err != nil {
 		return nil, err
+	}
+	if unused {
+		action = manifest.Created
 	}
 	out.result = Result{Key: key, Action: action, Generation: out.next.GetGeneration(), Settles: settles(key.Kind), Warnings: warnings}
 	if row != nil {

@@ -48,18 +48,25 @@ func (s *Store) deferToAutoscaler(m *manifest.Manifest, row *state.Row) ([]strin
 	if err != nil {
 		return nil, err
 	}
-	live := *m.Kind.Scale(old)
-	if live == nil || !m.KeepReplicas() || autoscaling.Asleep(old) || *live == **m.Kind.Scale(m.Object) {
+	if *m.Kind.Scale(old) == nil || !m.KeepReplicas() {
 		return nil, nil
 	}
-	text := fmt.Sprintf("%s/%s keeps %d replicas instead of the manifest's %d, because horizontalpodautoscaler/%s controls the count",
-		m.Kind.Singular, row.Key.Name, *live, **m.Kind.Scale(m.Object), a.Name)
-	if *live == 0 {
-		text = fmt.Sprintf("%s/%s stays at 0 replicas because it was scaled to zero; start it with \"skein scale %s/%s "+
-			"--replicas %d\", and horizontalpodautoscaler/%s will resume scaling",
-			m.Kind.Singular, row.Key.Name, m.Kind.Singular, row.Key.Name, **m.Kind.Scale(m.Object), a.Name)
+	return warnKeptReplicas(a, old, **m.Kind.Scale(m.Object)), nil
+}
+
+// warnKeptReplicas explains why a workload does not get the replica count that its manifest has.
+func warnKeptReplicas(a *autoscalingv2.HorizontalPodAutoscaler, old object.Object, requested int32) []string {
+	kind := object.KindOf(old)
+	name, live := kind.Singular+"/"+old.GetName(), **kind.Scale(old)
+	switch {
+	case live == requested || autoscaling.Asleep(old):
+		return nil
+	case live == 0:
+		return []string{fmt.Sprintf("%s stays at 0 replicas because it was scaled to zero; start it with \"skein scale %s "+
+			"--replicas %d\", and horizontalpodautoscaler/%s will resume scaling", name, name, requested, a.Name)}
 	}
-	return []string{text}, nil
+	return []string{fmt.Sprintf("%s keeps %d replicas instead of the manifest's %d, because horizontalpodautoscaler/%s controls the count",
+		name, live, requested, a.Name)}
 }
 
 // warnAutoscaler returns warnings about an autoscaler or an autoscaled workload.

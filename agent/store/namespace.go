@@ -3,19 +3,62 @@ package store
 import (
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// systemNamespaces lists the namespaces that always exist in Kubernetes. Published manifests do not
-// create them, so skein creates each one on first use.
-var systemNamespaces = []string{"kube-system", "kube-public", "kube-node-lease"}
+// IsUnusedNamespace reports whether row is a namespace that exists only because Kubernetes has it.
+// To users of skein's own API, such a namespace appears to be created on first use.
+func IsUnusedNamespace(row *state.Row) bool {
+	if row.Key.Kind != object.KindNamespace || !slices.Contains(core.KubernetesNamespaces, row.Key.Name) {
+		return false
+	}
+	ns, err := object.Decode[corev1.Namespace](row)
+	return err == nil && ns.Annotations[core.AnnotationUnused] != ""
+}
+
+func markUsed(ns object.Object) { delete(ns.GetAnnotations(), core.AnnotationUnused) }
+
+// markUsedNamespaces adds an operation to txn for each unused namespace that txn writes to.
+func (s *Store) markUsedNamespaces(txn *logv1.Txn) error {
+	for _, name := range core.KubernetesNamespaces {
+		key := state.Key{Kind: object.KindNamespace, Name: name}
+		inside := func(op *logv1.Op) bool { return op.GetPut() != nil && op.GetKey().GetNamespace() == name }
+		itself := func(op *logv1.Op) bool { return state.KeyOf(op.GetKey()) == key }
+		if !slices.ContainsFunc(txn.GetOps(), inside) || slices.ContainsFunc(txn.GetOps(), itself) {
+			continue
+		}
+		row, exists := s.state().Get(key)
+		if !exists || !IsUnusedNamespace(row) {
+			continue
+		}
+		ns, err := object.Decode[corev1.Namespace](row)
+		if err != nil {
+			return err
+		}
+		if ns.DeletionTimestamp != nil {
+			continue // guardNamespaces rejects the write
+		}
+		markUsed(ns)
+		op, err := object.Put(ns, row.Version)
+		if err != nil {
+			return err
+		}
+		txn.Ops = append(txn.Ops, op)
+	}
+	return nil
+}
 
 // withSystemNamespaces prepends manifests for the missing system namespaces that list uses.
+// They are missing until the cluster's upgrade is complete, and briefly after their deletion.
 func (s *Store) withSystemNamespaces(list []manifest.Manifest) ([]manifest.Manifest, error) {
 	var missing []manifest.Manifest
-	for _, name := range systemNamespaces {
+	for _, name := range core.KubernetesNamespaces {
 		key := state.Key{Kind: object.KindNamespace, Name: name}
 		needs := func(m manifest.Manifest) bool { return m.Key().Namespace == name }
 		given := func(m manifest.Manifest) bool { return m.Key() == key }

@@ -59,9 +59,21 @@ func unlessRestoring(run func(*Store, *write) error) func(*Store, *write) error 
 	}
 }
 
+// unlessFinalizing skips a step for a change that leaves the spec of a terminating object as it is.
+// Otherwise a rule that has become stricter could prevent the removal of a finalizer.
+func unlessFinalizing(run func(*Store, *write) error) func(*Store, *write) error {
+	return func(s *Store, w *write) error {
+		if w.old != nil && w.old.GetDeletionTimestamp() != nil && w.old.GetGeneration() == w.next.GetGeneration() {
+			return nil
+		}
+		return run(s, w)
+	}
+}
+
 // mutations complete an object that a user has written, and reject it if it is unusable. A restore
 // skips them.
 var mutations = []step{
+	{withPods, (*Store).markKubernetesDefaults},
 	{kinds(object.KindPod), func(s *Store, w *write) error {
 		if w.before != nil {
 			return nil
@@ -76,8 +88,9 @@ var mutations = []step{
 // validations enforce the rules that depend on the writer or on other objects.
 var validations = []step{
 	{anyKind, func(s *Store, w *write) error { return s.checkFormat(w.next) }},
+	{anyKind, (*Store).checkOwnerFormat},
 	{anyKind, (*Store).checkWriter},
-	{withPods, func(s *Store, w *write) error { return s.checkPodSecurity(w.next, w.set) }},
+	{withPods, unlessFinalizing(func(s *Store, w *write) error { return s.checkPodSecurity(w.next, w.set) })},
 	{withPods, unlessRestoring(func(s *Store, w *write) error { return s.checkRouterHostPorts(w.next, w.before, w.set) })},
 	{kinds(object.KindPod, object.KindPersistentVolumeClaim), unlessRestoring(func(s *Store, w *write) error { return s.checkLimits(w.next, w.before, w.set) })},
 	{kinds(object.KindConfigMap, object.KindSecret), func(s *Store, w *write) error { return s.CheckNotRevisionCopy(w.before) }},
@@ -86,6 +99,7 @@ var validations = []step{
 
 // assignments fill in the values that only the cluster may choose.
 var assignments = []step{
+	{kinds(object.KindNamespace), func(_ *Store, w *write) error { markUsed(w.next); return nil }},
 	{kinds(object.KindPod, object.KindNode, object.KindPersistentVolume), func(_ *Store, w *write) error { return keepVolumeAnnotations(w.next, w.before) }},
 	{kinds(object.KindEndpoints, object.KindEndpointSlice), func(s *Store, w *write) error { return s.notePodAddresses(w.next) }},
 	{kinds(object.KindSecret), (*Store).seal},

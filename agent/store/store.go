@@ -37,6 +37,7 @@ type Config struct {
 type Store struct {
 	cfg        Config
 	serviceIPs serviceIPs
+	eventRates eventRates
 	quotaMu    sync.Mutex // serializes writes that increase quota usage
 }
 
@@ -93,6 +94,9 @@ func (s *Store) Commit(ctx context.Context, plan func() (*logv1.Txn, error)) (ui
 	for range maxCommitAttempts {
 		txn, err := plan()
 		if err != nil {
+			return 0, err
+		}
+		if err := s.markUsedNamespaces(txn); err != nil {
 			return 0, err
 		}
 		namespaces, open := s.guardNamespaces(txn.GetOps())

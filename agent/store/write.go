@@ -10,15 +10,18 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// SubresourceStatus is the subresource through which clients write an object's status.
-const SubresourceStatus = "status"
+// Subresources through which clients write.
+const (
+	SubresourceStatus = manifest.SubresourceStatus
+	SubresourceScale  = manifest.SubresourceScale
+)
 
 // A WriteRequest creates or replaces one object.
 type WriteRequest struct {
 	// Object is the complete object in its stored form, with its final managedFields. Write does
 	// not modify it.
 	Object      object.Object
-	Subresource string // empty or SubresourceStatus
+	Subresource string // empty, SubresourceStatus or SubresourceScale
 	Expect      uint64 // version that Object is based on; 0 creates it
 	DryRun      bool   // run all checks but do not commit
 }
@@ -38,7 +41,12 @@ func (s *Store) Write(ctx context.Context, by Writer, req WriteRequest) (Result,
 	if err := checkSystemNamespace(by, object.KeyOf(req.Object)); err != nil {
 		return Result{}, err
 	}
-	given, err := manifest.FromObject(req.Object, req.Subresource == SubresourceStatus)
+	if kind.Name == object.KindEvent {
+		if err := s.eventRates.admit(by.Name, s.cfg.Now()); err != nil {
+			return Result{}, err
+		}
+	}
+	given, err := manifest.FromObject(req.Object, req.Subresource)
 	if err != nil {
 		return Result{}, err
 	}
@@ -85,7 +93,7 @@ func (s *Store) planRequest(by Writer, req WriteRequest, given *manifest.Complet
 		return nil, &state.ConflictError{Key: key, Have: row.Version, Want: req.Expect}
 	default:
 		w.before, out.Version = row, row.Version
-		out.Action, err = s.planReplace(w, given)
+		out.Action, err = s.planReplace(w, given, out)
 	}
 	if err != nil {
 		return nil, err
@@ -96,11 +104,16 @@ func (s *Store) planRequest(by Writer, req WriteRequest, given *manifest.Complet
 	}
 	op, err := s.planSingle(w, out)
 	txn.Ops = append(txn.Ops, op)
+	if err != nil || exists {
+		return txn, err
+	}
+	events, err := s.reportMissingAccount(w.next, out)
+	txn.Ops = append(txn.Ops, events...)
 	return txn, err
 }
 
 // planReplace sets the old and the next object of a write to an existing row.
-func (s *Store) planReplace(w *write, given *manifest.Complete) (action string, err error) {
+func (s *Store) planReplace(w *write, given *manifest.Complete, out *Result) (action string, err error) {
 	unsealed, err := s.Unsealed(w.before)
 	if err != nil {
 		return "", err
@@ -109,6 +122,16 @@ func (s *Store) planReplace(w *write, given *manifest.Complete) (action string, 
 		return "", err
 	}
 	object.Default(w.old) // a newly introduced default is not a change
+	autoscaler, err := s.findAutoscaler(w.before.Key)
+	if err != nil {
+		return "", err
+	}
+	if autoscaler != nil {
+		var requested *int32
+		if given, requested = given.KeepReplicas(w.old); requested != nil {
+			out.Warnings = append(out.Warnings, warnKeptReplicas(autoscaler, w.old, *requested)...)
+		}
+	}
 	if w.next, action, err = given.Replace(w.old); err != nil {
 		return "", err
 	}

@@ -242,7 +242,7 @@ func (c *ClusterHandler) Watch(ctx context.Context, req *skeinv1.GetRequest, str
 // view returns a view of the selected rows.
 func (s *Server) view(sel *selection) store.View {
 	return func(row *state.Row) *state.Row {
-		if row = s.displayRow(row); !sel.matches(row) {
+		if row = s.displayRow(row); !sel.matches(row) || sel.name == "" && store.IsUnusedNamespace(row) {
 			return nil
 		}
 		return row

@@ -111,3 +111,39 @@ func TestEventsAreTrimmed(t *testing.T) {
 		}
 	})
 }
+
+func TestBusiestWriterLosesEventsFirst(t *testing.T) {
+	leadertest.SkipIfShort(t)
+	leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+		write := func(writer string, n int, last time.Time) {
+			for i := range n {
+				name := fmt.Sprintf("%s-%d", writer, i)
+				w.Put(&corev1.Event{
+					ObjectMeta: metav1.ObjectMeta{
+						Name: name, Namespace: "default", UID: types.UID(name), CreationTimestamp: metav1.Time{Time: time.Now().Add(-30 * time.Minute)},
+						ManagedFields: []metav1.ManagedFieldsEntry{{Manager: writer}},
+					},
+					Reason: writer, LastTimestamp: metav1.Time{Time: last},
+				})
+			}
+		}
+		remaining := func(after time.Duration) map[string]int {
+			time.Sleep(after)
+			synctest.Wait()
+			out := map[string]int{}
+			for _, row := range w.Store.List(object.KindEvent, "", "") {
+				out[leadertest.Decode[corev1.Event](w, row).Reason]++
+			}
+			return out
+		}
+		write("quiet", 20, time.Now().Add(-20*time.Minute))
+		write("future", 1, time.Now().AddDate(1, 0, 0))
+		write("busy", 2100, time.Now())
+		if got := remaining(3 * time.Minute); got["quiet"] != 20 || got["busy"] > 1979 || got["busy"] < 1950 {
+			t.Errorf("got Events %v, want all 20 of the quiet writer and 2000 in total", got)
+		}
+		if got := remaining(30 * time.Minute); got["future"] != 0 {
+			t.Error("an Event with a timestamp in the future did not expire")
+		}
+	})
+}

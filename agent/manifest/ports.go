@@ -1,0 +1,102 @@
+package manifest
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+)
+
+// restorePorts repairs the port lists of next after a client-side "kubectl apply". A strategic
+// merge identifies a port by its number alone, so it confuses 53/TCP with 53/UDP. The same patch
+// also updates kubectl's copy of the manifest, which has the ports that the user intended.
+func restorePorts(next, old object.Object) {
+	text := next.GetAnnotations()[corev1.LastAppliedConfigAnnotation]
+	previous := old.GetAnnotations()[corev1.LastAppliedConfigAnnotation]
+	kind := object.KindOf(next)
+	if text == previous || kind.Name != object.KindService && kind.PodTemplate == nil {
+		return
+	}
+	applied, before := kind.New(), kind.New()
+	if json.Unmarshal([]byte(text), applied) != nil {
+		return
+	}
+	_ = json.Unmarshal([]byte(previous), before) // without a previous manifest, no port is removed
+	if service, ok := next.(*corev1.Service); ok {
+		ports := func(obj object.Object) []corev1.ServicePort { return obj.(*corev1.Service).Spec.Ports }
+		service.Spec.Ports = mergePorts(ports(next), ports(old), ports(applied), ports(before),
+			func(p corev1.ServicePort) portID { return portID{p.Port, cmp.Or(p.Protocol, corev1.ProtocolTCP)} })
+		return
+	}
+	live, inApplied, inBefore := containersByName(old), containersByName(applied), containersByName(before)
+	ports := func(c *corev1.Container) []corev1.ContainerPort { return cmp.Or(c, &corev1.Container{}).Ports }
+	for name, c := range containersByName(next) {
+		if inApplied[name] != nil {
+			c.Ports = mergePorts(c.Ports, ports(live[name]), inApplied[name].Ports, ports(inBefore[name]),
+				func(p corev1.ContainerPort) portID { return portID{p.ContainerPort, cmp.Or(p.Protocol, corev1.ProtocolTCP)} })
+		}
+	}
+}
+
+func containersByName(obj object.Object) map[string]*corev1.Container {
+	out := make(map[string]*corev1.Container)
+	template, _ := object.PodTemplateOf(obj)
+	for _, list := range [][]corev1.Container{template.Spec.InitContainers, template.Spec.Containers} {
+		for i := range list {
+			out[list[i].Name] = &list[i]
+		}
+	}
+	return out
+}
+
+type portID struct {
+	number   int32
+	protocol corev1.Protocol
+}
+
+// mergePorts returns merged, with a three-way merge by number and protocol for each number that
+// occurs with several protocols in one list. applied and before are the ports of the current and
+// the previous manifest.
+func mergePorts[T any](merged, live, applied, before []T, id func(T) portID) []T {
+	shared := make(map[int32]bool)
+	for _, list := range [][]T{live, applied, before} {
+		protocols := make(map[int32]corev1.Protocol)
+		for _, p := range list {
+			key := id(p)
+			if other, seen := protocols[key.number]; seen && other != key.protocol {
+				shared[key.number] = true
+			}
+			protocols[key.number] = key.protocol
+		}
+	}
+	if len(shared) == 0 {
+		return merged
+	}
+	position := make(map[portID]int) // in applied; ports of other writers follow
+	for _, p := range before {
+		position[id(p)] = len(applied)
+	}
+	out := slices.DeleteFunc(slices.Clone(merged), func(p T) bool { return shared[id(p).number] })
+	for i, p := range applied {
+		position[id(p)] = i
+		if shared[id(p).number] {
+			out = append(out, p)
+		}
+	}
+	for _, p := range live {
+		if _, managed := position[id(p)]; shared[id(p).number] && !managed {
+			out = append(out, p)
+		}
+	}
+	rank := func(p T) int {
+		if i, ok := position[id(p)]; ok {
+			return i
+		}
+		return len(applied)
+	}
+	slices.SortStableFunc(out, func(a, b T) int { return rank(a) - rank(b) })
+	return out
+}

@@ -1,0 +1,76 @@
+package store
+
+import (
+	"fmt"
+	"maps"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+// markKubernetesDefaults annotates a workload that is created through the Kubernetes API, so that
+// it behaves as its author expects. The annotations are not part of the template, so a user can
+// change them.
+func (*Store) markKubernetesDefaults(w *write) error {
+	if !w.by.Kubernetes || w.before != nil {
+		return nil
+	}
+	annotations := map[string]string{core.AnnotationAPIToken: core.APITokenMount}
+	if w.kind.Name == object.KindDeployment { // other workloads always read their configuration live
+		annotations[object.AnnotationConfig] = object.ConfigLive
+	}
+	maps.Copy(annotations, w.next.GetAnnotations())
+	w.next.SetAnnotations(annotations)
+	return nil
+}
+
+// checkOwnerFormat rejects new owner references while a node may run an older build, whose garbage
+// collector would misread them.
+func (s *Store) checkOwnerFormat(w *write) error {
+	owners := w.next.GetOwnerReferences()
+	if len(owners) == 0 || s.cfg.Format == nil || s.cfg.Format() >= object.FormatFinalizers {
+		return nil
+	}
+	if w.before != nil {
+		old, err := object.DecodeAny(w.before)
+		if err != nil || schema.SameJSON(old.GetOwnerReferences(), owners) {
+			return err
+		}
+	}
+	return errorf(Refused, "upgrade all nodes and try again", "metadata.ownerReferences in %s requires stored format %d, but the cluster is at format %d%s",
+		object.KeyOf(w.next), object.FormatFinalizers, s.cfg.Format(), nothingChanged)
+}
+
+// reportMissingAccount warns about a new workload whose ServiceAccount does not exist, and returns
+// the operation that records an Event about it. The usual cause is a Helm hook that runs before the
+// chart's own objects exist. Its Pods start, but the API rejects their requests.
+func (s *Store) reportMissingAccount(obj object.Object, out *Result) ([]*logv1.Op, error) {
+	template, hasTemplate := object.PodTemplateOf(obj)
+	if !hasTemplate {
+		return nil, nil
+	}
+	account := state.Key{Kind: object.KindServiceAccount, Namespace: obj.GetNamespace(), Name: core.AccountOf(template.Spec)}
+	if _, exists := s.state().Get(account); exists || account.Name == core.DefaultAccount {
+		return nil, nil
+	}
+	kind, now := object.KindOf(obj), metav1.NewTime(s.cfg.Now())
+	text := fmt.Sprintf("ServiceAccount %s does not exist; Pods start without it, but cannot use the Kubernetes API", account.Name)
+	out.Warnings = append(out.Warnings, kind.Singular+"/"+obj.GetName()+": "+text)
+	uid := s.cfg.UID()
+	op, err := object.Put(&corev1.Event{
+		ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("%.200s.%s", obj.GetName(), uid), Namespace: obj.GetNamespace(), UID: types.UID(uid), CreationTimestamp: now},
+		InvolvedObject: corev1.ObjectReference{
+			Kind: kind.Name, APIVersion: kind.APIVersion, Namespace: obj.GetNamespace(), Name: obj.GetName(), UID: obj.GetUID(),
+		},
+		Type: corev1.EventTypeWarning, Reason: "MissingServiceAccount", Message: text, Count: 1,
+		FirstTimestamp: now, LastTimestamp: now, Source: corev1.EventSource{Component: "leader"},
+	}, 0)
+	return []*logv1.Op{op}, err
+}
