@@ -24,9 +24,9 @@ import (
 // A Complete is the whole desired state of an object, as a client of the Kubernetes API sends it.
 // Unlike a [Manifest], it is not merged with the live object.
 type Complete struct {
-	object   object.Object
+	object      object.Object
 	subresource string
-	warnings []schema.Problem
+	warnings    []schema.Problem
 }
 
 // Subresources through which clients write.

@@ -36,7 +36,9 @@ func restorePorts(next, old object.Object) {
 	for name, c := range containersByName(next) {
 		if inApplied[name] != nil {
 			c.Ports = mergePorts(c.Ports, ports(live[name]), inApplied[name].Ports, ports(inBefore[name]),
-				func(p corev1.ContainerPort) portID { return portID{p.ContainerPort, cmp.Or(p.Protocol, corev1.ProtocolTCP)} })
+				func(p corev1.ContainerPort) portID {
+					return portID{p.ContainerPort, cmp.Or(p.Protocol, corev1.ProtocolTCP)}
+				})
 		}
 	}
 }

@@ -73,7 +73,7 @@ func TestBindRestored(t *testing.T) {
 
 	// After RemoveVolume, the next claim with that name starts empty. It must not get the data from
 	// before the restore.
-	s.remove(t, object.KeyOf(pod))
+	s.dropRow(t, object.KeyOf(pod))
 	old := s.volume(t, "pvc-1")
 	row, _ = s.state().Get(object.KeyOf(old))
 	storage.ReleaseVolume(old, s.cfg.Now().Add(storage.KeepDeleted)) // as the leader does
@@ -167,7 +167,7 @@ func (s *Store) volume(t *testing.T, name string) *corev1.PersistentVolume {
 	return v
 }
 
-func (s *Store) remove(t *testing.T, key state.Key) {
+func (s *Store) dropRow(t *testing.T, key state.Key) {
 	t.Helper()
 	if _, err := s.cfg.Log.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Delete(key, object.AnyVersion)}}); err != nil {
 		t.Fatal(err)
