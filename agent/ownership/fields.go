@@ -24,13 +24,9 @@ type Field struct {
 // typedValue returns a stored object with its schema.
 func typedValue(obj object.Object) (*typed.TypedValue, error) {
 	kind := object.KindOf(obj)
-	t, err := typeOf(kubeschema.FromAPIVersionAndKind(kind.APIVersion, kind.Name))
-	if err != nil {
-		return nil, err
-	}
 	bare := kind.Shallow(obj)
 	bare.SetManagedFields(nil)
-	v, err := t.FromStructured(bare, typed.AllowDuplicates)
+	v, err := toTyped(bare, kubeschema.FromAPIVersionAndKind(kind.APIVersion, kind.Name), typed.AllowDuplicates)
 	if err != nil {
 		return nil, fmt.Errorf("track fields of %s: %w", object.KeyOf(obj), err)
 	}

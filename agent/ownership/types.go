@@ -4,13 +4,15 @@
 package ownership
 
 import (
-	"encoding/json"
 	"fmt"
+	"reflect"
+	"strings"
 	"sync"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/apimachinery/pkg/util/managedfields"
 	"k8s.io/kube-openapi/pkg/schemaconv"
 	"k8s.io/kube-openapi/pkg/validation/spec"
@@ -28,14 +30,30 @@ func TypeConverter() managedfields.TypeConverter { return converter{} }
 type converter struct{}
 
 func (converter) ObjectToTyped(obj runtime.Object, opts ...typed.ValidationOptions) (*typed.TypedValue, error) {
-	t, err := typeOf(obj.GetObjectKind().GroupVersionKind())
+	return toTyped(obj, obj.GetObjectKind().GroupVersionKind(), opts...)
+}
+
+func toTyped(obj any, gvk schema.GroupVersionKind, opts ...typed.ValidationOptions) (*typed.TypedValue, error) {
+	t, err := typeOf(gvk)
 	if err != nil {
 		return nil, err
 	}
 	if u, ok := obj.(*unstructured.Unstructured); ok {
 		return t.FromUnstructured(u.Object, opts...)
 	}
-	return t.FromStructured(obj, opts...)
+	if strings.HasPrefix(reflect.TypeOf(obj).Elem().PkgPath(), "k8s.io/") {
+		return t.FromStructured(obj, opts...)
+	}
+	// The library's reflection does not support uint64 or netip.Addr, which skein's types use.
+	body, err := json.Marshal(obj)
+	if err != nil {
+		return nil, err
+	}
+	var content map[string]any
+	if err := json.Unmarshal(body, &content); err != nil {
+		return nil, err
+	}
+	return t.FromUnstructured(content, opts...)
 }
 
 func (converter) TypedToObject(v *typed.TypedValue) (runtime.Object, error) {

@@ -3,26 +3,37 @@ package ownership
 import (
 	"encoding/json"
 	"maps"
+	"net/netip"
 	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"sigs.k8s.io/randfill"
 	"sigs.k8s.io/structured-merge-diff/v6/typed"
 
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func TestEveryKindHasSchema(t *testing.T) {
+func TestEveryFieldHasSchema(t *testing.T) {
 	t.Parallel()
+	filler := randfill.NewWithSeed(1).NilChance(0).NumElements(1, 1).Funcs(
+		func(f *metav1.FieldsV1, _ randfill.Continue) { *f = *metav1.NewFieldsV1("{}") },
+		func(a *netip.Addr, _ randfill.Continue) { *a = netip.MustParseAddr("192.0.2.1") },
+	)
 	for _, kind := range object.Kinds() {
 		got, err := typeOf(schema.FromAPIVersionAndKind(kind.APIVersion, kind.Name))
 		if err != nil || got.Schema == typed.DeducedParseableType.Schema {
 			t.Errorf("%s has no schema (error: %v); add it to the sources in package schemas", kind.Name, err)
 		}
-		if _, err := typedValue(kind.New()); err != nil {
+		obj := kind.New()
+		filler.Fill(obj)
+		if v, err := typedValue(obj); err != nil {
+			t.Error(err)
+		} else if _, err := fieldsOf(v); err != nil {
 			t.Error(err)
 		}
 	}

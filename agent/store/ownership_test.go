@@ -243,3 +243,19 @@ func TestRestoreKeepsKubernetesManagers(t *testing.T) {
 	o.put(restored.(*appsv1.Deployment))
 	o.must(o.helm(sharedWith("web:1", "web:2")))
 }
+
+func BenchmarkApplyChange(b *testing.B) {
+	s := newStore()
+	var versions [2][]manifest.Manifest
+	for i, text := range []string{sharedDeployment, sharedWith("web:1", "web:2")} {
+		var err error
+		if versions[i], err = manifest.Parse("t.yaml", []byte(text), DefaultNamespace); err != nil {
+			b.Fatal(err)
+		}
+	}
+	for i := 0; b.Loop(); i++ {
+		if _, err := s.Apply(b.Context(), Writer{Name: "anna (skein apply)"}, versions[i%2], ApplyOptions{}); err != nil {
+			b.Fatal(err)
+		}
+	}
+}

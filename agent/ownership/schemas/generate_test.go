@@ -319,6 +319,9 @@ func (g *generator) schemaOf(in *declaration, expr ast.Expr) object {
 		}
 	}
 	d := g.resolve(in, expr)
+	if d.pkg == "net/netip" || d.pkg == "time" && d.spec.Name.Name == "Time" {
+		return object{"type": "string"}
+	}
 	if _, isStruct := d.spec.Type.(*ast.StructType); isStruct {
 		return object{"$ref": RefPrefix + g.define(d)}
 	}
