@@ -426,7 +426,11 @@ func TestEveryKindIsRestored(t *testing.T) {
 		w.mustRestore(b, &request{Phase: phase})
 	}
 	apitest.ForWritableKinds(func(kind string) {
-		if want, got := len(old.Consensus.Store().List(kind, "", "")), len(w.Consensus.Store().List(kind, "", "")); got != want {
+		want, got := len(old.Consensus.Store().List(kind, "", "")), len(w.Consensus.Store().List(kind, "", ""))
+		if kind == object.KindLease {
+			want = 0
+		}
+		if got != want {
 			t.Errorf("got %d objects of kind %s, want %d", got, kind, want)
 		}
 	})

@@ -30,7 +30,11 @@ import (
 // commands.
 func applyEveryKind(w *apitest.World) {
 	w.T.Helper()
-	apitest.ForWritableKinds(func(kind string) { w.ApplyMany(w.T, kind, "one-"+strings.ToLower(kind), 1, 1) })
+	apitest.ForWritableKinds(func(kind string) {
+		if kind != object.KindLease { // never restored
+			w.ApplyMany(w.T, kind, "one-"+strings.ToLower(kind), 1, 1)
+		}
+	})
 	w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
 	w.MustApply("{apiVersion: v1, kind: ConfigMap, metadata: {name: till, namespace: shop, labels: {a: b}}, data: {a: b}}")
 	alone := &skeinv1.ApplyRequest{Manifest: []byte(strings.ReplaceAll(apitest.WebManifest, "web", "alone")), CreateOnly: true} // like "skein run"

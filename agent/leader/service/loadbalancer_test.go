@@ -91,6 +91,9 @@ func TestServiceGetsReleasedPort(t *testing.T) {
 			"address once the other Service is deleted" {
 			t.Errorf("while the other Service exists: got %s, want no address and the port conflict", ingressStatus(w))
 		}
+		if got := w.Events("web"); got["NotReachable"] != 1 {
+			t.Errorf("got Events %v, want one that explains the missing address", got)
+		}
 		w.Delete(state.Key{Kind: object.KindService, Namespace: "default", Name: "first"})
 		if w.Settle(); ingressStatus(w) != "[192.0.2.1] " {
 			t.Errorf("after deleting the other Service: got %s, want [192.0.2.1]", ingressStatus(w))
