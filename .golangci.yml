@@ -12,7 +12,7 @@ linters:
     - durationcheck # multiplication of two durations
     - errcheck
     - errorlint # compare wrapped errors with errors.Is and errors.As
-    - forbidigo # no clocks or randomness in the state machine
+    - forbidigo # no clocks or randomness in the state machine; deletion honors finalizers
     - gocheckcompilerdirectives
     - govet
     - ineffassign
@@ -73,6 +73,8 @@ linters:
         - pattern: ^(rand|crand)\..*$
           pkg: ^(math/rand|math/rand/v2|crypto/rand)$
           msg: "the state machine is replayed on every voter: pass random values in the transaction"
+        - pattern: ^object\.Delete$
+          msg: "it ignores finalizers: use object.Remove"
     depguard:
       # Imports go one way: cli → proto ← consensus ← agent → runtime.
       # agent/deps_test.go also checks indirect imports.
@@ -183,6 +185,11 @@ linters:
       # Clocks and randomness are forbidden only in the state machine.
       - path-except: consensus/state/
         linters: [forbidigo]
+        text: the state machine is replayed
+      # Tests and their fixtures may remove rows directly.
+      - path: _test\.go|agent/(leader/leadertest|api/apitest|agenttest)/
+        linters: [forbidigo]
+        text: it ignores finalizers
       # Tests may ignore errors and leave responses open.
       - path: _test\.go
         linters: [errcheck, bodyclose]

@@ -150,7 +150,7 @@ var leaderImports = map[string][]string{
 	"workload":             {"cache", "controller"},
 	"disruption":           {"cache", "controller", "workload"},
 	"preemption":           {"cache", "controller", "workload", "disruption"},
-	"gc":                   {"cache", "controller", "workload"},
+	"gc":                   {"cache", "controller"},
 	"autoscale":            {"cache", "controller", "workload"},
 	"nodehealth":           {"cache", "controller", "workload", "verdict"},
 	"workload/deployment":  {"cache", "controller", "workload", "disruption"},

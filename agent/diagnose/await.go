@@ -260,7 +260,7 @@ func (dg *Diagnoser) deletionProgress(kind object.Kind, ref *skeinv1.ObjectRef, 
 			return Progress{}, err
 		}
 		for _, p := range pods {
-			if workload, name := object.WorkloadOf(p); p.DeletionTimestamp != nil && workload == kind.Name && name == ref.GetName() {
+			if workload, name := object.WorkloadOf(p); p.DeletionTimestamp != nil && !core.PodStopped(p) && workload == kind.Name && name == ref.GetName() {
 				remaining = append(remaining, p)
 			}
 		}
@@ -280,7 +280,8 @@ func (dg *Diagnoser) deletionProgress(kind object.Kind, ref *skeinv1.ObjectRef, 
 	} else if pod := dg.podNamed(kind, ref); pod != nil {
 		remaining = []*corev1.Pod{pod}
 	}
-	out.Lines = dg.heldByLostNodes(remaining)
+	remaining = slices.DeleteFunc(slices.Clone(remaining), core.PodStopped)
+	out.Lines = append(dg.heldByLostNodes(remaining), dg.holdLines(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})...)
 	return out, nil
 }
 

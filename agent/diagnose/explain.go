@@ -44,7 +44,10 @@ func (dg *Diagnoser) ExplainObject(ctx context.Context, ref *skeinv1.ObjectRef) 
 		f.explainDeletedClaims(explanation, obj)
 		f.explainThrottling(explanation, obj)
 		dg.explainControllerFailure(explanation, obj)
-		return explanation, f.err
+		return dg.explainHolds(explanation, obj), f.err
+	}
+	if explanation := dg.explainHolds(nil, obj); explanation != nil {
+		return explanation, nil
 	}
 	return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, `use "skein describe `+kind.Singular+"/"+row.Key.Name+"\"",
 		"explain does not support kind %s", kind.Singular)

@@ -7,7 +7,6 @@ import (
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
@@ -92,7 +91,7 @@ func (f *facts) All(kind string) (out []object.Object) {
 }
 
 func (f *facts) Owner(child object.Object) object.Object {
-	owner := metav1.GetControllerOf(child)
+	owner := object.BuiltinController(child)
 	if owner == nil {
 		return nil
 	}

@@ -61,5 +61,6 @@ func (dg *Diagnoser) Related(kind object.Kind, row *state.Row) printer.Related {
 			}
 		}
 	}
+	out.Warnings = append(out.Warnings, dg.holdLines(row.Key)...)
 	return out
 }

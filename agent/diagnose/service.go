@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -126,7 +125,7 @@ func (p podSources) selectorProblems(svc *corev1.Service) (problems []string, ce
 		return nil, false, err
 	}
 	for _, pod := range pods {
-		if metav1.GetControllerOfNoCopy(pod) == nil { // a controlled Pod's template was checked above
+		if object.BuiltinController(pod) == nil { // a controlled Pod's template was checked above
 			specs = append(specs, &pod.Spec)
 		}
 	}

@@ -133,7 +133,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.Problems = append(o.Problems, lost...)
+	o.Problems = append(append(o.Problems, lost...), dg.finalizerProblems()...)
 	if reason, err := dg.replicaProblems(len(o.Nodes) - 1); err != nil {
 		return nil, err
 	} else if reason != "" {

@@ -144,6 +144,7 @@ type leadership struct {
 	disruptions *disruption.Controller
 	preemption  *preemption.Controller
 	sleep       *sleep.Controller
+	garbage     *gc.Collector
 	owners      workload.Planners
 	controllers []*controller.Controller
 }
@@ -154,14 +155,14 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 		UID: l.cfg.UID, Sealer: l.cfg.Sealer, Random: l.cfg.Random, Format: l.cfg.Format,
 	}, log)
 	owners := workload.Planners{}
-	gc := gc.New(t, owners)
+	gc := gc.New(t)
 	disruptions := disruption.New(t, owners)
-	deployments := deployment.New(t, disruptions, gc.Orphans)
-	sets, jobs := statefulset.New(t, disruptions, gc.Orphans), job.New(t, disruptions, gc.Orphans)
+	deployments := deployment.New(t, disruptions)
+	sets, jobs := statefulset.New(t, disruptions), job.New(t, disruptions)
 	owners[object.KindRevision], owners[object.KindStatefulSet], owners[object.KindJob] = deployments, sets, jobs
-	daemons := daemonset.New(t, disruptions, gc.Orphans)
+	daemons := daemonset.New(t, disruptions)
 	owners[object.KindDaemonSet] = daemons
-	replicas := replicaset.New(t, disruptions, gc.Orphans)
+	replicas := replicaset.New(t, disruptions)
 	owners[object.KindReplicaSet], owners[object.KindReplicationController] = replicas, replicas
 	health := nodehealth.New(t, nodehealth.Config{
 		Prober: l.cfg.Prober, Leaders: l.cfg.Voting, Answers: l.cfg.Answers, Observers: l.cfg.Observers, AgentGrace: l.cfg.AgentGrace,
@@ -172,7 +173,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 		deployments.Controller(), sets.Controller(), jobs.Controller(), cronjob.New(t).Controller(), scheduler.New(t).Controller(), health.Controller(), gc.Controller(), t.Events.Controller(),
 		autopilot.New(t, l.cfg.Voting, l.cfg.Preparer).Controller(), ipam.New(t).Controller(), (&keyring{t}).controller(), volumes.Controller(), ephemeral.New(t).Controller(),
 	}}
-	r.restores = restore.New(t)
+	r.restores, r.garbage = restore.New(t), gc
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
 	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller(), namespaces.New(t))
 	if l.cfg.Sampler != nil {
@@ -207,6 +208,7 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 			group.Go(func() error { c.Run(ctx, log); return nil })
 		}
 		group.Go(func() error { return r.health.Run(ctx) })
+		group.Go(func() error { return r.garbage.Follow(ctx) })
 		group.Go(func() error { return certificate.New(r.Term, l.cfg.Certificates).Run(ctx) })
 		if l.cfg.ClusterBackups != nil {
 			group.Go(func() error { return backupschedule.New(r.Term, l.cfg.ClusterBackups).Run(ctx) })

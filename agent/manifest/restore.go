@@ -78,7 +78,7 @@ func SkipRestore(obj object.Object) bool {
 		return true
 	}
 	v, ok := obj.(*corev1.PersistentVolume)
-	return len(obj.GetOwnerReferences()) > 0 || obj.GetDeletionTimestamp() != nil || ok && !storage.IsManual(v)
+	return object.Generated(obj) || obj.GetDeletionTimestamp() != nil || ok && !storage.IsManual(v)
 }
 
 // toManifest returns obj as a manifest, without the fields that the cluster sets.
@@ -129,6 +129,7 @@ func (s *Saved) Create(uid string, now time.Time) (object.Object, error) {
 	if ownership.HasKubernetesManager(s.original) { // otherwise Helm's next upgrade would conflict with the restore
 		next.SetManagedFields(s.original.GetManagedFields())
 	}
+	next.SetFinalizers(s.original.GetFinalizers())
 	s.restoreAnnotations(next, nil)
 	return next, nil
 }
@@ -145,6 +146,8 @@ func (s *Saved) Update(row *state.Row) (object.Object, string, error) {
 	object.Default(old) // a newly introduced default is not a change
 	next := s.copyObject()
 	keepMeta(next, old)
+	next.SetOwnerReferences(old.GetOwnerReferences()) // the saved UIDs may be out of date
+	next.SetFinalizers(old.GetFinalizers())
 	object.KeepStatus(next, old)
 	switch next := next.(type) {
 	case *corev1.Service:

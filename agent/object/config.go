@@ -190,6 +190,9 @@ func OriginalName(name, revision string) string {
 // CopyOf returns the UID of the Revision that owns a copied ConfigMap or Secret, or "" if a user
 // created the object.
 func CopyOf(row *state.Row) string {
+	if !slices.Contains(row.Index, LabelIndex(LabelCopy, "true")) {
+		return "" // clients may give a ConfigMap or Secret a controller too
+	}
 	for _, s := range row.Index {
 		if uid, ok := strings.CutPrefix(s, kind.IndexOwner); ok {
 			return uid

@@ -10,10 +10,8 @@ import (
 
 // OnDrain returns how a Pod is treated when its node is drained.
 func OnDrain(p *corev1.Pod) kind.Drain {
-	for i := range p.OwnerReferences {
-		if k := KindsByName[p.OwnerReferences[i].Kind]; k != nil && k.OnDrain != kind.DrainNothing {
-			return k.OnDrain
-		}
+	if owner := BuiltinController(p); owner != nil && KindsByName[owner.Kind].OnDrain != kind.DrainNothing {
+		return KindsByName[owner.Kind].OnDrain
 	}
 	return KindsByName[KindPod].OnDrain
 }

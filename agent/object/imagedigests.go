@@ -113,10 +113,8 @@ func PinnedImage(pod *corev1.Pod, container string) string {
 func EarlierImage(ref, digest string) string { return ref + "@" + digest }
 
 func controllerKind(pod *corev1.Pod) string {
-	for _, o := range pod.OwnerReferences {
-		if o.Controller != nil && *o.Controller {
-			return o.Kind
-		}
+	if owner := BuiltinController(pod); owner != nil {
+		return owner.Kind
 	}
 	return ""
 }

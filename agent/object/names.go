@@ -139,7 +139,7 @@ func RevisionName(deployment, hash string) string { return deployment + "-" + ha
 func DeploymentOf(pod *corev1.Pod) string {
 	hash := pod.Labels[LabelTemplateHash]
 	for _, owner := range pod.OwnerReferences {
-		if name, ok := strings.CutSuffix(owner.Name, "-"+hash); ok && hash != "" && owner.Kind == KindRevision {
+		if name, ok := strings.CutSuffix(owner.Name, "-"+hash); ok && hash != "" && owner.Kind == KindRevision && kind.InGroup(&owner, Group) {
 			return name
 		}
 	}

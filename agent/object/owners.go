@@ -79,12 +79,14 @@ func ownerIndexes(meta metav1.Object) []string {
 	return out
 }
 
-// Generated reports whether one of skein's controllers created obj for its owner, and would create
-// it again.
+// Generated reports whether one of skein's controllers created obj and gave it its owner.
 func Generated(obj Object) bool {
 	owner := BuiltinController(obj)
 	if owner == nil {
-		return false
+		// A StatefulSet that scales down makes a Pod the owner of the claims to delete with it.
+		return KeyOf(obj).Kind == KindPersistentVolumeClaim && slices.ContainsFunc(obj.GetOwnerReferences(), func(ref metav1.OwnerReference) bool {
+			return ref.Kind == KindPod && kind.InGroup(&ref, "v1") && strings.HasSuffix(obj.GetName(), "-"+ref.Name)
+		})
 	}
 	switch KeyOf(obj).Kind {
 	case KindPod, KindRevision:

@@ -94,6 +94,9 @@ func (d *description) head(obj object.Object, kind *object.Kind) {
 	if t := obj.GetDeletionTimestamp(); t != nil {
 		d.put("Deleted", d.since(*t))
 	}
+	if finalizers := obj.GetFinalizers(); len(finalizers) > 0 {
+		d.putList("Finalizers", finalizers)
+	}
 	if user, at := object.LastChanged(obj); user != "" {
 		d.put("Last changed", d.since(metav1.Time{Time: at})+" by "+user)
 	}

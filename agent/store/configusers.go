@@ -9,7 +9,6 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
@@ -71,7 +70,7 @@ func (s *Store) configUsers(key state.Key) (out []object.Object, err error) {
 			if err != nil {
 				return nil, err
 			}
-			if template, _ := object.PodTemplateOf(obj); metav1.GetControllerOfNoCopy(obj) == nil && !ended(obj) && reads(template.Spec, key) {
+			if template, _ := object.PodTemplateOf(obj); object.BuiltinController(obj) == nil && !ended(obj) && reads(template.Spec, key) {
 				out = append(out, obj)
 			}
 		}

@@ -32,7 +32,7 @@ type DeleteOptions struct {
 // applies.
 func (s *Store) Delete(ctx context.Context, kind object.Kind, namespace, name string, grace int64) (Result, error) {
 	key := state.Key{Kind: kind.Name, Namespace: namespace, Name: name}
-	return s.remove(ctx, key, DeleteOptions{Grace: &grace, Propagation: metav1.DeletePropagationBackground})
+	return s.commitRemoval(ctx, key, DeleteOptions{Grace: &grace, Propagation: metav1.DeletePropagationBackground})
 }
 
 // Remove deletes an object. Result.Object is the object's last state, and Result.Gone reports
@@ -42,10 +42,13 @@ func (s *Store) Remove(ctx context.Context, by Writer, key state.Key, opt Delete
 	if err := checkSystemNamespace(by, key); err != nil {
 		return Result{}, err
 	}
-	return s.remove(ctx, key, opt)
+	if by.Kubernetes && key.Kind == object.KindNamespace && slices.Contains([]string{DefaultNamespace, metav1.NamespaceSystem, metav1.NamespacePublic}, key.Name) {
+		return Result{}, errorf(Forbidden, "", "namespaces %q is forbidden: this namespace may not be deleted", key.Name)
+	}
+	return s.commitRemoval(ctx, key, opt)
 }
 
-func (s *Store) remove(ctx context.Context, key state.Key, opt DeleteOptions) (Result, error) {
+func (s *Store) commitRemoval(ctx context.Context, key state.Key, opt DeleteOptions) (Result, error) {
 	kind, _ := object.KindNamed(key.Kind)
 	out := Result{Key: key, Action: Deleted}
 	var last *state.Row

@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
@@ -86,7 +85,7 @@ func (s *Store) checkNotGenerated(row *state.Row) error {
 	if err != nil {
 		return err
 	}
-	owner := metav1.GetControllerOfNoCopy(slice)
+	owner := object.BuiltinController(slice)
 	if owner == nil {
 		return nil
 	}

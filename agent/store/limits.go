@@ -132,7 +132,7 @@ func (s *Store) warnBlockedWorkloads(set *applySet, r *corev1.LimitRange) (out [
 			}
 			template, _ := object.PodTemplateOf(obj)
 			reason := quota.ForbidPod(r.Namespace, &podFromTemplate(r.Namespace, template.Spec, ranges).Spec, ranges)
-			if reason == "" || set.contains(row.Key) || len(obj.GetOwnerReferences()) > 0 {
+			if reason == "" || set.contains(row.Key) || object.Generated(obj) {
 				continue
 			}
 			if count++; count <= maxListed {

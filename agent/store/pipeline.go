@@ -4,10 +4,12 @@ import (
 	"reflect"
 	"slices"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/ownership"
 	"github.com/skein-dev/skein/consensus/state"
@@ -137,6 +139,7 @@ func (s *Store) planSingle(w *write, out *Result) (*logv1.Op, error) {
 	if err != nil {
 		return nil, err
 	}
+	out.Gone = op.GetDelete()
 	err = s.warn(w.batch)
 	out.Warnings = w.batch.out.Results[0].Warnings
 	return op, err
@@ -157,6 +160,10 @@ func (s *Store) runSteps(w *write, phases ...[]step) (*logv1.Op, error) {
 	expect := uint64(0)
 	if w.before != nil {
 		expect = w.before.Version
+	}
+	if set, ok := w.stored.(*appsv1.StatefulSet); w.before != nil && object.Finalized(w.stored) && !(ok && apps.DeletesClaims(set)) {
+		// The garbage collector removes a StatefulSet together with its claims.
+		return object.Delete(w.before.Key, expect), nil //nolint:forbidigo // no finalizer is left
 	}
 	op, err := object.Put(w.stored, expect)
 	if err != nil {

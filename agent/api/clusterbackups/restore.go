@@ -100,7 +100,10 @@ func (r *restore) run(ctx context.Context) error {
 		}
 		return r.write(ctx, saved[:late])
 	case skeinv1.RestorePhase_RESTORE_PHASE_WORKLOADS:
-		return r.write(ctx, saved[late:])
+		if err := r.write(ctx, saved[late:]); err != nil {
+			return err
+		}
+		return r.Store.RestoreOwners(ctx, saved)
 	}
 	return backend.BadRequest("unknown restore phase %d", phase)
 }

@@ -192,7 +192,7 @@ func (h *handler) DeleteBackupSchedule(ctx context.Context, req *skeinv1.DeleteB
 		if !ok {
 			return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the schedules with "skein backup schedules"`, "backup schedule %q not found", req.GetName())
 		}
-		return &logv1.Txn{Ops: []*logv1.Op{object.Delete(row.Key, row.Version)}}, nil
+		return &logv1.Txn{Ops: []*logv1.Op{object.Remove(row, h.Cfg.Now())}}, nil
 	})
 	if err != nil {
 		return nil, err

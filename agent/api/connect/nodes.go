@@ -57,7 +57,7 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 			}
 		}
 	}
-	txn := &logv1.Txn{Ops: []*logv1.Op{object.Delete(state.Key{Kind: object.KindNode, Name: name}, object.Version(node))}}
+	txn := &logv1.Txn{Ops: []*logv1.Op{object.Delete(state.Key{Kind: object.KindNode, Name: name}, object.Version(node))}} //nolint:forbidigo // a finalizer must not keep a node in the cluster
 	next, err := c.nextSteps(data, node)
 	if err != nil {
 		return nil, err
@@ -67,7 +67,7 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 		if err == nil && core.Exclusive(pod.Annotations) {
 			continue // the leader waits for the Pod's lease to expire
 		}
-		txn.Ops = append(txn.Ops, object.Delete(row.Key, row.Version))
+		txn.Ops = append(txn.Ops, object.Remove(row, c.Cfg.Now()))
 	}
 	ops, err := c.loseVolumes(lost)
 	if err != nil {

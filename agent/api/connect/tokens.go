@@ -160,7 +160,7 @@ func (c *ClusterHandler) RevokeToken(ctx context.Context, req *skeinv1.RevokeTok
 	if !ok {
 		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list tokens with "skein token ls"`, "token %q not found", req.GetId())
 	}
-	txn := &logv1.Txn{Ops: []*logv1.Op{object.Delete(key, row.Version)}}
+	txn := &logv1.Txn{Ops: []*logv1.Op{object.Remove(row, c.Cfg.Now())}}
 	if _, err := c.Cfg.Consensus.Commit(ctx, txn); err != nil {
 		return nil, err
 	}

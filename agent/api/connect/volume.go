@@ -112,7 +112,7 @@ func claimNames(volumes []*corev1.PersistentVolume) string {
 func (c *ClusterHandler) loseVolumes(volumes []*corev1.PersistentVolume) ([]*logv1.Op, error) {
 	var ops []*logv1.Op
 	for _, v := range volumes {
-		ops = append(ops, object.Delete(object.KeyOf(v), object.Version(v)))
+		ops = append(ops, object.RemoveAt(c.Cfg.Consensus.Store(), object.KeyOf(v), object.Version(v), c.Cfg.Now()))
 		row, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: v.Spec.ClaimRef.Namespace, Name: v.Spec.ClaimRef.Name})
 		if !ok {
 			continue

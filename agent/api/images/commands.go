@@ -336,7 +336,7 @@ func (s *Server) deleteReference(ctx context.Context, ref string) (bool, error) 
 	if !ok {
 		return false, nil
 	}
-	_, err := s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{object.Delete(key, row.Version)}})
+	_, err := s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{object.Remove(row, s.Cfg.Now())}})
 	return true, err
 }
 

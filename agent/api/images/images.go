@@ -232,7 +232,7 @@ func (s *Server) keepEarlier(img object.ImageSpec) ([]*logv1.Op, error) {
 			known = true
 		case !strings.HasPrefix(existing.Spec.Reference, prefix) || existing.Spec.Registry:
 		case len(used[existing.Spec.Digest]) == 0:
-			ops = append(ops, object.Delete(row.Key, row.Version))
+			ops = append(ops, object.Remove(row, s.Cfg.Now()))
 		}
 	}
 	if known || len(used[img.Digest]) == 0 {

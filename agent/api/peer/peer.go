@@ -183,11 +183,14 @@ func (s *Server) podReport(node string, report *skeinv1.PodStatus) (*logv1.Op, e
 	if pod.Spec.NodeName != node {
 		return nil, backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "pod %s is not on node %s", key, node)
 	}
+	if core.PodStopped(pod) {
+		return nil, nil // its status is final
+	}
 	if report.GetGone() {
 		if pod.DeletionTimestamp == nil {
 			return nil, nil
 		}
-		return object.Delete(key, row.Version), nil
+		return object.Remove(row, s.Cfg.Now()), nil
 	}
 	if pod.Status.Phase == corev1.PodFailed && pod.Status.Reason == object.ReasonNodeLost {
 		return nil, nil // a Pod that was failed because its node was lost stays failed

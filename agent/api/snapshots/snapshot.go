@@ -270,7 +270,10 @@ func (s *Server) restore(ctx context.Context, content *snapshotContent, dry bool
 			out.Applied = append(out.Applied, backend.AppliedOne(result))
 		}
 	}
-	return nil
+	if dry {
+		return nil
+	}
+	return s.Store.RestoreOwners(ctx, content.objects)
 }
 
 // partialRestoreError adds the progress of a failed restore to err. The restore can safely be

@@ -35,9 +35,10 @@ type Cache struct {
 	wall   func() time.Time
 	Synced chan struct{} // closed once the first batch is applied
 
-	Index            uint64        // last applied log index
-	Changed          chan struct{} // closed when Index advances
-	Pods             Pods
+	Index            uint64               // last applied log index
+	Changed          chan struct{}        // closed when Index advances
+	Pods             Pods                 // without the stopped Pods that wait for finalizers
+	stopped          map[state.Key]string // controller UIDs of those Pods
 	ByNode           map[string]Pods
 	ByOwner          map[string]Pods // by controller UID
 	Unowned          Pods            // without a controller
@@ -74,6 +75,9 @@ type Watches struct {
 	OnNamespace func(name string, labels map[string]string) // labels is nil on deletion
 	OnUpdate    func()                                      // a batch was applied, or a node became usable again
 	OnRow       []RowWatch
+	// OnPodFinalized is called with the UID of a Pod's controller when the Pod's last finalizer is
+	// removed. OnPod has already reported the deletion when the Pod stopped.
+	OnPodFinalized func(owner string)
 }
 
 // A RowWatch receives the rows of a kind that the cache does not store itself.
@@ -109,7 +113,7 @@ func (c *Cache) Subscribe(w Watches) {
 
 func (c *Cache) clear() {
 	c.Pods, c.Nodes, c.Images = Pods{}, map[string]*Node{}, map[state.Key]string{}
-	c.Unowned = Pods{}
+	c.Unowned, c.stopped = Pods{}, map[state.Key]string{}
 	c.ByNode, c.ByOwner, c.ByNamespace, c.Exclusive = map[string]Pods{}, map[string]Pods{}, map[string]Pods{}, map[string]Pods{}
 	c.Claims, c.Volumes, c.inventory = map[state.Key]*Claim{}, map[string]*Volume{}, newInventory()
 	c.volumeStates = map[string]*storage.VolumeState{}

@@ -26,7 +26,7 @@ type Pod struct {
 	Version     uint64
 	Size        int    // row size in bytes
 	Owner       string // controller UID, empty for a bare Pod
-	OwnerKind   string // kind of the controller
+	OwnerKind   string // kind of the controller; followed by its API version unless it is built in
 	Node        string
 	Shape       *scheduling.Shape
 	Ephemeral   bool     // has ephemeral claims
@@ -40,6 +40,7 @@ type Pod struct {
 	runs        int32     // total container restarts
 	Probed      bool      // every container has a readiness probe
 	Deleting    bool
+	stopped     bool             // see core.PodStopped
 	Leased      bool             // may run only while it holds a lease
 	Exclusive   bool             // two instances must never run at the same time
 	ExclusiveIn string           // scope of exclusivity, if Exclusive
@@ -109,7 +110,11 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 	}
 	if owner := metav1.GetControllerOf(p); owner != nil {
 		out.Owner, out.OwnerKind = string(owner.UID), owner.Kind
+		if object.BuiltinController(p) == nil {
+			out.OwnerKind += "." + owner.APIVersion
+		}
 	}
+	out.stopped = core.PodStopped(p)
 	if out.OwnerKind == object.KindRevision { // a Revision's template is immutable, but LimitRanges can change
 		out.Shape = shape(out.Owner, quota.PodUsage(&p.Spec))
 	}
@@ -227,7 +232,7 @@ func addPorts(s *scheduling.Shape, spec *corev1.PodSpec, c *corev1.Container) {
 // Deployment's Pods is the Deployment's name, which stays the same if the Deployment is deleted and
 // recreated. Each Pod of a StatefulSet has its own scope.
 func exclusiveKey(p *corev1.Pod) string {
-	if owner := metav1.GetControllerOf(p); owner != nil {
+	if owner := object.BuiltinController(p); owner != nil {
 		if kind := object.KindsByName[owner.Kind]; kind != nil && kind.Pods.NamedOnce == object.Yes {
 			return p.Namespace + "/" + kind.Singular + "/" + p.Name
 		}

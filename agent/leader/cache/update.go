@@ -95,6 +95,12 @@ func (c *Cache) put(row *state.Row) error {
 		if err != nil {
 			return err
 		}
+		if p.stopped {
+			c.RemovePod(p.Key)
+			c.stopped[p.Key] = p.Owner
+			return nil
+		}
+		c.releaseName(p.Key)
 		c.agePod(p)
 		p.Neighbor = c.sharedLabels(p)
 		c.PutPod(p)
@@ -136,9 +142,24 @@ func (c *Cache) remove(key state.Key) {
 		c.removeClass(key.Name)
 	case object.KindPod:
 		c.RemovePod(key)
+		c.releaseName(key)
 	default:
 		if err := c.rows[key.Kind](key, nil); err != nil {
 			c.log.Error("cannot remove deleted object from the cache", "key", key, "err", err)
+		}
+	}
+}
+
+// releaseName notifies the subscribers if a stopped Pod had the given key until now.
+func (c *Cache) releaseName(key state.Key) {
+	owner, ok := c.stopped[key]
+	if !ok {
+		return
+	}
+	delete(c.stopped, key)
+	for _, w := range c.watches {
+		if w.OnPodFinalized != nil {
+			w.OnPodFinalized(owner)
 		}
 	}
 }

@@ -281,9 +281,9 @@ func (w *worker) syncUnused(ctx context.Context) (time.Duration, error) {
 	if now := w.Now(); c.Valid(now) || len(c.Status.Orders) > 0 || c.Status.RetryAfter.After(now) {
 		return maxDelay, nil
 	}
-	ops := []*logv1.Op{object.Delete(certificateKey(w.host), version)}
+	ops := []*logv1.Op{object.RemoveAt(w.Store, certificateKey(w.host), version, w.Now())}
 	if w.currentVersion != 0 {
-		ops = append(ops, object.Delete(secretKey(ingress.CertificateSecret(w.host)), w.currentVersion))
+		ops = append(ops, object.RemoveAt(w.Store, secretKey(ingress.CertificateSecret(w.host)), w.currentVersion, w.Now()))
 	}
 	_, err = w.Consensus.Commit(ctx, &logv1.Txn{Ops: ops})
 	return maxDelay, err

@@ -89,7 +89,7 @@ func (t *Term) RefuseReplacement(p *cache.Pod) (why *scheduling.Refusal) {
 // otherwise. It returns nil if the Pod is already terminating or has changed.
 func StopPod(store *state.Store, p *cache.Pod, now time.Time) (*logv1.Op, error) {
 	if p.Node == "" || p.Finished() && !p.Exclusive {
-		return object.Delete(p.Key, p.Version), nil
+		return object.RemoveAt(store, p.Key, p.Version, now), nil
 	}
 	full, err := ReadPod(store, p)
 	if err != nil {

@@ -109,7 +109,7 @@ func (c *Controller) jobChanged(key state.Key, row *state.Row) error {
 // manually from a CronJob, it returns that CronJob's name.
 func cronJobName(j *batchv1.Job) string {
 	if ref := metav1.GetControllerOfNoCopy(j); ref != nil {
-		if ref.Kind == object.KindCronJob {
+		if object.BuiltinController(j) != nil && ref.Kind == object.KindCronJob {
 			return ref.Name
 		}
 		return ""

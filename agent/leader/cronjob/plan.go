@@ -168,7 +168,7 @@ func (p *plan) trim() {
 	for _, r := range p.jobs {
 		if r.finished && p.exceedsHistory(r) {
 			r.deleted = true
-			p.ops = append(p.ops, object.Delete(object.KeyOf(r.job), r.version))
+			p.ops = append(p.ops, p.remove(r))
 		}
 	}
 }
@@ -194,4 +194,14 @@ func (p *plan) exceedsHistory(r *run) bool {
 
 func newer(a, b *batchv1.Job) bool {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name)) > 0
+}
+
+// remove returns the operation that deletes a run's Job.
+func (p *plan) remove(r *run) *logv1.Op {
+	if len(r.job.Finalizers) > 0 {
+		if put, err := object.Put(r.job, r.version); err == nil { // the Job was read from a row, so it encodes
+			return object.Remove(object.Written(put), p.now)
+		}
+	}
+	return object.Delete(object.KeyOf(r.job), r.version) //nolint:forbidigo // the Job has no finalizers
 }

@@ -241,7 +241,7 @@ func (p *plan) specHash() string {
 // replace deletes an unfinished Job so that the next run can start.
 func (p *plan) replace(r *run, why string) {
 	r.deleted = true
-	p.ops = append(p.ops, object.Delete(object.KeyOf(r.job), r.version))
+	p.ops = append(p.ops, p.remove(r))
 	p.eventf(corev1.EventTypeNormal, "SuccessfulDelete", "replaced job %s because %s", r.job.Name, why)
 	for i := range p.record.Runs {
 		if entry := &p.record.Runs[i]; entry.State == "" && entry.Matches(r.job) {
@@ -295,7 +295,7 @@ func (p *plan) makeRoom(create *logv1.Op) (why string, err error) {
 	if oldest == nil {
 		return why, nil
 	}
-	remove := object.Delete(object.KeyOf(oldest.job), oldest.version)
+	remove := p.remove(oldest)
 	if still, err := p.env.overQuota(append(ops, remove)); still != "" || err != nil {
 		return why, err
 	}

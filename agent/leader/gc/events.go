@@ -52,7 +52,7 @@ func (g *Collector) trimEvents(ctx context.Context) error {
 	}
 	var ops []*logv1.Op
 	for _, e := range append(doomed, excessEvents(byWriter)...) {
-		ops = append(ops, object.Delete(e.row.Key, object.AnyVersion))
+		ops = append(ops, object.Delete(e.row.Key, object.AnyVersion)) //nolint:forbidigo // Events expire even if they have finalizers
 	}
 	for chunk := range slices.Chunk(ops, 512) {
 		if _, err := g.Consensus.Commit(ctx, &logv1.Txn{Ops: chunk}); err != nil {

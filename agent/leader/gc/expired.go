@@ -35,7 +35,7 @@ func (g *Collector) trimExpired(ctx context.Context) error {
 			return err
 		}
 		if e := t.Spec.Expires; e != nil && g.Now().Sub(e.Time) > expiredTokenTTL {
-			ops = append(ops, object.Delete(row.Key, row.Version))
+			ops = append(ops, object.Remove(row, g.Now()))
 		}
 	}
 	images, err := g.unusedImages()
@@ -76,7 +76,7 @@ func (g *Collector) unusedImages() (ops []*logv1.Op, err error) {
 		}
 		unused[key] = old
 		if now.Sub(old.since) >= unusedImageTTL {
-			ops = append(ops, object.Delete(key, row.Version))
+			ops = append(ops, object.Remove(row, g.Now()))
 		}
 	}
 	g.unused = unused

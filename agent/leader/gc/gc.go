@@ -5,17 +5,13 @@ package gc
 import (
 	"context"
 	"errors"
-	"maps"
-	"slices"
 	"time"
-
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
-	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/reconcile"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -23,22 +19,31 @@ import (
 // trimInterval is the time between passes over Events and other expiring objects.
 const trimInterval = time.Minute
 
-// A Collector deletes orphaned objects, the contents of terminating namespaces, terminating Pods
-// that have no node, old Events and expired objects.
+// A Collector deletes objects whose owners are deleted, the contents of terminating namespaces,
+// terminating Pods that have no node, old Events and expired objects. Both its controller and
+// [Collector.Follow] must run.
 type Collector struct {
 	*controller.Term
-	owners   workload.Planners
+	objects  *store.Store // only plans deletions
 	queue    *reconcile.Queue[state.Key]
-	Orphans  *reconcile.Queue[state.Key] // objects that may have lost their owner
+	suspects *reconcile.Queue[state.Key] // objects that may have lost an owner, or may be finalized
 	lastTrim time.Time
 	unused   map[state.Key]unusedImage // Images that no node has
 
 	unbound map[state.Key]struct{} // terminating Pods without a node; guarded by the cache's lock
 }
 
-func New(t *controller.Term, owners workload.Planners) *Collector {
-	return &Collector{Term: t, owners: owners, queue: controller.NewQueue(), Orphans: controller.NewQueue(), unbound: map[state.Key]struct{}{}}
+func New(t *controller.Term) *Collector {
+	return &Collector{
+		Term: t, objects: store.New(store.Config{Log: leaderLog{t.Consensus}, Now: t.Now, Format: t.Format}),
+		queue: controller.NewQueue(), suspects: controller.NewQueue(), unbound: map[state.Key]struct{}{},
+	}
 }
+
+// leaderLog is the log as seen during a leadership term.
+type leaderLog struct{ controller.Consensus }
+
+func (leaderLog) IsLeader() bool { return true }
 
 func (g *Collector) Controller() *controller.Controller {
 	return &controller.Controller{
@@ -51,9 +56,17 @@ func (g *Collector) Controller() *controller.Controller {
 				} else if old != nil {
 					delete(g.unbound, old.Key)
 				}
+				if cur != nil && g.Cache.Terminating[cur.Key.Namespace] {
+					g.queue.Add(controller.Everything)
+				}
+			},
+			OnNamespace: func(name string, _ map[string]string) {
+				if g.Cache.Terminating[name] {
+					g.queue.Add(controller.Everything)
+				}
 			},
 			OnUpdate: func() {
-				if g.Orphans.Len() > 0 || len(g.unbound) > 0 || len(g.Cache.Terminating) > 0 {
+				if len(g.unbound) > 0 {
 					g.queue.Add(controller.Everything)
 				}
 			},
@@ -62,7 +75,7 @@ func (g *Collector) Controller() *controller.Controller {
 }
 
 func (g *Collector) collect(ctx context.Context, _ state.Key) error {
-	if err := errors.Join(g.collectOrphans(ctx), g.collectUnbound(ctx), g.collectNamespaces(ctx)); err != nil {
+	if err := errors.Join(g.collectSuspects(ctx), g.collectUnbound(ctx), g.collectNamespaces(ctx)); err != nil {
 		return err
 	}
 	if time.Since(g.lastTrim) < trimInterval {
@@ -70,84 +83,6 @@ func (g *Collector) collect(ctx context.Context, _ state.Key) error {
 	}
 	g.lastTrim = time.Now()
 	return errors.Join(g.trimEvents(ctx), g.trimExpired(ctx))
-}
-
-// collectOrphans deletes objects whose owner no longer exists. It checks only the keys queued in
-// Orphans.
-func (g *Collector) collectOrphans(ctx context.Context) error {
-	for {
-		keys := g.Orphans.Take(controller.MaxPods)
-		if len(keys) == 0 {
-			return nil
-		}
-		if err := g.deleteOrphans(ctx, keys); err != nil {
-			for _, key := range keys {
-				g.Orphans.Add(key)
-			}
-			return err
-		}
-	}
-}
-
-func (g *Collector) deleteOrphans(ctx context.Context, keys []state.Key) error {
-	release, err := g.TakeTurn(ctx)
-	if err != nil {
-		return err
-	}
-	defer release()
-	var ops []*logv1.Op
-	for _, key := range keys {
-		row, ok := g.Store.Get(key)
-		if !ok {
-			continue
-		}
-		orphan, err := g.isOrphan(row)
-		if err != nil {
-			return err
-		}
-		if !orphan {
-			continue
-		}
-		op := object.Delete(key, row.Version)
-		if key.Kind == object.KindPod {
-			if op, err = g.stopOrphan(key); err != nil {
-				return err
-			}
-		}
-		if op != nil {
-			ops = append(ops, op)
-		}
-	}
-	_, err = g.Commit(ctx, ops)
-	return err
-}
-
-// isOrphan reports whether an object's controller no longer exists. An object whose controller is
-// of an unknown kind is never an orphan.
-func (g *Collector) isOrphan(row *state.Row) (bool, error) {
-	obj, err := object.DecodeAny(row)
-	if err != nil {
-		return false, err
-	}
-	ref := metav1.GetControllerOf(obj)
-	if ref == nil {
-		return false, nil
-	}
-	if _, known := object.KindNamed(ref.Kind); !known {
-		return false, nil
-	}
-	owner, ok := g.Store.Get(state.Key{Kind: ref.Kind, Namespace: row.Key.Namespace, Name: ref.Name})
-	return !ok || owner.UID != string(ref.UID), nil
-}
-
-func (g *Collector) stopOrphan(key state.Key) (*logv1.Op, error) {
-	g.Cache.Lock()
-	p := g.Cache.Pods[key]
-	g.Cache.Unlock()
-	if p == nil || p.Deleting {
-		return nil, nil
-	}
-	return controller.StopPod(g.Store, p, g.Now())
 }
 
 // collectUnbound deletes terminating Pods that have no node. Package nodehealth handles the Pods of
@@ -161,82 +96,11 @@ func (g *Collector) collectUnbound(ctx context.Context) error {
 	g.Cache.Lock()
 	var ops []*logv1.Op
 	for key := range g.unbound {
-		if p := g.Cache.Pods[key]; p != nil && len(ops) < controller.MaxPods {
-			ops = append(ops, object.Delete(key, p.Version))
+		if p := g.Cache.Pods[key]; p != nil && !controller.Full(ops) {
+			ops = append(ops, object.RemoveAt(g.Store, key, p.Version, g.Now()))
 		}
 	}
 	g.Cache.Unlock()
 	_, err = g.Commit(ctx, ops)
 	return err
-}
-
-// collectNamespaces empties terminating namespaces and deletes those that are empty. Owners are
-// deleted first, so that they do not recreate their Pods.
-func (g *Collector) collectNamespaces(ctx context.Context) error {
-	g.Cache.Lock()
-	terminating := slices.Sorted(maps.Keys(g.Cache.Terminating))
-	g.Cache.Unlock()
-	for _, name := range terminating {
-		if err := g.emptyNamespace(ctx, name); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
-	release, err := g.TakeTurn(ctx)
-	if err != nil {
-		return err
-	}
-	defer release()
-	row, ok := g.Store.Get(state.Key{Kind: object.KindNamespace, Name: name})
-	if !ok {
-		return nil
-	}
-	var ops []*logv1.Op
-	remainingPods := len(g.Store.List(object.KindPod, name, ""))
-	for _, item := range g.Store.List(state.AllKinds, name, "") {
-		switch {
-		case item.Key.Kind == object.KindPod:
-		case item.Key.Kind == object.KindEndpointSlice && remainingPods > 0: // the endpoints controller deletes these and records the time
-		case len(ops) < 2*controller.MaxPods:
-			ops = append(ops, object.Delete(item.Key, item.Version))
-		}
-	}
-	if remainingPods == 0 && len(ops) < 2*controller.MaxPods {
-		ops = append(ops, object.Delete(row.Key, row.Version))
-		_, err := g.Commit(ctx, ops)
-		return err
-	}
-	more := len(ops) == 2*controller.MaxPods
-	for _, p := range g.podsToStop(name) {
-		op, err := controller.StopPod(g.Store, p, g.Now())
-		if err != nil && !controller.IsConflict(err) {
-			return err
-		}
-		if more = more || err != nil; op != nil { // after a conflict the cache is about to catch up
-			ops = append(ops, op)
-		}
-	}
-	if _, err := g.Commit(ctx, ops); err != nil {
-		return err
-	}
-	if more {
-		g.queue.Add(controller.Everything)
-	}
-	return nil
-}
-
-// podsToStop returns up to controller.MaxPods Pods of a namespace that are not terminating yet.
-func (g *Collector) podsToStop(namespace string) (out []*cache.Pod) {
-	g.Cache.Lock()
-	defer g.Cache.Unlock()
-	bytes := 0
-	for _, p := range g.Cache.ByNamespace[namespace] {
-		if !p.Deleting && len(out) < controller.MaxPods && bytes < controller.MaxPodBytes {
-			out, bytes = append(out, p), bytes+p.Size
-		}
-	}
-	return out
 }

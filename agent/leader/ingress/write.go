@@ -53,7 +53,7 @@ func (c *Controller) writeSite(ctx context.Context, out *batch, host string, spe
 	row, exists := c.Store.Get(key)
 	switch {
 	case spec == nil && exists:
-		return out.add(ctx, object.Delete(key, row.Version))
+		return out.add(ctx, object.Remove(row, c.Now()))
 	case spec == nil:
 		return nil
 	}

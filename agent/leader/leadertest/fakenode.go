@@ -183,17 +183,23 @@ func (w *World) runPods(ctx context.Context, name string) {
 			}
 			var op *logv1.Op
 			switch {
+			case core.PodStopped(p):
+				continue
 			case p.DeletionTimestamp != nil && preStopSleep(p) > 0:
 				if !stopping[p.UID] {
 					stopping[p.UID] = true
 					go func() {
 						wait(ctx, preStopSleep(p))
-						_, _ = w.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{object.Delete(row.Key, object.AnyVersion)}})
+						if last, ok := w.Store.Get(row.Key); ok {
+							op := object.Remove(last, time.Now())
+							op.Expect = nil
+							_, _ = w.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op}})
+						}
 					}()
 				}
 				continue
 			case p.DeletionTimestamp != nil:
-				op = object.Delete(row.Key, row.Version)
+				op = object.Remove(row, time.Now())
 				wait(ctx, 200*time.Millisecond)
 			case started[p.UID]:
 				idle[row.UID] = row.Version

@@ -240,7 +240,7 @@ func (l *nodeLoss) endPods() error {
 	}
 	for _, p := range l.pods {
 		if l.owners.Owns(p) || p.Deleting {
-			l.ops = append(l.ops, object.Delete(p.Key, p.Version))
+			l.ops = append(l.ops, object.RemoveAt(l.Store, p.Key, p.Version, l.wall))
 			l.deleted[p.Key] = true
 			continue
 		}

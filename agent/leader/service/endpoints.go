@@ -133,7 +133,7 @@ func (w *Controller) writeEndpoints(ctx context.Context, keys []state.Key) error
 			}
 			slice, exists := want[row.Key.Name]
 			if !exists {
-				ops = append(ops, object.Delete(row.Key, row.Version))
+				ops = append(ops, object.Remove(row, w.Now()))
 				continue
 			}
 			delete(want, row.Key.Name)

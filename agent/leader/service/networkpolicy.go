@@ -120,7 +120,7 @@ func (w *Controller) reconcilePolicy(ctx context.Context, key state.Key) error {
 	case want == nil && !exists:
 		return nil
 	case want == nil:
-		op = object.Delete(resolvedKey, row.Version)
+		op = object.Remove(row, w.Now())
 	default:
 		expect := uint64(0)
 		if exists {

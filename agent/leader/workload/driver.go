@@ -28,7 +28,6 @@ type Budgets interface {
 type DriverConfig struct {
 	Kinds   []string
 	Budgets Budgets
-	Orphans *reconcile.Queue[state.Key] // objects that may have lost their owner
 	// Propose plans the next step of a workload; see [Planner]. It is called with the cache locked
 	// and returns nil if the workload is not known yet.
 	Propose func(obj object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*Proposal, error)
@@ -67,7 +66,7 @@ func NewDriver(t *controller.Term, cfg DriverConfig) *Driver {
 func (d *Driver) Controller(name string) *controller.Controller {
 	out := &controller.Controller{
 		Name: name, Queue: d.Queue, Reconcile: d.reconcile, Keys: d.keys, Resync: controller.ResyncEvery,
-		Watches: cache.Watches{OnReset: d.clear, OnPod: d.PodChanged},
+		Watches: cache.Watches{OnReset: d.clear, OnPod: d.PodChanged, OnPodFinalized: d.podFinalized},
 	}
 	for _, kind := range d.cfg.Kinds {
 		out.Watches.OnRow = append(out.Watches.OnRow, cache.RowWatch{Kind: kind, Put: d.put})
@@ -90,9 +89,6 @@ func (d *Driver) put(key state.Key, row *state.Row) error {
 		d.cfg.Budgets.Release(key)
 		if d.cfg.Forget != nil {
 			d.cfg.Forget(key, old)
-		}
-		for pod := range d.Cache.ByOwner[old] {
-			d.cfg.Orphans.Add(pod)
 		}
 	}
 	if row == nil {
@@ -126,9 +122,14 @@ func (d *Driver) PodChanged(old, cur *cache.Pod) {
 		}
 		if key, ok := d.byUID[p.Owner]; ok {
 			d.Queue.Add(key)
-		} else if cur != nil {
-			d.cfg.Orphans.Add(p.Key)
 		}
+	}
+}
+
+// podFinalized enqueues a workload that may be waiting to reuse a Pod's name.
+func (d *Driver) podFinalized(owner string) {
+	if key, ok := d.byUID[owner]; ok {
+		d.Queue.Add(key)
 	}
 }
 
@@ -181,6 +182,11 @@ func (d *Driver) Plan(key state.Key, gone map[state.Key]bool, now time.Time) (*P
 	}
 	if gone == nil {
 		out := &Proposal{About: controller.AboutObject(obj)}
+		if key.Kind == object.KindStatefulSet || key.Kind == object.KindDaemonSet {
+			if adopted, err := out.AdoptRevisions(d.Store, obj); err != nil || adopted {
+				return out, err
+			}
+		}
 		if released, err := out.Release(d.Store, object.KindOf(obj).Selector(obj), d.Cache.ByOwner[row.UID]); err != nil || released {
 			return out, err // the next step handles the Pods that were not released
 		}

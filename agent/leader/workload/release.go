@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -96,6 +97,34 @@ func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *me
 		reclaimed = true
 	}
 	return reclaimed, nil
+}
+
+// AdoptRevisions adopts the Revisions that an earlier workload of the same name left behind when it
+// was deleted with the orphan policy. It reports whether it adopted any.
+func (p *Proposal) AdoptRevisions(store *state.Store, owner object.Object) (adopted bool, err error) {
+	for _, row := range store.List(object.KindRevision, owner.GetNamespace(), object.IndexUnowned) {
+		hash, named := strings.CutPrefix(row.Key.Name, owner.GetName()+"-")
+		if !named || strings.Contains(hash, "-") || controller.Full(p.Ops) {
+			continue
+		}
+		rev, err := object.Decode[object.Revision](row)
+		if err != nil {
+			return false, err
+		}
+		match, err := metav1.LabelSelectorAsSelector(object.KindOf(owner).Selector(owner))
+		if err != nil {
+			return false, fmt.Errorf("selector of %s: %w", object.KeyOf(owner), err)
+		}
+		if rev.DeletionTimestamp != nil || !match.Matches(labels.Set(rev.Spec.Template.Labels)) {
+			continue
+		}
+		rev.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(owner)}
+		if err := p.Put(rev, row.Version); err != nil {
+			return false, err
+		}
+		p.RequeueAfter, adopted = time.Nanosecond, true
+	}
+	return adopted, nil
 }
 
 func wasCreatedFor(pod *cache.Pod, namespace, name, hashLabel string) bool {

@@ -104,7 +104,7 @@ func (r *Revisions) Write(out *Proposal, counts map[string]object.RevisionStatus
 	trimmed := unused[:max(0, len(unused)-keep)]
 	for _, rev := range r.All {
 		if slices.Contains(trimmed, rev) {
-			out.Ops = append(out.Ops, object.Delete(object.KeyOf(rev.Revision), rev.Version))
+			out.Ops = append(out.Ops, object.Delete(object.KeyOf(rev.Revision), rev.Version)) //nolint:forbidigo // clients cannot add finalizers to a Revision
 			continue
 		}
 		s, c := &rev.Status, counts[rev.Name]

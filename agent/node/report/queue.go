@@ -142,7 +142,7 @@ func isRoutine(pod *corev1.Pod, s *corev1.PodStatus) bool {
 	case corev1.PodRunning:
 		return ready(s)
 	case corev1.PodSucceeded:
-		owner := metav1.GetControllerOfNoCopy(pod)
+		owner := object.BuiltinController(pod)
 		if owner == nil {
 			return false
 		}

@@ -6,7 +6,6 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/skein-dev/skein/agent/object/core"
@@ -16,7 +15,7 @@ import (
 // jobHealth reports a Job that has failed or is stuck. A CronJob's Jobs are reported by the CronJob
 // instead.
 func jobHealth(j *batchv1.Job, pods func() []*corev1.Pod) kind.Health {
-	if metav1.GetControllerOfNoCopy(j) != nil || j.DeletionTimestamp != nil {
+	if kind.BuiltinController(j) != nil || j.DeletionTimestamp != nil {
 		return kind.Health{}
 	}
 	name := "job " + j.Namespace + "/" + j.Name + ": "

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -22,7 +21,7 @@ func NodeLost(n *corev1.Node) bool {
 // stopped, or after the node is removed. Otherwise two Pods with the same name could run. An
 // exclusive Pod does not need the confirmation, because it stops when its lease expires.
 func StaysWithNode(p *corev1.Pod) bool {
-	owner := metav1.GetControllerOfNoCopy(p)
+	owner := kind.BuiltinController(p)
 	return owner != nil && owner.Kind == "StatefulSet" && !Exclusive(p.Annotations)
 }
 
@@ -40,7 +39,7 @@ func HowToReplace(p *corev1.Pod) string {
 			return text
 		}
 	}
-	if metav1.GetControllerOfNoCopy(p) != nil && !StaysWithNode(p) { // a per-node Pod, which is not recreated elsewhere
+	if kind.BuiltinController(p) != nil && !StaysWithNode(p) { // a per-node Pod, which is not recreated elsewhere
 		return fmt.Sprintf(`if the host is off and will stay off, run "skein node rm %s" to remove the node and its Pod`, p.Spec.NodeName)
 	}
 	return fmt.Sprintf(`if the host is off and will stay off, run "skein node rm %s" to recreate the Pod on another node`, p.Spec.NodeName)

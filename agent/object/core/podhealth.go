@@ -10,7 +10,7 @@ import (
 
 // podHealth reports problems of bare Pods. Other Pods are reported by their owner.
 func podHealth(p *corev1.Pod, _ func() []*corev1.Pod) kind.Health {
-	if len(p.OwnerReferences) > 0 || p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodSucceeded {
+	if kind.BuiltinController(p) != nil || p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodSucceeded {
 		return kind.Health{}
 	}
 	out := kind.Health{Desired: 1}

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/podspec"
 )
@@ -40,7 +39,7 @@ func Claims(p *corev1.Pod) []string {
 
 // IsEphemeralClaim reports whether a claim is owned by a Pod and is deleted with it.
 func IsEphemeralClaim(c *corev1.PersistentVolumeClaim) bool {
-	owner := metav1.GetControllerOfNoCopy(c)
+	owner := kind.BuiltinController(c)
 	return owner != nil && owner.Kind == "Pod"
 }
 

@@ -7,7 +7,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -30,11 +29,11 @@ const AnnotationPodAddresses = "skein.dev/pod-addresses"
 const maxEndpoints = 1000
 
 // UserDefined reports whether a user created an EndpointSlice.
-func UserDefined(s *discoveryv1.EndpointSlice) bool { return metav1.GetControllerOfNoCopy(s) == nil }
+func UserDefined(s *discoveryv1.EndpointSlice) bool { return kind.BuiltinController(s) == nil }
 
 // Selected reports whether an EndpointSlice was generated from its Service's selector.
 func Selected(s *discoveryv1.EndpointSlice) bool {
-	owner := metav1.GetControllerOfNoCopy(s)
+	owner := kind.BuiltinController(s)
 	return owner != nil && owner.Kind == "Service"
 }
 
@@ -67,7 +66,7 @@ func UserDefinedAddresses(obj kind.Object) (service string, out []string) {
 // not.
 func explainEndpoints(e *kind.Explanation, obj kind.Object, facts kind.Facts) {
 	name, addresses := UserDefinedAddresses(obj)
-	owner := metav1.GetControllerOfNoCopy(obj)
+	owner := kind.BuiltinController(obj)
 	if name == "" || owner != nil && owner.Kind == "Service" {
 		if name == "" {
 			name = obj.GetLabels()[LabelServiceName]

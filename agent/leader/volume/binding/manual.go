@@ -153,7 +153,7 @@ func (s *syncPass) syncManual(p *Lifecycle) error {
 				s.inUse = s.claimsInUse()
 			}
 			if !s.inUse[c.Namespace+"/"+c.Name] {
-				s.ops = append(s.ops, object.Delete(row.Key, row.Version))
+				s.ops = append(s.ops, object.Remove(row, s.now))
 			}
 		case (!retained[row.Key] || inventory.SkipsRetained(c)) && storage.Unbound(c, inventory.Volumes[c.Spec.VolumeName]):
 			unbound = append(unbound, c)
@@ -223,7 +223,7 @@ func (s *syncPass) manualVolume(v *corev1.PersistentVolume) error {
 	version := object.Version(v)
 	if v.Spec.ClaimRef == nil {
 		if v.DeletionTimestamp != nil {
-			s.ops = append(s.ops, object.Delete(object.KeyOf(v), version))
+			s.ops = append(s.ops, object.RemoveAt(s.Store, object.KeyOf(v), version, s.now))
 			return nil
 		}
 		if v.Status.Phase == corev1.VolumeAvailable {
@@ -245,7 +245,7 @@ func (s *syncPass) manualVolume(v *corev1.PersistentVolume) error {
 	until, expires := storage.KeptUntil(v)
 	switch {
 	case v.DeletionTimestamp != nil, expires && s.now.After(until):
-		s.ops = append(s.ops, object.Delete(object.KeyOf(v), version)) // the volume's files are kept
+		s.ops = append(s.ops, object.RemoveAt(s.Store, object.KeyOf(v), version, s.now)) // the volume's files are kept
 		return nil
 	case v.Spec.ClaimRef.UID == "" || v.Status.Phase == corev1.VolumeReleased:
 		return nil // reserved, or already released

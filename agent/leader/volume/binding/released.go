@@ -124,7 +124,7 @@ func (s *syncPass) volume(row *state.Row) error {
 	}
 	late := s.now.After(until.Add(forgetAfter)) && s.cannotConfirm(node)
 	if !mounted && v.DeletionTimestamp != nil && (late || s.Cache.IsRemoved(v.Name)) {
-		s.ops = append(s.ops, object.Delete(row.Key, row.Version))
+		s.ops = append(s.ops, object.Remove(row, s.now))
 		return nil
 	}
 	s.deleted[node][v.Spec.CSI.VolumeHandle] = nodeDeadline(v)

@@ -133,7 +133,7 @@ func (c *Controller) deleteOrphans(key state.Key, uid types.UID) (ops []*logv1.O
 		if !core.IsEphemeralClaim(claim) || ownerKey(claim) != key || metav1.GetControllerOfNoCopy(claim).UID == uid {
 			continue
 		}
-		ops = append(ops, object.Delete(row.Key, row.Version))
+		ops = append(ops, object.Remove(row, c.Now()))
 		volumeRow, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
 		if !ok {
 			continue

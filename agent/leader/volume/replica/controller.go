@@ -265,7 +265,7 @@ func (p *pass) put(v *volume) error {
 func (p *pass) deleteOrphans(kind, ownerKind string) {
 	for _, row := range p.Store.List(kind, "", "") {
 		if _, ok := p.Store.Get(state.Key{Kind: ownerKind, Name: row.Key.Name}); !ok {
-			p.ops = append(p.ops, object.Delete(row.Key, row.Version))
+			p.ops = append(p.ops, object.Remove(row, p.Now()))
 		}
 	}
 }

@@ -175,7 +175,7 @@ func (p *pass) stuckDisk(v *volume) string {
 func (p *pass) dropPods(g *group, localPods []*cache.Pod) {
 	p.savePods(g, localPods)
 	for _, pod := range localPods {
-		p.ops = append(p.ops, object.Delete(pod.Key, pod.Version))
+		p.ops = append(p.ops, object.RemoveAt(p.Store, pod.Key, pod.Version, p.Now()))
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
@@ -108,7 +107,7 @@ func (ns *namespace) readUsers(store *state.Store) error {
 		kind, workload := object.WorkloadOf(pod)
 		pods[pod.Name], active[[2]string{kind, workload}] = true, true
 		u := &user{key: ns.name + "/" + pod.Name, labels: pod.Labels, spec: &pod.Spec, placed: pod.Spec.NodeName != ""}
-		if owner := metav1.GetControllerOf(pod); owner != nil {
+		if owner := object.BuiltinController(pod); owner != nil {
 			u.owner = string(owner.UID)
 		}
 		ns.addUser(u)
@@ -127,7 +126,7 @@ func (ns *namespace) readUsers(store *state.Store) error {
 				continue
 			}
 			job, isJob := obj.(*batchv1.Job)
-			if active[[2]string{kind.Name, obj.GetName()}] || metav1.GetControllerOf(obj) != nil || isJob && job.Status.CompletionTime != nil {
+			if active[[2]string{kind.Name, obj.GetName()}] || object.BuiltinController(obj) != nil || isJob && job.Status.CompletionTime != nil {
 				continue
 			}
 			template := kind.PodTemplate(obj)

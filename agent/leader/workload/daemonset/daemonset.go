@@ -15,7 +15,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/disruption"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -36,10 +35,10 @@ type slot struct {
 }
 
 // New returns a Controller for the leader term t.
-func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.Queue[state.Key]) *Controller {
+func New(t *controller.Term, budgets *disruption.Controller) *Controller {
 	c := &Controller{budgets: budgets}
 	c.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindDaemonSet}, Budgets: budgets, Orphans: orphans, Propose: c.propose, Clear: c.clear, Forget: c.forget, Reclaims: true,
+		Kinds: []string{object.KindDaemonSet}, Budgets: budgets, Propose: c.propose, Clear: c.clear, Forget: c.forget, Reclaims: true,
 	})
 	return c
 }

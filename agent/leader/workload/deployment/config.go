@@ -29,8 +29,6 @@ type configIndex struct {
 	readers map[state.Key]map[state.Key]struct{} // Deployments, by referenced object
 	reads   map[state.Key][]state.Key            // each Deployment's references as of its last sync
 	known   map[state.Key]content
-	copies  map[string]map[state.Key]struct{} // by Revision UID
-	owners  map[state.Key]string              // Revision UID, by copy
 }
 
 // content is the hash of one version of a ConfigMap or Secret.
@@ -42,55 +40,23 @@ type content struct {
 func newConfigs() configIndex {
 	return configIndex{
 		readers: map[state.Key]map[state.Key]struct{}{}, reads: map[state.Key][]state.Key{}, known: map[state.Key]content{},
-		copies: map[string]map[state.Key]struct{}{}, owners: map[state.Key]string{},
 	}
 }
 
 // putConfig handles a change to a ConfigMap or Secret. A nil row means that it was deleted.
 func (d *Controller) putConfig(key state.Key, row *state.Row) error {
 	if row == nil {
-		d.removeConfig(key)
-		return nil
+		delete(d.config.known, key)
 	}
-	uid := object.CopyOf(row)
-	if uid == "" {
+	if row == nil || object.CopyOf(row) == "" {
 		d.enqueueReaders(key)
-		return nil
-	}
-	d.config.owners[key] = uid
-	copies := d.config.copies[uid]
-	if copies == nil {
-		copies = map[state.Key]struct{}{}
-		d.config.copies[uid] = copies
-	}
-	if copies[key] = struct{}{}; d.revisions[uid] == nil {
-		d.orphans.Add(key)
 	}
 	return nil
-}
-
-func (d *Controller) removeConfig(key state.Key) {
-	d.enqueueReaders(key)
-	delete(d.config.known, key)
-	uid := d.config.owners[key]
-	delete(d.config.owners, key)
-	if copies := d.config.copies[uid]; copies != nil {
-		if delete(copies, key); len(copies) == 0 {
-			delete(d.config.copies, uid)
-		}
-	}
 }
 
 func (d *Controller) enqueueReaders(key state.Key) {
 	for reader := range d.config.readers[key] {
 		d.queue.Add(reader)
-	}
-}
-
-// orphanCopies passes the copies of a deleted Revision to the garbage collector.
-func (d *Controller) orphanCopies(uid string) {
-	for key := range d.config.copies[uid] {
-		d.orphans.Add(key)
 	}
 }
 

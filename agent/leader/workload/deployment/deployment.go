@@ -25,7 +25,6 @@ type Controller struct {
 	*controller.Term
 	budgets *disruption.Controller
 	queue   *reconcile.Queue[state.Key] // Deployments
-	orphans *reconcile.Queue[state.Key] // objects that may have lost their owner
 
 	// Guarded by the cache lock.
 	deployments map[string]state.Key            // by UID
@@ -37,8 +36,8 @@ type Controller struct {
 	config      configIndex
 }
 
-func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.Queue[state.Key]) *Controller {
-	d := &Controller{Term: t, budgets: budgets, queue: controller.NewQueue(), orphans: orphans}
+func New(t *controller.Term, budgets *disruption.Controller) *Controller {
+	d := &Controller{Term: t, budgets: budgets, queue: controller.NewQueue()}
 	d.clear()
 	return d
 }

@@ -38,9 +38,6 @@ func (d *Controller) removeDeployment(uid string) {
 	delete(d.sizes, uid)
 	d.budgets.Release(key)
 	d.config.setReferences(key, nil)
-	for _, r := range d.byParent[uid] {
-		d.orphans.Add(r.key)
-	}
 }
 
 // putRevision indexes a Revision. row is nil if it was deleted.
@@ -56,6 +53,9 @@ func (d *Controller) putRevision(key state.Key, row *state.Row) error {
 		return err
 	}
 	d.setHealthyAt(r)
+	if old := d.revisions[r.uid]; old != nil && old.deployment != r.deployment { // orphaned or adopted
+		d.removeRevision(r.uid)
+	}
 	d.uids[r.key], d.revisions[r.uid] = r.uid, r
 	siblings := d.byParent[r.deployment]
 	if siblings == nil {
@@ -65,8 +65,6 @@ func (d *Controller) putRevision(key state.Key, row *state.Row) error {
 	siblings[r.uid] = r
 	if parent, ok := d.deployments[r.deployment]; ok {
 		d.queue.Add(parent)
-	} else {
-		d.orphans.Add(r.key)
 	}
 	return nil
 }
@@ -86,14 +84,10 @@ func (d *Controller) removeRevision(uid string) {
 	r := d.revisions[uid]
 	delete(d.revisions, uid)
 	delete(d.uids, r.key)
-	d.orphanCopies(uid)
 	if siblings := d.byParent[r.deployment]; siblings != nil {
 		if delete(siblings, r.uid); len(siblings) == 0 {
 			delete(d.byParent, r.deployment)
 		}
-	}
-	for key := range d.Cache.ByOwner[r.uid] {
-		d.orphans.Add(key)
 	}
 	if parent, ok := d.deployments[r.deployment]; ok {
 		d.queue.Add(parent)
@@ -119,7 +113,5 @@ func (d *Controller) podChanged(old, cur *cache.Pod) {
 	}
 	if key, ok := d.WorkloadOf(p); ok {
 		d.queue.Add(key)
-	} else if d.revisions[p.Owner] == nil && cur != nil {
-		d.orphans.Add(p.Key)
 	}
 }

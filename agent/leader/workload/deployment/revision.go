@@ -96,10 +96,14 @@ func scaledValue(n int, s string, roundUp bool) int {
 }
 
 // releasePods releases the Pods whose labels no longer match the selector of their Revision, and
-// adopts released Pods that match the selector again. It reports whether it changed any Pod.
+// adopts released Pods that match the selector again. It also adopts orphaned Revisions. It reports
+// whether it changed anything.
 func (e *rollout) releasePods() (released bool, err error) {
 	if e.Cache.Terminating[e.d.Namespace] || e.d.Spec.Selector == nil {
 		return false, nil
+	}
+	if released, err = e.out.AdoptRevisions(e.Store, e.d); err != nil {
+		return false, err
 	}
 	for _, rev := range e.byParent[e.row.UID] {
 		selector := e.d.Spec.Selector.DeepCopy()

@@ -349,7 +349,7 @@ func (e *rollout) trimHistory() {
 		if rev == last || rev == e.requested || rev == e.restored() {
 			continue
 		}
-		e.out.Ops = append(e.out.Ops, object.Delete(rev.key, rev.version))
+		e.out.Ops = append(e.out.Ops, object.RemoveAt(e.Store, rev.key, rev.version, e.now))
 		e.trimmed[rev.uid] = true
 	}
 }

@@ -54,10 +54,10 @@ type jobInfo struct {
 type stamp struct{ written, at time.Time }
 
 // New returns a Controller for the leader term t.
-func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.Queue[state.Key]) *Controller {
+func New(t *controller.Term, budgets *disruption.Controller) *Controller {
 	c := &Controller{budgets: budgets}
 	c.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindJob}, Budgets: budgets, Orphans: orphans, Propose: c.propose, Clear: c.clear, Forget: c.forget, Observe: c.observe,
+		Kinds: []string{object.KindJob}, Budgets: budgets, Propose: c.propose, Clear: c.clear, Forget: c.forget, Observe: c.observe,
 	})
 	return c
 }

@@ -133,7 +133,7 @@ func (u *update) load() error {
 // remove proposes deleting a Job whose TTL has expired. Its Pods are garbage collected.
 func (u *update) remove() error {
 	c := batch.FinishedCondition(u.job)
-	u.out.Ops = []*logv1.Op{object.Delete(u.row.Key, u.row.Version)}
+	u.out.Ops = []*logv1.Op{object.Remove(u.row, u.now)}
 	u.out.AddEvent(u.out.About, corev1.EventTypeNormal, batch.ReasonExpired, "finished at %s (%s) and was deleted because ttlSecondsAfterFinished is %d",
 		c.LastTransitionTime.UTC().Format("15:04:05"), c.Type, *u.job.Spec.TTLSecondsAfterFinished)
 	return nil

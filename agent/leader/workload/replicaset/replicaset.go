@@ -13,7 +13,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
-	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -27,10 +26,10 @@ type Controller struct {
 }
 
 // New returns a Controller for the leader term t.
-func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.Queue[state.Key]) *Controller {
+func New(t *controller.Term, budgets *disruption.Controller) *Controller {
 	c := &Controller{budgets: budgets}
 	c.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindReplicaSet, object.KindReplicationController}, Budgets: budgets, Orphans: orphans, Propose: c.propose, Clear: c.clear, Forget: c.forget, Reclaims: true,
+		Kinds: []string{object.KindReplicaSet, object.KindReplicationController}, Budgets: budgets, Propose: c.propose, Clear: c.clear, Forget: c.forget, Reclaims: true,
 	})
 	return c
 }

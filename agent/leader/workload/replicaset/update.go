@@ -123,7 +123,8 @@ func (u *update) adoptPods() error {
 		if err != nil {
 			return err
 		}
-		pod.OwnerReferences = refs
+		others := slices.DeleteFunc(pod.OwnerReferences, func(ref metav1.OwnerReference) bool { return ref.UID == u.set.Object.GetUID() })
+		pod.OwnerReferences = slices.Concat(others, refs)
 		if err := u.out.Put(pod, p.Version); err != nil {
 			return err
 		}

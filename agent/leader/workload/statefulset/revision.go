@@ -111,7 +111,7 @@ func (u *update) writeRevisions() error {
 	trimmed := unused[:max(0, len(unused)-keep)]
 	for _, r := range u.revisions {
 		if slices.Contains(trimmed, r) {
-			u.out.Ops = append(u.out.Ops, object.Delete(object.KeyOf(r.obj), r.version))
+			u.out.Ops = append(u.out.Ops, object.RemoveAt(u.Store, object.KeyOf(r.obj), r.version, u.now))
 			continue
 		}
 		s := &r.obj.Status

@@ -14,7 +14,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/disruption"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -28,10 +27,10 @@ type Controller struct {
 }
 
 // New returns a Controller for the leader term t.
-func New(t *controller.Term, budgets *disruption.Controller, orphans *reconcile.Queue[state.Key]) *Controller {
+func New(t *controller.Term, budgets *disruption.Controller) *Controller {
 	s := &Controller{budgets: budgets}
 	s.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindStatefulSet}, Budgets: budgets, Orphans: orphans, Propose: s.propose, Clear: s.clear, Forget: s.forget,
+		Kinds: []string{object.KindStatefulSet}, Budgets: budgets, Propose: s.propose, Clear: s.clear, Forget: s.forget,
 	})
 	return s
 }

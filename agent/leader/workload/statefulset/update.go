@@ -228,14 +228,18 @@ func (u *update) createPods() error {
 }
 
 // nameTaken reports whether an ordinal's Pod name is in use, either by a Pod that the StatefulSet
-// does not own or by a Pod whose deletion is not confirmed yet. If the name belongs to a released
+// does not own or by a Pod whose deletion is not complete yet. If the name belongs to a released
 // Pod that matches the selector again, nameTaken adopts that Pod.
 func (u *update) nameTaken(c creation) (bool, error) {
 	key := state.Key{Kind: object.KindPod, Namespace: u.set.Namespace, Name: podName(u.set, c.ordinal)}
+	other := u.Cache.Pods[key]
+	if row, ok := u.Store.Get(key); ok && (other == nil || u.gone[key]) && (object.HasFinalizers(row) || object.Finalizing(row)) {
+		u.out.RequeueIn(10 * time.Second) // the Pod may belong to an earlier StatefulSet, whose Pods do not enqueue this one
+		return true, nil
+	}
 	if u.gone[key] {
 		return false, nil
 	}
-	other := u.Cache.Pods[key]
 	if other == nil {
 		return false, nil
 	}
