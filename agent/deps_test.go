@@ -150,7 +150,7 @@ var leaderImports = map[string][]string{
 	"workload":             {"cache", "controller"},
 	"disruption":           {"cache", "controller", "workload"},
 	"preemption":           {"cache", "controller", "workload", "disruption"},
-	"gc":                   {"cache", "controller"},
+	"gc":                   {"cache", "controller", "workload"},
 	"autoscale":            {"cache", "controller", "workload"},
 	"nodehealth":           {"cache", "controller", "workload", "verdict"},
 	"workload/deployment":  {"cache", "controller", "workload", "disruption"},

@@ -59,12 +59,15 @@ func TestReleasedCommandsAndFlags(t *testing.T) {
 	}
 }
 
+// honored removes the flags that a release accepted and dropped, and that now take effect.
+var honored = strings.NewReplacer(" --cascade=foreground", "")
+
 // Each line has a command line and, after "=>", how the release parsed it.
 func TestReleasedCommandLines(t *testing.T) {
 	for release, lines := range releasedLines(t, "lines.txt", func() []string { return scriptLines(t) }) {
 		for _, line := range lines {
 			typed, want, _ := strings.Cut(line, " => ")
-			if got := parseLine(typed); got != want {
+			if got := parseLine(typed); honored.Replace(got) != want {
 				t.Errorf("%s\nis parsed as %s\nrelease %s parsed it as %s", typed, got, release, want)
 			}
 		}

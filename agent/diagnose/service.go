@@ -262,6 +262,7 @@ func (dg *Diagnoser) PortWarnings(results []store.Result) ([]string, error) {
 // watched returns the selectors for the changes that can affect an object's progress.
 func watched(kind object.Kind, ref *skeinv1.ObjectRef) []state.Selector {
 	out := []state.Selector{{Kind: kind.Name, Namespace: ref.GetNamespace()}, {Kind: object.KindPod, Namespace: podsNamespace(kind, ref)}}
+	out = append(out, state.Selector{Kind: state.AllKinds, Namespace: podsNamespace(kind, ref), Index: object.IndexFinalizing})
 	if kind.Name == object.KindService {
 		out = append(out, state.Selector{Kind: object.KindEndpointSlice, Namespace: ref.GetNamespace()})
 	}

@@ -155,7 +155,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 		UID: l.cfg.UID, Sealer: l.cfg.Sealer, Random: l.cfg.Random, Format: l.cfg.Format,
 	}, log)
 	owners := workload.Planners{}
-	gc := gc.New(t)
+	gc := gc.New(t, owners)
 	disruptions := disruption.New(t, owners)
 	deployments := deployment.New(t, disruptions)
 	sets, jobs := statefulset.New(t, disruptions), job.New(t, disruptions)

@@ -20,6 +20,9 @@ var confinedKinds = []string{KindJob, KindCronJob, KindDaemonSet, KindReplicaSet
 var mayNameKinds = map[string]string{
 	"object/apps":                "descriptors",
 	"object/batch":               "descriptors",
+	"object/kind/owner.go":       "lists the API groups of the built-in controllers",
+	"object/owners.go":           "lists which controller generates which kind",
+	"store/propagation.go":       "Kubernetes orphans the Pods of two kinds by default",
 	"object/kinds.go":            "the registry",
 	"leader/cronjob":             "planner",
 	"leader/workload/daemonset":  "planner",

@@ -118,12 +118,12 @@ func TestIndexStrings(t *testing.T) {
 	}{
 		"bound Pod": {
 			&corev1.Pod{ObjectMeta: meta, Spec: corev1.PodSpec{NodeName: "n1"}},
-			[]string{"node=n1", hinted, "owner=rev-uid", "label:a=", "label:b=2"},
+			[]string{"node=n1", hinted, "owner=rev-uid", "ref=not-a-controller", "label:a=", "label:b=2"},
 		},
-		"unbound Pod": {&corev1.Pod{ObjectMeta: meta}, []string{"node=", hinted, "owner=rev-uid", "label:a=", "label:b=2"}},
-		"Deployment":  {&appsv1.Deployment{ObjectMeta: meta}, []string{hinted, "owner=rev-uid", "label:a=", "label:b=2"}},
+		"unbound Pod": {&corev1.Pod{ObjectMeta: meta}, []string{"node=", hinted, "owner=rev-uid", "ref=not-a-controller", "label:a=", "label:b=2"}},
+		"Deployment":  {&appsv1.Deployment{ObjectMeta: meta}, []string{hinted, "owner=rev-uid", "ref=not-a-controller", "label:a=", "label:b=2"}},
 		"Image":       {&Image{ObjectMeta: bare, Spec: ImageSpec{Digest: "sha256:0"}}, []string{"digest=sha256:0", "label:a=b"}},
-		"Event":       {&corev1.Event{ObjectMeta: meta, InvolvedObject: corev1.ObjectReference{UID: "pod"}}, []string{"about=pod"}},
+		"Event":       {&corev1.Event{ObjectMeta: meta, InvolvedObject: corev1.ObjectReference{UID: "pod"}}, []string{"about=pod", "owner=rev-uid", "ref=not-a-controller"}},
 		"Node":        {&corev1.Node{ObjectMeta: bare}, []string{hinted}},
 	}
 	for name, tt := range tests {

@@ -148,7 +148,7 @@ func (s *Store) PlanRemoval(row *state.Row, opt DeleteOptions) ([]*logv1.Op, err
 	case kind.Deletion == object.DeleteContents:
 		more, err = s.saveNamespaceSettings(row)
 	case op.GetDelete() && kind.PodTemplate != nil && kind.Name != object.KindPod:
-		more, err = s.deleteOwned(row, grace)
+		more, err = s.deleteOwned(row, grace, 2)
 	}
 	return append([]*logv1.Op{op}, more...), err
 }
@@ -186,8 +186,9 @@ func (s *Store) PlanFinalized(row *state.Row) ([]*logv1.Op, error) {
 }
 
 // deleteOwned deletes the Pods and intermediate controllers of a workload whose row is removed in
-// the same transaction. Dependents with a second owner are left to the garbage collector.
-func (s *Store) deleteOwned(owner *state.Row, grace int64) ([]*logv1.Op, error) {
+// the same transaction. It descends the given number of levels, so a cycle of owners ends. Deeper
+// dependents, and those with a second owner, are left to the garbage collector.
+func (s *Store) deleteOwned(owner *state.Row, grace int64, levels int) ([]*logv1.Op, error) {
 	ops, err := s.deleteClaims(owner)
 	if err != nil {
 		return nil, err
@@ -210,12 +211,10 @@ func (s *Store) deleteOwned(owner *state.Row, grace int64) ([]*logv1.Op, error) 
 				}
 				continue
 			}
-			// Only these two kinds are intermediate controllers, so a cycle of owners ends here.
-			intermediate := kind.Name == object.KindRevision && owner.Key.Kind != object.KindRevision || kind.Name == object.KindJob && owner.Key.Kind == object.KindCronJob
-			if !intermediate || object.HasFinalizers(row) {
+			if object.HasFinalizers(row) || levels == 1 {
 				continue
 			}
-			more, err := s.deleteOwned(row, grace)
+			more, err := s.deleteOwned(row, grace, levels-1)
 			if err != nil {
 				return nil, err
 			}

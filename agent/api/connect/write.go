@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"connectrpc.com/connect/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/manifest"
@@ -63,6 +64,16 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
 		return nil, err
 	}
+	if req.GetPropagation() != "" && len(req.GetObjects())+len(req.GetManifest()) == 0 {
+		return &skeinv1.DeleteResponse{PropagationSupported: c.Store.SupportsPropagation()}, nil
+	}
+	opt := store.DeleteOptions{
+		Grace:       new(req.GetGraceSeconds()),
+		Propagation: cmp.Or(metav1.DeletionPropagation(req.GetPropagation()), metav1.DeletePropagationBackground),
+	}
+	if opt.Propagation == metav1.DeletePropagationForeground && !c.Store.SupportsPropagation() {
+		opt.Propagation = metav1.DeletePropagationBackground // as in released versions
+	}
 	refs, skipped, err := c.objectsToDelete(req)
 	if err != nil {
 		return nil, err
@@ -84,7 +95,10 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 			c.Log.Warn("failed to find users of deleted object", "key", key.String(), "err", err)
 		}
 		warning := cmp.Or(c.claimDataWarning(ctx, key), c.statefulSetClaimsWarning(ctx, key), c.volumeDataWarning(ctx, key, req.GetGraceSeconds()), inUse)
-		result, err := c.Store.Delete(ctx, kind, ref.GetNamespace(), ref.GetName(), req.GetGraceSeconds())
+		if opt.Propagation == metav1.DeletePropagationOrphan && kind.PodTemplate != nil {
+			warning = "" // its Pods keep their claims
+		}
+		result, err := c.Store.Remove(ctx, c.Writer(ctx), key, opt)
 		if req.GetIgnoreNotFound() && backend.HasCode(err, connect.CodeNotFound) {
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/agent/store"
@@ -24,6 +25,7 @@ const trimInterval = time.Minute
 // [Collector.Follow] must run.
 type Collector struct {
 	*controller.Term
+	owners   workload.Planners
 	objects  *store.Store // only plans deletions
 	queue    *reconcile.Queue[state.Key]
 	suspects *reconcile.Queue[state.Key] // objects that may have lost an owner, or may be finalized
@@ -33,9 +35,9 @@ type Collector struct {
 	unbound map[state.Key]struct{} // terminating Pods without a node; guarded by the cache's lock
 }
 
-func New(t *controller.Term) *Collector {
+func New(t *controller.Term, owners workload.Planners) *Collector {
 	return &Collector{
-		Term: t, objects: store.New(store.Config{Log: leaderLog{t.Consensus}, Now: t.Now, Format: t.Format}),
+		Term: t, owners: owners, objects: store.New(store.Config{Log: leaderLog{t.Consensus}, Now: t.Now, Format: t.Format}),
 		queue: controller.NewQueue(), suspects: controller.NewQueue(), unbound: map[state.Key]struct{}{},
 	}
 }

@@ -34,6 +34,8 @@ type DriverConfig struct {
 	// Reclaims makes the workload adopt a Pod that it released earlier if the Pod's labels match
 	// the selector again.
 	Reclaims bool
+	// Revisions is set if the workload keeps Revisions. It then adopts orphaned ones.
+	Revisions bool
 	// Clear drops all per-workload state, and Forget drops the state of one deleted workload. Both
 	// are optional.
 	Clear  func()
@@ -182,7 +184,7 @@ func (d *Driver) Plan(key state.Key, gone map[state.Key]bool, now time.Time) (*P
 	}
 	if gone == nil {
 		out := &Proposal{About: controller.AboutObject(obj)}
-		if key.Kind == object.KindStatefulSet || key.Kind == object.KindDaemonSet {
+		if d.cfg.Revisions {
 			if adopted, err := out.AdoptRevisions(d.Store, obj); err != nil || adopted {
 				return out, err
 			}

@@ -36,6 +36,7 @@ skein delete -f web.yaml            the objects in a manifest`,
 			&cli.BoolFlag{Name: "force", Usage: "kill and remove Pods immediately, even if their node is unreachable"},
 			&cli.BoolFlag{Name: "wait", Value: true, Usage: "wait for the deletion; --wait=false is the same as --no-wait"},
 			&cli.Int64Flag{Name: "grace-period", Value: -1, Usage: "`SECONDS` to let Pods shut down; -1 uses each Pod's own setting"},
+			&cli.StringFlag{Name: "cascade", Value: "background", Usage: "`POLICY` for dependents: background, foreground (delete them first) or orphan (keep them)"},
 			&cli.BoolFlag{Name: "ignore-not-found", Usage: "do not fail if an object does not exist"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: name, to print only the names of deleted objects"},
 		}, cmdutil.WaitFlags()),
@@ -43,10 +44,18 @@ skein delete -f web.yaml            the objects in a manifest`,
 	}
 }
 
+// propagationPolicies maps the values of --cascade to DeleteRequest.Propagation. Older versions of
+// kubectl use true and false.
+var propagationPolicies = map[string]string{"background": "", "true": "", "foreground": "Foreground", "orphan": "Orphan", "false": "Orphan"}
+
 func deleteObjects(s *cmdutil.Session, c *cli.Context) error {
 	grace, err := gracePeriod(c)
 	if err != nil {
 		return err
+	}
+	policy, ok := propagationPolicies[c.String("cascade")]
+	if !ok {
+		return clierr.Usage("", "invalid --cascade %q: use background, foreground or orphan", c.String("cascade"))
 	}
 	if format := c.String("output"); format != "" && format != "name" {
 		return clierr.Usage("", "unsupported output format %q: use name", format)
@@ -67,8 +76,18 @@ func deleteObjects(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	wait.Disabled = wait.Disabled || !c.Bool("wait")
+	if policy == "Orphan" { // an older cluster would delete the dependents
+		probe, err := cluster.Delete(c.Context, &skeinv1.DeleteRequest{Namespace: cluster.Namespace, Propagation: policy})
+		if err != nil {
+			return err
+		}
+		if !probe.GetPropagationSupported() {
+			return fmt.Errorf("--cascade=%s requires all nodes to be upgraded; nothing was changed", c.String("cascade"))
+		}
+	}
 	request := &skeinv1.DeleteRequest{
-		Namespace: cluster.Namespace, LabelSelector: c.String("selector"), GraceSeconds: grace, IgnoreNotFound: c.Bool("ignore-not-found"),
+		Propagation: policy,
+		Namespace:   cluster.Namespace, LabelSelector: c.String("selector"), GraceSeconds: grace, IgnoreNotFound: c.Bool("ignore-not-found"),
 	}
 	if target.SelectedByFlags(c) && !c.IsSet("ignore-not-found") {
 		request.IgnoreNotFound = true // a matching object may be deleted first, such as with its owner

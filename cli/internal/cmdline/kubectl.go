@@ -38,11 +38,6 @@ var compatFlags = map[string]compatFlag{
 	"skein ps --format": {
 		accepted: []string{"table"}, translated: map[string]string{"json": "--output=json"}, takesValue: true, reason: "Docker templates are not supported", hint: "use -o custom-columns=NAME:.metadata.name or -o jsonpath=…",
 	},
-	"skein delete --cascade": {
-		accepted: []string{"background", "foreground", "true"}, reason: "dependent objects are always deleted with their owner",
-		hint: "omit the flag to delete the object and its Pods; to keep a Pod that is not exclusive and not part " +
-			"of a Job, first remove a selector label: \"skein label pod POD KEY-\"",
-	},
 	"skein delete --dry-run": {
 		accepted: []string{"", "false", "none"}, reason: "delete does not support dry runs", hint: "to preview the objects: skein get, with the same names or selector",
 	},

@@ -1169,7 +1169,11 @@ type DeleteRequest struct {
 	FileLines        []int32                `protobuf:"varint,8,rep,packed,name=file_lines,json=fileLines,proto3" json:"file_lines,omitempty"` // file_lines and enforce_namespace are as in ApplyRequest
 	EnforceNamespace bool                   `protobuf:"varint,9,opt,name=enforce_namespace,json=enforceNamespace,proto3" json:"enforce_namespace,omitempty"`
 	// Continue after errors and return them in failures. Otherwise the first error ends the call.
-	KeepGoing     bool `protobuf:"varint,10,opt,name=keep_going,json=keepGoing,proto3" json:"keep_going,omitempty"`
+	KeepGoing bool `protobuf:"varint,10,opt,name=keep_going,json=keepGoing,proto3" json:"keep_going,omitempty"`
+	// Kubernetes' propagation policy: Background (the default), Foreground or Orphan. Older agents
+	// ignore it and delete the dependents, so first send it in a request without objects or manifest.
+	// That request deletes nothing, and its response reports whether the policy is supported.
+	Propagation   string `protobuf:"bytes,11,opt,name=propagation,proto3" json:"propagation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1274,13 +1278,21 @@ func (x *DeleteRequest) GetKeepGoing() bool {
 	return false
 }
 
+func (x *DeleteRequest) GetPropagation() string {
+	if x != nil {
+		return x.Propagation
+	}
+	return ""
+}
+
 type DeleteResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Deleted       []*Applied             `protobuf:"bytes,1,rep,name=deleted,proto3" json:"deleted,omitempty"`
-	Failures      []*Failure             `protobuf:"bytes,2,rep,name=failures,proto3" json:"failures,omitempty"`
-	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"` // as in ApplyResponse
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state                protoimpl.MessageState `protogen:"open.v1"`
+	Deleted              []*Applied             `protobuf:"bytes,1,rep,name=deleted,proto3" json:"deleted,omitempty"`
+	Failures             []*Failure             `protobuf:"bytes,2,rep,name=failures,proto3" json:"failures,omitempty"`
+	Warnings             []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`                                                      // as in ApplyResponse
+	PropagationSupported bool                   `protobuf:"varint,4,opt,name=propagation_supported,json=propagationSupported,proto3" json:"propagation_supported,omitempty"` // see DeleteRequest.propagation
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *DeleteResponse) Reset() {
@@ -1332,6 +1344,13 @@ func (x *DeleteResponse) GetWarnings() []string {
 		return x.Warnings
 	}
 	return nil
+}
+
+func (x *DeleteResponse) GetPropagationSupported() bool {
+	if x != nil {
+		return x.PropagationSupported
+	}
+	return false
 }
 
 // Failure is the error for one of several objects.
@@ -3971,7 +3990,7 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\aapplied\x18\x01 \x01(\v2\x11.skein.v1.AppliedR\aapplied\x12/\n" +
 	"\tfollowers\x18\x02 \x03(\v2\x11.skein.v1.AppliedR\tfollowers\x12\x1a\n" +
 	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x12\x1a\n" +
-	"\bdocument\x18\x04 \x01(\fR\bdocument\"\xf5\x02\n" +
+	"\bdocument\x18\x04 \x01(\fR\bdocument\"\x97\x03\n" +
 	"\rDeleteRequest\x12-\n" +
 	"\aobjects\x18\x01 \x03(\v2\x13.skein.v1.ObjectRefR\aobjects\x12\x1a\n" +
 	"\bmanifest\x18\x02 \x01(\fR\bmanifest\x12\x1a\n" +
@@ -3985,11 +4004,13 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\x11enforce_namespace\x18\t \x01(\bR\x10enforceNamespace\x12\x1d\n" +
 	"\n" +
 	"keep_going\x18\n" +
-	" \x01(\bR\tkeepGoing\"\x88\x01\n" +
+	" \x01(\bR\tkeepGoing\x12 \n" +
+	"\vpropagation\x18\v \x01(\tR\vpropagation\"\xbd\x01\n" +
 	"\x0eDeleteResponse\x12+\n" +
 	"\adeleted\x18\x01 \x03(\v2\x11.skein.v1.AppliedR\adeleted\x12-\n" +
 	"\bfailures\x18\x02 \x03(\v2\x11.skein.v1.FailureR\bfailures\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"y\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x123\n" +
+	"\x15propagation_supported\x18\x04 \x01(\bR\x14propagationSupported\"y\n" +
 	"\aFailure\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12'\n" +

@@ -38,7 +38,7 @@ type slot struct {
 func New(t *controller.Term, budgets *disruption.Controller) *Controller {
 	c := &Controller{budgets: budgets}
 	c.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindDaemonSet}, Budgets: budgets, Propose: c.propose, Clear: c.clear, Forget: c.forget, Reclaims: true,
+		Kinds: []string{object.KindDaemonSet}, Budgets: budgets, Revisions: true, Propose: c.propose, Clear: c.clear, Forget: c.forget, Reclaims: true,
 	})
 	return c
 }

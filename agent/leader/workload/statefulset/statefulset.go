@@ -30,7 +30,7 @@ type Controller struct {
 func New(t *controller.Term, budgets *disruption.Controller) *Controller {
 	s := &Controller{budgets: budgets}
 	s.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindStatefulSet}, Budgets: budgets, Propose: s.propose, Clear: s.clear, Forget: s.forget,
+		Kinds: []string{object.KindStatefulSet}, Budgets: budgets, Revisions: true, Propose: s.propose, Clear: s.clear, Forget: s.forget,
 	})
 	return s
 }
