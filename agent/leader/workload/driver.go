@@ -185,7 +185,7 @@ func (d *Driver) Plan(key state.Key, gone map[state.Key]bool, now time.Time) (*P
 	if gone == nil {
 		out := &Proposal{About: controller.AboutObject(obj)}
 		if d.cfg.Revisions {
-			if adopted, err := out.AdoptRevisions(d.Store, obj); err != nil || adopted {
+			if adopted, err := out.AdoptRevisions(d.Store, obj, object.KindOf(obj).Selector(obj)); err != nil || adopted {
 				return out, err
 			}
 		}

@@ -101,7 +101,7 @@ func (p *Proposal) Reclaim(store *state.Store, owner object.Object, selector *me
 
 // AdoptRevisions adopts the Revisions that an earlier workload of the same name left behind when it
 // was deleted with the orphan policy. It reports whether it adopted any.
-func (p *Proposal) AdoptRevisions(store *state.Store, owner object.Object) (adopted bool, err error) {
+func (p *Proposal) AdoptRevisions(store *state.Store, owner object.Object, selector *metav1.LabelSelector) (adopted bool, err error) {
 	for _, row := range store.List(object.KindRevision, owner.GetNamespace(), object.IndexUnowned) {
 		hash, named := strings.CutPrefix(row.Key.Name, owner.GetName()+"-")
 		if !named || strings.Contains(hash, "-") || controller.Full(p.Ops) {
@@ -111,7 +111,7 @@ func (p *Proposal) AdoptRevisions(store *state.Store, owner object.Object) (adop
 		if err != nil {
 			return false, err
 		}
-		match, err := metav1.LabelSelectorAsSelector(object.KindOf(owner).Selector(owner))
+		match, err := metav1.LabelSelectorAsSelector(selector)
 		if err != nil {
 			return false, fmt.Errorf("selector of %s: %w", object.KeyOf(owner), err)
 		}

@@ -102,7 +102,7 @@ func (e *rollout) releasePods() (released bool, err error) {
 	if e.Cache.Terminating[e.d.Namespace] || e.d.Spec.Selector == nil {
 		return false, nil
 	}
-	if released, err = e.out.AdoptRevisions(e.Store, e.d); err != nil {
+	if released, err = e.out.AdoptRevisions(e.Store, e.d, e.d.Spec.Selector); err != nil {
 		return false, err
 	}
 	for _, rev := range e.byParent[e.row.UID] {
