@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -104,17 +105,17 @@ func TestResponses(t *testing.T) {
 	listed, old := false, writable("policy/v1beta1", "PodDisruptionBudget")
 	old.Listed = func() bool { return listed }
 	h := Handler([]resource.Resource{writable("policy/v1", "PodDisruptionBudget"), old})
-	const path = "/openapi/v3/apis/policy/v1"
+	const v1 = "/openapi/v3/apis/policy/v1"
 	for name, tt := range map[string]struct {
 		url    string
 		header []string
 		want   int
 	}{
-		"no hash":          {path, nil, http.StatusOK},
-		"stale hash":       {path + "?hash=0", nil, http.StatusFound},
-		"cached":           {path, []string{"If-None-Match", get(h, path).Header().Get("Etag")}, http.StatusNotModified},
-		"unlisted":         {path + "beta1", nil, http.StatusNotFound},
-		"unavailable type": {path, []string{"Accept", "text/html"}, http.StatusNotAcceptable},
+		"no hash":          {v1, nil, http.StatusOK},
+		"stale hash":       {v1 + "?hash=0", nil, http.StatusFound},
+		"cached":           {v1, []string{"If-None-Match", get(h, v1).Header().Get("Etag")}, http.StatusNotModified},
+		"unlisted":         {v1 + "beta1", nil, http.StatusNotFound},
+		"unavailable type": {v1, []string{"Accept", "text/html"}, http.StatusNotAcceptable},
 		"v2 as JSON":       {"/openapi/v2", []string{"Accept", "application/json, */*"}, http.StatusOK},
 	} {
 		if got := get(h, tt.url, tt.header...).Code; got != tt.want {
@@ -124,5 +125,21 @@ func TestResponses(t *testing.T) {
 	listed = true
 	if got := index(t, h); len(got) != 2 {
 		t.Errorf("got index %v, want both versions once they are listed", got)
+	}
+}
+
+func TestStrategicMergeOnlyForKubernetesKinds(t *testing.T) {
+	t.Parallel()
+	h := Handler([]resource.Resource{writable("skein.dev/v1", "Router"), writable("coordination.k8s.io/v1", "Lease")})
+	for version, want := range map[string]bool{"skein.dev/v1/routers": false, "coordination.k8s.io/v1/leases": true} {
+		prefix, plural := path.Split("/apis/" + version)
+		var doc spec3.OpenAPI
+		if err := json.Unmarshal(get(h, "/openapi/v3"+prefix).Body.Bytes(), &doc); err != nil {
+			t.Fatal(err)
+		}
+		content := doc.Paths.Paths[prefix+"namespaces/{namespace}/"+plural+"/{name}"].Patch.RequestBody.Content
+		if _, got := content["application/strategic-merge-patch+json"]; got != want {
+			t.Errorf("%s accepts strategic merge patches: %t, want %t", version, got, want)
+		}
 	}
 }

@@ -30,7 +30,7 @@ var (
 		{"watch", "boolean"},
 	}
 
-	patchTypes = []string{string(types.ApplyYAMLPatchType), string(types.JSONPatchType), string(types.MergePatchType), string(types.StrategicMergePatchType)}
+	patchTypes = []string{string(types.ApplyYAMLPatchType), string(types.JSONPatchType), string(types.MergePatchType)}
 	scaleKind  = schema.GroupVersionKind{Group: "autoscaling", Version: "v1", Kind: "Scale"}
 )
 
@@ -104,6 +104,9 @@ func (b *builder) add(path, action string, gvk schema.GroupVersionKind) {
 		query, body = writeParameters, result
 	case "patch":
 		query, bodyTypes = slices.Concat(writeParameters, []parameter{{"force", "boolean"}}), patchTypes
+		if !strings.Contains(gvk.Group, ".") || strings.HasSuffix(gvk.Group, ".k8s.io") { // other groups behave like custom resources
+			bodyTypes = append(slices.Clip(bodyTypes), string(types.StrategicMergePatchType))
+		}
 		body = b.ref(schemas.MetaPrefix + "Patch")
 	case "delete", "deletecollection":
 		method, query = "delete", deleteParameters
