@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
@@ -9,11 +10,13 @@ import (
 	"testing"
 	"time"
 
+	jsonpatch "github.com/evanphx/json-patch/v5"
 	"github.com/google/go-cmp/cmp"
 	appsv1 "k8s.io/api/apps/v1"
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
 	"github.com/skein-dev/skein/agent/manifest"
@@ -293,32 +296,54 @@ func TestWriteKeepsAutoscaledReplicas(t *testing.T) {
 	}
 }
 
+// kubectlApply computes and merges the patch of a client-side "kubectl apply" for a JSON file.
+func (c *kubeClient) kubectlApply(file string) object.Object {
+	c.t.Helper()
+	must := func(body []byte, err error) []byte {
+		c.t.Helper()
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		return body
+	}
+	modified := must(jsonpatch.MergePatch([]byte(file), fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, corev1.LastAppliedConfigAnnotation, file)))
+	next := decodeYAML(c.t, string(modified))
+	if row, exists := c.state().Get(object.KeyOf(next)); exists {
+		live, err := object.DecodeAny(row)
+		lookup, lookupErr := strategicpatch.NewPatchMetaFromStruct(next)
+		must(nil, errors.Join(err, lookupErr))
+		current := must(json.Marshal(live))
+		patch := must(strategicpatch.CreateThreeWayMergePatch([]byte(live.GetAnnotations()[corev1.LastAppliedConfigAnnotation]), modified, current, lookup, true))
+		next = decodeYAML(c.t, string(must(strategicpatch.StrategicMergePatch(current, patch, next))))
+	}
+	return c.write(next, "").Object
+}
+
 func TestPortsWithSameNumberSurviveKubectlApply(t *testing.T) {
 	const (
-		udp, tcp = `{"name":"udp","port":53,"protocol":"UDP"}`, `{"name":"tcp","port":53}`
-		web      = `{"name":"web","port":80}`
+		udp, tcp = `{"name":"udp","PORT":53,"protocol":"UDP"}`, `{"name":"tcp","PORT":53,"protocol":"TCP"}`
+		web      = `{"name":"web","PORT":80}`
 	)
 	c := newKubeClient(t)
-	version := ""
-	for _, step := range []struct{ file, merged, want string }{
-		{udp + "," + web, udp + "," + web, "53/UDP 80/TCP"},
-		{udp + "," + tcp + "," + web, tcp + "," + web, "53/UDP 53/TCP 80/TCP"}, // the merge overwrites the first entry
-		{tcp + "," + web, web, "53/TCP 80/TCP"},                                // the merge deletes both entries
+	for _, step := range []struct{ ports, want string }{
+		{udp + "," + web, "53/UDP 80/TCP"},
+		{udp + "," + tcp + "," + web, "53/UDP 53/TCP 80/TCP"},
+		{udp + "," + tcp + "," + web, "53/UDP 53/TCP 80/TCP"},
+		{udp + "," + tcp, "53/UDP 53/TCP"},
+		{tcp + "," + web, "53/TCP 80/TCP"},
 	} {
-		text := func(ports string) string {
-			return `{"kind":"Service","metadata":{"name":"dns"},"spec":{"ports":[` + ports + `]}}`
+		service := c.kubectlApply(`{"kind":"Service","metadata":{"name":"dns"},"spec":{"ports":[` + strings.ReplaceAll(step.ports, "PORT", "port") + `]}}`)
+		d := c.kubectlApply(`{"kind":"Deployment","metadata":{"name":"dns"},"spec":{"selector":{"matchLabels":{"a":"b"}},"template":{"metadata":{"labels":{"a":"b"}},
+  "spec":{"containers":[{"name":"c","image":"i","ports":[` + strings.ReplaceAll(step.ports, "PORT", "containerPort") + `]}]}}}}`)
+		var inService, inContainer []string
+		for _, p := range service.(*corev1.Service).Spec.Ports {
+			inService = append(inService, portKey(p.Port, p.Protocol))
 		}
-		next := decodeYAML(t, text(step.merged))
-		next.SetAnnotations(map[string]string{corev1.LastAppliedConfigAnnotation: text(step.file)})
-		next.SetResourceVersion(version)
-		service := c.write(next, "").Object.(*corev1.Service)
-		version = service.ResourceVersion
-		var got []string
-		for _, p := range service.Spec.Ports {
-			got = append(got, portKey(p.Port, p.Protocol))
+		for _, p := range d.(*appsv1.Deployment).Spec.Template.Spec.Containers[0].Ports {
+			inContainer = append(inContainer, portKey(p.ContainerPort, p.Protocol))
 		}
-		if strings.Join(got, " ") != step.want {
-			t.Errorf("got ports %s, want %s", got, step.want)
+		if strings.Join(inService, " ") != step.want || strings.Join(inContainer, " ") != step.want {
+			t.Errorf("got ports %s in the Service and %s in the container, want %s", inService, inContainer, step.want)
 		}
 	}
 }
