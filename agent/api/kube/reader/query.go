@@ -23,6 +23,7 @@ type query struct {
 	name      string // empty for all
 	labels    labels.Selector
 	fields    fields.Selector
+	selectors []state.Selector // for a superset of the rows of the selected objects
 }
 
 func newQuery(res *resource.Resource, namespace string, opts *metainternalversion.ListOptions) *query {
@@ -37,21 +38,22 @@ func newQuery(res *resource.Resource, namespace string, opts *metainternalversio
 	if q.namespace == "" {
 		q.namespace, _ = q.fields.RequiresExactMatch("metadata.namespace")
 	}
-	return q
-}
-
-// selectors returns selectors for a superset of the rows of the selected objects.
-func (q *query) selectors() []state.Selector {
-	var out []state.Selector
 	for _, source := range q.res.Stored.Sources {
 		selector := state.Selector{Kind: source.Kind, Namespace: q.namespace}
 		// A stored row that the index omits must still hide the built-in row with its key.
 		if source.Index != nil && source.Builtin == nil {
 			selector.Index = source.Index(q.labels, q.fields)
 		}
-		out = append(out, selector)
+		q.selectors = append(q.selectors, selector)
 	}
-	return out
+	return q
+}
+
+// indexes reports whether the query's selectors find a row, or the row is nil. A row can leave an
+// index although its view still matches, as a stopped Pod leaves its node's index. A watch must
+// treat that as a deletion, because it will not see the row's later changes.
+func (q *query) indexes(row *state.Row) bool {
+	return row == nil || slices.ContainsFunc(q.selectors, func(s state.Selector) bool { return s.Matches(row) })
 }
 
 func (q *query) matchesKey(key state.Key) bool {
@@ -80,7 +82,7 @@ func (q *query) matches(obj runtime.Object) bool {
 // rowsAt returns the rows that the query may have selected at index and whose path is not before
 // start, sorted by path.
 func (q *query) rowsAt(store *state.Store, index uint64, start string) ([]*state.Row, error) {
-	rows, err := store.ListAt(index, q.selectors()...)
+	rows, err := store.ListAt(index, q.selectors...)
 	if err != nil {
 		return nil, err
 	}

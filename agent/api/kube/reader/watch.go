@@ -88,7 +88,7 @@ func (w *watcher) Stop() { w.stop() }
 // All objects of one log entry have the same version. A client that resumes from that version may
 // have been disconnected after the entry's first event, so it gets the other events again.
 func (w *watcher) open() (*state.Cursor, error) {
-	store, selectors := w.reader.cfg.Store, w.query.selectors()
+	store, selectors := w.reader.cfg.Store, w.query.selectors
 	if w.resumed != 0 {
 		cursor, err := store.Changes(w.resumed, selectors...)
 		// After a restore from a snapshot, the latest entry is not in the history. Refusing its
@@ -184,8 +184,8 @@ func (w *watcher) sendChange(ctx context.Context, change state.Change) error {
 		}
 		return w.send(ctx, watch.Event{Type: kind, Object: obj})
 	}
-	before := views.before != nil && w.query.matches(views.before.object)
-	after := views.after != nil && w.query.matches(views.after.object)
+	before := views.before != nil && w.query.indexes(change.Old) && w.query.matches(views.before.object)
+	after := views.after != nil && w.query.indexes(change.New) && w.query.matches(views.after.object)
 	if before && after && !views.replaced {
 		return emit(watch.Modified, views.after)
 	}
