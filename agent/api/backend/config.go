@@ -166,6 +166,9 @@ type Config struct {
 	// Simulate returns the nodes on which the leader would place groups of hypothetical Pods. The
 	// Pods of groups[i] share volumes[i].
 	Simulate func(groups [][]*corev1.Pod, volumes []scheduling.Claim) ([]scheduling.Choice, error)
+	// Evict calls remove unless a PodDisruptionBudget forbids the disruption of a Pod. remove
+	// returns the log index of the deletion. blocked describes each budget that forbids it.
+	Evict func(ctx context.Context, pod state.Key, remove func() (uint64, error)) (blocked []string, err error)
 	// LookupIP resolves the names of sites. It may be nil.
 	LookupIP func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	// Pressure describes the resources that this node is low on, by condition type. The function
