@@ -28,9 +28,10 @@ import (
 
 // Paths of the metrics endpoints.
 const (
-	PathNode    = "/metrics"         // this node and its Pods
-	PathCluster = "/metrics/cluster" // the cluster, as seen by the leader
-	PathTargets = "/metrics/targets" // Prometheus HTTP service discovery
+	PathNode     = "/metrics"          // this node and its Pods
+	PathCAdvisor = "/metrics/cadvisor" // the container metrics of PathNode, where a kubelet serves them
+	PathCluster  = "/metrics/cluster"  // the cluster, as seen by the leader
+	PathTargets  = "/metrics/targets"  // Prometheus HTTP service discovery
 )
 
 // Consensus is the local Raft node.
@@ -147,6 +148,24 @@ func (s *Server) node(ctx context.Context) (prometheus.Gatherer, error) {
 		&volumeStats{s.cfg.Volumes},
 	)
 	return prometheus.Gatherers{s.process, registry}, nil
+}
+
+// CAdvisor returns a handler for the metrics of this node's containers.
+func (s *Server) CAdvisor() http.Handler { return s.handler(s.cadvisor) }
+
+func (s *Server) cadvisor(ctx context.Context) (prometheus.Gatherer, error) {
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return nil, err
+	}
+	links, err := proc.NetDev()
+	if err != nil {
+		return nil, err
+	}
+	out := &sink{}
+	usage := &containers{pods: podSpecs(decodeAll(s.cfg.Pods(), out))}
+	usage.samples, usage.err = s.cfg.Samples(ctx)
+	return gather(out, usage, &podLinks{pods: usage.pods, links: links, link: s.cfg.PodLink}), nil
 }
 
 // Cluster returns a handler for cluster-wide metrics.

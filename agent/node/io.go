@@ -62,7 +62,7 @@ func (n *Node) readLogs(ctx context.Context, id container.ID, opt container.LogO
 	}
 	// As in Docker, the complete log of a Compose service includes the output from before its last
 	// restart.
-	if pod, _ := n.pod(types.UID(id.Pod)); pod != nil && isComposeService(pod) && id.Attempt > 0 && opt.Tail < 0 && !req.Previous {
+	if pod, _ := n.pod(types.UID(id.Pod)); pod != nil && isComposeService(pod) && id.Attempt > 0 && opt.Tail < 0 && !req.Previous && !req.OneAttempt {
 		previous := container.ID{Pod: id.Pod, Name: id.Name, Attempt: id.Attempt - 1}
 		if err := n.cfg.Driver.Logs(ctx, previous, container.LogOptions{Tail: -1, Since: opt.Since}, put); err != nil && !errors.Is(err, container.ErrNotFound) {
 			return err
@@ -70,7 +70,7 @@ func (n *Node) readLogs(ctx context.Context, id container.ID, opt container.LogO
 	}
 	for {
 		err := n.cfg.Driver.Logs(ctx, id, opt, put)
-		if err != nil || !opt.Follow || req.Previous {
+		if err != nil || !opt.Follow || req.Previous || req.OneAttempt {
 			return err
 		}
 		if id, err = n.nextAttempt(ctx, id); err != nil {

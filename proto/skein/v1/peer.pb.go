@@ -2037,7 +2037,8 @@ type PodLogsRequest struct {
 	Previous      bool                   `protobuf:"varint,6,opt,name=previous,proto3" json:"previous,omitempty"`
 	SinceMs       int64                  `protobuf:"varint,7,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
 	TailLines     int64                  `protobuf:"varint,8,opt,name=tail_lines,json=tailLines,proto3" json:"tail_lines,omitempty"`
-	Batches       bool                   `protobuf:"varint,9,opt,name=batches,proto3" json:"batches,omitempty"` // as in LogsRequest
+	Batches       bool                   `protobuf:"varint,9,opt,name=batches,proto3" json:"batches,omitempty"`                          // as in LogsRequest
+	OneAttempt    bool                   `protobuf:"varint,10,opt,name=one_attempt,json=oneAttempt,proto3" json:"one_attempt,omitempty"` // do not continue across restarts of the container; older builds ignore it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2131,6 +2132,13 @@ func (x *PodLogsRequest) GetTailLines() int64 {
 func (x *PodLogsRequest) GetBatches() bool {
 	if x != nil {
 		return x.Batches
+	}
+	return false
+}
+
+func (x *PodLogsRequest) GetOneAttempt() bool {
+	if x != nil {
+		return x.OneAttempt
 	}
 	return false
 }
@@ -2604,7 +2612,7 @@ const file_skein_v1_peer_proto_rawDesc = "" +
 	"\x0ePrepareRequest\x12\x1f\n" +
 	"\vsealing_key\x18\x01 \x01(\fR\n" +
 	"sealingKey\"\x11\n" +
-	"\x0fPrepareResponse\"\xf8\x01\n" +
+	"\x0fPrepareResponse\"\x99\x02\n" +
 	"\x0ePodLogsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x10\n" +
@@ -2615,7 +2623,10 @@ const file_skein_v1_peer_proto_rawDesc = "" +
 	"\bsince_ms\x18\a \x01(\x03R\asinceMs\x12\x1d\n" +
 	"\n" +
 	"tail_lines\x18\b \x01(\x03R\ttailLines\x12\x18\n" +
-	"\abatches\x18\t \x01(\bR\abatches\"=\n" +
+	"\abatches\x18\t \x01(\bR\abatches\x12\x1f\n" +
+	"\vone_attempt\x18\n" +
+	" \x01(\bR\n" +
+	"oneAttempt\"=\n" +
 	"\vBlobRequest\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\"8\n" +
