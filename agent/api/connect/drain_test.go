@@ -31,7 +31,7 @@ func putWebPod(w *apitest.World, name string, change func(*corev1.Pod)) *corev1.
 		})
 	}
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID("u-" + name), Labels: map[string]string{object.LabelTemplateHash: "hash"}}}
-	p.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindRevision, Name: "web-hash", UID: "r"}}
+	p.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindRevision, Name: "web-hash", UID: "r", Controller: new(true)}}
 	p.Spec = corev1.PodSpec{NodeName: "n2", Containers: []corev1.Container{{Name: "c", Image: "i"}}}
 	p.Status.Phase = corev1.PodRunning
 	if change != nil {
@@ -107,7 +107,7 @@ func TestDrain(t *testing.T) {
 func TestDrainIgnoresDaemonSetPods(t *testing.T) {
 	w := apitest.New(t)
 	putWebPod(w, "logs-1", func(p *corev1.Pod) {
-		p.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindDaemonSet, Name: "logs", UID: "ds"}}
+		p.OwnerReferences = []metav1.OwnerReference{{Kind: object.KindDaemonSet, Name: "logs", UID: "ds", Controller: new(true)}}
 	})
 	last, _, err := runDrain(w, &skeinv1.DrainRequest{Node: "n2", TimeoutMs: 60_000}, nil)
 	if want := "node/n2 is empty except for 1 Pod managed by DaemonSets"; err != nil || last.GetSummary() != want {

@@ -21,6 +21,7 @@ func TestRevisionCopiesAreProtected(t *testing.T) {
 	immutable := true
 	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
 		Name: "app-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.ControllerRef(rev)},
+		Labels: map[string]string{object.LabelCopy: "true"},
 	}, Immutable: &immutable, Data: map[string]string{"mode": "fast"}})
 	ref := &skeinv1.ObjectRef{Kind: "configmap", Name: "app-1"}
 	remove := func() error {
@@ -46,6 +47,7 @@ func TestGetWithoutCopies(t *testing.T) {
 	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "app", Namespace: "default", UID: "own"}})
 	w.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{
 		Name: "app-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.ControllerRef(rev)},
+		Labels: map[string]string{object.LabelCopy: "true"},
 	}, Immutable: &immutable})
 	for _, tt := range []struct {
 		req          *skeinv1.GetRequest

@@ -197,6 +197,7 @@ func TestSnapshotRestoresEncryptedSecrets(t *testing.T) {
 	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "default", Name: "db"})
 	revisionCopy, err := object.CopyConfig(row, metav1.ObjectMeta{
 		Name: "db-1", Namespace: "default", UID: "copy", OwnerReferences: []metav1.OwnerReference{object.ControllerRef(rev)},
+		Labels: map[string]string{object.LabelCopy: "true"},
 	}, apitest.Vault{})
 	if err != nil {
 		t.Fatal(err)

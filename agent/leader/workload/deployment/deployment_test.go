@@ -106,7 +106,7 @@ func BenchmarkStep(b *testing.B) {
 			})
 			w.Deploy("web", n, "web:v1")
 			r := controller.NewTerm(w.TermConfig(), slog.New(slog.DiscardHandler))
-			deployments := deployment.New(r, disruption.New(r, workload.Planners{}), controller.NewQueue()).Controller()
+			deployments := deployment.New(r, disruption.New(r, workload.Planners{})).Controller()
 			r.Cache.Subscribe(deployments.Watches)
 			go func() { _ = r.Cache.Follow(b.Context(), w.Store) }()
 			<-r.Cache.Synced
