@@ -29,7 +29,7 @@ func TestRevisionCopiesAreProtected(t *testing.T) {
 		return err
 	}
 	apitest.WantError(t, remove(), connect.CodeFailedPrecondition, backend.ExitFailed)
-	_, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: ref, MergePatch: []byte(`{"metadata":{"labels":{"a":"b"}}}`)})
+	_, err := w.Root.Patch(t.Context(), &skeinv1.PatchRequest{Object: ref, MergePatch: []byte(`{"metadata":{"labels":{"skein.dev/copy":null}}}`)})
 	apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitFailed)
 	if _, err := w.Consensus.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Delete(object.KeyOf(rev), object.AnyVersion)}}); err != nil {
 		t.Fatal(err)
