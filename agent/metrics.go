@@ -6,7 +6,6 @@ import (
 	"net/http/pprof"
 
 	"github.com/skein-dev/skein/agent/api"
-	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/metrics"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -34,14 +33,14 @@ func (a *Agent) pages() []api.Page {
 		PodLink: network.LinkName, PodLinks: network.LinkPrefix, DataDir: a.cfg.DataDir, Logger: a.log,
 	})
 	out := []api.Page{
-		{Path: metrics.PathNode, Role: backend.RoleMetrics, Handler: s.Node()},
-		{Path: metrics.PathCluster, Role: backend.RoleMetrics, Leader: true, Handler: s.Cluster()},
-		{Path: metrics.PathTargets, Role: backend.RoleMetrics, Leader: true, Handler: s.Targets()},
+		{Path: metrics.PathNode, Handler: s.Node()},
+		{Path: metrics.PathCluster, Leader: true, Handler: s.Cluster()},
+		{Path: metrics.PathTargets, Leader: true, Handler: s.Targets()},
 	}
 	for path, h := range map[string]http.HandlerFunc{
 		"/debug/pprof/": pprof.Index, "/debug/pprof/profile": pprof.Profile, "/debug/pprof/symbol": pprof.Symbol, "/debug/pprof/trace": pprof.Trace,
 	} {
-		out = append(out, api.Page{Path: path, Role: backend.RoleAdmin, Handler: h})
+		out = append(out, api.Page{Path: path, Handler: h})
 	}
 	return out
 }

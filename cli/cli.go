@@ -175,6 +175,7 @@ func newApp(s *cmdutil.Session) *cli.App {
 			router.NewCommand(s),
 			token.NewCommand(s),
 			auth.NewCommand(s),
+			auth.NewAuditCommand(s),
 			image.NewCommand(s),
 			volume.NewCommand(s),
 			backup.NewCommand(s),

@@ -54,8 +54,8 @@ func New(cfg backend.Config, pages ...Page) *Server {
 		ClusterBackups: clusterbackups.New(b, i, v),
 		calls:          newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels),
 		pages: append(pages,
-			Page{Path: peer.PathDiscovery, Role: backend.RoleMetrics, Leader: true, Handler: http.HandlerFunc(p.Discovery)},
-			Page{Path: peer.PathAccountKeys, Role: backend.RoleMetrics, Leader: true, Handler: http.HandlerFunc(p.AccountKeys)},
+			Page{Path: peer.PathDiscovery, Leader: true, Handler: http.HandlerFunc(p.Discovery)},
+			Page{Path: peer.PathAccountKeys, Leader: true, Handler: http.HandlerFunc(p.AccountKeys)},
 		),
 	}
 }
@@ -72,13 +72,13 @@ func (s *Server) ClientHandler() http.Handler {
 // SocketHandler returns the handler for the local socket, which only root can open.
 func (s *Server) SocketHandler() http.Handler {
 	return s.handler(func(*http.Request) (backend.Caller, error) {
-		return backend.Caller{Name: "root@" + s.Cfg.Name, Role: backend.RoleAdmin, Local: true}, nil
+		return backend.RootCaller(s.Cfg.Name, backend.RoleAdmin), nil
 	})
 }
 
 func (s *Server) handler(authenticate func(*http.Request) (backend.Caller, error)) http.Handler {
 	mux := http.NewServeMux()
-	server := connect.NewServer(s.translated)
+	server := connect.NewServer(s.translated, authorized(s.Server))
 	s.registerClientServices(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
 	mux.HandleFunc("/", s.root)
@@ -120,7 +120,7 @@ func (s *Server) NodeHandler() http.Handler {
 		connecthttp.WithCompressors()) // compressing for each of 1,000 nodes would dominate the CPU cost
 
 	forwarded := http.NewServeMux()
-	clientServer := connect.NewServer(s.translated)
+	clientServer := connect.NewServer(s.translated, authorized(s.Server))
 	s.registerClientServices(clientServer)
 	connecthttp.Mount(forwarded, clientServer, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
 	mux.Handle("/"+skeinv1connect.ClusterServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
@@ -133,6 +133,7 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.VolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.ClusterBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.RouterLogServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)
 	mux.Handle(pathCaller, s.authenticated(s.forwardedCaller, s.classify, s.forwarded(http.HandlerFunc(s.serveCallerRole))))
 	for _, p := range s.pages {
 		if p.Leader {

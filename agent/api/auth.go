@@ -12,6 +12,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -41,6 +43,10 @@ func (s *Server) authenticated(authenticate func(*http.Request) (backend.Caller,
 			return
 		}
 		defer limit.release(c.Name)
+		if c, err = s.impersonate(r.Context(), r.Header, c); err != nil {
+			reject(s.Explain(r.Context(), err))
+			return
+		}
 		bounded.ServeHTTP(w, r.WithContext(backend.WithCaller(r.Context(), c)))
 	})
 }
@@ -75,14 +81,39 @@ func (s *Server) tokenCaller(text string) (backend.Caller, error) {
 	if err != nil {
 		return backend.Caller{}, err
 	}
-	if err := backend.CheckToken(stored, token, s.Cfg.Now()); err != nil {
+	if err := s.checkUserToken(stored, token); err != nil {
 		return backend.Caller{}, err
 	}
-	role := backend.ParseRole(stored.Spec.Role)
-	if role == backend.RoleNone {
-		return backend.Caller{}, errors.New("this is a join token for nodes; it cannot be used by a client")
+	c := backend.TokenCaller(stored)
+	c.DependsOn = []state.Selector{{Kind: object.KindToken}, {Kind: object.KindNamespace}}
+	if expires := stored.Spec.Expires; expires != nil {
+		c.Expires = expires.Time
 	}
-	return backend.Caller{Name: "token " + token.ID, Description: stored.Spec.Description, Role: role, Token: &token}, nil
+	c.Valid = func() error {
+		stored, _, err := s.Token(token.ID)
+		if err != nil {
+			return err
+		}
+		return s.checkUserToken(stored, token)
+	}
+	return c, nil
+}
+
+// checkUserToken checks that a presented token is a valid user token.
+func (s *Server) checkUserToken(stored *object.Token, presented identity.Token) error {
+	if err := backend.CheckToken(stored, presented, s.Cfg.Now()); err != nil {
+		return err
+	}
+	if backend.ParseRole(stored.Spec.Role) == backend.RoleNone {
+		return errors.New("this is a join token for nodes; it cannot be used by a client")
+	}
+	if name := stored.Spec.Namespace; name != "" {
+		row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindNamespace, Name: name})
+		if !ok || row.UID != stored.Spec.NamespaceUID {
+			return fmt.Errorf("this token is for namespace %s, which was deleted", name)
+		}
+	}
+	return nil
 }
 
 // forwardedCaller authenticates a call forwarded by another agent. A client token is verified
@@ -97,9 +128,8 @@ func (s *Server) forwardedCaller(r *http.Request) (backend.Caller, error) {
 	if r.Header.Get(backend.HeaderLocal) == "" {
 		return s.bearer(r)
 	}
-	c := backend.Caller{Name: "root@" + node, Role: backend.RoleView, Local: true}
 	if s.NodeIsVoter(node) {
-		c.Role = backend.RoleAdmin
+		return backend.RootCaller(node, backend.RoleAdmin), nil
 	}
-	return c, nil
+	return backend.RootCaller(node, backend.RoleView), nil
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/url"
+	"strconv"
 	"sync"
 	"time"
 
@@ -13,13 +15,14 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/authz"
 )
 
-// Page is a plain HTTP endpoint that the agent serves alongside the RPCs.
+// Page is a plain HTTP endpoint that the agent serves alongside the RPCs. The caller needs
+// permission to get its path.
 type Page struct {
-	Path    string       // an http.ServeMux pattern
-	Role    backend.Role // the minimum role required
-	Leader  bool         // served by the leader instead of the receiving agent
+	Path    string // an http.ServeMux pattern
+	Leader  bool   // served by the leader instead of the receiving agent
 	Handler http.Handler
 }
 
@@ -35,35 +38,48 @@ func (s *Server) classify(r *http.Request) call {
 	return connectCall(r)
 }
 
-// registerPage registers p on mux behind a role check.
+// registerPage registers p on mux behind a permission check.
 func (s *Server) registerPage(mux *http.ServeMux, p Page) {
 	mux.HandleFunc(p.Path, func(w http.ResponseWriter, r *http.Request) {
-		ctx, err := s.verifyCaller(r)
-		if err == nil {
-			err = backend.RequireRole(ctx, p.Role)
-		}
+		ctx, err := r.Context(), s.authorizePage(r)
 		if err != nil {
 			_ = connecthttp.NewErrorWriter().Write(w, r, s.Translate(ctx, p.Path, err)) // the client may have disconnected
 			return
 		}
-		p.Handler.ServeHTTP(w, r.WithContext(ctx))
+		p.Handler.ServeHTTP(w, r)
 	})
 }
 
-// pathCaller is the endpoint at which other agents look up the role of a token.
+// pathCaller is the endpoint at which other agents look up the permissions of a token.
 const pathCaller = "/caller"
 
-// serveCallerRole responds with the role of the token that another agent has passed on.
+// serveCallerRole responds with the cluster-wide role of the token that another agent has passed
+// on. If the query has a path, it also sets headerAllowed. Agents before 0.3.0 know only the role.
 func (s *Server) serveCallerRole(w http.ResponseWriter, r *http.Request) {
 	c := backend.CallerFrom(r.Context())
 	if c.Unverified {
 		s.unavailable(w, r, "cannot verify the token without a leader")
 		return
 	}
+	if path := r.URL.Query().Get("path"); path != "" {
+		w.Header().Set(headerAllowed, strconv.FormatBool(s.mayGet(r.Context(), path)))
+	}
+	if c.Namespace != "" {
+		c.Role = backend.RoleNone
+	}
 	_, _ = io.WriteString(w, c.Role.String()) // the peer may have disconnected
 }
 
-// A cached role is normally used for roleCacheTTL. If no voter responds, it is used for up to
+const headerAllowed = "Skein-Allowed"
+
+// mayGet reports whether the caller may get a page. As on a kubelet, permission to get the metrics
+// subresource of the nodes covers a node's metrics.
+func (s *Server) mayGet(ctx context.Context, path string) bool {
+	isNodeMetrics := path == "/metrics" || path == "/metrics/cadvisor"
+	return s.Allowed(ctx, authz.Attributes{Verb: "get", Path: path}) || isNodeMetrics && s.Allowed(ctx, authz.Action("get", "", "nodes/metrics"))
+}
+
+// A cached decision is normally used for roleCacheTTL. If no voter responds, it is used for up to
 // roleCacheMaxStale, because metrics matter most when nodes are down.
 const (
 	roleCacheTTL      = 30 * time.Second
@@ -71,41 +87,47 @@ const (
 	maxCachedRoles    = 64
 )
 
-// roleCache caches the roles that voters reported for tokens this agent cannot verify.
+// roleCache caches the decisions of voters about tokens this agent cannot verify.
 type roleCache struct {
 	mu      sync.Mutex
-	entries map[[sha256.Size]byte]cachedRole // by hash of the Authorization header
+	entries map[[sha256.Size]byte]cachedRole // by hash of the path and the Authorization header
 }
 
 type cachedRole struct {
-	role backend.Role
-	at   time.Time
+	allowed bool
+	at      time.Time
 }
 
-// verifyCaller returns a context that carries the caller's role, asking a voter if necessary.
-func (s *Server) verifyCaller(r *http.Request) (context.Context, error) {
-	ctx := r.Context()
+// authorizePage returns an error unless the caller may get the requested page. It asks a voter if
+// this agent cannot verify the token.
+func (s *Server) authorizePage(r *http.Request) error {
+	ctx, path := r.Context(), r.URL.Path
 	c := backend.CallerFrom(ctx)
 	if !c.Unverified {
-		return ctx, nil
+		if s.mayGet(ctx, path) {
+			return nil
+		}
+		return s.Denial(ctx, authz.Attributes{Verb: "get", Path: path})
 	}
 	header := r.Header.Get("Authorization")
-	key, now := sha256.Sum256([]byte(header)), s.Cfg.Now()
+	key, now := sha256.Sum256([]byte(url.QueryEscape(path)+" "+header)), s.Cfg.Now()
 	s.roles.mu.Lock()
 	last, known := s.roles.entries[key]
 	s.roles.mu.Unlock()
 	if !known || now.Sub(last.at) > roleCacheTTL {
-		role, err := s.askRole(ctx, header)
+		allowed, err := s.askVoter(ctx, header, path)
 		switch {
 		case err == nil:
-			last = cachedRole{role, now}
+			last = cachedRole{allowed, now}
 			s.roles.put(key, last)
 		case !backend.HasCode(err, connect.CodeUnavailable), !known, now.Sub(last.at) > roleCacheMaxStale:
-			return ctx, err
+			return err
 		}
 	}
-	c.Role, c.Unverified = last.role, false
-	return backend.WithCaller(ctx, c), nil
+	if !last.allowed {
+		return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, backend.HintToken, "permission denied for %s: permission to get %s is required", c.Name, path)
+	}
+	return nil
 }
 
 func (c *roleCache) put(key [sha256.Size]byte, entry cachedRole) {
@@ -123,33 +145,36 @@ func (c *roleCache) put(key [sha256.Size]byte, entry cachedRole) {
 var errNoVoter = backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, `run "skein status" to see which nodes are down`,
 	"cannot verify the token: no voter is reachable")
 
-// askRole asks the leader, or another voter if there is none, for the role of a token.
-func (s *Server) askRole(ctx context.Context, header string) (backend.Role, error) {
+// askVoter asks the leader, or another voter if there is none, whether a token may get a path.
+func (s *Server) askVoter(ctx context.Context, header, path string) (bool, error) {
 	voter := s.Cfg.Consensus.Leader()
 	if voter == "" || voter == s.Cfg.Name {
 		if voter = s.AnyVoter(); voter == "" {
-			return backend.RoleNone, errNoVoter
+			return false, errNoVoter
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, backend.LeaderWait)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+voter+pathCaller, http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+voter+pathCaller+"?path="+url.QueryEscape(path), http.NoBody)
 	if err != nil {
-		return backend.RoleNone, err
+		return false, err
 	}
 	req.Header.Set("Authorization", header)
 	resp, err := s.Cfg.Peers.Transport().RoundTrip(req)
 	if err != nil {
 		s.Log.Debug("failed to look up token role", "node", voter, "err", err)
-		return backend.RoleNone, errNoVoter
+		return false, errNoVoter
 	}
 	defer func() { _ = resp.Body.Close() }() // nothing left to read
 	role, err := io.ReadAll(io.LimitReader(resp.Body, 16))
 	switch {
 	case resp.StatusCode == http.StatusUnauthorized:
-		return backend.RoleNone, backend.Errorf(connect.CodeUnauthenticated, backend.ExitDenied, backend.HintToken, "unknown, expired or revoked token")
+		return false, backend.Errorf(connect.CodeUnauthenticated, backend.ExitDenied, backend.HintToken, "unknown, expired or revoked token")
 	case resp.StatusCode != http.StatusOK, err != nil:
-		return backend.RoleNone, errors.Join(errNoVoter, err)
+		return false, errors.Join(errNoVoter, err)
 	}
-	return backend.ParseRole(string(role)), nil
+	if allowed := resp.Header.Get(headerAllowed); allowed != "" {
+		return allowed == "true", nil
+	}
+	return s.Store.Authorizer().Allowed(backend.ParseRole(string(role)).User("", ""), authz.Attributes{Verb: "get", Path: path}), nil
 }

@@ -10,16 +10,15 @@ import (
 
 	"github.com/skein-dev/skein/agent/api"
 	"github.com/skein-dev/skein/agent/api/apitest"
-	"github.com/skein-dev/skein/agent/api/backend"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // withPages adds a metrics page, an admin page and a leader page to the server.
 func withPages(w *apitest.World) {
-	for _, role := range []backend.Role{backend.RoleMetrics, backend.RoleAdmin} {
-		w.Server.AddPage(api.Page{Path: "/" + role.String(), Role: role, Handler: textHandler(w.Server.Cfg.Name + " " + role.String())})
+	for _, name := range []string{"metrics", "admin"} {
+		w.Server.AddPage(api.Page{Path: "/" + name, Handler: textHandler(w.Server.Cfg.Name + " " + name)})
 	}
-	w.Server.AddPage(api.Page{Path: "/cluster", Role: backend.RoleMetrics, Leader: true, Handler: textHandler("the leader")})
+	w.Server.AddPage(api.Page{Path: "/metrics/cluster", Leader: true, Handler: textHandler("the leader")})
 }
 
 func textHandler(text string) http.Handler {
@@ -51,10 +50,10 @@ func TestPagesRequireRole(t *testing.T) {
 	withPages(w)
 	handler := w.Server.ClientHandler()
 	for role, want := range map[string]map[string]int{
-		"metrics": {"/metrics": 200, "/cluster": 200, "/admin": 403},
-		"edit":    {"/metrics": 200, "/cluster": 200, "/admin": 403},
-		"admin":   {"/metrics": 200, "/cluster": 200, "/admin": 200},
-		"":        {"/metrics": 401, "/cluster": 401, "/admin": 401}, // a join token
+		"metrics": {"/metrics": 200, "/metrics/cluster": 200, "/admin": 403},
+		"edit":    {"/metrics": 200, "/metrics/cluster": 200, "/admin": 403},
+		"admin":   {"/metrics": 200, "/metrics/cluster": 200, "/admin": 200},
+		"":        {"/metrics": 401, "/metrics/cluster": 401, "/admin": 401}, // a join token
 	} {
 		token := createToken(w, role).GetToken()
 		for path, code := range want {
@@ -63,7 +62,7 @@ func TestPagesRequireRole(t *testing.T) {
 			}
 		}
 	}
-	for _, path := range []string{"/metrics", "/cluster", "/admin"} {
+	for _, path := range []string{"/metrics", "/metrics/cluster", "/admin"} {
 		if got, _ := readPage(t, handler, path, ""); got != http.StatusUnauthorized {
 			t.Errorf("%s without a token: got %d, want 401", path, got)
 		}
@@ -96,7 +95,7 @@ func TestNonVoterLooksUpTokenRole(t *testing.T) {
 		}
 	}
 	check("initially", "/metrics", scraper.GetToken(), 200, "n9 metrics")
-	check("initially", "/cluster", scraper.GetToken(), 200, "the leader")
+	check("initially", "/metrics/cluster", scraper.GetToken(), 200, "the leader")
 	check("insufficient role", "/admin", scraper.GetToken(), 403, "admin")
 	check("join token", "/metrics", joinToken.GetToken(), 401, "")
 	if _, err := leader.Root.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: scraper.GetId()}); err != nil {

@@ -58,7 +58,7 @@ func (s *Server) replicaHandler() http.Handler {
 	local.Cfg.Consensus = replicaConsensus{Consensus: s.Cfg.Consensus, copy: s.Cfg.Replica}
 	local.Store = local.NewStore()
 	mux := http.NewServeMux()
-	server := connect.NewServer(s.translated)
+	server := connect.NewServer(s.translated, authorized(&local))
 	objects.New(&local, streaming.New(&local), images.New(&local)).RegisterObjects(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxRead))
 	return mux

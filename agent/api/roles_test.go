@@ -83,7 +83,7 @@ func TestRolePermissions(t *testing.T) {
 		"RevokeToken": {role: backend.RoleAdmin, fail: true, call: func(c clients) error {
 			return apitest.ErrorOf(c.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: missing}))
 		}},
-		"ReviewAccess": {role: backend.RoleView, call: func(c clients) error {
+		"ReviewAccess": {role: backend.RoleMetrics, call: func(c clients) error {
 			return apitest.ErrorOf(c.ReviewAccess(t.Context(), &skeinv1.ReviewAccessRequest{Verb: "create", Kind: "deploy"}))
 		}},
 		"SaveSnapshot": {role: backend.RoleAdmin, call: func(c clients) error {
@@ -152,7 +152,13 @@ func TestRolePermissions(t *testing.T) {
 	calls["ListRouters"] = roleCall{role: backend.RoleView, call: func(c clients) error {
 		return apitest.ErrorOf(c.ListRouters(t.Context(), &skeinv1.ListRoutersRequest{}))
 	}}
-	calls["ExplainFields"] = roleCall{role: backend.RoleView, call: func(c clients) error {
+	calls["AuditLog"] = roleCall{role: backend.RoleAdmin, call: func(c clients) error {
+		return apitest.ErrorOf(c.AuditLog(t.Context(), &skeinv1.AuditLogRequest{}))
+	}}
+	calls["ActivateBindings"] = roleCall{role: backend.RoleAdmin, call: func(c clients) error {
+		return apitest.ErrorOf(c.ActivateBindings(t.Context(), &skeinv1.ActivateBindingsRequest{}))
+	}}
+	calls["ExplainFields"] = roleCall{role: backend.RoleMetrics, call: func(c clients) error {
 		return apitest.ErrorOf(c.ExplainFields(t.Context(), &skeinv1.ExplainFieldsRequest{Path: "pod.spec"}))
 	}}
 	for _, service := range []protoreflect.ServiceDescriptor{

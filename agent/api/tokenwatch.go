@@ -3,32 +3,28 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"time"
 
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/identity"
-	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/agent/authz"
 )
 
 // tokenWatchDelay is how long a call runs before its token is watched. Most calls finish sooner.
 const tokenWatchDelay = time.Second
 
-// whileTokenValid cancels a call when its token expires or is revoked, so that terminals, watches
-// and followed logs do not outlive the token that opened them.
+// whileTokenValid cancels a call when its token expires or is revoked, or when the caller loses a
+// permission that the call needed. Terminals, watches and followed logs end with the right to them.
 func (s *Server) whileTokenValid(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c := backend.CallerFrom(r.Context())
-		if c.Token == nil {
-			next.ServeHTTP(w, r)
-			return
-		}
-		ctx, cancel := context.WithCancelCause(r.Context())
+		permissions := new(backend.Permissions)
+		ctx, cancel := context.WithCancelCause(backend.WithPermissions(r.Context(), permissions))
 		defer cancel(nil)
-		timer := time.AfterFunc(tokenWatchDelay, func() { s.watchToken(ctx, c.Token, cancel) })
+		timer := time.AfterFunc(tokenWatchDelay, func() { s.watchAccess(ctx, &c, permissions, cancel) })
 		defer timer.Stop()
 		defer resetOnceInvalid(ctx, w, r)()
 		next.ServeHTTP(w, r.WithContext(ctx))
@@ -61,24 +57,28 @@ func resetOnceInvalid(ctx context.Context, w http.ResponseWriter, r *http.Reques
 	}
 }
 
-// watchToken cancels a call when its token becomes invalid.
-func (s *Server) watchToken(ctx context.Context, token *identity.Token, cancel context.CancelCauseFunc) {
-	watch := s.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindToken})
+// watchAccess cancels a call when its token becomes invalid or one of its permissions is withdrawn.
+func (s *Server) watchAccess(ctx context.Context, c *backend.Caller, permissions *backend.Permissions, cancel context.CancelCauseFunc) {
+	watch := s.Cfg.Consensus.Store().Changed(append(authz.Selectors(), c.DependsOn...)...)
 	defer watch.Close()
+	var expired <-chan time.Time
+	if !c.Expires.IsZero() {
+		timer := time.NewTimer(c.Expires.Sub(s.Cfg.Now()) + time.Millisecond)
+		defer timer.Stop()
+		expired = timer.C
+	}
 	for {
-		stored, _, err := s.Token(token.ID)
-		if err == nil {
-			err = backend.CheckToken(stored, *token, s.Cfg.Now())
+		if c.Valid != nil {
+			if err := c.Valid(); err != nil {
+				cancel(&tokenError{cause: err})
+				return
+			}
 		}
-		if err != nil {
-			cancel(&tokenError{err})
-			return
-		}
-		var expired <-chan time.Time
-		if exp := stored.Spec.Expires; exp != nil {
-			timer := time.NewTimer(exp.Sub(s.Cfg.Now()) + time.Millisecond)
-			defer timer.Stop() // timers do not pile up: a token changes at most once
-			expired = timer.C
+		for _, a := range permissions.List() {
+			if !s.Allowed(ctx, a) {
+				cancel(&tokenError{cause: fmt.Errorf("%s no longer has permission to %s", c.Name, a), denied: true})
+				return
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -89,8 +89,11 @@ func (s *Server) watchToken(ctx context.Context, token *identity.Token, cancel c
 	}
 }
 
-// tokenError is the cancellation cause of a call whose token became invalid.
-type tokenError struct{ cause error }
+// tokenError is the cancellation cause of a call whose caller lost access.
+type tokenError struct {
+	cause  error
+	denied bool // the token is still valid
+}
 
 func (e *tokenError) Error() string { return "call terminated: " + e.cause.Error() }
 
@@ -99,6 +102,9 @@ func (e *tokenError) Error() string { return "call terminated: " + e.cause.Error
 func withTokenError(ctx context.Context, err error) error {
 	var tokenErr *tokenError
 	if errors.As(context.Cause(ctx), &tokenErr) {
+		if tokenErr.denied {
+			return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "%v", tokenErr)
+		}
 		return backend.Errorf(connect.CodeUnauthenticated, backend.ExitDenied, backend.HintToken, "%v", tokenErr)
 	}
 	return err

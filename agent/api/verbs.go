@@ -34,6 +34,7 @@ var connectCalls = map[string]call{
 	skeinv1connect.ClusterServiceStatusProcedure:         {verb: read},
 	skeinv1connect.ClusterServiceVersionProcedure:        {verb: read},
 	skeinv1connect.ClusterServiceListTokensProcedure:     {verb: read},
+	skeinv1connect.ClusterServiceAuditLogProcedure:       {verb: read},
 	skeinv1connect.ClusterServiceReviewAccessProcedure:   {verb: read},
 	skeinv1connect.RolloutServiceRolloutStatusProcedure:  {verb: read},
 	skeinv1connect.RolloutServiceRolloutHistoryProcedure: {verb: read},

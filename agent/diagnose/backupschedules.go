@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 )
@@ -19,7 +19,7 @@ func (dg *Diagnoser) addBackupScheduleProblems(ctx context.Context, o *Overview)
 		}
 		var problem string
 		switch {
-		case b.Status.Error != "" && backend.RequireRole(ctx, backend.RoleAdmin) == nil:
+		case b.Status.Error != "" && dg.Allowed(ctx, authz.Action("list", authz.APIGroup, authz.ResourceBackupSchedules)):
 			problem = "the last backup failed: " + b.Status.Error
 		case b.Status.Error != "":
 			problem = "the last backup failed"

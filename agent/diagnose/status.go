@@ -144,6 +144,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		return nil, err
 	}
 	o.Problems, o.Notes = append(o.Problems, problems...), append(o.Notes, notes...)
+	o.Notes = append(o.Notes, dg.bindingNotes()...)
 	if err := dg.addBackupScheduleProblems(ctx, o); err != nil {
 		return nil, err
 	}

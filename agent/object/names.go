@@ -19,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/quota"
+	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -199,7 +200,7 @@ func IsClusterAnnotation(key string) bool {
 	switch key {
 	case AnnotationApplied, AnnotationAppliedBy, AnnotationRevision, AnnotationRollbackTarget, AnnotationPromoted, AnnotationKey, AnnotationAdvertise, AnnotationTunnelKey, AnnotationDrain, core.AnnotationVolumes, storage.AnnotationVolumeNew, storage.AnnotationKeptUntil, storage.AnnotationDeletedVolumes,
 		storage.AnnotationVolumeUnused, storage.AnnotationVolumeDiscarded, storage.AnnotationNodeVolumes, storage.AnnotationVolumeGeneration, storage.AnnotationVolumeCopies, storage.AnnotationVolumeMove, batch.AnnotationRecord, quota.AnnotationLimits, networking.AnnotationPodAddresses,
-		core.AnnotationUnused, ingress.AnnotationClaims, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand:
+		core.AnnotationUnused, rbac.AnnotationActive, ingress.AnnotationClaims, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand:
 		return true
 	}
 	return IsHistoryAnnotation(key)

@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/quota"
+	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
@@ -144,7 +145,7 @@ var knownAnnotations = append([]string{
 	AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS,
 	AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames,
 	networking.AnnotationAllPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,
-	core.AnnotationAPIToken, core.AnnotationUnused,
+	core.AnnotationAPIToken, core.AnnotationUnused, rbac.AnnotationActive,
 	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits,
 	networking.AnnotationPodAddresses, networking.AnnotationProbe, ingress.AnnotationTLS, ingress.AnnotationClaims, ingress.AnnotationRenew,
 	autoscaling.AnnotationIdleTimeout, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand,

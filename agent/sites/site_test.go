@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
@@ -177,7 +178,7 @@ func TestSkipUnavailable(t *testing.T) {
 		kept   int
 	}{{ingress.Format, nil, 3}, {ingress.Format, errors.New("not an administrator"), 2}, {ingress.Format - 1, nil, 1}} {
 		api := store.New(store.Config{Log: newCluster(t), Format: func() uint32 { return tt.format }})
-		if kept, skipped := api.SkipUnavailable(store.Writer{Denied: tt.denied}, list); len(kept) != tt.kept || len(skipped) != 3-tt.kept {
+		if kept, skipped := api.SkipUnavailable(store.Writer{Can: func(authz.Attributes) error { return tt.denied }}, list); len(kept) != tt.kept || len(skipped) != 3-tt.kept {
 			t.Errorf("%+v: SkipUnavailable kept %d objects and skipped %q", tt, len(kept), skipped)
 		}
 	}

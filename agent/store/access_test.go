@@ -2,10 +2,13 @@ package store
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object/rbac"
 )
 
 const accessText = `
@@ -34,49 +37,41 @@ metadata: {name: state}
 spec: {serviceAccountName: state, containers: [{name: c, image: "i:1"}]}
 `
 
-func TestRoleBindingsWarnOnce(t *testing.T) {
+func TestBindingsAreInactiveDuringUpgrade(t *testing.T) {
 	s := withDefault(t)
+	s.cfg.Format = func() uint32 { return rbac.FormatEnforced - 1 }
 	done, err := s.Apply(t.Context(), Writer{}, manifests(t, accessText), ApplyOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	var warnings []string
-	for _, r := range done.Results {
-		warnings = append(warnings, r.Warnings...)
+	inactive := authz.InactiveBindings(s.state())
+	if len(inactive) != 2 || s.authorizer.HasBinding(DefaultNamespace, "state") || !strings.Contains(fmt.Sprint(done.Results), "after all nodes are upgraded") {
+		t.Fatalf("inactive bindings = %v, results = %v; want two, with warnings", inactive, done.Results)
 	}
-	if len(warnings) != 1 || !strings.HasSuffix(warnings[0], "pod/state may fail without access to the API") {
-		t.Errorf("Apply() warnings = %q, want one that names pod/state", warnings)
+	if _, err := s.ActivateBinding(t.Context(), Writer{}, inactive[0].Key); err == nil {
+		t.Error("ActivateBinding() succeeded before the upgrade was complete")
+	}
+	s.cfg.Format = nil
+	if _, err := s.ActivateBinding(t.Context(), Writer{}, inactive[0].Key); err != nil || !s.authorizer.HasBinding(DefaultNamespace, "state") {
+		t.Errorf("ActivateBinding() = %v, want the binding to take effect", err)
 	}
 }
 
-// As in Kubernetes, a ServiceAccount subject defaults to the namespace of the RoleBinding.
-func TestRoleBindingSubjectNamespaceDefault(t *testing.T) {
-	cluster, namespaced, found := strings.Cut(accessText, "kind: RoleBinding")
-	if !found {
-		t.Fatal("the manifest has no RoleBinding")
-	}
-	bare := strings.Replace(namespaced, ", namespace: default", "", 1)
-	done, err := withDefault(t).Apply(t.Context(), Writer{}, manifests(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: RoleBinding"+bare), ApplyOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if warnings := done.Results[0].Warnings; len(warnings) != 1 || !strings.HasSuffix(warnings[0], "pod/state may fail without access to the API") {
-		t.Errorf("Apply() warnings = %q, want one that names pod/state", warnings)
-	}
-	_, err = manifest.Parse("m.yaml", []byte(strings.Replace(cluster, ", namespace: default", "", 1)+namespaced), "")
+func TestClusterRoleBindingNeedsSubjectNamespace(t *testing.T) {
+	_, err := manifest.Parse("m.yaml", []byte(strings.Replace(accessText, ", namespace: default", "", 1)), "")
 	if err == nil || !strings.Contains(err.Error(), `clusterrolebinding "system:state": subjects[0].namespace: is required`) {
-		t.Errorf("ClusterRoleBinding without a subject namespace: Parse() = %v, want an error for the missing namespace", err)
+		t.Errorf("Parse() = %v, want an error for the missing namespace", err)
 	}
 }
 
 func TestRBACRequiresAdmin(t *testing.T) {
 	s := withDefault(t)
 	denied := errors.New("permission denied for anna")
-	_, err := s.Apply(t.Context(), Writer{Name: "anna", Denied: denied}, manifests(t, accessText), ApplyOptions{})
+	_, err := s.Apply(t.Context(), Writer{Name: "anna", Can: editor(denied)}, manifests(t, accessText), ApplyOptions{})
 	if !errors.Is(err, denied) {
 		t.Errorf("Apply() by a non-administrator = %v, want the permission error", err)
 	}
-	if _, err := s.Apply(t.Context(), Writer{Name: "anna", Denied: denied}, manifests(t, accessText[:strings.Index(accessText, "---")]), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), Writer{Name: "anna", Can: editor(denied)}, manifests(t, accessText[:strings.Index(accessText, "---")]), ApplyOptions{}); err != nil {
 		t.Errorf("apply ServiceAccount: %v", err)
 	}
 }

@@ -27,9 +27,12 @@ func (s *Store) Unsealed(row *state.Row) (*state.Row, error) {
 }
 
 // checkWriter rejects a writer that may not change the object.
-func (*Store) checkWriter(w *write) error {
-	if w.kind.Writer == object.RoleAdmin && w.by.Denied != nil {
-		return w.by.Denied
+func (s *Store) checkWriter(w *write) error {
+	if err := s.admitRBAC(w.by, w.next, w.before, w.set); err != nil {
+		return err
+	}
+	if err := checkHostVolume(w.by, w.next, w.before); err != nil {
+		return err
 	}
 	if err := checkSystemNamespace(w.by, object.KeyOf(w.next)); err != nil {
 		return err
@@ -70,8 +73,8 @@ func (s *Store) checkFormat(obj object.Object) error {
 	return nil
 }
 
-// checkPolicyChange allows only administrators to change the host access that a namespace grants to
-// its Pods.
+// checkPolicyChange requires a separate permission to change the host access that a namespace
+// grants to its Pods.
 func checkPolicyChange(by Writer, obj object.Object, before *state.Row) error {
 	ns, ok := obj.(*corev1.Namespace)
 	if !ok {
@@ -87,7 +90,7 @@ func checkPolicyChange(by Writer, obj object.Object, before *state.Row) error {
 	if object.SamePolicies(ns, old) {
 		return nil
 	}
-	return by.Denied
+	return by.can(changePodPolicy(ns.Name))
 }
 
 // checkPodSecurity rejects Pod privileges that the namespace does not allow. The node checks again

@@ -32,10 +32,10 @@ func (s *Store) withUpdatedNamespaces(manifests []manifest.Manifest) []manifest.
 }
 
 // allow grants each namespace the privileges whose absence caused the set's objects to be rejected.
-// It does so only if the request sets Allow and the writer is an administrator. It reports whether
+// It does so only if the request sets Allow and the writer may change Pod policies. It reports whether
 // the set must be planned again.
 func (s *Store) allow(set *applySet, violations []violation) (bool, error) {
-	permitted := set.Allow && set.by.Denied == nil
+	permitted := set.Allow && set.by.can(changePodPolicy("")) == nil
 	if !permitted || len(violations) == 0 || len(set.allowed) > 0 {
 		return false, nil
 	}
@@ -91,6 +91,9 @@ func (s *Store) writeAllowed(set *applySet) error {
 		}
 		ns, err := object.Decode[corev1.Namespace](row)
 		if err != nil {
+			return err
+		}
+		if err := checkApply(set.by, key, true); err != nil {
 			return err
 		}
 		op, err := s.admit(set.by, withPrivileges(ns, set.allowed[name]), nil, row, nil)

@@ -17,7 +17,7 @@ func TestApplyAllow(t *testing.T) {
 	for name, text := range map[string]string{"existing": privilegedWorkloads, "new": strings.ReplaceAll("{apiVersion: v1, kind: Namespace, metadata: {name: ops}}\n---"+privilegedWorkloads, "metadata: {name: ", "metadata: {namespace: ops, name: ")} {
 		s := withDefault(t)
 		namespace := map[string]string{"existing": "default", "new": "ops"}[name]
-		if _, err := s.Apply(t.Context(), Writer{Denied: errors.New("not an administrator")}, manifests(t, text), ApplyOptions{Allow: true}); err == nil {
+		if _, err := s.Apply(t.Context(), Writer{Can: editor(errors.New("not an administrator"))}, manifests(t, text), ApplyOptions{Allow: true}); err == nil {
 			t.Errorf("%s: apply succeeded for a non-administrator", name)
 		}
 		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{Allow: true})

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/printer"
@@ -114,7 +115,7 @@ func (s *Store) planApply(set *applySet) error {
 	if err := s.freePruned(set); err != nil {
 		return err
 	}
-	rejected := rejections{by: set.by}
+	rejected := rejections{}
 	for i := range set.manifests {
 		m := &set.manifests[i]
 		if _, exists := s.state().Get(m.Key()); !exists && m.IsOwnedPod() {
@@ -185,7 +186,7 @@ type objectPlan struct {
 // planObject plans the change to one object. It records conflicts but does not fail on them.
 func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, error) {
 	key := m.Key()
-	if err := checkSystemNamespace(set.by, key); err != nil {
+	if err := s.checkCompare(set.by, key); err != nil {
 		return nil, err
 	}
 	row, exists := s.state().Get(key)
@@ -227,6 +228,9 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 		out.result.Version = row.Version
 	}
 	if action != manifest.Unchanged || claimed {
+		if err := checkApply(set.by, key, exists); err != nil {
+			return nil, err
+		}
 		out.op, err = s.planWrite(&write{by: set.by, before: row, old: out.old, next: out.next, set: set.given, batch: set, manifest: m})
 	}
 	return out, err
@@ -316,6 +320,9 @@ func (s *Store) eachPruned(set *applySet, kind string, f func(*state.Row, object
 }
 
 func (s *Store) pruneOne(set *applySet, row *state.Row, obj object.Object) error {
+	if err := set.by.can(authz.OnKey("delete", row.Key)); err != nil {
+		return err
+	}
 	txn, err := s.deleteTxn(row, -1)
 	if err != nil {
 		return err

@@ -53,7 +53,7 @@ func TestManualEndpointsRejectClusterAddresses(t *testing.T) {
 		{Writer{}, "db", "198.51.100.1", "belongs to node n1"},
 		{Writer{}, "db", "192.0.2.55", "belongs to addresspool/public"},
 		{Writer{}, "web", "198.51.100.7", `service "web" has a selector`},
-		{Writer{Denied: denied}, "db", "198.51.100.9", denied.Error()},
+		{Writer{Can: editor(denied)}, "db", "198.51.100.9", denied.Error()},
 	} {
 		for _, text := range []string{
 			"{apiVersion: v1, kind: Endpoints, metadata: {name: SERVICE}, subsets: [{addresses: [{ip: ADDR}], ports: [{port: 5432}]}]}",

@@ -58,6 +58,9 @@ func (s *Store) List(kind object.Kind, namespace, name string, view View) (rows 
 		all = slices.Concat(all, s.selectedEndpoints(namespace, name))
 		slices.SortFunc(all, func(a, b *state.Row) int { return a.Key.Compare(b.Key) })
 	}
+	if len(all) == 0 && name != "" {
+		all = s.builtinRole(state.Key{Kind: kind.Name, Namespace: namespace, Name: name})
+	}
 	if kind.Name == object.KindPriorityClass {
 		all = slices.Concat(systemClasses(name), all)
 	}

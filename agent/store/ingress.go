@@ -166,7 +166,7 @@ func (s *Store) SkipUnavailable(by Writer, all []manifest.Manifest) (kept []mani
 		case !object.Optional(m.Kind.Name):
 		case s.cfg.Format != nil && s.cfg.Format() < m.Kind.Since:
 			why = "a node is down or runs a version that does not support this kind"
-		case m.Kind.Writer == object.RoleAdmin && by.Denied != nil:
+		case m.Kind.Writer == object.RoleAdmin && checkApply(by, m.Key(), false) != nil:
 			why = "writing this kind requires the admin role"
 		}
 		if why == "" {

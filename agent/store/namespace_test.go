@@ -11,7 +11,7 @@ func TestSystemNamespacesCreatedOnUse(t *testing.T) {
 	s := newStore()
 	actions := func(text string, opt ApplyOptions) map[string]string {
 		t.Helper()
-		done, err := s.Apply(t.Context(), Writer{Denied: errors.New("not an administrator")}, manifests(t, text), opt)
+		done, err := s.Apply(t.Context(), Writer{Can: editor(errors.New("not an administrator"))}, manifests(t, text), opt)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -19,8 +20,8 @@ const nothingChanged = "; nothing was changed"
 
 // rejections collects the errors for all objects of a request, so that the user sees them at once.
 type rejections struct {
-	by           Writer
-	denied       []string // objects that only an administrator may write
+	denied       []string // objects that the writer may not write
+	denial       error    // the error for the first of them
 	violations   []violation
 	others       []*Error
 	manifestErrs []*manifest.Error // invalid updates
@@ -53,7 +54,8 @@ func (r *rejections) add(key state.Key, err error) bool {
 		more := manifestErr.More
 		manifestErr.More = nil
 		r.manifestErrs = append(append(r.manifestErrs, manifestErr), more...)
-	case r.by.Denied != nil && errors.Is(err, r.by.Denied):
+	case errors.As(err, new(*deniedError)):
+		r.denial = cmp.Or(r.denial, err)
 		r.denied = append(r.denied, singular(key)+"/"+key.Name)
 	case errors.As(err, &violationErr):
 		r.violations = append(r.violations, violationErr.violations...)
@@ -83,10 +85,10 @@ func (r *rejections) err() error {
 		e := manifest.Join(r.manifestErrs)
 		all = append([]*Error{{Reason: Invalid, Hint: e.Hint, Message: e.Error()}}, all...)
 	case len(all) == 0:
-		return r.by.Denied
+		return r.denial
 	}
 	if len(r.denied) > 0 {
-		all = append(all, &Error{Reason: Forbidden, Message: fmt.Sprintf("%v to write %s", r.by.Denied, joinFew(r.denied))})
+		all = append(all, &Error{Reason: Forbidden, Message: fmt.Sprintf("%v to write %s", r.denial, joinFew(r.denied))})
 	}
 	if len(all) == 1 {
 		return all[0]
@@ -114,12 +116,12 @@ func (s *Store) Precheck(by Writer, manifests []manifest.Manifest, opt ApplyOpti
 		return err
 	}
 	set := &applySet{ApplyOptions: opt, by: by, manifests: manifests, given: manifests}
-	found := rejections{by: by}
+	found := rejections{}
 	for i := range manifests {
 		m := &manifests[i]
 		var err error
 		if m.Kind.Name == object.KindService { // planning a Service would allocate an address
-			err = s.checkNamespace(m.Key().Namespace, manifests)
+			err = cmp.Or(s.checkCompare(by, m.Key()), s.checkNamespace(m.Key().Namespace, manifests))
 		} else {
 			_, err = s.planObject(set, m)
 		}
@@ -128,7 +130,7 @@ func (s *Store) Precheck(by Writer, manifests []manifest.Manifest, opt ApplyOpti
 		}
 	}
 	found.manifestErrs = nil
-	if opt.Allow && by.Denied == nil {
+	if opt.Allow && by.can(changePodPolicy("")) == nil {
 		found.violations = nil
 	}
 	return found.err()

@@ -9,8 +9,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -99,6 +101,9 @@ func (s *Store) restoreOne(by Writer, saved *manifest.Saved, prerequisites []man
 		for _, text := range dropped {
 			out.Warnings = append(out.Warnings, describeKey(key)+" cannot keep "+text)
 		}
+	}
+	if b, ok := authz.BindingOf(saved.Original()); ok {
+		rbac.SetActive(next, b.Active)
 	}
 	out.Warnings = append(out.Warnings, claims.restore(next, saved)...)
 	op, err := s.admit(by, next, nil, row, prerequisites)

@@ -70,10 +70,10 @@ func TestSchedulesAndSharedClaimsRequireFormat(t *testing.T) {
 func TestVolumesRequireAdmin(t *testing.T) {
 	s := newStore()
 	denied := errors.New("denied")
-	if _, err := s.Apply(t.Context(), Writer{Denied: denied}, manifests(t, nfsVolume), ApplyOptions{}); !errors.Is(err, denied) {
+	if _, err := s.Apply(t.Context(), Writer{Can: editor(denied)}, manifests(t, nfsVolume), ApplyOptions{}); !errors.Is(err, denied) {
 		t.Errorf("non-administrator creates a volume: got %v, want denied", err)
 	}
-	if _, err := s.Apply(t.Context(), Writer{Denied: denied}, manifests(t, dataClaim), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), Writer{Can: editor(denied)}, manifests(t, dataClaim), ApplyOptions{}); err != nil {
 		t.Errorf("non-administrator creates a claim: %v", err)
 	}
 }

@@ -1,8 +1,8 @@
 // Package store reads and writes the cluster's objects and enforces the rules that apply to every
 // client: admission, address allocation and cascading deletion. It is independent of any protocol.
 // Each API translates its requests into calls of Store methods, and translates the returned errors
-// into its own error format. The caller is responsible for authorization and for routing writes to
-// the leader.
+// into its own error format. The caller authorizes the request and routes writes to the leader. The
+// store checks the permissions that depend on the objects, through Writer.Can.
 package store
 
 import (
@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -36,20 +37,24 @@ type Config struct {
 // A Store implements the operations on objects. Writes succeed only on the leader.
 type Store struct {
 	cfg        Config
+	authorizer *authz.Authorizer
 	serviceIPs serviceIPs
 	eventRates eventRates
 	quotaMu    sync.Mutex // serializes writes that increase quota usage
 }
 
 // New returns a Store.
-func New(cfg Config) *Store { return &Store{cfg: cfg} }
+func New(cfg Config) *Store {
+	s := &Store{cfg: cfg}
+	s.authorizer = authz.New(s.state)
+	return s
+}
 
 // A Writer identifies the author of a change.
 type Writer struct {
 	Name string // recorded in managedFields
-	// Denied is the error to return for operations that require an administrator. It is nil if the
-	// writer is an administrator.
-	Denied error
+	// Can returns an error unless the writer may perform an action. It is nil for the cluster itself.
+	Can func(authz.Attributes) error
 	// Kubernetes is set for clients of the Kubernetes API. Their workloads get Kubernetes' behavior
 	// where skein's default differs.
 	Kubernetes bool

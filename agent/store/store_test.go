@@ -41,7 +41,7 @@ const settings = "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings, l
 
 func TestErrorReasons(t *testing.T) {
 	s := newStore()
-	ctx, by := t.Context(), Writer{Name: "anna", Denied: errors.New("not an administrator")}
+	ctx, by := t.Context(), Writer{Name: "anna", Can: editor(errors.New("not an administrator"))}
 	cm, _ := object.Lookup("cm")
 	if _, err := s.Create(ctx, by, manifests(t, settings)); err != nil {
 		t.Fatal(err)

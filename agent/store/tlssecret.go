@@ -10,22 +10,6 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// IsSystem reports whether key identifies the system namespace or an object in it. That namespace
-// holds the router's private keys, so only administrators may change it.
-func IsSystem(key state.Key) bool {
-	return key.Namespace == ingress.SystemNamespace || key.Kind == object.KindNamespace && key.Name == ingress.SystemNamespace
-}
-
-// checkSystemNamespace rejects a write to the system namespace by a writer that is not an
-// administrator. It must run before the existing object is read, because even a write that changes
-// nothing returns a Secret's values.
-func checkSystemNamespace(by Writer, key state.Key) error {
-	if IsSystem(key) {
-		return by.Denied
-	}
-	return nil
-}
-
 // checkKeyPair rejects a TLS Secret whose key does not match its certificate. Earlier releases
 // stored such Secrets, so restoring one is allowed, as is a change that leaves the key and the
 // certificate as they are.

@@ -44,7 +44,7 @@ var warners = []warner{
 	{kinds(object.KindService), onDeclare, (*Store).warnExposed},
 	{kinds(object.KindService), onDeclare, (*Store).warnMetalLB},
 	{kinds(object.KindEndpoints, object.KindEndpointSlice), onDeclare, (*Store).warnUnusedEndpoints},
-	{kinds(object.KindRoleBinding, object.KindClusterRoleBinding), onDeclare, (*Store).warnAPIAccess},
+	{kinds(object.KindRoleBinding, object.KindClusterRoleBinding), onDeclare, (*Store).warnInactiveBinding},
 	{kinds(object.KindConfigMap, object.KindSecret), always, (*Store).warnRestartNeeded},
 	{kinds(object.KindPriorityClass), always, (*Store).warnDefaultClass},
 	{kinds(object.KindDeployment, object.KindPersistentVolumeClaim), always, (*Store).warnTwoWriters},

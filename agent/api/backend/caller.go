@@ -5,16 +5,19 @@ import (
 	"crypto"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Role is a level of access. Each role includes the ones before it.
+// Role is the role of a user token. Each role includes the ones before it. See authz.RoleGroup.
 type Role int
 
 // Roles. Metrics can only read metrics and is meant for scrapers. View can read everything except
@@ -35,15 +38,44 @@ func (r Role) String() string {
 	return [...]string{"none", "metrics", "view", "edit", "admin"}[r]
 }
 
+// User returns the user with the given name and this role, which applies to one namespace unless
+// namespace is empty.
+func (r Role) User(name, namespace string) authz.User {
+	return authz.User{Name: name, Groups: []string{authz.RoleGroup(r.String(), namespace), authz.GroupAuthenticated}}
+}
+
 // Caller identifies the client that made a call.
 type Caller struct {
-	Name        string
-	Description string // the token's description; may be empty
-	Role        Role
-	Local       bool // connected through the local socket of the receiving node
-	Unverified  bool // this agent cannot verify the token, but another may
+	User         authz.User // determines the caller's permissions
+	Name         string     // the name in messages
+	Description  string     // the token's description; may be empty
+	Impersonator string     // the authenticated user, if it acts as User
 
-	Token *identity.Token // the token verified by this agent, if any
+	// Role and Namespace describe a user token, for messages. Role is RoleNone for other callers.
+	Role      Role
+	Namespace string
+
+	Local      bool // connected through the local socket of the receiving node
+	Unverified bool // this agent cannot verify the token, but another may
+
+	// Valid returns an error once the caller's credential is no longer valid. It may be nil. A long
+	// call checks it at Expires, if that is set, and when a row that matches DependsOn changes.
+	Valid     func() error
+	Expires   time.Time
+	DependsOn []state.Selector
+}
+
+// RootCaller returns the caller for root on the local socket of a node.
+func RootCaller(node string, role Role) Caller {
+	return Caller{User: role.User("root@"+node, ""), Name: "root@" + node, Role: role, Local: true}
+}
+
+// TokenCaller returns the caller that a user token identifies. It does not check the token.
+func TokenCaller(t *object.Token) Caller {
+	role := ParseRole(t.Spec.Role)
+	user := role.User("skein:token:"+t.Name, t.Spec.Namespace)
+	user.UID = string(t.UID)
+	return Caller{User: user, Name: "token " + t.Name, Description: t.Spec.Description, Role: role, Namespace: t.Spec.Namespace}
 }
 
 type callerKey struct{}
@@ -54,20 +86,11 @@ func CallerFrom(ctx context.Context) Caller {
 	return c
 }
 
-// RequireRole returns an error unless the caller has at least the given role.
-func RequireRole(ctx context.Context, role Role) error {
-	c := CallerFrom(ctx)
-	if c.Role >= role {
-		return nil
-	}
-	if c.Unverified {
-		return Errorf(connect.CodeUnavailable, ExitNoLeader, hintNoLeader, "cannot verify your token because the cluster has no leader; nothing was changed")
-	}
-	hint := "use a token with the " + role.String() + ` role; an administrator can create one with "skein token create --role ` + role.String() + `"`
-	if c.Local {
-		hint = `run the command on a voter, where root has the admin role, or run "skein ctx add" to use a token`
-	}
-	return Errorf(connect.CodePermissionDenied, ExitDenied, hint, "permission denied for %s: the %s role is required", c.Name, role)
+// ShutsDownOwnNode reports whether the caller is root on a node and drains that node for a shutdown,
+// which needs no permission.
+func (c Caller) ShutsDownOwnNode(req *skeinv1.DrainRequest) bool {
+	self, isRoot := strings.CutPrefix(c.Name, "root@")
+	return c.Local && c.Impersonator == "" && isRoot && req.GetShutdown() && (req.GetNode() == "" || req.GetNode() == self)
 }
 
 const HintToken = "list your contexts with \"skein ctx ls\"; an administrator can create a token with \"skein " +

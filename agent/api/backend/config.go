@@ -11,6 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/audit"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/scheduling"
@@ -152,6 +153,8 @@ type Config struct {
 	Pulls  func() (pulls []*skeinv1.ImagePull, changed <-chan struct{})
 	Voting Voting
 	Sealer object.Sealer // encrypts Secrets; if nil, Secrets are unsupported
+	Audit  *audit.Log    // nil disables the audit log
+
 	Format func() uint32 // newest writable format, see object.Format; nil means any
 	// FormatHeldBack names the nodes that prevent the cluster from using this build's stored
 	// format, or returns "" if there are none. The function may be nil.

@@ -131,7 +131,16 @@ func (s *Server) ErrorText(ctx context.Context, err error) string {
 	return text
 }
 
+// Explain returns the code, message and details of err, as the caller may see them.
 func (s *Server) Explain(ctx context.Context, err error) (connect.Code, string, *skeinv1.ErrorInfo) {
+	code, text, info := s.explain(ctx, err)
+	if code != connect.CodePermissionDenied { // redacting the requested namespace would reveal that it exists
+		text, info.Hint = s.RedactError(ctx, text, info.GetHint())
+	}
+	return code, text, info
+}
+
+func (s *Server) explain(ctx context.Context, err error) (connect.Code, string, *skeinv1.ErrorInfo) {
 	var (
 		apiErr   *Error
 		storeErr *store.Error

@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/store"
 )
 
@@ -38,5 +39,10 @@ func (s *Server) Writer(ctx context.Context) store.Writer {
 			name += " (" + verb + ")"
 		}
 	}
-	return store.Writer{Name: name, Denied: RequireRole(ctx, RoleAdmin)}
+	return store.Writer{Name: name, Can: func(a authz.Attributes) error {
+		if s.Allowed(ctx, a) {
+			return nil
+		}
+		return s.Denial(ctx, a)
+	}}
 }

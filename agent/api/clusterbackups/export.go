@@ -12,7 +12,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/api/backend"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -24,9 +23,6 @@ type exportMessage = skeinv1.ExportClusterResponse
 
 // ExportCluster implements ClusterBackupService.
 func (h *handler) ExportCluster(ctx context.Context, req *skeinv1.ExportClusterRequest, stream skeinv1connect.ClusterBackupServiceExportClusterServerStream) error {
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return err
-	}
 	return h.export(ctx, req.GetNamespace(), stream.Send)
 }
 

@@ -41,9 +41,6 @@ type restore struct {
 
 // RestoreCluster implements ClusterBackupService.
 func (h *handler) RestoreCluster(ctx context.Context, stream skeinv1connect.ClusterBackupServiceRestoreClusterServerStream) (*skeinv1.RestoreClusterResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return nil, err
-	}
 	if !h.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}

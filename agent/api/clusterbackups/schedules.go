@@ -58,9 +58,6 @@ func (s *Server) openBucket(spec *cluster.BackupScheduleSpec, keys *scheduleKeys
 
 // PutBackupSchedule implements ClusterBackupService.
 func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupScheduleRequest) (*skeinv1.PutBackupScheduleResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return nil, err
-	}
 	next, err := h.newSchedule(ctx, req)
 	if err != nil {
 		return nil, err
@@ -168,9 +165,6 @@ func scheduleInfo(b *cluster.BackupSchedule, now time.Time) *skeinv1.BackupSched
 
 // ListBackupSchedules implements ClusterBackupService.
 func (h *handler) ListBackupSchedules(ctx context.Context, _ *skeinv1.ListBackupSchedulesRequest) (*skeinv1.ListBackupSchedulesResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return nil, err
-	}
 	out := &skeinv1.ListBackupSchedulesResponse{}
 	for _, row := range h.Cfg.Consensus.Store().List(cluster.KindBackupSchedule, "", "") {
 		b, err := object.Decode[cluster.BackupSchedule](row)
@@ -184,9 +178,6 @@ func (h *handler) ListBackupSchedules(ctx context.Context, _ *skeinv1.ListBackup
 
 // DeleteBackupSchedule implements ClusterBackupService.
 func (h *handler) DeleteBackupSchedule(ctx context.Context, req *skeinv1.DeleteBackupScheduleRequest) (*skeinv1.DeleteBackupScheduleResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return nil, err
-	}
 	_, err := h.Store.Commit(ctx, func() (*logv1.Txn, error) {
 		row, ok := h.Cfg.Consensus.Store().Get(state.Key{Kind: cluster.KindBackupSchedule, Name: req.GetName()})
 		if !ok {

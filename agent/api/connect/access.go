@@ -8,22 +8,16 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// Kubernetes API verbs, grouped by whether they modify objects.
-var (
-	readVerbs  = []string{"get", "list", "watch"}
-	writeVerbs = []string{"create", "update", "patch", "delete", "deletecollection", "*"}
-)
+var knownVerbs = []string{"get", "list", "watch", "create", "update", "patch", "delete", "deletecollection", "bind", "escalate", "impersonate", "*"}
 
-// ReviewAccess returns the caller's identity and whether its role allows an action. Roles apply to
-// all namespaces.
+// ReviewAccess returns the caller's identity and whether it may perform an action.
 func (c *ClusterHandler) ReviewAccess(ctx context.Context, req *skeinv1.ReviewAccessRequest) (*skeinv1.ReviewAccessResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	caller := backend.CallerFrom(ctx)
 	if as := req.GetAs(); as != "" {
 		var err error
@@ -31,56 +25,108 @@ func (c *ClusterHandler) ReviewAccess(ctx context.Context, req *skeinv1.ReviewAc
 			return nil, err
 		}
 	}
-	out := &skeinv1.ReviewAccessResponse{Name: caller.Name, Person: caller.Description, Role: caller.Role.String()}
+	out := &skeinv1.ReviewAccessResponse{Name: caller.Name, Person: caller.Description, Role: caller.Role.String(), Namespace: caller.Namespace}
 	if req.GetVerb() == "" {
 		return out, nil
 	}
-	required, err := requiredRole(strings.ToLower(req.GetVerb()), req.GetKind(), req.GetSubresource())
+	actions, err := reviewedActions(req)
 	if err != nil {
 		return nil, err
 	}
-	out.Needs, out.Allowed = required.String(), caller.Role >= required
+	needs := backend.RoleView
+	out.Allowed = true
+	for _, a := range actions {
+		needs = max(needs, c.LeastRole(a))
+		out.Allowed = out.GetAllowed() && c.Store.Authorizer().Allowed(caller.User, a)
+	}
+	out.Needs = needs.String()
 	return out, nil
 }
 
-// callerAs returns a caller for as, which is either a role or a token ID. Only administrators may
-// look up a token.
+// callerAs returns a caller for as, which is a role, a ServiceAccount's user name or a token ID.
 func (s *Server) callerAs(ctx context.Context, as string) (backend.Caller, error) {
 	if role := backend.ParseRole(as); role != backend.RoleNone {
-		return backend.Caller{Name: "role " + as, Role: role}, nil
+		return backend.Caller{User: role.User("", ""), Name: "role " + as, Role: role}, nil
 	}
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
+	if namespace, name, ok := authz.ParseAccount(as); ok {
+		err := s.Authorize(ctx, authz.Action("impersonate", "", "serviceaccounts").In(namespace, name))
+		return backend.Caller{User: authz.AccountUser(namespace, name), Name: as}, err
+	}
+	if err := s.Authorize(ctx, authz.Action("list", authz.APIGroup, authz.ResourceTokens)); err != nil {
 		return backend.Caller{}, err
 	}
 	token, _, err := s.Token(as)
 	if err != nil {
 		return backend.Caller{}, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list tokens with "skein token ls"`, "%q is not a role (view, edit or admin) or a token ID", as)
 	}
-	return backend.Caller{Name: "token " + as, Description: token.Spec.Description, Role: backend.ParseRole(token.Spec.Role)}, nil
+	return backend.TokenCaller(token), nil
 }
 
-// requiredRole returns the lowest role that may use a verb on a kind.
-func requiredRole(verb, kindName, subresource string) (backend.Role, error) {
-	writes := slices.Contains(writeVerbs, verb)
-	if !writes && !slices.Contains(readVerbs, verb) {
-		return 0, backend.BadRequest("unknown verb %q: must be one of %s, %s", verb, strings.Join(readVerbs, ", "), strings.Join(writeVerbs, ", "))
+// reviewedActions returns the actions that a review asks about. To read "*" means to read every
+// kind that exists.
+func reviewedActions(req *skeinv1.ReviewAccessRequest) (actions []authz.Attributes, err error) {
+	verb := strings.ToLower(req.GetVerb())
+	if !slices.Contains(knownVerbs, verb) {
+		return nil, backend.BadRequest("unknown verb %q: must be one of %s", verb, strings.Join(knownVerbs, ", "))
 	}
-	if kindName == "*" {
-		if writes {
-			return backend.RoleAdmin, nil
+	kinds := object.Kinds()
+	if all := authz.Action(verb, "*", "*").In(req.GetNamespace(), ""); req.GetKind() == "*" && !all.IsRead() {
+		return []authz.Attributes{all}, nil
+	} else if req.GetKind() != "*" {
+		kind, err := backend.LookupKind(req.GetKind())
+		if err != nil {
+			return nil, err
 		}
-		return backend.RoleEdit, nil // includes Secrets
+		kinds = []object.Kind{kind}
 	}
-	kind, err := backend.LookupKind(kindName)
-	switch {
-	case err != nil:
-		return 0, err
-	case slices.Contains([]string{"exec", "attach", "portforward", "proxy"}, subresource):
-		return backend.RoleEdit, nil // regardless of the verb
-	case writes && kind.Writer == object.RoleAdmin:
-		return backend.RoleAdmin, nil
-	case writes, kind.Name == object.KindSecret:
-		return backend.RoleEdit, nil
+	for i := range kinds {
+		key := state.Key{Kind: kinds[i].Name, Name: req.GetName()}
+		if kinds[i].Namespaced {
+			key.Namespace = req.GetNamespace()
+		}
+		a := authz.OnKey(verb, key)
+		if a.Subresource = req.GetSubresource(); a.IsSession() {
+			a.Name = key.Name
+		}
+		if verb != "*" || len(kinds) > 1 {
+			actions = append(actions, a)
+			continue
+		}
+		for _, a.Verb = range knownVerbs[:8] { // the verbs that apply to every kind
+			actions = append(actions, a)
+		}
 	}
-	return backend.RoleView, nil
+	return actions, nil
+}
+
+// ActivateBindings activates the named bindings, or all inactive ones.
+func (c *ClusterHandler) ActivateBindings(ctx context.Context, req *skeinv1.ActivateBindingsRequest) (*skeinv1.ActivateBindingsResponse, error) {
+	var keys []state.Key
+	for _, ref := range req.GetBindings() {
+		full, kind, err := c.Resolve(ref)
+		if err != nil {
+			return nil, err
+		}
+		keys = append(keys, state.Key{Kind: kind.Name, Namespace: full.GetNamespace(), Name: full.GetName()})
+	}
+	out := &skeinv1.ActivateBindingsResponse{}
+	if len(keys) == 0 {
+		for _, b := range authz.InactiveBindings(c.Cfg.Consensus.Store()) {
+			if req.GetAll() {
+				keys = append(keys, b.Key)
+			} else {
+				out.Inactive = append(out.Inactive, &skeinv1.InactiveBinding{Binding: backend.RefOf(b.Key), Grants: b.Grants()})
+			}
+		}
+	}
+	for _, key := range keys {
+		changed, err := c.Store.ActivateBinding(ctx, c.Writer(ctx), key)
+		if c.AuditResult(ctx, authz.OnKey("activate", key), err); err != nil {
+			return nil, err
+		}
+		if changed {
+			out.Activated = append(out.Activated, backend.RefOf(key))
+		}
+	}
+	return out, nil
 }

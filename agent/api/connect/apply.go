@@ -22,9 +22,6 @@ import (
 
 // Apply creates or updates the objects in a manifest.
 func (c *ClusterHandler) Apply(ctx context.Context, req *skeinv1.ApplyRequest) (*skeinv1.ApplyResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	list, skipped, warnings, err := c.toApply(ctx, req)
 	if err != nil {
 		return nil, err
@@ -44,6 +41,7 @@ func (c *ClusterHandler) Apply(ctx context.Context, req *skeinv1.ApplyRequest) (
 			"the manifest is empty, so every object that matches the selector would be pruned; nothing was changed")
 	}
 	result, err := c.Store.Apply(ctx, c.Writer(ctx), list, opt)
+	c.auditApply(ctx, list, opt, result, err)
 	if errors.As(err, new(*store.Error)) { // report all errors, not only the first
 		return nil, cmp.Or(c.Store.Precheck(c.Writer(ctx), list, opt), err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 
-	"github.com/skein-dev/skein/agent/api/backend"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -12,9 +11,6 @@ import (
 // Status summarizes the cluster: its nodes, its leader, how many failures it tolerates, and its
 // problems.
 func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest) (*skeinv1.TextResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	age, err := c.Freshness(ctx)
 	if err != nil {
 		return nil, err
@@ -35,17 +31,11 @@ func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest)
 
 // Doctor compares the nodes' views of the network.
 func (c *ClusterHandler) Doctor(ctx context.Context, _ *skeinv1.DoctorRequest) (*skeinv1.DoctorResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	return c.Diagnoser.Doctor(ctx)
 }
 
 // Await streams an object's progress until it reaches the desired state.
 func (c *ClusterHandler) Await(ctx context.Context, req *skeinv1.AwaitRequest, stream skeinv1connect.ClusterServiceAwaitServerStream) error {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return err
-	}
 	return c.Diagnoser.Await(ctx, req, stream.Send)
 }
 
@@ -56,9 +46,6 @@ type explainHandler struct {
 
 // Explain explains why an object is in its current state.
 func (x *explainHandler) Explain(ctx context.Context, req *skeinv1.ExplainRequest) (*skeinv1.TextResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	age, err := x.Freshness(ctx)
 	if err != nil {
 		return nil, err
@@ -78,9 +65,6 @@ func (x *explainHandler) Explain(ctx context.Context, req *skeinv1.ExplainReques
 
 // CheckSites checks everything that is needed to serve a URL, or the hosts of Ingresses.
 func (x *explainHandler) CheckSites(ctx context.Context, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	age, err := x.Freshness(ctx)
 	if err != nil {
 		return nil, err
@@ -95,9 +79,6 @@ func (x *explainHandler) CheckSites(ctx context.Context, req *skeinv1.CheckSites
 
 // ListRouters returns the state of the HTTP router on each node.
 func (x *explainHandler) ListRouters(ctx context.Context, _ *skeinv1.ListRoutersRequest) (*skeinv1.ListRoutersResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	age, err := x.Freshness(ctx)
 	if err != nil {
 		return nil, err

@@ -29,10 +29,8 @@ import (
 // stay on the node.
 func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, stream skeinv1connect.ClusterServiceDrainServerStream) error {
 	name := req.GetNode()
-	if self, ok := strings.CutPrefix(backend.CallerFrom(ctx).Name, "root@"); req.GetShutdown() && backend.CallerFrom(ctx).Local && ok && (name == "" || name == self) {
-		name = self // root may drain its own node for a shutdown
-	} else if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return err
+	if caller := backend.CallerFrom(ctx); caller.ShutsDownOwnNode(req) {
+		name = strings.TrimPrefix(caller.Name, "root@")
 	}
 	ref := &skeinv1.ObjectRef{Kind: "node", Name: name}
 	if _, ok := c.Node(name); !ok {

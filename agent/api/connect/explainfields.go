@@ -14,9 +14,6 @@ import (
 
 // ExplainFields describes the fields of a kind.
 func (x *explainHandler) ExplainFields(ctx context.Context, req *skeinv1.ExplainFieldsRequest) (*skeinv1.TextResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	kindName, fieldPath, hasPath := strings.Cut(req.GetPath(), ".")
 	kind, err := backend.LookupKind(kindName)
 	if err != nil {

@@ -87,9 +87,6 @@ func (sel *selection) document(rows []*state.Row, single bool) ([]byte, error) {
 
 // Get returns one object or a list.
 func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	sel, err := c.selection(req)
 	if err != nil {
 		return nil, err
@@ -216,14 +213,8 @@ func isTable(f skeinv1.Format) bool {
 
 // Watch sends the same result as Get, then every change.
 func (c *ClusterHandler) Watch(ctx context.Context, req *skeinv1.GetRequest, stream skeinv1connect.ClusterServiceWatchServerStream) error {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return err
-	}
 	sel, err := c.selection(req)
 	if err != nil {
-		return err
-	}
-	if _, err := c.unsealSecrets(ctx, sel, nil); err != nil {
 		return err
 	}
 	ctx, cancel := c.UntilLeaderChange(ctx)
@@ -310,9 +301,6 @@ func (s *Server) displayRow(row *state.Row) *state.Row {
 
 // Describe returns a description of an object.
 func (c *ClusterHandler) Describe(ctx context.Context, req *skeinv1.DescribeRequest) (*skeinv1.TextResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	age, err := c.Freshness(ctx)
 	if err != nil {
 		return nil, err

@@ -20,9 +20,6 @@ import (
 // RemoveNode removes a node from the cluster, which revokes its certificate. It fails if the node
 // still runs Pods or is needed for quorum.
 func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNodeRequest) (*skeinv1.RemoveNodeResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return nil, err
-	}
 	name := req.GetNode()
 	node, ok := c.Node(name)
 	if !ok {

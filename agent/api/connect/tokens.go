@@ -1,6 +1,7 @@
 package connect
 
 import (
+	"cmp"
 	"context"
 	"encoding/pem"
 	"fmt"
@@ -13,8 +14,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/printer"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -30,20 +33,57 @@ const (
 // CreateToken creates a token and returns it. The token cannot be retrieved later, because only its
 // hash is stored.
 func (c *ClusterHandler) CreateToken(ctx context.Context, req *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return nil, err
-	}
 	if req.GetRole() != "" && backend.ParseRole(req.GetRole()) == backend.RoleNone {
 		return nil, backend.BadRequest("invalid role %q: must be metrics, view, edit or admin, or omitted for a join token", req.GetRole())
 	}
 	if req.GetTtlMs() < 0 || req.GetUses() < 0 {
 		return nil, backend.BadRequest("the token's lifetime and number of uses must not be negative")
 	}
+	if err := c.checkGrant(ctx, req); err != nil {
+		return nil, err
+	}
 	return c.Issue(ctx, req)
+}
+
+// checkGrant returns an error unless the caller holds everything that a new token would allow. A
+// join token counts as admin, because the new node may become a voter.
+func (s *Server) checkGrant(ctx context.Context, req *skeinv1.CreateTokenRequest) error {
+	role := state.Key{Kind: authz.KindClusterRole, Name: authz.RoleGroup(cmp.Or(req.GetRole(), backend.RoleAdmin.String()), "")}
+	if req.GetNamespace() != "" {
+		role.Name = req.GetRole()
+	}
+	rules, _ := s.Store.Authorizer().RulesOf(role)
+	missing, err := authz.Missing(rules, req.GetNamespace(), 1, func(a authz.Attributes) bool { return s.Allowed(ctx, a) })
+	if err == nil && len(missing) > 0 {
+		return s.Denial(ctx, missing[0])
+	}
+	return err
+}
+
+// scopeUID returns the UID of the namespace that a new token is limited to, if any.
+func (s *Server) scopeUID(req *skeinv1.CreateTokenRequest) (string, error) {
+	switch {
+	case req.GetNamespace() == "":
+		return "", nil
+	case backend.ParseRole(req.GetRole()) < backend.RoleView:
+		return "", backend.BadRequest("only tokens with the role view, edit or admin can be limited to a namespace")
+	case s.Cfg.Format != nil && s.Cfg.Format() < rbac.FormatEnforced:
+		return "", backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
+			"a token cannot be limited to a namespace while a node is down or runs an older version")
+	}
+	row, _, err := s.Row(&skeinv1.ObjectRef{Kind: object.KindNamespace, Name: req.GetNamespace()})
+	if err != nil {
+		return "", err
+	}
+	return row.UID, nil
 }
 
 // Issue creates a token with the requested lifetime, role and number of uses.
 func (s *Server) Issue(ctx context.Context, req *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
+	namespaceUID, err := s.scopeUID(req)
+	if err != nil {
+		return nil, err
+	}
 	ttl := time.Duration(req.GetTtlMs()) * time.Millisecond
 	if ttl == 0 {
 		if ttl = joinTTL; req.GetRole() != "" {
@@ -62,6 +102,7 @@ func (s *Server) Issue(ctx context.Context, req *skeinv1.CreateTokenRequest) (*s
 		},
 		Spec: object.TokenSpec{
 			Hash: token.Hash(), Role: req.GetRole(), Uses: req.GetUses(), Description: req.GetDescription(),
+			Namespace: req.GetNamespace(), NamespaceUID: namespaceUID,
 			Expires: &metav1.Time{Time: now.Add(ttl).Truncate(time.Second)},
 		},
 	}
@@ -73,7 +114,7 @@ func (s *Server) Issue(ctx context.Context, req *skeinv1.CreateTokenRequest) (*s
 		return nil, err
 	}
 	out := &skeinv1.CreateTokenResponse{
-		Id: token.ID, Token: token.String(),
+		Id: token.ID, Token: token.String(), Namespace: req.GetNamespace(),
 		CaPem: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Cfg.Cluster.CA})),
 	}
 	if req.GetRole() == "" {
@@ -84,9 +125,6 @@ func (s *Server) Issue(ctx context.Context, req *skeinv1.CreateTokenRequest) (*s
 
 // ListTokens lists the tokens, without their secrets.
 func (c *ClusterHandler) ListTokens(ctx context.Context, req *skeinv1.ListTokensRequest) (*skeinv1.GetResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return nil, err
-	}
 	table := &skeinv1.Table{Columns: []string{"ID", "FOR", "USED", "EXPIRES", "DESCRIPTION", "AGE"}}
 	rows := c.Cfg.Consensus.Store().List(object.KindToken, "", "")
 	for _, row := range rows {
@@ -117,6 +155,9 @@ func tokenCells(t *object.Token, now time.Time) []string {
 	}
 	if t.Spec.Role != "" {
 		use, used = "people ("+t.Spec.Role+")", "-"
+	}
+	if t.Spec.Namespace != "" {
+		use = "people (" + t.Spec.Role + " in " + t.Spec.Namespace + ")"
 	}
 	if t.Spec.Role == backend.RoleMetrics.String() {
 		use = "reading metrics"
@@ -152,9 +193,6 @@ func withoutHashes(rows []*state.Row) ([]*state.Row, error) {
 
 // RevokeToken deletes a token, with immediate effect.
 func (c *ClusterHandler) RevokeToken(ctx context.Context, req *skeinv1.RevokeTokenRequest) (*skeinv1.RevokeTokenResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return nil, err
-	}
 	key := state.Key{Kind: object.KindToken, Name: req.GetId()}
 	row, ok := c.Cfg.Consensus.Store().Get(key)
 	if !ok {

@@ -8,11 +8,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -134,16 +133,18 @@ func (c *ClusterHandler) loseVolumes(volumes []*corev1.PersistentVolume) ([]*log
 	return ops, nil
 }
 
-// authorizeDelete checks that the caller may delete an object. If only administrators may write a
-// kind, only they may delete it. The exception is the provisioned volume of a deleted claim.
+// authorizeDelete checks that the caller may delete an object. A provisioned volume has a separate
+// permission, so that users who delete a claim can also delete its data.
 func (c *ClusterHandler) authorizeDelete(ctx context.Context, kind object.Kind, namespace, name string) error {
-	if kind.Writer != object.RoleAdmin && !store.IsSystem(state.Key{Kind: kind.Name, Namespace: namespace, Name: name}) {
-		return nil
-	}
-	if row, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Name: name}); ok && kind.Name == object.KindPersistentVolume {
-		if v, err := object.Decode[corev1.PersistentVolume](row); err != nil || !storage.IsManual(v) {
-			return err
+	a := authz.OnKey("delete", state.Key{Kind: kind.Name, Namespace: namespace, Name: name})
+	if row, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Name: name}); ok && kind.Name == object.KindPersistentVolume && !c.Allowed(ctx, a) {
+		if v, err := object.Decode[corev1.PersistentVolume](row); err == nil && !storage.IsManual(v) {
+			a.Subresource = "provisioned"
 		}
 	}
-	return backend.RequireRole(ctx, backend.RoleAdmin)
+	err := c.Authorize(ctx, a)
+	if err != nil {
+		c.AuditResult(ctx, a, err)
+	}
+	return err
 }

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/store"
@@ -44,15 +45,8 @@ func (c *ClusterHandler) dryRunPatch(ctx context.Context, req *skeinv1.PatchRequ
 }
 
 func (c *ClusterHandler) patch(ctx context.Context, req *skeinv1.PatchRequest, dry bool) (store.Result, []store.Result, error) { //nolint:revive // dry mirrors the request
-	role := backend.RoleEdit
 	ref, kind, err := c.Resolve(req.GetObject())
 	if err != nil {
-		return store.Result{}, nil, err
-	}
-	if kind.Writer == object.RoleAdmin {
-		role = backend.RoleAdmin
-	}
-	if err := backend.RequireRole(ctx, role); err != nil {
 		return store.Result{}, nil, err
 	}
 	return c.Store.Update(ctx, c.Writer(ctx), kind, ref.GetNamespace(), ref.GetName(), store.UpdateOptions{Expect: req.GetExpectVersion(), DryRun: dry},
@@ -61,9 +55,6 @@ func (c *ClusterHandler) patch(ctx context.Context, req *skeinv1.PatchRequest, d
 
 // Delete deletes objects and the objects they own.
 func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest) (*skeinv1.DeleteResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	if req.GetPropagation() != "" && len(req.GetObjects())+len(req.GetManifest()) == 0 {
 		return &skeinv1.DeleteResponse{PropagationSupported: c.Store.SupportsPropagation()}, nil
 	}
@@ -99,6 +90,7 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 			warning = "" // its Pods keep their claims
 		}
 		result, err := c.Store.Remove(ctx, c.Writer(ctx), key, opt)
+		c.AuditResult(ctx, authz.OnKey("delete", key), err)
 		if req.GetIgnoreNotFound() && backend.HasCode(err, connect.CodeNotFound) {
 			continue
 		}

@@ -68,9 +68,6 @@ func queryNodes[T any](ctx context.Context, s *Server, query func(ctx context.Co
 
 // ListImages merges the image lists of all nodes.
 func (c *imageHandler) ListImages(ctx context.Context, req *skeinv1.ListImagesRequest) (*skeinv1.ListImagesResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	held, unreachable := queryNodes(ctx, c.Server, func(ctx context.Context, node string) ([]*skeinv1.HeldImage, error) {
 		if node == c.Cfg.Name {
 			return c.Cfg.ImageManager.List(ctx)
@@ -167,9 +164,6 @@ func FormatImages(list []*skeinv1.ImageEntry, req *skeinv1.ListImagesRequest, no
 
 // PullImage pulls an image on the requested nodes.
 func (c *imageHandler) PullImage(ctx context.Context, req *skeinv1.PullImageRequest, stream skeinv1connect.ImageServicePullImageServerStream) error {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return err
-	}
 	if err := podspec.ValidImage(req.GetReference()); err != nil {
 		return backend.BadRequest("%q: %v", req.GetReference(), err)
 	}
@@ -287,9 +281,6 @@ func (s *Server) imageUsers() (map[string][]string, error) {
 
 // RemoveImage removes a reference from the store and from every node.
 func (c *imageHandler) RemoveImage(ctx context.Context, req *skeinv1.RemoveImageRequest) (*skeinv1.RemoveImageResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	if !c.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}
@@ -342,9 +333,6 @@ func (s *Server) deleteReference(ctx context.Context, ref string) (bool, error) 
 
 // PruneImages removes unused images.
 func (c *imageHandler) PruneImages(ctx context.Context, req *skeinv1.PruneImagesRequest) (*skeinv1.PruneImagesResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	if !c.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}

@@ -29,9 +29,6 @@ type importStream interface {
 // ImportImage stores the images of an archive on one node, records their references, and copies them
 // to a second node.
 func (s *Server) ImportImage(ctx context.Context, stream skeinv1connect.ClusterServiceImportImageServerStream) (*skeinv1.ImportImageResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	if !s.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}

@@ -30,9 +30,6 @@ const (
 // InspectImage returns the digest and the configuration of an image. If the registry resolved the
 // digest, InspectImage records it as a pull would, unless the request is a dry run.
 func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectImageRequest) (*skeinv1.InspectImageResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	if !c.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}

@@ -28,9 +28,6 @@ type handler struct {
 
 // RolloutStatus returns a one-line summary of a rollout.
 func (r *handler) RolloutStatus(ctx context.Context, req *skeinv1.RolloutStatusRequest) (*skeinv1.RolloutStatusResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	age, err := r.Freshness(ctx)
 	if err != nil {
 		return nil, err
@@ -50,9 +47,6 @@ func (r *handler) RolloutStatus(ctx context.Context, req *skeinv1.RolloutStatusR
 // RolloutHistory lists the revisions of a workload or describes one. For a CronJob it lists the
 // runs.
 func (r *handler) RolloutHistory(ctx context.Context, req *skeinv1.RolloutHistoryRequest) (*skeinv1.RolloutHistoryResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	age, err := r.Freshness(ctx)
 	if err != nil {
 		return nil, err
@@ -134,9 +128,6 @@ func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutR
 	dry := req.GetDryRun() != nil
 	if dry {
 		req = req.GetDryRun()
-	}
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
 	}
 	ref, kind, err := r.Resolve(req.GetObject())
 	if err != nil {

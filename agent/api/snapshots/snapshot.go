@@ -85,9 +85,6 @@ func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase stri
 // SaveSnapshot streams a snapshot. Without a leader it uses this node's store, which may be stale;
 // the header records its age.
 func (s *Server) SaveSnapshot(ctx context.Context, req *skeinv1.SaveSnapshotRequest, stream skeinv1connect.ClusterServiceSaveSnapshotServerStream) error {
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return err
-	}
 	_, err := s.WriteSnapshot(ctx, snapshotStream(func(b []byte) error {
 		return stream.Send(&skeinv1.SaveSnapshotResponse{Chunk: b})
 	}), req.GetPassphrase())
@@ -124,9 +121,6 @@ type snapshotContent struct {
 // nodes and keys unchanged. Objects that are not in the snapshot are kept unless the request asks
 // to prune them.
 func (s *Server) RestoreSnapshot(ctx context.Context, stream skeinv1connect.ClusterServiceRestoreSnapshotServerStream) (*skeinv1.RestoreSnapshotResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleAdmin); err != nil {
-		return nil, err
-	}
 	if !s.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}

@@ -29,9 +29,6 @@ type (
 
 // targetPod authorizes the caller and returns the referenced Pod, which must be scheduled.
 func (s *Server) targetPod(ctx context.Context, ref *skeinv1.ObjectRef, container string) (*corev1.Pod, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	if ref == nil || ref.GetName() == "" {
 		return nil, backend.BadRequest("the first message must name a Pod")
 	}
@@ -51,9 +48,6 @@ func byUID(pod *corev1.Pod) *skeinv1.ObjectRef {
 
 // Attach connects the client to a container on the Pod's node.
 func (c *insideHandler) Attach(ctx context.Context, stream skeinv1connect.InsideServiceAttachServerStream) error {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return err
-	}
 	first, err := stream.Receive()
 	if err != nil {
 		return err

@@ -89,9 +89,6 @@ func (s *Server) copyOutLocal(ctx context.Context, req *skeinv1.CopyOutRequest, 
 
 // CopyIn streams files into a container on the Pod's node.
 func (c *insideHandler) CopyIn(ctx context.Context, stream skeinv1connect.InsideServiceCopyInServerStream) (*skeinv1.CopyInResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	first, err := stream.Receive()
 	if err != nil {
 		return nil, missingFirst(err)

@@ -25,9 +25,6 @@ type execServer interface {
 
 // Exec runs a command in a container on the Pod's node.
 func (s *Server) Exec(ctx context.Context, stream skeinv1connect.ClusterServiceExecServerStream) error {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return err
-	}
 	first, err := stream.Receive()
 	if err != nil {
 		return err

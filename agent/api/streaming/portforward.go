@@ -28,9 +28,6 @@ const dialTimeout = 10 * time.Second
 
 // PortForward connects the client to a port of a Pod, through the Pod's node.
 func (c *insideHandler) PortForward(ctx context.Context, stream skeinv1connect.InsideServicePortForwardServerStream) error {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return err
-	}
 	first, err := stream.Receive()
 	if err != nil {
 		return err

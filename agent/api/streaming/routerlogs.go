@@ -26,9 +26,6 @@ type routerLogHandler struct{ *Server }
 // RouterLogs streams the router logs of one node or all nodes. It fails only if none of the logs
 // can be read.
 func (h routerLogHandler) RouterLogs(ctx context.Context, req *skeinv1.RouterLogsRequest, stream skeinv1connect.RouterLogServiceRouterLogsServerStream) error {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return err
-	}
 	if node := req.GetNode(); node != "" {
 		if _, _, err := h.Row(&skeinv1.ObjectRef{Kind: object.KindNode, Name: node}); err != nil {
 			return err

@@ -35,9 +35,6 @@ type usageRow struct {
 
 // Top returns the current resource usage of nodes or Pods, or the requests for Ingresses.
 func (c *insideHandler) Top(ctx context.Context, req *skeinv1.TopRequest) (*skeinv1.TopResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	kind, err := backend.LookupKind(req.GetKind())
 	if err != nil {
 		return nil, err

@@ -17,9 +17,6 @@ import (
 
 // RunBackup backs up a claim, and the other claims in its consistency group, to their buckets.
 func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupRequest) (*skeinv1.RunBackupResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	ns, store := backend.NamespaceOrDefault(req.GetNamespace()), b.Cfg.Consensus.Store()
 	_, volume, err := b.sourceVolume(ns, req.GetClaim())
 	if err != nil {
@@ -147,9 +144,6 @@ func (s *Server) storeOn(ctx context.Context, node string, req *skeinv1.StoreVol
 
 // ListBackups lists the backups of a claim.
 func (b *backupHandler) ListBackups(ctx context.Context, req *skeinv1.ListBackupsRequest) (*skeinv1.ListBackupsResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleView); err != nil {
-		return nil, err
-	}
 	ns := backend.NamespaceOrDefault(req.GetNamespace())
 	_, plan, err := b.target(ns, req.GetClaim())
 	if err != nil {

@@ -15,9 +15,6 @@ import (
 
 // RemoveRemains deletes the data that a previous owner of a claim's volume has kept.
 func (p *storageHandler) RemoveRemains(ctx context.Context, req *skeinv1.RemoveRemainsRequest) (*skeinv1.RemoveRemainsResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	if req.GetNode() == "" {
 		return nil, backend.BadRequest("no node specified")
 	}

@@ -31,9 +31,6 @@ const discardTimeout = 10 * time.Second
 
 // RestoreVolume restores a claim, or its consistency group, from a stream or a bucket.
 func (b *backupHandler) RestoreVolume(ctx context.Context, stream skeinv1connect.VolumeBackupServiceRestoreVolumeServerStream) (*skeinv1.RestoreVolumeResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	first, err := stream.Receive()
 	if err != nil {
 		return nil, missingFirst(err)

@@ -20,9 +20,6 @@ import (
 // VerifyBackup verifies a backup in a claim's bucket and records the result. If the request names
 // no claim, it instead verifies the archives in the stream on this node.
 func (b *backupHandler) VerifyBackup(ctx context.Context, stream skeinv1connect.VolumeBackupServiceVerifyBackupServerStream) (*skeinv1.VerifyBackupResponse, error) {
-	if err := backend.RequireRole(ctx, backend.RoleEdit); err != nil {
-		return nil, err
-	}
 	first, err := stream.Receive()
 	if err != nil {
 		return nil, missingFirst(err)

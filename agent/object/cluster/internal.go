@@ -41,6 +41,11 @@ type TokenSpec struct {
 	Uses        int32        `json:"uses,omitempty"`    // maximum number of joins; 0 means unlimited
 	Used        int32        `json:"used,omitempty"`    // number of joins so far
 	Description string       `json:"description,omitempty"`
+
+	// Namespace, if set, is the only namespace in which the role applies. It needs stored format 12,
+	// because older builds would apply the role everywhere.
+	Namespace    string `json:"namespace,omitempty"`
+	NamespaceUID string `json:"namespaceUID,omitempty"` // a later namespace of the same name is not covered
 }
 
 // A Keyring holds the gossip encryption keys. It is a singleton named KeyringName.

@@ -21,7 +21,7 @@ func ClusterRoleBindingKind() *kind.Kind {
 			{Name: kind.ColumnAge, Cell: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string {
 				return kind.Stamp(b.CreationTimestamp.Time)
 			}},
-			{Name: "SUBJECTS", Wide: true, Cell: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string { return subjectsText(b.Subjects) }},
+			{Name: "SUBJECTS", Wide: true, Cell: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string { return SubjectsText(b.Subjects) }},
 		},
 		Default: func(b *rbacv1.ClusterRoleBinding) { defaultBinding(&b.RoleRef, b.Subjects) },
 		Validate: func(p *schema.Problems, b *rbacv1.ClusterRoleBinding) {

@@ -1,5 +1,5 @@
-// Package rbac describes the kinds of the Kubernetes group rbac.authorization.k8s.io. They are
-// stored and displayed but grant nothing, because Pods cannot reach any API that would check them.
+// Package rbac describes the kinds of the Kubernetes group rbac.authorization.k8s.io. Package authz
+// evaluates them.
 package rbac
 
 import (
@@ -20,8 +20,7 @@ const (
 // format is the stored format that introduced these kinds.
 const format = kind.FormatReleased + 4
 
-// RoleKind describes Roles. Changing a Role changes what its bindings grant, so only administrators
-// may modify Roles.
+// RoleKind describes Roles.
 func RoleKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "Role", APIVersion: version, Namespaced: true, Manifest: true, FreeName: true, Since: format,

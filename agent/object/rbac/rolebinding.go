@@ -22,7 +22,7 @@ func RoleBindingKind() *kind.Kind {
 			{Name: "NAME", Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return b.Name }},
 			{Name: "ROLE", Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return roleText(b.RoleRef) }},
 			{Name: kind.ColumnAge, Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return kind.Stamp(b.CreationTimestamp.Time) }},
-			{Name: "SUBJECTS", Wide: true, Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return subjectsText(SubjectsOf(b)) }},
+			{Name: "SUBJECTS", Wide: true, Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return SubjectsText(SubjectsOf(b)) }},
 		},
 		Default: func(b *rbacv1.RoleBinding) { defaultBinding(&b.RoleRef, b.Subjects) },
 		Validate: func(p *schema.Problems, b *rbacv1.RoleBinding) {
@@ -89,7 +89,8 @@ func immutableRole(p *schema.Problems, next, old rbacv1.RoleRef) {
 
 func roleText(r rbacv1.RoleRef) string { return r.Kind + "/" + r.Name }
 
-func subjectsText(subjects []rbacv1.Subject) string {
+// SubjectsText lists subjects with their kinds.
+func SubjectsText(subjects []rbacv1.Subject) string {
 	out := make([]string, 0, len(subjects))
 	for _, s := range subjects {
 		name := s.Name

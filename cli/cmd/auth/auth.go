@@ -2,6 +2,7 @@
 package auth
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -16,7 +17,7 @@ import (
 )
 
 func NewCommand(s *cmdutil.Session) *cli.Command {
-	as := &cli.StringFlag{Name: "as", Usage: "check as `IDENTITY`: a role (view, edit or admin) or a token ID"}
+	as := &cli.StringFlag{Name: "as", Usage: "check as `IDENTITY`: a role (view, edit or admin), a token ID, or system:serviceaccount:NAMESPACE:NAME"}
 	return &cli.Command{
 		Name:     "auth",
 		Category: cmdutil.GroupCluster,
@@ -28,11 +29,11 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 skein auth can-i get pods/log --as view
 skein auth can-i '*' '*' -q && echo administrator`,
 				Description: "Prints yes and exits with 0, or prints no and exits with 1. VERB is a Kubernetes API " +
-					"verb: get, list, watch, create, update, patch or delete. Roles apply to all namespaces.",
+					"verb: get, list, watch, create, update, patch or delete.",
 				Flags: []cli.Flag{
 					as,
 					&cli.StringFlag{Name: "subresource", Usage: "subresource `NAME`, such as log or exec; can also follow the kind, as in pods/log"},
-					&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "no effect, because roles apply to all namespaces"},
+					&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "check the action for all namespaces"},
 					&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print nothing and only set the exit code"},
 				},
 				Action: s.Action(canI),
@@ -43,6 +44,7 @@ skein auth can-i '*' '*' -q && echo administrator`,
 				Flags:     []cli.Flag{as},
 				Action:    s.Action(whoAmI),
 			},
+			activateCommand(s),
 		},
 	}
 }
@@ -55,9 +57,10 @@ func canI(s *cmdutil.Session, c *cli.Context) error {
 	if len(args) < 2 {
 		return clierr.MissingArg(c, "a verb and a kind")
 	}
-	kind, subresource, _ := strings.Cut(args[1], "/") // an object name is ignored: roles cover all objects
+	kind, subresource, _ := strings.Cut(args[1], "/")
+	name := c.Args().Get(2)
 	if !slices.Contains(subresources, subresource) {
-		subresource = c.String("subresource")
+		name, subresource = cmp.Or(subresource, name), c.String("subresource")
 	}
 	if plural, _, grouped := strings.Cut(kind, "."); grouped { // deployments.apps
 		kind = plural
@@ -69,7 +72,11 @@ func canI(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	resp, err := cluster.ReviewAccess(c.Context, &skeinv1.ReviewAccessRequest{Verb: args[0], Kind: kind, Subresource: subresource, As: c.String("as")})
+	req := &skeinv1.ReviewAccessRequest{Verb: args[0], Kind: kind, Subresource: subresource, Name: name, As: c.String("as")}
+	if !c.Bool("all-namespaces") && (kind != "*" || s.NamespaceSet) {
+		req.Namespace = cluster.Namespace
+	}
+	resp, err := cluster.ReviewAccess(c.Context, req)
 	if err != nil {
 		return err
 	}
@@ -79,7 +86,13 @@ func canI(s *cmdutil.Session, c *cli.Context) error {
 	}
 	if !c.Bool("quiet") {
 		fmt.Fprintln(s.Stdout, verdict)
-		if !resp.GetAllowed() {
+		switch {
+		case resp.GetAllowed():
+		case resp.GetNamespace() != "":
+			fmt.Fprintln(s.Stderr, textutil.Sanitize(resp.GetName()+" has the "+resp.GetRole()+" role in namespace "+resp.GetNamespace()+" only"))
+		case resp.GetRole() == "none":
+			fmt.Fprintf(s.Stderr, "no role binding allows %s to do this\n", textutil.Sanitize(resp.GetName()))
+		default:
 			fmt.Fprintf(s.Stderr, "%s is not allowed to do this: it requires the %s role\n", textutil.Sanitize(resp.GetName()), textutil.Sanitize(resp.GetNeeds()))
 		}
 	}
@@ -104,6 +117,9 @@ func whoAmI(s *cmdutil.Session, c *cli.Context) error {
 	rows := [][]string{{"Username", textutil.Sanitize(resp.GetName())}, {"Role", textutil.Sanitize(resp.GetRole())}}
 	if user := resp.GetPerson(); user != "" && user != resp.GetName() {
 		rows = slices.Insert(rows, 1, []string{"Description", textutil.Sanitize(user)})
+	}
+	if namespace := resp.GetNamespace(); namespace != "" {
+		rows = append(rows, []string{"Namespace", textutil.Sanitize(namespace)})
 	}
 	return (&output.Table{Columns: []string{"ATTRIBUTE", "VALUE"}}).Print(s.Text(), true, rows)
 }

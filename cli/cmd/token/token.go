@@ -26,10 +26,12 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 			{
 				Name:  "create",
 				Usage: "create a token, which is shown only once",
-				UsageText: `skein token create                    print a join command for new nodes
-skein token create --ttl 1h --uses 1  allow one node to join within an hour
-skein token create --role edit        print a command that gives user access
-skein token create --role metrics     print a token for a metrics scraper`,
+				UsageText: `skein token create                      print a join command for new nodes
+skein token create --ttl 1h --uses 1    allow one node to join within an hour
+skein token create --role edit          print a command that gives user access
+skein token create --role edit -n shop  limit the access to one namespace
+skein token create --role metrics       print a token for a metrics scraper`,
+				Description: "A user token applies to the whole cluster. Only -n limits it to a namespace; the context's namespace and SKEIN_NAMESPACE do not.",
 				Flags: []cli.Flag{
 					&cli.StringFlag{Name: "role", Usage: "create a user token with `ROLE`: view, edit, admin, or metrics (can only read metrics)"},
 					&cli.StringFlag{Name: "ttl", Usage: "expire after `DURATION` (default: 24h for join tokens, 365d for user tokens)"},
@@ -74,11 +76,25 @@ func createToken(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	namespace, scope := "", "all namespaces"
+	if s.NamespaceSet && c.String("role") != "" {
+		namespace = cluster.Namespace
+		scope = "namespace " + namespace + " only"
+	} else if len(s.Namespaces) > 0 && c.String("role") != "" { // an unset shell variable must not widen the token
+		return clierr.Usage("omit -n for a token that covers all namespaces", "-n is empty")
+	}
 	response, err := cluster.CreateToken(c.Context, &skeinv1.CreateTokenRequest{
-		Role: c.String("role"), TtlMs: ttl.Milliseconds(), Description: c.String("description"), Uses: int32(c.Int("uses")), //nolint:gosec // checked by the server
+		Namespace: namespace,
+		Role:      c.String("role"), TtlMs: ttl.Milliseconds(), Description: c.String("description"), Uses: int32(c.Int("uses")), //nolint:gosec // checked by the server
 	})
 	if err != nil {
 		return err
+	}
+	if response.GetNamespace() != namespace {
+		if _, err := cluster.RevokeToken(c.Context, &skeinv1.RevokeTokenRequest{Id: response.GetId()}); err != nil {
+			return fmt.Errorf("revoke token %s, which the cluster did not limit to a namespace: %w", response.GetId(), err)
+		}
+		return clierr.Failed("upgrade all nodes", "the cluster runs an older version of skein that cannot limit a token to a namespace")
 	}
 	access := ""
 	if role := c.String("role"); role != "" && role != roleMetrics {
@@ -95,7 +111,7 @@ func createToken(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintf(s.Stderr, "this token can only read metrics and will not be shown again (revoke the token with skein token revoke %s):\n", response.GetId())
 		fmt.Fprintln(s.Stdout, response.GetToken())
 	case access != "":
-		fmt.Fprintf(s.Stderr, "this command grants %s access and will not be shown again (revoke the token with skein token revoke %s):\n", c.String("role"), response.GetId())
+		fmt.Fprintf(s.Stderr, "this command grants %s access to %s and will not be shown again (revoke the token with skein token revoke %s):\n", c.String("role"), scope, response.GetId())
 		fmt.Fprintln(s.Stdout, access)
 	default:
 		fmt.Fprintf(s.Stderr, "run this command on each new node; it will not be shown again (revoke the token with skein token revoke %s):\n", response.GetId())
@@ -111,7 +127,8 @@ func printTokenJSON(s *cmdutil.Session, response *skeinv1.CreateTokenResponse, a
 		JoinCommand string `json:"joinCommand,omitempty"`
 		AddCommand  string `json:"addCommand,omitempty"`
 		CAPEM       string `json:"caPem,omitempty"`
-	}{response.GetId(), response.GetToken(), response.GetJoinCommand(), access, response.GetCaPem()})
+		Namespace   string `json:"namespace,omitempty"`
+	}{response.GetId(), response.GetToken(), response.GetJoinCommand(), access, response.GetCaPem(), response.GetNamespace()})
 	if err != nil {
 		return fmt.Errorf("encode token: %w", err)
 	}
@@ -134,7 +151,11 @@ func accessCommand(ctx context.Context, cluster *client.Cluster, response *skein
 		}
 		server = "https://" + address
 	}
-	return fmt.Sprintf("skein ctx add --server %s --token %s", server, response.GetToken()), nil
+	command := fmt.Sprintf("skein ctx add --server %s --token %s", server, response.GetToken())
+	if namespace := response.GetNamespace(); namespace != "" {
+		command += " -n " + namespace
+	}
+	return command, nil
 }
 
 // advertisedAddress returns an API address that other hosts can reach, preferring the leader's.

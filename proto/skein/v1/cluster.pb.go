@@ -2655,7 +2655,8 @@ type CreateTokenRequest struct {
 	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`                 // empty for a join token; view, edit or admin for a user token
 	TtlMs         int64                  `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"` // 0 means 24 hours for a join token, 365 days for a user token
 	Description   string                 `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
-	Uses          int32                  `protobuf:"varint,4,opt,name=uses,proto3" json:"uses,omitempty"` // number of nodes that may join with it; 0 means unlimited
+	Uses          int32                  `protobuf:"varint,4,opt,name=uses,proto3" json:"uses,omitempty"`          // number of nodes that may join with it; 0 means unlimited
+	Namespace     string                 `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"` // if set, the role applies only to this namespace
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2718,12 +2719,20 @@ func (x *CreateTokenRequest) GetUses() int32 {
 	return 0
 }
 
+func (x *CreateTokenRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
 type CreateTokenResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	JoinCommand   string                 `protobuf:"bytes,3,opt,name=join_command,json=joinCommand,proto3" json:"join_command,omitempty"`
 	CaPem         string                 `protobuf:"bytes,4,opt,name=ca_pem,json=caPem,proto3" json:"ca_pem,omitempty"`
+	Namespace     string                 `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"` // the scope of the token; servers before 0.3.0 ignore the requested one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2782,6 +2791,13 @@ func (x *CreateTokenResponse) GetJoinCommand() string {
 func (x *CreateTokenResponse) GetCaPem() string {
 	if x != nil {
 		return x.CaPem
+	}
+	return ""
+}
+
+func (x *CreateTokenResponse) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
 	}
 	return ""
 }
@@ -2915,7 +2931,9 @@ type ReviewAccessRequest struct {
 	Verb          string                 `protobuf:"bytes,1,opt,name=verb,proto3" json:"verb,omitempty"`               // a Kubernetes verb such as get or create; empty returns only the identity
 	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`               // any name of the kind, or * for all
 	Subresource   string                 `protobuf:"bytes,3,opt,name=subresource,proto3" json:"subresource,omitempty"` // such as log or exec
-	As            string                 `protobuf:"bytes,4,opt,name=as,proto3" json:"as,omitempty"`                   // a role or a token ID; empty means the caller
+	As            string                 `protobuf:"bytes,4,opt,name=as,proto3" json:"as,omitempty"`                   // a role, a token ID or a ServiceAccount's user name; empty means the caller
+	Namespace     string                 `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`     // empty means all namespaces
+	Name          string                 `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`               // empty means all objects
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2978,6 +2996,20 @@ func (x *ReviewAccessRequest) GetAs() string {
 	return ""
 }
 
+func (x *ReviewAccessRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ReviewAccessRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 type ReviewAccessResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2985,6 +3017,7 @@ type ReviewAccessResponse struct {
 	Role          string                 `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
 	Needs         string                 `protobuf:"bytes,4,opt,name=needs,proto3" json:"needs,omitempty"` // the least privileged role that allows the action
 	Allowed       bool                   `protobuf:"varint,5,opt,name=allowed,proto3" json:"allowed,omitempty"`
+	Namespace     string                 `protobuf:"bytes,6,opt,name=namespace,proto3" json:"namespace,omitempty"` // the only namespace in which the role applies, if any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3054,6 +3087,290 @@ func (x *ReviewAccessResponse) GetAllowed() bool {
 	return false
 }
 
+func (x *ReviewAccessResponse) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+// A request that names no bindings and does not set all only lists the inactive bindings.
+type ActivateBindingsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bindings      []*ObjectRef           `protobuf:"bytes,1,rep,name=bindings,proto3" json:"bindings,omitempty"`
+	All           bool                   `protobuf:"varint,2,opt,name=all,proto3" json:"all,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ActivateBindingsRequest) Reset() {
+	*x = ActivateBindingsRequest{}
+	mi := &file_skein_v1_cluster_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActivateBindingsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActivateBindingsRequest) ProtoMessage() {}
+
+func (x *ActivateBindingsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_cluster_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActivateBindingsRequest.ProtoReflect.Descriptor instead.
+func (*ActivateBindingsRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *ActivateBindingsRequest) GetBindings() []*ObjectRef {
+	if x != nil {
+		return x.Bindings
+	}
+	return nil
+}
+
+func (x *ActivateBindingsRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+type ActivateBindingsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Activated     []*ObjectRef           `protobuf:"bytes,1,rep,name=activated,proto3" json:"activated,omitempty"`
+	Inactive      []*InactiveBinding     `protobuf:"bytes,2,rep,name=inactive,proto3" json:"inactive,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ActivateBindingsResponse) Reset() {
+	*x = ActivateBindingsResponse{}
+	mi := &file_skein_v1_cluster_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ActivateBindingsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ActivateBindingsResponse) ProtoMessage() {}
+
+func (x *ActivateBindingsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_cluster_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ActivateBindingsResponse.ProtoReflect.Descriptor instead.
+func (*ActivateBindingsResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *ActivateBindingsResponse) GetActivated() []*ObjectRef {
+	if x != nil {
+		return x.Activated
+	}
+	return nil
+}
+
+func (x *ActivateBindingsResponse) GetInactive() []*InactiveBinding {
+	if x != nil {
+		return x.Inactive
+	}
+	return nil
+}
+
+type InactiveBinding struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Binding       *ObjectRef             `protobuf:"bytes,1,opt,name=binding,proto3" json:"binding,omitempty"`
+	Grants        string                 `protobuf:"bytes,2,opt,name=grants,proto3" json:"grants,omitempty"` // the role and the subjects
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InactiveBinding) Reset() {
+	*x = InactiveBinding{}
+	mi := &file_skein_v1_cluster_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InactiveBinding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InactiveBinding) ProtoMessage() {}
+
+func (x *InactiveBinding) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_cluster_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InactiveBinding.ProtoReflect.Descriptor instead.
+func (*InactiveBinding) Descriptor() ([]byte, []int) {
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *InactiveBinding) GetBinding() *ObjectRef {
+	if x != nil {
+		return x.Binding
+	}
+	return nil
+}
+
+func (x *InactiveBinding) GetGrants() string {
+	if x != nil {
+		return x.Grants
+	}
+	return ""
+}
+
+type AuditLogRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SinceMs       int64                  `protobuf:"varint,1,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"` // maximum age of entries; 0 means no limit
+	User          string                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`                       // a user name, or the ID or description of a token; empty means all
+	Namespace     string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`             // empty means all
+	Limit         int32                  `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`                    // number of entries; 0 means 100
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditLogRequest) Reset() {
+	*x = AuditLogRequest{}
+	mi := &file_skein_v1_cluster_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditLogRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditLogRequest) ProtoMessage() {}
+
+func (x *AuditLogRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_cluster_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditLogRequest.ProtoReflect.Descriptor instead.
+func (*AuditLogRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *AuditLogRequest) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *AuditLogRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *AuditLogRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *AuditLogRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type AuditLogResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Entries       []string               `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`         // JSON objects, oldest first
+	Unreachable   []string               `protobuf:"bytes,2,rep,name=unreachable,proto3" json:"unreachable,omitempty"` // nodes whose entries are missing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditLogResponse) Reset() {
+	*x = AuditLogResponse{}
+	mi := &file_skein_v1_cluster_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditLogResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditLogResponse) ProtoMessage() {}
+
+func (x *AuditLogResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_cluster_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditLogResponse.ProtoReflect.Descriptor instead.
+func (*AuditLogResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *AuditLogResponse) GetEntries() []string {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *AuditLogResponse) GetUnreachable() []string {
+	if x != nil {
+		return x.Unreachable
+	}
+	return nil
+}
+
 type ImportImageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
@@ -3064,7 +3381,7 @@ type ImportImageRequest struct {
 
 func (x *ImportImageRequest) Reset() {
 	*x = ImportImageRequest{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[39]
+	mi := &file_skein_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3076,7 +3393,7 @@ func (x *ImportImageRequest) String() string {
 func (*ImportImageRequest) ProtoMessage() {}
 
 func (x *ImportImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[39]
+	mi := &file_skein_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3089,7 +3406,7 @@ func (x *ImportImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportImageRequest.ProtoReflect.Descriptor instead.
 func (*ImportImageRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ImportImageRequest) GetChunk() []byte {
@@ -3119,7 +3436,7 @@ type ImportImageResponse struct {
 
 func (x *ImportImageResponse) Reset() {
 	*x = ImportImageResponse{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[40]
+	mi := &file_skein_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3131,7 +3448,7 @@ func (x *ImportImageResponse) String() string {
 func (*ImportImageResponse) ProtoMessage() {}
 
 func (x *ImportImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[40]
+	mi := &file_skein_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3144,7 +3461,7 @@ func (x *ImportImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportImageResponse.ProtoReflect.Descriptor instead.
 func (*ImportImageResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ImportImageResponse) GetReferences() []string {
@@ -3196,7 +3513,7 @@ type ImportedImage struct {
 
 func (x *ImportedImage) Reset() {
 	*x = ImportedImage{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[41]
+	mi := &file_skein_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3208,7 +3525,7 @@ func (x *ImportedImage) String() string {
 func (*ImportedImage) ProtoMessage() {}
 
 func (x *ImportedImage) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[41]
+	mi := &file_skein_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3221,7 +3538,7 @@ func (x *ImportedImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportedImage.ProtoReflect.Descriptor instead.
 func (*ImportedImage) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ImportedImage) GetReference() string {
@@ -3276,7 +3593,7 @@ type ImageLayer struct {
 
 func (x *ImageLayer) Reset() {
 	*x = ImageLayer{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[42]
+	mi := &file_skein_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3288,7 +3605,7 @@ func (x *ImageLayer) String() string {
 func (*ImageLayer) ProtoMessage() {}
 
 func (x *ImageLayer) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[42]
+	mi := &file_skein_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3301,7 +3618,7 @@ func (x *ImageLayer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageLayer.ProtoReflect.Descriptor instead.
 func (*ImageLayer) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ImageLayer) GetDigest() string {
@@ -3327,7 +3644,7 @@ type SaveSnapshotRequest struct {
 
 func (x *SaveSnapshotRequest) Reset() {
 	*x = SaveSnapshotRequest{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[43]
+	mi := &file_skein_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3656,7 @@ func (x *SaveSnapshotRequest) String() string {
 func (*SaveSnapshotRequest) ProtoMessage() {}
 
 func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[43]
+	mi := &file_skein_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3352,7 +3669,7 @@ func (x *SaveSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SaveSnapshotRequest) GetPassphrase() string {
@@ -3371,7 +3688,7 @@ type SaveSnapshotResponse struct {
 
 func (x *SaveSnapshotResponse) Reset() {
 	*x = SaveSnapshotResponse{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[44]
+	mi := &file_skein_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3383,7 +3700,7 @@ func (x *SaveSnapshotResponse) String() string {
 func (*SaveSnapshotResponse) ProtoMessage() {}
 
 func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[44]
+	mi := &file_skein_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3396,7 +3713,7 @@ func (x *SaveSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SaveSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*SaveSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SaveSnapshotResponse) GetChunk() []byte {
@@ -3418,7 +3735,7 @@ type RestoreSnapshotRequest struct {
 
 func (x *RestoreSnapshotRequest) Reset() {
 	*x = RestoreSnapshotRequest{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[45]
+	mi := &file_skein_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3430,7 +3747,7 @@ func (x *RestoreSnapshotRequest) String() string {
 func (*RestoreSnapshotRequest) ProtoMessage() {}
 
 func (x *RestoreSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[45]
+	mi := &file_skein_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3443,7 +3760,7 @@ func (x *RestoreSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*RestoreSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RestoreSnapshotRequest) GetChunk() []byte {
@@ -3486,7 +3803,7 @@ type RestoreSnapshotResponse struct {
 
 func (x *RestoreSnapshotResponse) Reset() {
 	*x = RestoreSnapshotResponse{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[46]
+	mi := &file_skein_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3498,7 +3815,7 @@ func (x *RestoreSnapshotResponse) String() string {
 func (*RestoreSnapshotResponse) ProtoMessage() {}
 
 func (x *RestoreSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[46]
+	mi := &file_skein_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3511,7 +3828,7 @@ func (x *RestoreSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*RestoreSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RestoreSnapshotResponse) GetApplied() []*Applied {
@@ -3562,7 +3879,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[47]
+	mi := &file_skein_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3891,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[47]
+	mi := &file_skein_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3904,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -3680,7 +3997,7 @@ type SnapshotSeal struct {
 
 func (x *SnapshotSeal) Reset() {
 	*x = SnapshotSeal{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[48]
+	mi := &file_skein_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3692,7 +4009,7 @@ func (x *SnapshotSeal) String() string {
 func (*SnapshotSeal) ProtoMessage() {}
 
 func (x *SnapshotSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[48]
+	mi := &file_skein_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3705,7 +4022,7 @@ func (x *SnapshotSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSeal.ProtoReflect.Descriptor instead.
 func (*SnapshotSeal) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SnapshotSeal) GetSalt() []byte {
@@ -3737,7 +4054,7 @@ type DoctorRequest struct {
 
 func (x *DoctorRequest) Reset() {
 	*x = DoctorRequest{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[49]
+	mi := &file_skein_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3749,7 +4066,7 @@ func (x *DoctorRequest) String() string {
 func (*DoctorRequest) ProtoMessage() {}
 
 func (x *DoctorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[49]
+	mi := &file_skein_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3762,7 +4079,7 @@ func (x *DoctorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoctorRequest.ProtoReflect.Descriptor instead.
 func (*DoctorRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 type DoctorResponse struct {
@@ -3776,7 +4093,7 @@ type DoctorResponse struct {
 
 func (x *DoctorResponse) Reset() {
 	*x = DoctorResponse{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[50]
+	mi := &file_skein_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3788,7 +4105,7 @@ func (x *DoctorResponse) String() string {
 func (*DoctorResponse) ProtoMessage() {}
 
 func (x *DoctorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[50]
+	mi := &file_skein_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3801,7 +4118,7 @@ func (x *DoctorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DoctorResponse.ProtoReflect.Descriptor instead.
 func (*DoctorResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DoctorResponse) GetFindings() []*Finding {
@@ -3837,7 +4154,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_skein_v1_cluster_proto_msgTypes[51]
+	mi := &file_skein_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3849,7 +4166,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_cluster_proto_msgTypes[51]
+	mi := &file_skein_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3862,7 +4179,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_skein_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Finding) GetNode() string {
@@ -4109,33 +4426,55 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\x05force\x18\x02 \x01(\bR\x05force\x12\x18\n" +
 	"\avolumes\x18\x03 \x01(\bR\avolumes\".\n" +
 	"\x12RemoveNodeResponse\x12\x18\n" +
-	"\amessage\x18\x01 \x01(\tR\amessage\"u\n" +
+	"\amessage\x18\x01 \x01(\tR\amessage\"\x93\x01\n" +
 	"\x12CreateTokenRequest\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x15\n" +
 	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\x12 \n" +
 	"\vdescription\x18\x03 \x01(\tR\vdescription\x12\x12\n" +
-	"\x04uses\x18\x04 \x01(\x05R\x04uses\"u\n" +
+	"\x04uses\x18\x04 \x01(\x05R\x04uses\x12\x1c\n" +
+	"\tnamespace\x18\x05 \x01(\tR\tnamespace\"\x93\x01\n" +
 	"\x13CreateTokenResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12!\n" +
 	"\fjoin_command\x18\x03 \x01(\tR\vjoinCommand\x12\x15\n" +
-	"\x06ca_pem\x18\x04 \x01(\tR\x05caPem\"=\n" +
+	"\x06ca_pem\x18\x04 \x01(\tR\x05caPem\x12\x1c\n" +
+	"\tnamespace\x18\x05 \x01(\tR\tnamespace\"=\n" +
 	"\x11ListTokensRequest\x12(\n" +
 	"\x06format\x18\x01 \x01(\x0e2\x10.skein.v1.FormatR\x06format\"$\n" +
 	"\x12RevokeTokenRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x15\n" +
-	"\x13RevokeTokenResponse\"o\n" +
+	"\x13RevokeTokenResponse\"\xa1\x01\n" +
 	"\x13ReviewAccessRequest\x12\x12\n" +
 	"\x04verb\x18\x01 \x01(\tR\x04verb\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12 \n" +
 	"\vsubresource\x18\x03 \x01(\tR\vsubresource\x12\x0e\n" +
-	"\x02as\x18\x04 \x01(\tR\x02as\"\x86\x01\n" +
+	"\x02as\x18\x04 \x01(\tR\x02as\x12\x1c\n" +
+	"\tnamespace\x18\x05 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\"\xa4\x01\n" +
 	"\x14ReviewAccessResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06person\x18\x02 \x01(\tR\x06person\x12\x12\n" +
 	"\x04role\x18\x03 \x01(\tR\x04role\x12\x14\n" +
 	"\x05needs\x18\x04 \x01(\tR\x05needs\x12\x18\n" +
-	"\aallowed\x18\x05 \x01(\bR\aallowed\">\n" +
+	"\aallowed\x18\x05 \x01(\bR\aallowed\x12\x1c\n" +
+	"\tnamespace\x18\x06 \x01(\tR\tnamespace\"\\\n" +
+	"\x17ActivateBindingsRequest\x12/\n" +
+	"\bbindings\x18\x01 \x03(\v2\x13.skein.v1.ObjectRefR\bbindings\x12\x10\n" +
+	"\x03all\x18\x02 \x01(\bR\x03all\"\x84\x01\n" +
+	"\x18ActivateBindingsResponse\x121\n" +
+	"\tactivated\x18\x01 \x03(\v2\x13.skein.v1.ObjectRefR\tactivated\x125\n" +
+	"\binactive\x18\x02 \x03(\v2\x19.skein.v1.InactiveBindingR\binactive\"X\n" +
+	"\x0fInactiveBinding\x12-\n" +
+	"\abinding\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\abinding\x12\x16\n" +
+	"\x06grants\x18\x02 \x01(\tR\x06grants\"t\n" +
+	"\x0fAuditLogRequest\x12\x19\n" +
+	"\bsince_ms\x18\x01 \x01(\x03R\asinceMs\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12\x1c\n" +
+	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x05limit\x18\x04 \x01(\x05R\x05limit\"N\n" +
+	"\x10AuditLogResponse\x12\x18\n" +
+	"\aentries\x18\x01 \x03(\tR\aentries\x12 \n" +
+	"\vunreachable\x18\x02 \x03(\tR\vunreachable\">\n" +
 	"\x12ImportImageRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\fR\x05chunk\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\"\xac\x01\n" +
@@ -4215,8 +4554,7 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\vFORMAT_WIDE\x10\x01\x12\x0f\n" +
 	"\vFORMAT_JSON\x10\x02\x12\x0f\n" +
 	"\vFORMAT_YAML\x10\x03\x12\x0f\n" +
-	"\vFORMAT_NAME\x10\x042\xfd\n" +
-	"\n" +
+	"\vFORMAT_NAME\x10\x042\x9b\f\n" +
 	"\x0eClusterService\x128\n" +
 	"\x05Apply\x12\x16.skein.v1.ApplyRequest\x1a\x17.skein.v1.ApplyResponse\x122\n" +
 	"\x03Get\x12\x14.skein.v1.GetRequest\x1a\x15.skein.v1.GetResponse\x128\n" +
@@ -4237,7 +4575,9 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"ListTokens\x12\x1b.skein.v1.ListTokensRequest\x1a\x15.skein.v1.GetResponse\x12J\n" +
 	"\vRevokeToken\x12\x1c.skein.v1.RevokeTokenRequest\x1a\x1d.skein.v1.RevokeTokenResponse\x12M\n" +
-	"\fReviewAccess\x12\x1d.skein.v1.ReviewAccessRequest\x1a\x1e.skein.v1.ReviewAccessResponse\x12L\n" +
+	"\fReviewAccess\x12\x1d.skein.v1.ReviewAccessRequest\x1a\x1e.skein.v1.ReviewAccessResponse\x12Y\n" +
+	"\x10ActivateBindings\x12!.skein.v1.ActivateBindingsRequest\x1a\".skein.v1.ActivateBindingsResponse\x12A\n" +
+	"\bAuditLog\x12\x19.skein.v1.AuditLogRequest\x1a\x1a.skein.v1.AuditLogResponse\x12L\n" +
 	"\vImportImage\x12\x1c.skein.v1.ImportImageRequest\x1a\x1d.skein.v1.ImportImageResponse(\x01\x12O\n" +
 	"\fSaveSnapshot\x12\x1d.skein.v1.SaveSnapshotRequest\x1a\x1e.skein.v1.SaveSnapshotResponse0\x01\x12X\n" +
 	"\x0fRestoreSnapshot\x12 .skein.v1.RestoreSnapshotRequest\x1a!.skein.v1.RestoreSnapshotResponse(\x01B\x90\x01\n" +
@@ -4256,64 +4596,69 @@ func file_skein_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_skein_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_skein_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
 var file_skein_v1_cluster_proto_goTypes = []any{
-	(Format)(0),                     // 0: skein.v1.Format
-	(*ErrorInfo)(nil),               // 1: skein.v1.ErrorInfo
-	(*ObjectRef)(nil),               // 2: skein.v1.ObjectRef
-	(*ApplyRequest)(nil),            // 3: skein.v1.ApplyRequest
-	(*ApplyResponse)(nil),           // 4: skein.v1.ApplyResponse
-	(*Applied)(nil),                 // 5: skein.v1.Applied
-	(*GetRequest)(nil),              // 6: skein.v1.GetRequest
-	(*Table)(nil),                   // 7: skein.v1.Table
-	(*TableRow)(nil),                // 8: skein.v1.TableRow
-	(*GetResponse)(nil),             // 9: skein.v1.GetResponse
-	(*WatchResponse)(nil),           // 10: skein.v1.WatchResponse
-	(*PatchRequest)(nil),            // 11: skein.v1.PatchRequest
-	(*Edit)(nil),                    // 12: skein.v1.Edit
-	(*PatchResponse)(nil),           // 13: skein.v1.PatchResponse
-	(*DeleteRequest)(nil),           // 14: skein.v1.DeleteRequest
-	(*DeleteResponse)(nil),          // 15: skein.v1.DeleteResponse
-	(*Failure)(nil),                 // 16: skein.v1.Failure
-	(*DescribeRequest)(nil),         // 17: skein.v1.DescribeRequest
-	(*TextResponse)(nil),            // 18: skein.v1.TextResponse
-	(*AwaitRequest)(nil),            // 19: skein.v1.AwaitRequest
-	(*AwaitResponse)(nil),           // 20: skein.v1.AwaitResponse
-	(*StatusRequest)(nil),           // 21: skein.v1.StatusRequest
-	(*VersionRequest)(nil),          // 22: skein.v1.VersionRequest
-	(*VersionResponse)(nil),         // 23: skein.v1.VersionResponse
-	(*LogsRequest)(nil),             // 24: skein.v1.LogsRequest
-	(*LogsResponse)(nil),            // 25: skein.v1.LogsResponse
-	(*ExecRequest)(nil),             // 26: skein.v1.ExecRequest
-	(*ExecStart)(nil),               // 27: skein.v1.ExecStart
-	(*TerminalSize)(nil),            // 28: skein.v1.TerminalSize
-	(*ExecResponse)(nil),            // 29: skein.v1.ExecResponse
-	(*DrainRequest)(nil),            // 30: skein.v1.DrainRequest
-	(*RemoveNodeRequest)(nil),       // 31: skein.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),      // 32: skein.v1.RemoveNodeResponse
-	(*CreateTokenRequest)(nil),      // 33: skein.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),     // 34: skein.v1.CreateTokenResponse
-	(*ListTokensRequest)(nil),       // 35: skein.v1.ListTokensRequest
-	(*RevokeTokenRequest)(nil),      // 36: skein.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),     // 37: skein.v1.RevokeTokenResponse
-	(*ReviewAccessRequest)(nil),     // 38: skein.v1.ReviewAccessRequest
-	(*ReviewAccessResponse)(nil),    // 39: skein.v1.ReviewAccessResponse
-	(*ImportImageRequest)(nil),      // 40: skein.v1.ImportImageRequest
-	(*ImportImageResponse)(nil),     // 41: skein.v1.ImportImageResponse
-	(*ImportedImage)(nil),           // 42: skein.v1.ImportedImage
-	(*ImageLayer)(nil),              // 43: skein.v1.ImageLayer
-	(*SaveSnapshotRequest)(nil),     // 44: skein.v1.SaveSnapshotRequest
-	(*SaveSnapshotResponse)(nil),    // 45: skein.v1.SaveSnapshotResponse
-	(*RestoreSnapshotRequest)(nil),  // 46: skein.v1.RestoreSnapshotRequest
-	(*RestoreSnapshotResponse)(nil), // 47: skein.v1.RestoreSnapshotResponse
-	(*SnapshotHeader)(nil),          // 48: skein.v1.SnapshotHeader
-	(*SnapshotSeal)(nil),            // 49: skein.v1.SnapshotSeal
-	(*DoctorRequest)(nil),           // 50: skein.v1.DoctorRequest
-	(*DoctorResponse)(nil),          // 51: skein.v1.DoctorResponse
-	(*Finding)(nil),                 // 52: skein.v1.Finding
-	nil,                             // 53: skein.v1.SnapshotHeader.CountsEntry
-	nil,                             // 54: skein.v1.SnapshotHeader.LeftOutEntry
-	(*ImagePull)(nil),               // 55: skein.v1.ImagePull
+	(Format)(0),                      // 0: skein.v1.Format
+	(*ErrorInfo)(nil),                // 1: skein.v1.ErrorInfo
+	(*ObjectRef)(nil),                // 2: skein.v1.ObjectRef
+	(*ApplyRequest)(nil),             // 3: skein.v1.ApplyRequest
+	(*ApplyResponse)(nil),            // 4: skein.v1.ApplyResponse
+	(*Applied)(nil),                  // 5: skein.v1.Applied
+	(*GetRequest)(nil),               // 6: skein.v1.GetRequest
+	(*Table)(nil),                    // 7: skein.v1.Table
+	(*TableRow)(nil),                 // 8: skein.v1.TableRow
+	(*GetResponse)(nil),              // 9: skein.v1.GetResponse
+	(*WatchResponse)(nil),            // 10: skein.v1.WatchResponse
+	(*PatchRequest)(nil),             // 11: skein.v1.PatchRequest
+	(*Edit)(nil),                     // 12: skein.v1.Edit
+	(*PatchResponse)(nil),            // 13: skein.v1.PatchResponse
+	(*DeleteRequest)(nil),            // 14: skein.v1.DeleteRequest
+	(*DeleteResponse)(nil),           // 15: skein.v1.DeleteResponse
+	(*Failure)(nil),                  // 16: skein.v1.Failure
+	(*DescribeRequest)(nil),          // 17: skein.v1.DescribeRequest
+	(*TextResponse)(nil),             // 18: skein.v1.TextResponse
+	(*AwaitRequest)(nil),             // 19: skein.v1.AwaitRequest
+	(*AwaitResponse)(nil),            // 20: skein.v1.AwaitResponse
+	(*StatusRequest)(nil),            // 21: skein.v1.StatusRequest
+	(*VersionRequest)(nil),           // 22: skein.v1.VersionRequest
+	(*VersionResponse)(nil),          // 23: skein.v1.VersionResponse
+	(*LogsRequest)(nil),              // 24: skein.v1.LogsRequest
+	(*LogsResponse)(nil),             // 25: skein.v1.LogsResponse
+	(*ExecRequest)(nil),              // 26: skein.v1.ExecRequest
+	(*ExecStart)(nil),                // 27: skein.v1.ExecStart
+	(*TerminalSize)(nil),             // 28: skein.v1.TerminalSize
+	(*ExecResponse)(nil),             // 29: skein.v1.ExecResponse
+	(*DrainRequest)(nil),             // 30: skein.v1.DrainRequest
+	(*RemoveNodeRequest)(nil),        // 31: skein.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),       // 32: skein.v1.RemoveNodeResponse
+	(*CreateTokenRequest)(nil),       // 33: skein.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),      // 34: skein.v1.CreateTokenResponse
+	(*ListTokensRequest)(nil),        // 35: skein.v1.ListTokensRequest
+	(*RevokeTokenRequest)(nil),       // 36: skein.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),      // 37: skein.v1.RevokeTokenResponse
+	(*ReviewAccessRequest)(nil),      // 38: skein.v1.ReviewAccessRequest
+	(*ReviewAccessResponse)(nil),     // 39: skein.v1.ReviewAccessResponse
+	(*ActivateBindingsRequest)(nil),  // 40: skein.v1.ActivateBindingsRequest
+	(*ActivateBindingsResponse)(nil), // 41: skein.v1.ActivateBindingsResponse
+	(*InactiveBinding)(nil),          // 42: skein.v1.InactiveBinding
+	(*AuditLogRequest)(nil),          // 43: skein.v1.AuditLogRequest
+	(*AuditLogResponse)(nil),         // 44: skein.v1.AuditLogResponse
+	(*ImportImageRequest)(nil),       // 45: skein.v1.ImportImageRequest
+	(*ImportImageResponse)(nil),      // 46: skein.v1.ImportImageResponse
+	(*ImportedImage)(nil),            // 47: skein.v1.ImportedImage
+	(*ImageLayer)(nil),               // 48: skein.v1.ImageLayer
+	(*SaveSnapshotRequest)(nil),      // 49: skein.v1.SaveSnapshotRequest
+	(*SaveSnapshotResponse)(nil),     // 50: skein.v1.SaveSnapshotResponse
+	(*RestoreSnapshotRequest)(nil),   // 51: skein.v1.RestoreSnapshotRequest
+	(*RestoreSnapshotResponse)(nil),  // 52: skein.v1.RestoreSnapshotResponse
+	(*SnapshotHeader)(nil),           // 53: skein.v1.SnapshotHeader
+	(*SnapshotSeal)(nil),             // 54: skein.v1.SnapshotSeal
+	(*DoctorRequest)(nil),            // 55: skein.v1.DoctorRequest
+	(*DoctorResponse)(nil),           // 56: skein.v1.DoctorResponse
+	(*Finding)(nil),                  // 57: skein.v1.Finding
+	nil,                              // 58: skein.v1.SnapshotHeader.CountsEntry
+	nil,                              // 59: skein.v1.SnapshotHeader.LeftOutEntry
+	(*ImagePull)(nil),                // 60: skein.v1.ImagePull
 }
 var file_skein_v1_cluster_proto_depIdxs = []int32{
 	0,  // 0: skein.v1.ApplyRequest.format:type_name -> skein.v1.Format
@@ -4336,7 +4681,7 @@ var file_skein_v1_cluster_proto_depIdxs = []int32{
 	1,  // 17: skein.v1.Failure.info:type_name -> skein.v1.ErrorInfo
 	2,  // 18: skein.v1.DescribeRequest.object:type_name -> skein.v1.ObjectRef
 	2,  // 19: skein.v1.AwaitRequest.object:type_name -> skein.v1.ObjectRef
-	55, // 20: skein.v1.AwaitResponse.pulls:type_name -> skein.v1.ImagePull
+	60, // 20: skein.v1.AwaitResponse.pulls:type_name -> skein.v1.ImagePull
 	2,  // 21: skein.v1.LogsRequest.objects:type_name -> skein.v1.ObjectRef
 	25, // 22: skein.v1.LogsResponse.batch:type_name -> skein.v1.LogsResponse
 	27, // 23: skein.v1.ExecRequest.start:type_name -> skein.v1.ExecStart
@@ -4345,63 +4690,71 @@ var file_skein_v1_cluster_proto_depIdxs = []int32{
 	2,  // 26: skein.v1.ExecStart.pod:type_name -> skein.v1.ObjectRef
 	28, // 27: skein.v1.ExecStart.size:type_name -> skein.v1.TerminalSize
 	0,  // 28: skein.v1.ListTokensRequest.format:type_name -> skein.v1.Format
-	42, // 29: skein.v1.ImportImageResponse.images:type_name -> skein.v1.ImportedImage
-	43, // 30: skein.v1.ImportedImage.layers:type_name -> skein.v1.ImageLayer
-	5,  // 31: skein.v1.RestoreSnapshotResponse.applied:type_name -> skein.v1.Applied
-	2,  // 32: skein.v1.RestoreSnapshotResponse.kept:type_name -> skein.v1.ObjectRef
-	48, // 33: skein.v1.RestoreSnapshotResponse.header:type_name -> skein.v1.SnapshotHeader
-	2,  // 34: skein.v1.RestoreSnapshotResponse.unopened:type_name -> skein.v1.ObjectRef
-	53, // 35: skein.v1.SnapshotHeader.counts:type_name -> skein.v1.SnapshotHeader.CountsEntry
-	54, // 36: skein.v1.SnapshotHeader.left_out:type_name -> skein.v1.SnapshotHeader.LeftOutEntry
-	49, // 37: skein.v1.SnapshotHeader.seal:type_name -> skein.v1.SnapshotSeal
-	52, // 38: skein.v1.DoctorResponse.findings:type_name -> skein.v1.Finding
-	3,  // 39: skein.v1.ClusterService.Apply:input_type -> skein.v1.ApplyRequest
-	6,  // 40: skein.v1.ClusterService.Get:input_type -> skein.v1.GetRequest
-	6,  // 41: skein.v1.ClusterService.Watch:input_type -> skein.v1.GetRequest
-	11, // 42: skein.v1.ClusterService.Patch:input_type -> skein.v1.PatchRequest
-	14, // 43: skein.v1.ClusterService.Delete:input_type -> skein.v1.DeleteRequest
-	17, // 44: skein.v1.ClusterService.Describe:input_type -> skein.v1.DescribeRequest
-	19, // 45: skein.v1.ClusterService.Await:input_type -> skein.v1.AwaitRequest
-	21, // 46: skein.v1.ClusterService.Status:input_type -> skein.v1.StatusRequest
-	22, // 47: skein.v1.ClusterService.Version:input_type -> skein.v1.VersionRequest
-	50, // 48: skein.v1.ClusterService.Doctor:input_type -> skein.v1.DoctorRequest
-	24, // 49: skein.v1.ClusterService.Logs:input_type -> skein.v1.LogsRequest
-	26, // 50: skein.v1.ClusterService.Exec:input_type -> skein.v1.ExecRequest
-	30, // 51: skein.v1.ClusterService.Drain:input_type -> skein.v1.DrainRequest
-	31, // 52: skein.v1.ClusterService.RemoveNode:input_type -> skein.v1.RemoveNodeRequest
-	33, // 53: skein.v1.ClusterService.CreateToken:input_type -> skein.v1.CreateTokenRequest
-	35, // 54: skein.v1.ClusterService.ListTokens:input_type -> skein.v1.ListTokensRequest
-	36, // 55: skein.v1.ClusterService.RevokeToken:input_type -> skein.v1.RevokeTokenRequest
-	38, // 56: skein.v1.ClusterService.ReviewAccess:input_type -> skein.v1.ReviewAccessRequest
-	40, // 57: skein.v1.ClusterService.ImportImage:input_type -> skein.v1.ImportImageRequest
-	44, // 58: skein.v1.ClusterService.SaveSnapshot:input_type -> skein.v1.SaveSnapshotRequest
-	46, // 59: skein.v1.ClusterService.RestoreSnapshot:input_type -> skein.v1.RestoreSnapshotRequest
-	4,  // 60: skein.v1.ClusterService.Apply:output_type -> skein.v1.ApplyResponse
-	9,  // 61: skein.v1.ClusterService.Get:output_type -> skein.v1.GetResponse
-	10, // 62: skein.v1.ClusterService.Watch:output_type -> skein.v1.WatchResponse
-	13, // 63: skein.v1.ClusterService.Patch:output_type -> skein.v1.PatchResponse
-	15, // 64: skein.v1.ClusterService.Delete:output_type -> skein.v1.DeleteResponse
-	18, // 65: skein.v1.ClusterService.Describe:output_type -> skein.v1.TextResponse
-	20, // 66: skein.v1.ClusterService.Await:output_type -> skein.v1.AwaitResponse
-	18, // 67: skein.v1.ClusterService.Status:output_type -> skein.v1.TextResponse
-	23, // 68: skein.v1.ClusterService.Version:output_type -> skein.v1.VersionResponse
-	51, // 69: skein.v1.ClusterService.Doctor:output_type -> skein.v1.DoctorResponse
-	25, // 70: skein.v1.ClusterService.Logs:output_type -> skein.v1.LogsResponse
-	29, // 71: skein.v1.ClusterService.Exec:output_type -> skein.v1.ExecResponse
-	20, // 72: skein.v1.ClusterService.Drain:output_type -> skein.v1.AwaitResponse
-	32, // 73: skein.v1.ClusterService.RemoveNode:output_type -> skein.v1.RemoveNodeResponse
-	34, // 74: skein.v1.ClusterService.CreateToken:output_type -> skein.v1.CreateTokenResponse
-	9,  // 75: skein.v1.ClusterService.ListTokens:output_type -> skein.v1.GetResponse
-	37, // 76: skein.v1.ClusterService.RevokeToken:output_type -> skein.v1.RevokeTokenResponse
-	39, // 77: skein.v1.ClusterService.ReviewAccess:output_type -> skein.v1.ReviewAccessResponse
-	41, // 78: skein.v1.ClusterService.ImportImage:output_type -> skein.v1.ImportImageResponse
-	45, // 79: skein.v1.ClusterService.SaveSnapshot:output_type -> skein.v1.SaveSnapshotResponse
-	47, // 80: skein.v1.ClusterService.RestoreSnapshot:output_type -> skein.v1.RestoreSnapshotResponse
-	60, // [60:81] is the sub-list for method output_type
-	39, // [39:60] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	2,  // 29: skein.v1.ActivateBindingsRequest.bindings:type_name -> skein.v1.ObjectRef
+	2,  // 30: skein.v1.ActivateBindingsResponse.activated:type_name -> skein.v1.ObjectRef
+	42, // 31: skein.v1.ActivateBindingsResponse.inactive:type_name -> skein.v1.InactiveBinding
+	2,  // 32: skein.v1.InactiveBinding.binding:type_name -> skein.v1.ObjectRef
+	47, // 33: skein.v1.ImportImageResponse.images:type_name -> skein.v1.ImportedImage
+	48, // 34: skein.v1.ImportedImage.layers:type_name -> skein.v1.ImageLayer
+	5,  // 35: skein.v1.RestoreSnapshotResponse.applied:type_name -> skein.v1.Applied
+	2,  // 36: skein.v1.RestoreSnapshotResponse.kept:type_name -> skein.v1.ObjectRef
+	53, // 37: skein.v1.RestoreSnapshotResponse.header:type_name -> skein.v1.SnapshotHeader
+	2,  // 38: skein.v1.RestoreSnapshotResponse.unopened:type_name -> skein.v1.ObjectRef
+	58, // 39: skein.v1.SnapshotHeader.counts:type_name -> skein.v1.SnapshotHeader.CountsEntry
+	59, // 40: skein.v1.SnapshotHeader.left_out:type_name -> skein.v1.SnapshotHeader.LeftOutEntry
+	54, // 41: skein.v1.SnapshotHeader.seal:type_name -> skein.v1.SnapshotSeal
+	57, // 42: skein.v1.DoctorResponse.findings:type_name -> skein.v1.Finding
+	3,  // 43: skein.v1.ClusterService.Apply:input_type -> skein.v1.ApplyRequest
+	6,  // 44: skein.v1.ClusterService.Get:input_type -> skein.v1.GetRequest
+	6,  // 45: skein.v1.ClusterService.Watch:input_type -> skein.v1.GetRequest
+	11, // 46: skein.v1.ClusterService.Patch:input_type -> skein.v1.PatchRequest
+	14, // 47: skein.v1.ClusterService.Delete:input_type -> skein.v1.DeleteRequest
+	17, // 48: skein.v1.ClusterService.Describe:input_type -> skein.v1.DescribeRequest
+	19, // 49: skein.v1.ClusterService.Await:input_type -> skein.v1.AwaitRequest
+	21, // 50: skein.v1.ClusterService.Status:input_type -> skein.v1.StatusRequest
+	22, // 51: skein.v1.ClusterService.Version:input_type -> skein.v1.VersionRequest
+	55, // 52: skein.v1.ClusterService.Doctor:input_type -> skein.v1.DoctorRequest
+	24, // 53: skein.v1.ClusterService.Logs:input_type -> skein.v1.LogsRequest
+	26, // 54: skein.v1.ClusterService.Exec:input_type -> skein.v1.ExecRequest
+	30, // 55: skein.v1.ClusterService.Drain:input_type -> skein.v1.DrainRequest
+	31, // 56: skein.v1.ClusterService.RemoveNode:input_type -> skein.v1.RemoveNodeRequest
+	33, // 57: skein.v1.ClusterService.CreateToken:input_type -> skein.v1.CreateTokenRequest
+	35, // 58: skein.v1.ClusterService.ListTokens:input_type -> skein.v1.ListTokensRequest
+	36, // 59: skein.v1.ClusterService.RevokeToken:input_type -> skein.v1.RevokeTokenRequest
+	38, // 60: skein.v1.ClusterService.ReviewAccess:input_type -> skein.v1.ReviewAccessRequest
+	40, // 61: skein.v1.ClusterService.ActivateBindings:input_type -> skein.v1.ActivateBindingsRequest
+	43, // 62: skein.v1.ClusterService.AuditLog:input_type -> skein.v1.AuditLogRequest
+	45, // 63: skein.v1.ClusterService.ImportImage:input_type -> skein.v1.ImportImageRequest
+	49, // 64: skein.v1.ClusterService.SaveSnapshot:input_type -> skein.v1.SaveSnapshotRequest
+	51, // 65: skein.v1.ClusterService.RestoreSnapshot:input_type -> skein.v1.RestoreSnapshotRequest
+	4,  // 66: skein.v1.ClusterService.Apply:output_type -> skein.v1.ApplyResponse
+	9,  // 67: skein.v1.ClusterService.Get:output_type -> skein.v1.GetResponse
+	10, // 68: skein.v1.ClusterService.Watch:output_type -> skein.v1.WatchResponse
+	13, // 69: skein.v1.ClusterService.Patch:output_type -> skein.v1.PatchResponse
+	15, // 70: skein.v1.ClusterService.Delete:output_type -> skein.v1.DeleteResponse
+	18, // 71: skein.v1.ClusterService.Describe:output_type -> skein.v1.TextResponse
+	20, // 72: skein.v1.ClusterService.Await:output_type -> skein.v1.AwaitResponse
+	18, // 73: skein.v1.ClusterService.Status:output_type -> skein.v1.TextResponse
+	23, // 74: skein.v1.ClusterService.Version:output_type -> skein.v1.VersionResponse
+	56, // 75: skein.v1.ClusterService.Doctor:output_type -> skein.v1.DoctorResponse
+	25, // 76: skein.v1.ClusterService.Logs:output_type -> skein.v1.LogsResponse
+	29, // 77: skein.v1.ClusterService.Exec:output_type -> skein.v1.ExecResponse
+	20, // 78: skein.v1.ClusterService.Drain:output_type -> skein.v1.AwaitResponse
+	32, // 79: skein.v1.ClusterService.RemoveNode:output_type -> skein.v1.RemoveNodeResponse
+	34, // 80: skein.v1.ClusterService.CreateToken:output_type -> skein.v1.CreateTokenResponse
+	9,  // 81: skein.v1.ClusterService.ListTokens:output_type -> skein.v1.GetResponse
+	37, // 82: skein.v1.ClusterService.RevokeToken:output_type -> skein.v1.RevokeTokenResponse
+	39, // 83: skein.v1.ClusterService.ReviewAccess:output_type -> skein.v1.ReviewAccessResponse
+	41, // 84: skein.v1.ClusterService.ActivateBindings:output_type -> skein.v1.ActivateBindingsResponse
+	44, // 85: skein.v1.ClusterService.AuditLog:output_type -> skein.v1.AuditLogResponse
+	46, // 86: skein.v1.ClusterService.ImportImage:output_type -> skein.v1.ImportImageResponse
+	50, // 87: skein.v1.ClusterService.SaveSnapshot:output_type -> skein.v1.SaveSnapshotResponse
+	52, // 88: skein.v1.ClusterService.RestoreSnapshot:output_type -> skein.v1.RestoreSnapshotResponse
+	66, // [66:89] is the sub-list for method output_type
+	43, // [43:66] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_cluster_proto_init() }
@@ -4428,7 +4781,7 @@ func file_skein_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_cluster_proto_rawDesc), len(file_skein_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   54,
+			NumMessages:   59,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

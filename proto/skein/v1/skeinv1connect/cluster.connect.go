@@ -63,6 +63,11 @@ const (
 	// ClusterServiceReviewAccessProcedure is the procedure name of the ClusterService's ReviewAccess
 	// RPC.
 	ClusterServiceReviewAccessProcedure = "/skein.v1.ClusterService/ReviewAccess"
+	// ClusterServiceActivateBindingsProcedure is the procedure name of the ClusterService's
+	// ActivateBindings RPC.
+	ClusterServiceActivateBindingsProcedure = "/skein.v1.ClusterService/ActivateBindings"
+	// ClusterServiceAuditLogProcedure is the procedure name of the ClusterService's AuditLog RPC.
+	ClusterServiceAuditLogProcedure = "/skein.v1.ClusterService/AuditLog"
 	// ClusterServiceImportImageProcedure is the procedure name of the ClusterService's ImportImage RPC.
 	ClusterServiceImportImageProcedure = "/skein.v1.ClusterService/ImportImage"
 	// ClusterServiceSaveSnapshotProcedure is the procedure name of the ClusterService's SaveSnapshot
@@ -200,6 +205,20 @@ var (
 			Procedure:  ClusterServiceReviewAccessProcedure,
 		}
 	})
+	clusterServiceActivateBindingsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_cluster_proto.Services().ByName("ClusterService").Methods().ByName("ActivateBindings"),
+			Procedure:  ClusterServiceActivateBindingsProcedure,
+		}
+	})
+	clusterServiceAuditLogSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_cluster_proto.Services().ByName("ClusterService").Methods().ByName("AuditLog"),
+			Procedure:  ClusterServiceAuditLogProcedure,
+		}
+	})
 	clusterServiceImportImageSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeClient,
@@ -254,6 +273,10 @@ type ClusterServiceClient interface {
 	RevokeToken(context.Context, *v1.RevokeTokenRequest) (*v1.RevokeTokenResponse, error)
 	// ReviewAccess returns the caller's identity and whether their role allows an action.
 	ReviewAccess(context.Context, *v1.ReviewAccessRequest) (*v1.ReviewAccessResponse, error)
+	// ActivateBindings activates role bindings that an earlier release stored.
+	ActivateBindings(context.Context, *v1.ActivateBindingsRequest) (*v1.ActivateBindingsResponse, error)
+	// AuditLog returns the newest audit entries of all nodes.
+	AuditLog(context.Context, *v1.AuditLogRequest) (*v1.AuditLogResponse, error)
 	// ImportImage receives a docker-save or OCI layout tar in chunks. It may be compressed with gzip
 	// or zstd.
 	ImportImage(context.Context) (ClusterServiceImportImageClientStream, error)
@@ -498,6 +521,10 @@ type ClusterServiceHandler interface {
 	RevokeToken(context.Context, *v1.RevokeTokenRequest) (*v1.RevokeTokenResponse, error)
 	// ReviewAccess returns the caller's identity and whether their role allows an action.
 	ReviewAccess(context.Context, *v1.ReviewAccessRequest) (*v1.ReviewAccessResponse, error)
+	// ActivateBindings activates role bindings that an earlier release stored.
+	ActivateBindings(context.Context, *v1.ActivateBindingsRequest) (*v1.ActivateBindingsResponse, error)
+	// AuditLog returns the newest audit entries of all nodes.
+	AuditLog(context.Context, *v1.AuditLogRequest) (*v1.AuditLogResponse, error)
 	// ImportImage receives a docker-save or OCI layout tar in chunks. It may be compressed with gzip
 	// or zstd.
 	ImportImage(context.Context, ClusterServiceImportImageServerStream) (*v1.ImportImageResponse, error)
@@ -531,6 +558,8 @@ func RegisterClusterServiceHandler(server *connect.Server, svc ClusterServiceHan
 		connect.Method{Spec: clusterServiceListTokensSpec(), Handler: adapter.listTokens},
 		connect.Method{Spec: clusterServiceRevokeTokenSpec(), Handler: adapter.revokeToken},
 		connect.Method{Spec: clusterServiceReviewAccessSpec(), Handler: adapter.reviewAccess},
+		connect.Method{Spec: clusterServiceActivateBindingsSpec(), Handler: adapter.activateBindings},
+		connect.Method{Spec: clusterServiceAuditLogSpec(), Handler: adapter.auditLog},
 		connect.Method{Spec: clusterServiceImportImageSpec(), Handler: adapter.importImage},
 		connect.Method{Spec: clusterServiceSaveSnapshotSpec(), Handler: adapter.saveSnapshot},
 		connect.Method{Spec: clusterServiceRestoreSnapshotSpec(), Handler: adapter.restoreSnapshot},
@@ -742,6 +771,14 @@ func (UnimplementedClusterServiceHandler) ReviewAccess(context.Context, *v1.Revi
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterService.ReviewAccess is not implemented")
 }
 
+func (UnimplementedClusterServiceHandler) ActivateBindings(context.Context, *v1.ActivateBindingsRequest) (*v1.ActivateBindingsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterService.ActivateBindings is not implemented")
+}
+
+func (UnimplementedClusterServiceHandler) AuditLog(context.Context, *v1.AuditLogRequest) (*v1.AuditLogResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterService.AuditLog is not implemented")
+}
+
 func (UnimplementedClusterServiceHandler) ImportImage(context.Context, ClusterServiceImportImageServerStream) (*v1.ImportImageResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterService.ImportImage is not implemented")
 }
@@ -897,6 +934,22 @@ func (c *clusterServiceClient) RevokeToken(ctx context.Context, req *v1.RevokeTo
 func (c *clusterServiceClient) ReviewAccess(ctx context.Context, req *v1.ReviewAccessRequest) (*v1.ReviewAccessResponse, error) {
 	var res v1.ReviewAccessResponse
 	if err := c.client.CallUnary(ctx, clusterServiceReviewAccessSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) ActivateBindings(ctx context.Context, req *v1.ActivateBindingsRequest) (*v1.ActivateBindingsResponse, error) {
+	var res v1.ActivateBindingsResponse
+	if err := c.client.CallUnary(ctx, clusterServiceActivateBindingsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterServiceClient) AuditLog(ctx context.Context, req *v1.AuditLogRequest) (*v1.AuditLogResponse, error) {
+	var res v1.AuditLogResponse
+	if err := c.client.CallUnary(ctx, clusterServiceAuditLogSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -1114,6 +1167,30 @@ func (h clusterServiceHandler) reviewAccess(ctx context.Context, _ connect.Spec,
 		return err
 	}
 	res, err := h.svc.ReviewAccess(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) activateBindings(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ActivateBindingsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ActivateBindings(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterServiceHandler) auditLog(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.AuditLogRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.AuditLog(ctx, &req)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,329 @@
+package api
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	rpc "github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// A procedure declares the permissions that a Connect procedure needs. A procedure that is not
+// declared is denied to everyone.
+type procedure struct {
+	// public procedures need no permission.
+	public bool
+	// action is what the caller must be allowed to do in at least one namespace before the request
+	// is read. If targets is nil, the caller must be allowed to do it cluster-wide.
+	action authz.Attributes
+	// anyKind means that the request names the kind, so action is only an example for messages.
+	anyKind bool
+	// targets adds the actions of the first message to p.
+	targets func(p *planner, msg any)
+	// redact means that responses may mention objects in other namespaces.
+	redact bool
+}
+
+func cluster(verb, group, resource string) procedure {
+	return procedure{action: authz.Action(verb, group, resource)}
+}
+
+// byRequest declares a procedure whose actions depend on its first message.
+func byRequest[T any](verb, resource string, targets func(p *planner, req *T)) procedure {
+	return procedure{action: authz.Action(verb, "", resource), targets: func(p *planner, msg any) {
+		targets(p, msg.(*T)) //nolint:forcetypeassert // a mismatch must fail the call
+	}}
+}
+
+// byKind is like byRequest for a procedure that works on any kind.
+func byKind[T any](verb string, targets func(p *planner, req *T)) procedure {
+	out := byRequest(verb, "pods", targets)
+	out.anyKind = true
+	return out
+}
+
+func (p procedure) redacted() procedure {
+	p.redact = true
+	return p
+}
+
+var (
+	readStatus = cluster("get", authz.APIGroup, authz.ResourceStatus)
+	everyUser  = cluster("create", "authorization.k8s.io", "selfsubjectaccessreviews")
+)
+
+var procedures = map[string]procedure{
+	rpc.ClusterServiceVersionProcedure:       {public: true},
+	rpc.ClusterServiceReviewAccessProcedure:  everyUser,
+	rpc.ExplainServiceExplainFieldsProcedure: {action: authz.Attributes{Verb: "get", Path: "/openapi/v3"}},
+
+	// The manifests of Apply and Delete name the objects, so the store and the handler authorize
+	// each object.
+	rpc.ClusterServiceApplyProcedure: byKind("create", func(*planner, *skeinv1.ApplyRequest) {}).redacted(),
+	rpc.ClusterServiceDeleteProcedure: byKind("delete", func(p *planner, req *skeinv1.DeleteRequest) {
+		for _, ref := range req.GetObjects() {
+			if ref.GetName() == "" {
+				p.summary("list", p.key(ref.GetKind(), cmp.Or(ref.GetNamespace(), req.GetNamespace()), ""))
+			}
+		}
+	}).redacted(),
+	rpc.ClusterServicePatchProcedure: byKind("patch", func(p *planner, req *skeinv1.PatchRequest) {
+		p.add(authz.OnKey("patch", p.ref(cmp.Or(req.GetDryRun(), req).GetObject())))
+	}).redacted(),
+	rpc.RolloutServiceChangeRolloutProcedure: byKind("patch", func(p *planner, req *skeinv1.ChangeRolloutRequest) {
+		p.add(authz.OnKey("patch", p.ref(cmp.Or(req.GetDryRun(), req).GetObject())))
+	}),
+
+	rpc.ClusterServiceGetProcedure:   byKind("get", func(p *planner, req *skeinv1.GetRequest) { p.read("get", "list", req) }),
+	rpc.ClusterServiceWatchProcedure: byKind("watch", func(p *planner, req *skeinv1.GetRequest) { p.read("watch", "watch", req) }),
+	rpc.ClusterServiceDescribeProcedure: byKind("get", func(p *planner, req *skeinv1.DescribeRequest) {
+		p.describe(p.ref(req.GetObject()))
+	}).redacted(),
+	rpc.ExplainServiceExplainProcedure: byKind("get", func(p *planner, req *skeinv1.ExplainRequest) {
+		p.diagnose(p.ref(req.GetObject()))
+	}).redacted(),
+	rpc.ClusterServiceAwaitProcedure: byKind("get", func(p *planner, req *skeinv1.AwaitRequest) {
+		if key := p.ref(req.GetObject()); req.GetGone() {
+			p.summary("get", key)
+		} else {
+			p.diagnose(key)
+		}
+	}).redacted(),
+	rpc.RolloutServiceRolloutStatusProcedure: byKind("get", func(p *planner, req *skeinv1.RolloutStatusRequest) {
+		p.summary("get", p.ref(req.GetObject()))
+	}).redacted(),
+	rpc.RolloutServiceRolloutHistoryProcedure: byKind("get", func(p *planner, req *skeinv1.RolloutHistoryRequest) {
+		p.summary("get", p.ref(req.GetObject()))
+	}),
+	rpc.InsideServiceTopProcedure: byKind("list", (*planner).top),
+
+	rpc.ClusterServiceStatusProcedure:      readStatus,
+	rpc.ClusterServiceDoctorProcedure:      readStatus,
+	rpc.ExplainServiceListRoutersProcedure: readStatus,
+	rpc.ExplainServiceCheckSitesProcedure: byKind("get", func(p *planner, req *skeinv1.CheckSitesRequest) {
+		if req.GetUrl() != "" { // the host may belong to any namespace
+			p.add(readStatus.action)
+		}
+		for _, ref := range req.GetIngresses() {
+			p.summary("get", p.key(object.KindIngress, ref.GetNamespace(), ref.GetName()))
+		}
+		if req.GetUrl() == "" && len(req.GetIngresses()) == 0 && p.namespaceless() { // only tests for support
+			p.add(authz.Action("list", "networking.k8s.io", "ingresses"))
+		}
+	}).redacted(),
+	rpc.RouterLogServiceRouterLogsProcedure: cluster("get", authz.APIGroup, "routers/log"),
+
+	rpc.ClusterServiceLogsProcedure: byRequest("get", "pods/log", func(p *planner, req *skeinv1.LogsRequest) {
+		if len(req.GetObjects()) == 0 {
+			p.in(req.GetNamespace(), "")
+		}
+		for _, ref := range req.GetObjects() {
+			p.pod(&skeinv1.ObjectRef{Kind: ref.GetKind(), Namespace: cmp.Or(ref.GetNamespace(), req.GetNamespace()), Name: ref.GetName()})
+		}
+	}),
+	rpc.ClusterServiceExecProcedure:   byRequest("create", "pods/exec", func(p *planner, req *skeinv1.ExecRequest) { p.pod(req.GetStart().GetPod()) }),
+	rpc.InsideServiceCopyInProcedure:  byRequest("create", "pods/exec", func(p *planner, req *skeinv1.CopyInRequest) { p.pod(req.GetStart().GetPod()) }),
+	rpc.InsideServiceCopyOutProcedure: byRequest("create", "pods/exec", func(p *planner, req *skeinv1.CopyOutRequest) { p.pod(req.GetPod()) }),
+	rpc.InsideServiceAttachProcedure: byRequest("create", "pods/attach", func(p *planner, req *skeinv1.AttachRequest) {
+		if a := p.pod(req.GetStart().GetPod()); req.GetStart().GetRemove() {
+			p.add(authz.Action("delete", "", "pods").In(a.Namespace, a.Name))
+		}
+	}),
+	rpc.InsideServicePortForwardProcedure: byRequest("create", "pods/portforward", func(p *planner, req *skeinv1.PortForwardRequest) { p.pod(req.GetPod()) }),
+
+	rpc.StorageServiceListVolumesProcedure: byRequest("list", "persistentvolumeclaims", func(p *planner, req *skeinv1.ListVolumesRequest) {
+		p.add(p.action.In(req.GetNamespace(), "")) // no namespace means all
+	}),
+	rpc.StorageServiceRemoveVolumesProcedure: byRequest("delete", claimData, func(p *planner, req *skeinv1.RemoveVolumesRequest) {
+		for _, claim := range req.GetClaims() {
+			p.in(req.GetNamespace(), claim)
+		}
+	}),
+	rpc.StorageServiceRemoveRemainsProcedure: byRequest("delete", claimData, func(p *planner, req *skeinv1.RemoveRemainsRequest) {
+		p.in(req.GetNamespace(), req.GetClaim())
+	}),
+	// The remaining volume calls can involve all claims of a consistency group, so a permission for
+	// named claims is not enough.
+	rpc.VolumeBackupServiceSaveVolumeProcedure: byRequest("get", claimData, func(p *planner, req *skeinv1.SaveVolumeRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+	rpc.VolumeBackupServiceRestoreVolumeProcedure: byRequest("update", claimData, func(p *planner, req *skeinv1.RestoreVolumeRequest) {
+		p.claims(req.GetStart().GetNamespace(), req.GetStart().GetClaim())
+	}),
+	rpc.VolumeBackupServiceVerifyBackupProcedure: byRequest("get", claimData, func(p *planner, req *skeinv1.VerifyBackupRequest) {
+		p.claims(req.GetStart().GetNamespace(), req.GetStart().GetClaim())
+	}),
+	rpc.VolumeBackupServiceRunBackupProcedure: byRequest("create", claimBackups, func(p *planner, req *skeinv1.RunBackupRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+	rpc.VolumeBackupServiceListBackupsProcedure: byRequest("list", claimBackups, func(p *planner, req *skeinv1.ListBackupsRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+	rpc.VolumeServiceCopyVolumeProcedure: byRequest("create", claimBackups, func(p *planner, req *skeinv1.CopyVolumeRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+	rpc.VolumeServiceMoveVolumeProcedure: byRequest("create", "persistentvolumeclaims/move", func(p *planner, req *skeinv1.MoveVolumeRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+	rpc.VolumeServiceFailoverVolumeProcedure: byRequest("create", "persistentvolumeclaims/failover", func(p *planner, req *skeinv1.FailoverVolumeRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
+
+	// Image names are shared by all namespaces.
+	rpc.ImageServiceListImagesProcedure:    cluster("list", authz.APIGroup, "images"),
+	rpc.ImageServiceInspectImageProcedure:  cluster("get", authz.APIGroup, "images/config"),
+	rpc.ImageServicePullImageProcedure:     cluster("create", authz.APIGroup, "images"),
+	rpc.ImageServicePushImageProcedure:     cluster("create", authz.APIGroup, "images"),
+	rpc.ClusterServiceImportImageProcedure: cluster("create", authz.APIGroup, "images"),
+	rpc.ImageServiceRemoveImageProcedure:   cluster("delete", authz.APIGroup, "images"),
+	rpc.ImageServicePruneImagesProcedure:   cluster("deletecollection", authz.APIGroup, "images"),
+
+	rpc.ClusterServiceDrainProcedure: byKind("get", func(p *planner, req *skeinv1.DrainRequest) {
+		if !backend.CallerFrom(p.ctx).ShutsDownOwnNode(req) {
+			p.add(authz.Action("create", "", "nodes/drain").In("", req.GetNode()))
+		}
+	}),
+	rpc.ClusterServiceRemoveNodeProcedure: byRequest("delete", "nodes", func(p *planner, req *skeinv1.RemoveNodeRequest) {
+		p.add(p.action.In("", req.GetNode()))
+	}),
+
+	rpc.ClusterServiceCreateTokenProcedure: cluster("create", authz.APIGroup, authz.ResourceTokens),
+	rpc.ClusterServiceListTokensProcedure:  cluster("list", authz.APIGroup, authz.ResourceTokens),
+	rpc.ClusterServiceRevokeTokenProcedure: {action: authz.Action("delete", authz.APIGroup, authz.ResourceTokens), targets: func(p *planner, msg any) {
+		req, _ := msg.(*skeinv1.RevokeTokenRequest)
+		p.add(p.action.In("", req.GetId()))
+	}},
+	rpc.ClusterServiceActivateBindingsProcedure: cluster("activate", "rbac.authorization.k8s.io", "clusterrolebindings"),
+	rpc.ClusterServiceAuditLogProcedure:         cluster("get", authz.APIGroup, authz.ResourceAuditLog),
+
+	rpc.ClusterServiceSaveSnapshotProcedure:               cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterServiceRestoreSnapshotProcedure:            cluster("create", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterBackupServiceExportClusterProcedure:        cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterBackupServiceRestoreClusterProcedure:       cluster("create", authz.APIGroup, authz.ResourceClusterBackups),
+	rpc.ClusterBackupServicePutBackupScheduleProcedure:    cluster("update", authz.APIGroup, authz.ResourceBackupSchedules),
+	rpc.ClusterBackupServiceListBackupSchedulesProcedure:  cluster("list", authz.APIGroup, authz.ResourceBackupSchedules),
+	rpc.ClusterBackupServiceDeleteBackupScheduleProcedure: cluster("delete", authz.APIGroup, authz.ResourceBackupSchedules),
+}
+
+const (
+	claimData    = "persistentvolumeclaims/data"
+	claimBackups = "persistentvolumeclaims/backups"
+)
+
+// A planner collects the actions that one request needs.
+type planner struct {
+	ctx    context.Context //nolint:containedctx // a planner lives for one call
+	server *backend.Server
+	action authz.Attributes // the procedure's action
+
+	actions []authz.Attributes
+	subject string // the name to audit for actions that have none
+	redact  bool
+	err     error // the request names an unknown kind
+}
+
+func (p *planner) add(a authz.Attributes) { p.actions = append(p.actions, a) }
+
+// in adds the procedure's action for an object in a namespace that the client may have omitted.
+func (p *planner) in(namespace, name string) authz.Attributes {
+	a := p.action.In(backend.NamespaceOrDefault(namespace), name)
+	p.add(a)
+	return a
+}
+
+// claims adds the procedure's action for all claims of a namespace.
+func (p *planner) claims(namespace, claim string) {
+	p.in(namespace, "")
+	p.subject = claim
+}
+
+// pod adds the procedure's action for a Pod. A workload or a Service may resolve to any Pod of its
+// namespace.
+func (p *planner) pod(ref *skeinv1.ObjectRef) authz.Attributes {
+	if kind, _ := object.Lookup(ref.GetKind()); ref.GetKind() == "" || kind.Name == object.KindPod {
+		return p.in(ref.GetNamespace(), ref.GetName())
+	}
+	p.subject = ref.GetKind() + "/" + ref.GetName()
+	return p.in(ref.GetNamespace(), "")
+}
+
+// namespaceless reports whether the caller is not limited to some namespaces.
+func (p *planner) namespaceless() bool {
+	_, confined := p.server.Store.Authorizer().Confinement(backend.CallerFrom(p.ctx).User)
+	return !confined
+}
+
+// key resolves a reference in the same way as the handlers do.
+func (p *planner) key(kind, namespace, name string) state.Key {
+	ref, k, err := p.server.Resolve(&skeinv1.ObjectRef{Kind: kind, Namespace: namespace, Name: name})
+	p.err = cmp.Or(p.err, err)
+	return state.Key{Kind: k.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}
+}
+
+func (p *planner) ref(ref *skeinv1.ObjectRef) state.Key {
+	return p.key(ref.GetKind(), ref.GetNamespace(), ref.GetName())
+}
+
+// summary adds a read that never returns the values of Secrets.
+func (p *planner) summary(verb string, key state.Key) {
+	a := authz.OnKey(verb, key)
+	if key.Kind == object.KindSecret {
+		metadata := a
+		if metadata.Subresource = "metadata"; p.server.Allowed(p.ctx, metadata) || !p.server.Allowed(p.ctx, a) {
+			a = metadata
+		}
+	}
+	p.add(a)
+}
+
+// read adds the action of a Get or Watch: the verb one for a named object, and otherwise many.
+func (p *planner) read(one, many string, req *skeinv1.GetRequest) {
+	key, verb := p.key(req.GetKind(), req.GetNamespace(), req.GetName()), one
+	if key.Name == "" {
+		verb = many
+	}
+	if req.GetAllNamespaces() {
+		key.Namespace = ""
+	}
+	p.redact = key.Kind == object.KindEvent
+	switch req.GetFormat() {
+	case skeinv1.Format_FORMAT_UNSPECIFIED, skeinv1.Format_FORMAT_WIDE, skeinv1.Format_FORMAT_NAME:
+		p.summary(verb, key)
+	default:
+		p.add(authz.OnKey(verb, key))
+	}
+}
+
+// describe adds what a description shows: the object and its events. The descriptions of Nodes and
+// PersistentVolumes also list Pods of all namespaces.
+func (p *planner) describe(key state.Key) {
+	p.summary("get", key)
+	p.add(authz.Action("list", "", "events").In(authz.OnKey("get", key).Namespace, ""))
+	if key.Kind == object.KindNode || key.Kind == object.KindPersistentVolume {
+		p.add(authz.Action("list", "", "pods"))
+	}
+}
+
+// diagnose is like describe for calls that also quote the logs of failing containers.
+func (p *planner) diagnose(key state.Key) {
+	p.describe(key)
+	if kind, _ := object.KindNamed(key.Kind); kind.PodTemplate != nil {
+		p.add(authz.Action("get", "", "pods/log").In(key.Namespace, ""))
+	}
+}
+
+func (p *planner) top(req *skeinv1.TopRequest) {
+	key := p.key(req.GetKind(), req.GetNamespace(), "")
+	if req.GetAllNamespaces() {
+		key.Namespace = ""
+	}
+	a := authz.OnKey("list", key)
+	if key.Kind == object.KindPod || key.Kind == object.KindNode {
+		a.Group = "metrics.k8s.io"
+	}
+	p.add(a)
+}

@@ -1,0 +1,91 @@
+package store
+
+import (
+	"reflect"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// A deniedError wraps an error of Writer.Can.
+type deniedError struct{ cause error }
+
+func (e *deniedError) Error() string { return e.cause.Error() }
+
+func (e *deniedError) Unwrap() error { return e.cause }
+
+// can returns an error unless the writer may perform an action.
+func (w Writer) can(a authz.Attributes) error {
+	if w.Can == nil {
+		return nil
+	}
+	if err := w.Can(a); err != nil {
+		return &deniedError{err}
+	}
+	return nil
+}
+
+// checkApply returns an error unless the writer may create an object, or change it if it exists.
+func checkApply(by Writer, key state.Key, exists bool) error { //nolint:revive // exists is a fact, not a mode
+	if exists {
+		return by.can(authz.OnKey("patch", key))
+	}
+	return by.can(authz.OnKey("create", key))
+}
+
+// checkCompare returns an error unless the writer may learn how a manifest compares with the
+// cluster. Permission to read is enough, so that a manifest can include an unchanged object that the
+// writer may not change.
+func (s *Store) checkCompare(by Writer, key state.Key) error {
+	_, exists := s.state().Get(key)
+	err := checkApply(by, key, exists)
+	if err != nil && !IsSystem(key) && by.can(authz.OnKey("get", key)) == nil {
+		return nil
+	}
+	return err
+}
+
+// IsSystem reports whether key identifies the system namespace or an object in it. That namespace
+// holds the router's private keys, so changing it needs a separate permission.
+func IsSystem(key state.Key) bool {
+	return key.Namespace == ingress.SystemNamespace || key.Kind == object.KindNamespace && key.Name == ingress.SystemNamespace
+}
+
+// checkSystemNamespace rejects a write to the system namespace by a writer that may not use it. It
+// must run before the existing object is read, because even a write that changes nothing returns a
+// Secret's values.
+func checkSystemNamespace(by Writer, key state.Key) error {
+	if IsSystem(key) {
+		return by.can(authz.UseSystemNamespace())
+	}
+	return nil
+}
+
+// changePodPolicy is the permission to change the host access that a namespace allows. An empty
+// name stands for all namespaces.
+func changePodPolicy(namespace string) authz.Attributes {
+	return authz.Action("update", authz.APIGroup, authz.ResourcePodPolicies).In("", namespace)
+}
+
+// checkHostVolume requires a separate permission to point a PersistentVolume at a host directory,
+// because a claim gives Pods access to the directory regardless of their namespace's policy.
+func checkHostVolume(by Writer, obj object.Object, before *state.Row) error {
+	v, ok := obj.(*corev1.PersistentVolume)
+	if !ok || v.Spec.HostPath == nil && v.Spec.Local == nil {
+		return nil
+	}
+	if before != nil {
+		old, err := object.Decode[corev1.PersistentVolume](before)
+		if err != nil {
+			return err
+		}
+		if reflect.DeepEqual(old.Spec.PersistentVolumeSource, v.Spec.PersistentVolumeSource) && reflect.DeepEqual(old.Spec.NodeAffinity, v.Spec.NodeAffinity) {
+			return nil
+		}
+	}
+	return by.can(authz.Action("create", authz.APIGroup, authz.ResourceHostVolumes))
+}

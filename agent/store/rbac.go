@@ -1,0 +1,190 @@
+package store
+
+import (
+	"context"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	rbacv1 "k8s.io/api/rbac/v1"
+
+	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/rbac"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+// Authorizer returns an authorizer for the store's roles and bindings.
+func (s *Store) Authorizer() *authz.Authorizer { return s.authorizer }
+
+func (s *Store) enforcesBindings() bool {
+	return s.cfg.Format == nil || s.cfg.Format() >= rbac.FormatEnforced
+}
+
+// checkNotBuiltinRole rejects changing a built-in role or binding.
+func checkNotBuiltinRole(key state.Key) error {
+	if !authz.IsBuiltin(key) {
+		return nil
+	}
+	return errorf(Forbidden, "use another name; to extend view, edit or admin, label a ClusterRole with rbac.authorization.k8s.io/aggregate-to-ROLE=true",
+		"%s is built in and cannot be changed%s", describeKey(key), nothingChanged)
+}
+
+// admitRBAC sets whether a binding is active, and rejects a role or binding that would grant
+// permissions that the writer lacks. set holds the manifests that are applied together with obj.
+func (s *Store) admitRBAC(by Writer, obj object.Object, before *state.Row, set []manifest.Manifest) error {
+	key := object.KeyOf(obj)
+	if !slices.Contains(authz.Selectors(), state.Selector{Kind: key.Kind}) {
+		return nil
+	}
+	if err := checkNotBuiltinRole(key); err != nil && !by.restoring { // earlier releases accepted these names
+		return err
+	}
+	var old object.Object
+	if before != nil {
+		var err error
+		if old, err = object.DecodeAny(before); err != nil {
+			return err
+		}
+	}
+	switch role := obj.(type) {
+	case *rbacv1.Role:
+		if old, ok := old.(*rbacv1.Role); ok && reflect.DeepEqual(old.Rules, role.Rules) {
+			return nil
+		}
+		return checkEscalation(by, key, authz.OnKey("escalate", key), role.Rules)
+	case *rbacv1.ClusterRole:
+		old, ok := old.(*rbacv1.ClusterRole) // labels count, because they can add the rules to an aggregated role
+		if ok && reflect.DeepEqual(old.Rules, role.Rules) && reflect.DeepEqual(old.AggregationRule, role.AggregationRule) && maps.Equal(old.Labels, role.Labels) {
+			return nil
+		}
+		return checkEscalation(by, key, authz.OnKey("escalate", key), possibleRules(role))
+	}
+	if !by.restoring { // a restored binding keeps the state that it was saved with
+		rbac.SetActive(obj, old == nil || rbac.IsActive(old))
+	}
+	if !s.enforcesBindings() {
+		rbac.SetActive(obj, false)
+	}
+	next, _ := authz.BindingOf(obj)
+	if previous, ok := authz.BindingOf(old); ok && reflect.DeepEqual(previous, next) {
+		return nil
+	}
+	return s.checkBind(by, next, set)
+}
+
+// possibleRules returns the rules that a ClusterRole may come to have. An aggregation rule can
+// collect any rule.
+func possibleRules(role *rbacv1.ClusterRole) []rbacv1.PolicyRule {
+	if role.AggregationRule == nil {
+		return role.Rules
+	}
+	all := []string{"*"}
+	return []rbacv1.PolicyRule{{Verbs: all, APIGroups: all, Resources: all}, {Verbs: all, NonResourceURLs: all}}
+}
+
+// checkBind returns an error unless the writer may bind the role of b or holds all of its rules.
+func (s *Store) checkBind(by Writer, b authz.Binding, set []manifest.Manifest) error {
+	bind := authz.OnKey("bind", b.Role).In(b.Key.Namespace, b.Role.Name)
+	rules, found := s.authorizer.RulesOf(b.Role)
+	for i := range set {
+		if set[i].Key() != b.Role {
+			continue
+		}
+		switch role := set[i].Object.(type) {
+		case *rbacv1.Role:
+			rules, found = slices.Concat(rules, role.Rules), true
+		case *rbacv1.ClusterRole:
+			rules, found = slices.Concat(rules, possibleRules(role)), true
+		}
+	}
+	if !found && by.can(bind) != nil {
+		return errorf(NotFound, "create the role before its binding", "%s refers to %s, which does not exist%s", describeKey(b.Key), describeKey(b.Role), nothingChanged)
+	}
+	return checkEscalation(by, b.Key, bind, rules)
+}
+
+// maxListedPermissions limits how many missing permissions an error lists.
+const maxListedPermissions = 20
+
+// checkEscalation returns an error unless the writer has the permission override, or holds
+// everything that the object with the given key would grant through rules.
+func checkEscalation(by Writer, key state.Key, override authz.Attributes, rules []rbacv1.PolicyRule) error {
+	if by.can(override) == nil {
+		return nil
+	}
+	hint := "ask an administrator to apply it, or for permission to " + override.String()
+	missing, err := authz.Missing(rules, key.Namespace, maxListedPermissions, func(a authz.Attributes) bool { return by.can(a) == nil })
+	if err != nil {
+		return errorf(Forbidden, hint, "%s cannot be compared with your permissions: %v%s", describeKey(key), err, nothingChanged)
+	}
+	if len(missing) == 0 {
+		return nil
+	}
+	list := make([]string, len(missing))
+	for i, a := range missing {
+		list[i] = a.In("", a.Name).String()
+	}
+	if len(list) == maxListedPermissions {
+		list = append(list, "and possibly more")
+	}
+	return errorf(Forbidden, hint, "%s is attempting to grant RBAC permissions not currently held: %s%s", describeKey(key), strings.Join(list, ", "), nothingChanged)
+}
+
+// ActivateBinding makes a binding that an earlier release stored take effect. It reports whether
+// the binding was inactive.
+func (s *Store) ActivateBinding(ctx context.Context, by Writer, key state.Key) (changed bool, err error) {
+	if !s.enforcesBindings() {
+		return false, errorf(Refused, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
+			"bindings cannot be activated while a node is down or runs an older version%s", nothingChanged)
+	}
+	kind, _ := object.KindNamed(key.Kind)
+	_, err = s.Commit(ctx, func() (*logv1.Txn, error) {
+		row, err := s.Get(kind, key.Namespace, key.Name, key.Name)
+		if err != nil {
+			return nil, err
+		}
+		obj, err := object.DecodeAny(row)
+		if err != nil {
+			return nil, err
+		}
+		b, ok := authz.BindingOf(obj)
+		if !ok {
+			return nil, errorf(Invalid, "", "%s is not a RoleBinding or ClusterRoleBinding", describeKey(key))
+		}
+		if changed = !b.Active && !authz.IsBuiltin(key); !changed {
+			return &logv1.Txn{}, nil
+		}
+		if err := s.checkBind(by, b, nil); err != nil {
+			return nil, err
+		}
+		rbac.SetActive(obj, true)
+		op, err := object.Put(obj, row.Version)
+		return &logv1.Txn{Ops: []*logv1.Op{op}}, err
+	})
+	return changed, err
+}
+
+// warnInactiveBinding warns about an applied binding that grants nothing.
+func (s *Store) warnInactiveBinding(set *applySet, i int) ([]string, error) {
+	b, ok := authz.BindingOf(set.out.Objects[i])
+	if !ok || b.Active {
+		return nil, nil
+	}
+	warning := singular(b.Key) + "/" + b.Key.Name + " is inactive and grants nothing; "
+	if !s.enforcesBindings() {
+		warning += "after all nodes are upgraded, "
+	}
+	return []string{warning + "an administrator can activate it with: skein auth activate " + singular(b.Key) + "/" + b.Key.Name + namespaceFlag(b.Key.Namespace)}, nil
+}
+
+// builtinRole returns the row of the built-in role or binding with the given key, if there is one.
+func (s *Store) builtinRole(key state.Key) []*state.Row {
+	if !authz.IsBuiltin(key) {
+		return nil
+	}
+	return slices.DeleteFunc(s.authorizer.BuiltinRows(key.Kind), func(row *state.Row) bool { return row.Key != key })
+}
