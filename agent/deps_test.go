@@ -58,6 +58,7 @@ var bans = []struct{ from, dep, reason string }{
 	{"cli", "k8s.io/apimachinery", "the CLI only forwards manifests and prints the server's response"},
 	{"runtime/shim/skeeper", "net", "the shim must stay small and does no networking"},
 	{"runtime/shim/skeeper", "encoding/json", "the shim must stay small and does no parsing"},
+	{"agent", "k8s.io/client-go/kubernetes", "the clientset links about 40 API groups"},
 	{"agent/lease", module + "consensus", "lease logic is a pure function"},
 	{"agent/scheduling", module + "consensus", "placement is a pure function"},
 	{"agent/leader/verdict", module + "consensus", "a verdict is a pure function"},

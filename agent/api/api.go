@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/clusterbackups"
 	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/agent/api/images"
+	"github.com/skein-dev/skein/agent/api/kube"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/api/volumes"
@@ -38,6 +39,8 @@ type Server struct {
 	*volumeServer
 	ClusterBackups *clusterbackups.Server
 
+	kube                    *kube.Server
+	accountStreams          *callLimit
 	calls, streams, tunnels *callLimit
 	pages                   []Page
 	roles                   roleCache
@@ -49,15 +52,17 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	b := backend.New(cfg)
 	c, i := streaming.New(b), images.New(b)
 	p, v := peer.New(b, c, i), volumes.New(b)
-	return &Server{
+	s := &Server{
 		Server: b, connectServer: objects.New(b, c, i), peerServer: p, streamServer: c, imageServer: i, volumeServer: v,
 		ClusterBackups: clusterbackups.New(b, i, v),
-		calls:          newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels),
+		calls:          newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels), accountStreams: newCallLimit(maxAccountStreams),
 		pages: append(pages,
 			Page{Path: peer.PathDiscovery, Leader: true, Handler: http.HandlerFunc(p.Discovery)},
 			Page{Path: peer.PathAccountKeys, Leader: true, Handler: http.HandlerFunc(p.AccountKeys)},
 		),
 	}
+	s.kube = s.newKubeServer()
+	return s
 }
 
 // maxMessage is the maximum size of an RPC message in bytes. It is above the 4 MiB limit on
@@ -85,7 +90,7 @@ func (s *Server) handler(authenticate func(*http.Request) (backend.Caller, error
 	for _, p := range s.pages {
 		s.registerPage(mux, p)
 	}
-	return s.recovered(s.authenticated(authenticate, s.classify, s.routed(mux)))
+	return s.recovered(s.withKubernetes(authenticate, s.authenticated(authenticate, s.classify, s.routed(mux))))
 }
 
 // registerClientServices registers the services that clients call.
@@ -134,6 +139,8 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.ClusterBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.RouterLogServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)
+	mux.Handle(pathKubernetes+"/", s.kubePeerHandler(s.forwardedCaller))
+	mux.HandleFunc(pathIndex, s.serveIndex)
 	mux.Handle(pathCaller, s.authenticated(s.forwardedCaller, s.classify, s.forwarded(http.HandlerFunc(s.serveCallerRole))))
 	for _, p := range s.pages {
 		if p.Leader {

@@ -11,6 +11,7 @@ import (
 	"connectrpc.com/connect/v2/connectproto"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/kube"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
@@ -25,6 +26,10 @@ func (s *Server) authenticated(authenticate func(*http.Request) (backend.Caller,
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.WithContext(withCall(r.Context(), classify(r)))
 		reject := func(code connect.Code, text string, info *skeinv1.ErrorInfo) {
+			if requestCall(r).kube != nil {
+				kube.WriteError(w, code, text, info.GetHint())
+				return
+			}
 			out := connect.NewError(code, text)
 			if detail, err := connectproto.NewErrorDetail(info); err == nil {
 				out = out.WithDetail(detail)
@@ -36,7 +41,7 @@ func (s *Server) authenticated(authenticate func(*http.Request) (backend.Caller,
 			reject(connect.CodeUnauthenticated, err.Error(), &skeinv1.ErrorInfo{ExitCode: backend.ExitDenied, Hint: backend.HintToken})
 			return
 		}
-		limit, hint := s.limitFor(requestCall(r))
+		limit, hint := s.limitFor(requestCall(r), c.Name)
 		if !limit.acquire(c.Name) {
 			reject(connect.CodeResourceExhausted, fmt.Sprintf("too many concurrent calls: %s already has %d of this type open on this node", c.Name, limit.max),
 				&skeinv1.ErrorInfo{ExitCode: backend.ExitFailed, Hint: hint})

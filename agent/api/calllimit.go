@@ -1,6 +1,7 @@
 package api
 
 import (
+	"strings"
 	"sync"
 )
 
@@ -11,6 +12,9 @@ const (
 	maxCalls   = 256  // short-lived calls
 	maxStreams = 256  // watches, logs, terminals, copies and waits
 	maxTunnels = 1024 // port-forward connections
+
+	// An operator has a watch for each kind, and some operators also for each namespace.
+	maxAccountStreams = 4096 // watches of a ServiceAccount
 )
 
 // callLimit counts the open calls of each identity.
@@ -43,10 +47,12 @@ func (c *callLimit) release(caller string) {
 }
 
 // limitFor returns the limit that applies to a call, and the hint to show when it is reached.
-func (s *Server) limitFor(req call) (c *callLimit, hint string) {
+func (s *Server) limitFor(req call, caller string) (c *callLimit, hint string) {
 	switch {
 	case req.tunnel:
 		return s.tunnels, `stop an unused "skein port-forward" or close some of its connections`
+	case req.verb == follow && strings.HasPrefix(caller, "system:serviceaccount:"):
+		return s.accountStreams, "watch all namespaces at once, or use several ServiceAccounts"
 	case req.verb == follow || req.verb == podAccess:
 		return s.streams, `stop an unused watch, "logs -f" or "exec"`
 	}

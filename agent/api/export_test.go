@@ -33,7 +33,7 @@ func (s *Server) TunnelLimit() *CallLimit { return s.tunnels }
 
 // LimitFor returns the limit against which calls of a procedure count.
 func (s *Server) LimitFor(procedure string) *CallLimit {
-	limit, _ := s.limitFor(connectCalls[procedure])
+	limit, _ := s.limitFor(connectCalls[procedure], "")
 	return limit
 }
 
@@ -44,4 +44,12 @@ func (s *Server) TokenCaller(token string) (backend.Caller, error) { return s.to
 // CallerHandler returns the PathCaller handler of NodeHandler, without the node certificate check.
 func (s *Server) CallerHandler() http.Handler {
 	return s.authenticated(s.bearer, s.classify, s.forwarded(http.HandlerFunc(s.serveCallerRole)))
+}
+
+// KubePeerHandler returns the Kubernetes API of NodeHandler, without the node certificate check.
+func (s *Server) KubePeerHandler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle(pathKubernetes+"/", s.kubePeerHandler(s.bearer))
+	mux.HandleFunc(pathIndex, s.serveIndex)
+	return mux
 }

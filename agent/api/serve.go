@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"log"
 	"log/slog"
 	"net"
 	"net/http"
@@ -26,8 +27,13 @@ func (s *Server) httpServer(h http.Handler) *http.Server {
 	return &http.Server{
 		Handler: h, ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 		HTTP2:    &http.HTTP2Config{MaxConcurrentStreams: maxConcurrent, SendPingTimeout: pingTimeout, PingTimeout: pingTimeout},
-		ErrorLog: slog.NewLogLogger(s.Cfg.Logger.With("component", "http").Handler(), slog.LevelDebug),
+		ErrorLog: s.httpLog(),
 	}
+}
+
+// httpLog returns a logger for the errors of net/http, most of which clients cause.
+func (s *Server) httpLog() *log.Logger {
+	return slog.NewLogLogger(s.Cfg.Logger.With("component", "http").Handler(), slog.LevelDebug)
 }
 
 // shutdownTimeout is how long in-flight calls may continue when the agent stops.

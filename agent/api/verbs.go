@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/skein-dev/skein/agent/api/kube"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
@@ -25,6 +26,8 @@ type call struct {
 	verb   verb
 	upload bool // the request body may stream indefinitely
 	tunnel bool // one of many port-forward connections
+
+	kube *kube.Route // nil unless the request is for the Kubernetes API
 }
 
 // connectCalls classifies the Connect procedures that are not plain writes.

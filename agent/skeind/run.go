@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/agent"
+	"github.com/skein-dev/skein/agent/api/kube"
 	"github.com/skein-dev/skein/agent/lab"
 	"github.com/skein-dev/skein/agent/node/imagegc"
 	"github.com/skein-dev/skein/agent/skeind/payload"
@@ -135,6 +136,7 @@ func run(c *cli.Context) error {
 		return fmt.Errorf("save the command line for reload: %w", err)
 	}
 	raisePriority(cfg.Logger)
+	kube.RedirectLogs(cfg.Logger)
 	argv := append([]string{"skeeper", cfg.ShimDir, "--", self, agentName}, os.Args[2:]...)
 	path := "/proc/self/fd/" + strconv.Itoa(int(file.Fd()))
 	return fmt.Errorf("start the shim: %w", unix.Exec(path, argv, shim.Environ()))

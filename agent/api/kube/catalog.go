@@ -1,0 +1,99 @@
+package kube
+
+import (
+	"net/http"
+	"slices"
+	"sync"
+
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/skein-dev/skein/agent/api/kube/resource"
+)
+
+// A catalog is an immutable set of resources.
+type catalog struct {
+	ordered   []*endpoint // each resource precedes its status and scale subresources
+	endpoints map[endpointKey]*endpoint
+	openAPI   func() http.Handler
+}
+
+type endpointKey struct {
+	resource    schema.GroupVersionResource
+	subresource string
+}
+
+func newCatalog(s *Server, resources []resource.Resource) *catalog {
+	c := &catalog{
+		endpoints: map[endpointKey]*endpoint{},
+		openAPI:   sync.OnceValue(func() http.Handler { return s.cfg.OpenAPI(resources) }),
+	}
+	add := func(res, parent *resource.Resource) {
+		e := newEndpoint(s, c, res, parent)
+		c.ordered = append(c.ordered, e)
+		c.endpoints[endpointKey{res.GroupVersionResource, res.Subresource}] = e
+	}
+	for i := range resources {
+		res := &resources[i]
+		add(res, res)
+		if res.Stored != nil && res.Stored.Scale {
+			add(scaleResource(res), res)
+		}
+		if res.Stored != nil && res.Stored.Status {
+			status := *res
+			status.Subresource, status.ShortNames, status.Categories, status.NewList = "status", nil, nil, nil
+			add(&status, res)
+		}
+	}
+	return c
+}
+
+// otherVersions returns the resources that show the same rows as res under the same kind name.
+func (c *catalog) otherVersions(res *resource.Resource) []*resource.Resource {
+	var out []*resource.Resource
+	for _, e := range c.ordered {
+		o := e.res
+		if o.Stored != nil && res.Stored != nil && o.Subresource == "" && o.Kind != res.Kind && o.Kind.Kind == res.Kind.Kind &&
+			o.Stored.Sources[0].Kind == res.Stored.Sources[0].Kind {
+			out = append(out, o)
+		}
+	}
+	return out
+}
+
+var readVerbs = []string{"get", "list", "watch"}
+
+// verbsOf returns the verbs of a resource in alphabetical order.
+func verbsOf(res *resource.Resource) []string {
+	if res.Stored != nil {
+		writable := slices.ContainsFunc(res.Stored.Sources, func(s resource.Source) bool { return s.In != nil })
+		switch {
+		case res.Subresource != "" && writable:
+			return []string{"get", "patch", "update"}
+		case res.Subresource != "":
+			return []string{"get"}
+		case !writable:
+			return readVerbs
+		case res.Group == "" && res.Resource == "namespaces": // Kubernetes does not delete them in bulk
+			return []string{"create", "delete", "get", "list", "patch", "update", "watch"}
+		}
+		return []string{"create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"}
+	}
+	var out []string
+	c := res.Computed
+	for verb, has := range map[string]bool{"create": c.Create != nil, "get": c.Get != nil, "list": c.List != nil} {
+		if has {
+			out = append(out, verb)
+		}
+	}
+	for _, method := range c.ConnectMethods {
+		if verb, ok := methodVerbs[method]; ok {
+			out = append(out, verb)
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+var methodVerbs = map[string]string{
+	http.MethodGet: "get", http.MethodPost: "create", http.MethodPut: "update", http.MethodPatch: "patch", http.MethodDelete: "delete",
+}
