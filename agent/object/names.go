@@ -31,7 +31,11 @@ const (
 	LabelCopy = "skein.dev/copy" // "true" on a Revision's copies of ConfigMaps and Secrets
 
 	AnnotationApplied = "skein.dev/applied" // keys set by the last applied manifest; see Update
-	annotationPrefix  = "skein.dev/"
+	// AnnotationSubmitted records where skein's defaults differ from the object that a client of the
+	// Kubernetes API wrote. See package agent/api/kube/view.
+	AnnotationSubmitted = "skein.dev/submitted"
+
+	annotationPrefix = "skein.dev/"
 )
 
 // Kind-specific labels and annotations. See packages core and apps.
@@ -200,7 +204,7 @@ func IsClusterAnnotation(key string) bool {
 	switch key {
 	case AnnotationApplied, AnnotationAppliedBy, AnnotationRevision, AnnotationRollbackTarget, AnnotationPromoted, AnnotationKey, AnnotationAdvertise, AnnotationTunnelKey, AnnotationDrain, core.AnnotationVolumes, storage.AnnotationVolumeNew, storage.AnnotationKeptUntil, storage.AnnotationDeletedVolumes,
 		storage.AnnotationVolumeUnused, storage.AnnotationVolumeDiscarded, storage.AnnotationNodeVolumes, storage.AnnotationVolumeGeneration, storage.AnnotationVolumeCopies, storage.AnnotationVolumeMove, batch.AnnotationRecord, quota.AnnotationLimits, networking.AnnotationPodAddresses,
-		core.AnnotationUnused, rbac.AnnotationActive, ingress.AnnotationClaims, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand:
+		AnnotationSubmitted, core.AnnotationUnused, rbac.AnnotationActive, ingress.AnnotationClaims, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand:
 		return true
 	}
 	return IsHistoryAnnotation(key)

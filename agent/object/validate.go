@@ -141,7 +141,7 @@ func validateMetadata(p *schema.Problems, obj Object) {
 
 // knownAnnotations are the skein.dev annotations that objects may have.
 var knownAnnotations = append([]string{
-	AnnotationKey, AnnotationAdvertise, AnnotationApplied, AnnotationAppliedBy, AnnotationRestarted, AnnotationRevision,
+	AnnotationKey, AnnotationAdvertise, AnnotationApplied, AnnotationAppliedBy, AnnotationSubmitted, AnnotationRestarted, AnnotationRevision,
 	AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS,
 	AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames,
 	networking.AnnotationAllPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,

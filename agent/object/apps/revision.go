@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -54,6 +55,9 @@ func (r *Revision) DeepCopyObject() runtime.Object {
 	r.ObjectMeta.DeepCopyInto(&out.ObjectMeta)
 	r.Spec.Template.DeepCopyInto(&out.Spec.Template)
 	out.Spec.Config, out.Status.Healthy = slices.Clone(r.Spec.Config), r.Status.Healthy.DeepCopy()
+	if d := r.Spec.Deployment; d != nil {
+		out.Spec.Deployment = &RevisionDeployment{Selector: d.Selector.DeepCopy(), MinReadySeconds: d.MinReadySeconds, Annotations: maps.Clone(d.Annotations)}
+	}
 	if r.Status.Failure != nil {
 		f := *r.Status.Failure
 		f.Output, f.Probe = slices.Clone(f.Output), slices.Clone(f.Probe)
@@ -71,6 +75,21 @@ type RevisionSpec struct {
 	// Config records the ConfigMaps and Secrets that the template referenced when the revision was
 	// created.
 	Config []RevisionConfig `json:"config,omitempty"`
+	// Deployment holds the settings that the Deployment had when it last requested the revision. It
+	// is nil for other workloads, and before [FormatRevisionDeployment].
+	Deployment *RevisionDeployment `json:"deployment,omitempty"`
+}
+
+// FormatRevisionDeployment is the stored format that introduced RevisionDeployment.
+const FormatRevisionDeployment = 12
+
+// A RevisionDeployment holds what Kubernetes copies from a Deployment to its ReplicaSet. The
+// Kubernetes API shows a Revision as a ReplicaSet, and "kubectl rollout undo" restores the
+// annotations from it.
+type RevisionDeployment struct {
+	Selector        *metav1.LabelSelector `json:"selector,omitempty"`
+	MinReadySeconds int32                 `json:"minReadySeconds,omitempty"`
+	Annotations     map[string]string     `json:"annotations,omitempty"`
 }
 
 // A RevisionConfig is one ConfigMap or Secret of a Revision.

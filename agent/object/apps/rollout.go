@@ -55,6 +55,9 @@ const (
 	ReasonPaused           = "DeploymentPaused"
 )
 
+// ReasonProgress is the reason for the Progressing condition of a rollout that is under way.
+const ReasonProgress = "RevisionUpdated"
+
 // Condition returns the Deployment's condition of type t, or the zero value.
 func Condition(d *appsv1.Deployment, t appsv1.DeploymentConditionType) appsv1.DeploymentCondition {
 	for i := range d.Status.Conditions {

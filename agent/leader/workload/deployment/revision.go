@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -26,7 +27,8 @@ type revision struct {
 	shape      *scheduling.Shape
 	labels     *scheduling.Labels // Pod labels
 	status     object.RevisionStatus
-	cause      string    // change cause given by the user
+	cause      string // change cause given by the user
+	settings   *apps.RevisionDeployment
 	pinned     bool      // its image digests are recorded
 	healthyAt  time.Time // when it became healthy, by this agent's clock
 }
@@ -41,7 +43,7 @@ func newRevisionInfo(row *state.Row) (*revision, error) {
 		key: row.Key, uid: row.UID, version: row.Version, number: r.Spec.Number,
 		hash: object.RevisionHash(template, r.Spec.Config), template: template, shape: cache.ShapeIn(r.Namespace, &r.Spec.Template.Spec),
 		labels: &scheduling.Labels{Namespace: r.Namespace, Set: r.Spec.Template.Labels}, status: r.Status,
-		cause: r.Annotations[object.AnnotationCause], pinned: r.Annotations[object.AnnotationImages] != "",
+		settings: r.Spec.Deployment, cause: r.Annotations[object.AnnotationCause], pinned: r.Annotations[object.AnnotationImages] != "",
 	}
 	if owner := metav1.GetControllerOf(r); owner != nil {
 		out.deployment = string(owner.UID)

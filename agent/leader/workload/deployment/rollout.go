@@ -159,7 +159,7 @@ func (e *rollout) revision() error {
 	if e.current == nil {
 		e.number++
 		e.target = NewRevision(e.d, e.hash, e.number, e.UID(), e.now)
-		e.changed = true
+		e.target.Spec.Deployment, e.changed = e.settings(), true
 		e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "NewRevision", "created revision %d (%s)", e.number, e.target.Name)
 		if e.strategy.hostPath != "" && len(e.revisions) > 0 {
 			e.out.AddEvent(e.out.About, corev1.EventTypeNormal, "StopFirst", "each old Pod is stopped before a new one starts, because both would write to host path %s", e.strategy.hostPath)

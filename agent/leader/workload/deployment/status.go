@@ -10,13 +10,14 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
 )
 
 // Reasons for Deployment conditions.
 const (
 	reasonAvailable   = "MinimumReplicasAvailable"
 	reasonUnavailable = "MinimumReplicasUnavailable"
-	ReasonProgress    = "RevisionUpdated"
+	ReasonProgress    = apps.ReasonProgress
 )
 
 // status sets the status that the Deployment will have once the proposal is committed. It returns
@@ -69,7 +70,7 @@ func (e *rollout) commitDelay() time.Duration {
 // while the conditions are unchanged and the rollout is still incomplete.
 func (e *rollout) changesOnlyCounts(before *appsv1.DeploymentStatus) bool {
 	cur := &e.d.Status
-	if e.target != nil || len(e.out.Events) > 0 || len(e.health) > 0 || len(e.trimmed) > 0 || e.isComplete(cur) || slices.ContainsFunc(e.revisions, e.hasNewCause) {
+	if e.target != nil || len(e.out.Events) > 0 || len(e.health) > 0 || len(e.trimmed) > 0 || e.isComplete(cur) || slices.ContainsFunc(e.revisions, e.hasNewSettings) {
 		return false
 	}
 	return cur.ObservedGeneration == before.ObservedGeneration && cur.Replicas == before.Replicas &&
@@ -146,10 +147,10 @@ func (e *rollout) revisionStatus() error {
 		want := e.countsOf(rev.uid)
 		m := e.healthOf(rev)
 		want.Healthy, want.Failure, want.Failed = m.healthy, m.failure, m.failed // unchanged values keep the same pointers
-		if e.trimmed[rev.uid] || e.target != nil && e.target.Name == rev.key.Name || *want == rev.status && !e.hasNewCause(rev) {
+		if e.trimmed[rev.uid] || e.target != nil && e.target.Name == rev.key.Name || *want == rev.status && !e.hasNewSettings(rev) {
 			continue
 		}
-		if _, healthChanged := e.health[rev.uid]; !healthChanged && !e.hasNewCause(rev) && e.deferCounts() {
+		if _, healthChanged := e.health[rev.uid]; !healthChanged && !e.hasNewSettings(rev) && e.deferCounts() {
 			continue
 		}
 		obj, err := e.read(rev)
@@ -157,7 +158,7 @@ func (e *rollout) revisionStatus() error {
 			return err
 		}
 		obj.Status = *want
-		e.updateCause(rev, obj)
+		e.updateSettings(rev, obj)
 		if err := e.out.Put(obj, rev.version); err != nil {
 			return err
 		}
@@ -167,8 +168,8 @@ func (e *rollout) revisionStatus() error {
 	}
 	want := *e.countsOf(string(e.target.UID))
 	expect := object.Version(e.target)
-	if e.current != nil && e.hasNewCause(e.current) {
-		e.updateCause(e.current, e.target)
+	if e.current != nil && e.hasNewSettings(e.current) {
+		e.updateSettings(e.current, e.target)
 		e.changed = true
 	}
 	if e.current != nil && !e.changed && (want == e.current.status || len(e.health) == 0 && e.deferCounts()) {
@@ -177,25 +178,6 @@ func (e *rollout) revisionStatus() error {
 	}
 	e.target.Status = want
 	return e.out.Put(e.target, expect)
-}
-
-// hasNewCause reports whether the Deployment's change cause must be copied to rev. Users may set
-// the cause before or after they make a change, so the cause applies to whichever Revision is
-// requested at the time.
-func (e *rollout) hasNewCause(rev *revision) bool {
-	owner := e.requested
-	if e.rollback.By == object.ByUndo {
-		owner = e.current
-	}
-	cause := e.d.Annotations[object.AnnotationCause]
-	return rev == owner && cause != "" && cause != rev.cause
-}
-
-// updateCause copies the Deployment's change cause to the Revision it applies to.
-func (e *rollout) updateCause(rev *revision, obj *object.Revision) {
-	if e.hasNewCause(rev) {
-		object.SetCause(obj, e.d.Annotations[object.AnnotationCause])
-	}
 }
 
 // setCondition sets a condition. Its timestamps change only if the condition changes or touched is
