@@ -48,6 +48,7 @@ const (
 	KindService   = "Service"
 
 	KindEndpoints             = "Endpoints"
+	KindServiceEndpoints      = "ServiceEndpoints" // internal
 	KindEndpointSlice         = "EndpointSlice"
 	KindNetworkPolicy         = "NetworkPolicy"
 	KindResolvedNetworkPolicy = "Selection" // internal
@@ -103,6 +104,7 @@ const (
 //	   the compose.skein.dev/* Pod annotations, which older nodes ignore;
 //	   Services that forward all ports; Compose networks, links and Pod host names;
 //	   Lease; finalizers; the annotation api-token; kubectl's encrypted copy of a Secret;
+//	   ServiceEndpoints; the Deployment's settings in Revisions;
 //	   Ingress, IngressClass, Router, Site and TLSCertificate;
 //	   HorizontalPodAutoscalers with minReplicas 0 or the metric requests_per_second
 const FormatNewest = 12
@@ -113,7 +115,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	ingress.IngressKind(), ingress.IngressClassKind(), ingress.RouterKind(), ingress.TLSCertificateKind(), ingress.SiteKind(),
 	autoscaling.HorizontalPodAutoscalerKind(workloads...), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
 	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), coordination.LeaseKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
-	networking.ResolvedNetworkPolicyKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
+	networking.ResolvedNetworkPolicyKind(), networking.ServiceEndpointsKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(),
 })
 

@@ -160,6 +160,7 @@ func (w *Controller) writeEndpoints(ctx context.Context, keys []state.Key) error
 	index, err := w.Commit(ctx, ops)
 	if err == nil {
 		w.recordRemoved(removed, index)
+		w.combineLater(keys)
 	}
 	return err
 }

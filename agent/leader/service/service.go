@@ -32,6 +32,9 @@ type Controller struct {
 	ingressQueue  *reconcile.Queue[state.Key] // Services whose external addresses need a sync
 	addressQueue  *reconcile.Queue[state.Key] // for reconcileAddresses
 	lostAddresses *reconcile.Queue[state.Key] // released Pod addresses, keyed by namespace and address
+	uncombined    *reconcile.Queue[state.Key] // Services whose ServiceEndpoints need a sync
+	combineQueue  *reconcile.Queue[state.Key] // for reconcileCombined
+	lastCombined  time.Time                   // last write of reconcileCombined
 	leases        addressLeases
 	lastSweep     time.Time // last run of enqueueLeftovers
 
@@ -71,6 +74,7 @@ type leaseRequest struct {
 
 func New(t *controller.Term, acks *Acks) *Controller {
 	w := &Controller{Term: t, acks: acks, queue: controller.NewQueue(), stale: controller.NewQueue(), stalePolicies: controller.NewQueue(), ingressQueue: controller.NewQueue(), addressQueue: controller.NewQueue(), lostAddresses: controller.NewQueue()}
+	w.uncombined, w.combineQueue = controller.NewQueue(), controller.NewQueue()
 	w.leases.table, w.leases.requests = lease.NewAddressTable(time.Now()), map[netip.Addr]leaseRequest{}
 	w.clear()
 	return w
@@ -108,6 +112,7 @@ func (w *Controller) Controllers() []*controller.Controller {
 				},
 			},
 		},
+		{Name: "service endpoints", Queue: w.combineQueue, Reconcile: w.reconcileCombined, Keys: w.combinedKeys, Resync: controller.ResyncEvery},
 		{Name: "network policies", Queue: w.stalePolicies, Reconcile: w.reconcilePolicy, Keys: w.policyKeys, Resync: controller.ResyncEvery},
 		{Name: "load balancers", Queue: w.ingressQueue, Reconcile: w.reconcileIngress, Keys: w.loadBalancerKeys, Resync: controller.ResyncEvery},
 		{Name: "stated endpoints", Queue: w.lostAddresses, Reconcile: w.reconcileLostAddress, Keys: w.manualPodAddresses, Resync: controller.ResyncEvery},
