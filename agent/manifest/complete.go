@@ -261,13 +261,14 @@ func keepClusterFields(next, old object.Object) {
 }
 
 // withClusterAnnotations returns the user's annotations of next and the cluster's annotations of
-// old.
+// old. AnnotationSubmitted describes the request, so it is taken from next.
 func withClusterAnnotations(next, old object.Object) map[string]string {
+	kept := func(key string) bool { return object.IsClusterAnnotation(key) && key != object.AnnotationSubmitted }
 	out := map[string]string{}
 	maps.Copy(out, next.GetAnnotations())
-	maps.DeleteFunc(out, func(key, _ string) bool { return object.IsClusterAnnotation(key) })
+	maps.DeleteFunc(out, func(key, _ string) bool { return kept(key) })
 	for key, value := range old.GetAnnotations() {
-		if object.IsClusterAnnotation(key) {
+		if kept(key) {
 			out[key] = value
 		}
 	}

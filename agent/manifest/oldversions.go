@@ -2,6 +2,8 @@ package manifest
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -46,6 +48,9 @@ var oldVersions = map[string]map[string]oldVersion{
 	object.KindRoleBinding:             {"rbac.authorization.k8s.io/v1beta1": {}, "rbac.authorization.k8s.io/v1alpha1": {}},
 	object.KindClusterRoleBinding:      {"rbac.authorization.k8s.io/v1beta1": {}, "rbac.authorization.k8s.io/v1alpha1": {}},
 }
+
+// RemovedVersions returns the removed API versions of a kind that manifests may use.
+func RemovedVersions(kind string) []string { return slices.Sorted(maps.Keys(oldVersions[kind])) }
 
 // upgradeVersion converts a document with a removed apiVersion to the stored version and returns a
 // warning. It returns any other document unchanged, without a warning.

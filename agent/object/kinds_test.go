@@ -35,6 +35,7 @@ var mayNameKinds = map[string]string{
 	"manifest/oldversions.go":            "lists the API versions that Kubernetes has removed",
 	"api/apitest":                        "test fixture",
 	"leader/volume/restore/namespace.go": "a completed Job has a template but starts no more Pods",
+	"api/kube/view":                      "Kubernetes has its own defaults and columns for each kind",
 	"leader/leadertest":                  "test fixture",
 	"agenttest":                          "the simulation checks each kind's guarantees",
 }

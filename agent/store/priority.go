@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
@@ -18,19 +17,8 @@ import (
 
 // systemClasses returns rows for the built-in PriorityClasses, which are not stored. If name is not
 // empty, it returns only that class.
-func systemClasses(name string) (out []*state.Row) {
-	for _, class := range slices.Sorted(maps.Keys(scheduling.System)) {
-		if name != "" && name != class {
-			continue
-		}
-		c := &schedulingv1.PriorityClass{Value: scheduling.System[class], Description: scheduling.SystemDescription}
-		c.Name, c.UID = class, types.UID(class)
-		object.Default(c)
-		if enc, err := object.Encode(c); err == nil {
-			out = append(out, state.RowOf(enc))
-		}
-	}
-	return out
+func systemClasses(name string) []*state.Row {
+	return slices.DeleteFunc(object.SystemPriorityClasses(), func(row *state.Row) bool { return name != "" && row.Key.Name != name })
 }
 
 // missingClass returns a warning if spec names a PriorityClass that does not exist, and ""

@@ -203,31 +203,8 @@ func ContainerNamed(pod *corev1.Pod, name string) *corev1.Container {
 	return nil
 }
 
-func QOSClass(pod *corev1.Pod) corev1.PodQOSClass {
-	if guaranteed(pod) {
-		return corev1.PodQOSGuaranteed
-	}
-	for _, c := range Members(pod) {
-		for _, list := range []corev1.ResourceList{c.Resources.Requests, c.Resources.Limits} {
-			if !list.Cpu().IsZero() || !list.Memory().IsZero() {
-				return corev1.PodQOSBurstable
-			}
-		}
-	}
-	return corev1.PodQOSBestEffort
-}
-
-func guaranteed(pod *corev1.Pod) bool {
-	for _, c := range Members(pod) {
-		for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
-			limit, request := c.Resources.Limits[name], c.Resources.Requests[name]
-			if limit.IsZero() || limit.Cmp(request) != 0 {
-				return false
-			}
-		}
-	}
-	return true
-}
+// QOSClass returns the quality of service class of a Pod.
+func QOSClass(pod *corev1.Pod) corev1.PodQOSClass { return podspec.QOSClass(&pod.Spec) }
 
 // UnknownCode is the exit code that is reported when the real one is unknown.
 const UnknownCode = 255

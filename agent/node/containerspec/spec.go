@@ -298,7 +298,7 @@ func resources(pod *corev1.Pod, c *corev1.Container, memory int64) container.Res
 		PIDs:        defaultPIDs,
 	}
 	switch {
-	case guaranteed(pod):
+	case QOSClass(pod) == corev1.PodQOSGuaranteed:
 		r.OOMScoreAdj = oomGuaranteed
 	case QOSClass(pod) == corev1.PodQOSBestEffort:
 		r.OOMScoreAdj = oomBestEffort

@@ -11,18 +11,36 @@ import (
 // Default sets the unset fields of a Pod spec to their defaults. Never add a default here; see
 // [DefaultNewPod].
 func Default(s *corev1.PodSpec) {
+	DefaultTemplate(s)
+	DefaultResources(s)
+	EachContainer(s, normalizeContainer)
+}
+
+// DefaultTemplate sets the part of [Default] that Kubernetes also sets in a Pod template.
+func DefaultTemplate(s *corev1.PodSpec) {
 	if s.RestartPolicy == "" {
 		s.RestartPolicy = corev1.RestartPolicyAlways
 	}
 	defaultVolumes(s)
 	schema.SetDefault(&s.TerminationGracePeriodSeconds, corev1.DefaultTerminationGracePeriodSeconds)
+	EachContainer(s, defaultContainer)
+}
+
+// DefaultResources sets the part of [Default] that Kubernetes only sets in a Pod: requests and host
+// ports.
+func DefaultResources(s *corev1.PodSpec) {
+	EachContainer(s, defaultRequests)
+	defaultHostPorts(s)
+}
+
+// EachContainer calls f for the init containers and the regular containers.
+func EachContainer(s *corev1.PodSpec, f func(*corev1.Container)) {
 	for i := range s.InitContainers {
-		defaultContainer(&s.InitContainers[i])
+		f(&s.InitContainers[i])
 	}
 	for i := range s.Containers {
-		defaultContainer(&s.Containers[i])
+		f(&s.Containers[i])
 	}
-	defaultHostPorts(s)
 }
 
 func defaultContainer(c *corev1.Container) {
@@ -37,27 +55,10 @@ func defaultContainer(c *corev1.Container) {
 			c.Ports[i].Protocol = corev1.ProtocolTCP
 		}
 	}
-	for i := range c.VolumeMounts {
-		if mountPath := &c.VolumeMounts[i].MountPath; *mountPath != "" && (*mountPath)[0] != '/' { // as the kubelet does
-			*mountPath = "/" + *mountPath
-		}
-	}
 	for i := range c.Env {
 		if from := c.Env[i].ValueFrom; from != nil && from.FieldRef != nil && from.FieldRef.APIVersion == "" {
 			from.FieldRef.APIVersion = "v1"
 		}
-	}
-	for name, limit := range c.Resources.Limits { // a missing request defaults to the limit
-		if _, ok := c.Resources.Requests[name]; !ok {
-			if c.Resources.Requests == nil {
-				c.Resources.Requests = corev1.ResourceList{}
-			}
-			c.Resources.Requests[name] = limit.DeepCopy()
-		}
-	}
-	if sc := c.SecurityContext; sc != nil && sc.Capabilities != nil {
-		normalizeCapabilities(sc.Capabilities.Add)
-		normalizeCapabilities(sc.Capabilities.Drop)
 	}
 	for _, p := range []*corev1.Probe{c.StartupProbe, c.ReadinessProbe, c.LivenessProbe} {
 		if p != nil {
@@ -70,6 +71,30 @@ func defaultContainer(c *corev1.Container) {
 				defaultGet(h.HTTPGet)
 			}
 		}
+	}
+}
+
+func defaultRequests(c *corev1.Container) {
+	for name, limit := range c.Resources.Limits { // a missing request defaults to the limit
+		if _, ok := c.Resources.Requests[name]; !ok {
+			if c.Resources.Requests == nil {
+				c.Resources.Requests = corev1.ResourceList{}
+			}
+			c.Resources.Requests[name] = limit.DeepCopy()
+		}
+	}
+}
+
+// normalizeContainer rewrites values that Kubernetes leaves for the node to interpret.
+func normalizeContainer(c *corev1.Container) {
+	for i := range c.VolumeMounts {
+		if mountPath := &c.VolumeMounts[i].MountPath; *mountPath != "" && (*mountPath)[0] != '/' { // as the kubelet does
+			*mountPath = "/" + *mountPath
+		}
+	}
+	if sc := c.SecurityContext; sc != nil && sc.Capabilities != nil {
+		normalizeCapabilities(sc.Capabilities.Add)
+		normalizeCapabilities(sc.Capabilities.Drop)
 	}
 }
 

@@ -1,13 +1,19 @@
 // Package view presents skein's stored objects as the resources of the Kubernetes API.
 //
-// A stored object differs from what Kubernetes would return: it has fewer defaults, its Pods are
+// A stored object differs from what Kubernetes would return: it has other defaults, its Pods are
 // owned by Revisions, and some conditions have other reasons. Stored objects cannot change, because
 // a Revision is named after the hash of its template. The views therefore add Kubernetes' defaults,
 // reasons and owners when an object is read, and remove them when it is written.
+//
+// Two invariants hold for every writable resource:
+//
+//   - Writing back an unmodified view yields the stored object. The same is true for each
+//     unmodified part of a view, so a client never replaces Pods by accident.
+//   - The view of a written object is that object with Kubernetes' defaults.
 package view
 
 import (
-	"fmt"
+	"slices"
 
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -28,43 +34,63 @@ type Config struct {
 
 // Resources returns the resources of all stored kinds that are not internal. Within an API group,
 // the preferred version comes first.
-func Resources(Config) []resource.Resource {
+func Resources(cfg Config) []resource.Resource {
 	var out []resource.Resource
+	byKind := map[string]resource.Resource{}
 	for _, k := range object.Kinds() {
-		out = append(out, plain(&k))
+		byKind[k.Name] = describe(&k)
+		out = append(out, byKind[k.Name])
 	}
-	return out
+	out = append(out, controllerRevisions(), eventsV1(byKind[object.KindEvent]), autoscalersV1(byKind[object.KindHorizontalPodAutoscaler]))
+	return append(out, removedVersions(byKind, &helmReleases{Config: cfg})...)
 }
 
-func plain(k *object.Kind) resource.Resource {
-	gvk := schema.FromAPIVersionAndKind(k.APIVersion, k.Name)
-	source := resource.Source{Kind: k.Name, Out: func(row *state.Row) (runtime.Object, error) {
-		obj, err := object.DecodeAny(row)
-		if err != nil {
-			return nil, err
-		}
-		return obj.(runtime.Object), nil
-	}}
-	if k.Fields != nil || k.Name == object.KindEvent {
-		source.In = func(view runtime.Object, _ object.Object) (object.Object, error) {
-			obj, ok := view.DeepCopyObject().(object.Object)
-			if !ok {
-				return nil, fmt.Errorf("%T is not a %s", view, k.Name)
-			}
-			return obj, nil
-		}
+// These lists give the kinds the same traits as in Kubernetes.
+var (
+	categoryAll = []string{
+		object.KindPod, object.KindReplicationController, object.KindService, object.KindDaemonSet, object.KindDeployment,
+		object.KindReplicaSet, object.KindStatefulSet, object.KindHorizontalPodAutoscaler, object.KindCronJob, object.KindJob,
 	}
-	_, status := k.Type.FieldByName("Status")
+	createOnUpdate = []string{
+		object.KindService, object.KindEndpoints, object.KindEvent, object.KindLimitRange, object.KindLease,
+		object.KindRole, object.KindClusterRole, object.KindRoleBinding, object.KindClusterRoleBinding,
+	}
+	requireVersion = []string{object.KindLease, object.KindPodDisruptionBudget}
+)
+
+// describe returns the resource of a kind in its stored version.
+func describe(k *object.Kind) resource.Resource {
+	m := mappingOf(k.Name)
+	source := resource.Source{Kind: k.Name, Out: m.read, Index: resource.Indexes(k.Name, m.addedLabels...)}
+	if k.Fields != nil || k.Name == object.KindEvent {
+		source.In = m.write
+	}
+	var derived []resource.Source
+	switch k.Name {
+	case object.KindReplicaSet:
+		derived = append(derived, resource.Source{Kind: object.KindRevision, Out: replicaSetOf, Index: resource.Indexes(object.KindRevision)})
+	case object.KindEndpoints:
+		derived = append(derived, resource.Source{Kind: object.KindServiceEndpoints, Out: endpointsOf, Index: resource.Indexes(object.KindServiceEndpoints)})
+	case object.KindPriorityClass:
+		source.Builtin = object.SystemPriorityClasses
+	}
+	_, hasStatus := k.Type.FieldByName("Status")
+	gvk := schema.FromAPIVersionAndKind(k.APIVersion, k.Name)
 	r := resource.Resource{
 		GroupVersionResource: gvk.GroupVersion().WithResource(k.Plural), Kind: gvk, Namespaced: k.Namespaced,
 		New: func() runtime.Object { return k.New().(runtime.Object) }, NewList: lists[k.Name],
 		Stored: &resource.Stored{
-			Sources: []resource.Source{source}, Status: status && source.In != nil, Scale: k.Scale != nil,
-			Default: func(obj runtime.Object) { object.Default(obj.(object.Object)) },
+			Sources: append([]resource.Source{source}, derived...),
+			Default: m.setDefaults, Fields: selectableFields[k.Name], Table: tableOf(k),
+			Status: hasStatus && source.In != nil, Scale: k.Scale != nil,
+			CreateOnUpdate: slices.Contains(createOnUpdate, k.Name), RequireVersion: slices.Contains(requireVersion, k.Name),
 		},
 	}
-	if k.Short != "" {
+	if k.Short != "" && k.Name != object.KindTLSCertificate { // users of cert-manager expect "cert" to mean its kind
 		r.ShortNames = []string{k.Short}
+	}
+	if slices.Contains(categoryAll, k.Name) {
+		r.Categories = []string{"all"}
 	}
 	return r
 }
