@@ -15,6 +15,7 @@ import (
 	objects "github.com/skein-dev/skein/agent/api/connect"
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/kube"
+	"github.com/skein-dev/skein/agent/api/kube/podapi"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/api/volumes"
@@ -141,6 +142,7 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)
 	mux.Handle(pathKubernetes+"/", s.kubePeerHandler(s.forwardedCaller))
 	mux.HandleFunc(pathIndex, s.serveIndex)
+	mux.Handle("GET "+podapi.PathPeerMetrics, s.nodeMetrics().PeerHandler(s.Server))
 	mux.Handle(pathCaller, s.authenticated(s.forwardedCaller, s.classify, s.forwarded(http.HandlerFunc(s.serveCallerRole))))
 	for _, p := range s.pages {
 		if p.Leader {

@@ -9,6 +9,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/kube"
 	"github.com/skein-dev/skein/agent/api/kube/openapi"
+	"github.com/skein-dev/skein/agent/api/kube/podapi"
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/api/kube/view"
 	"github.com/skein-dev/skein/agent/object"
@@ -31,7 +32,19 @@ func (s *Server) kubeResources() []resource.Resource {
 			Secrets: func() []*state.Row { return s.Cfg.Consensus.Store().List(object.KindSecret, "", "") },
 			Decrypt: func(row *state.Row) (*state.Row, error) { return s.Store.Unsealed(row) },
 		}),
+		podapi.Resources(s.Server, s.nodeMetrics()),
 	)
+}
+
+// nodeMetrics returns the pages that the Kubernetes API offers through nodes/proxy.
+func (s *Server) nodeMetrics() podapi.NodeMetrics {
+	out := podapi.NodeMetrics{}
+	for _, p := range s.pages {
+		if p.Proxied {
+			out[p.Path] = p.Handler
+		}
+	}
+	return out
 }
 
 // withKubernetes serves the paths of the Kubernetes API and passes all others to next.

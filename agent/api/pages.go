@@ -23,6 +23,7 @@ import (
 type Page struct {
 	Path    string // an http.ServeMux pattern
 	Leader  bool   // served by the leader instead of the receiving agent
+	Proxied bool   // also served by the nodes/proxy subresource of the Kubernetes API
 	Handler http.Handler
 }
 
