@@ -195,6 +195,16 @@ compose-test: root build $(COMPOSE)/bin/docker-compose ## Record the Compose sce
 	$(COMPOSE_TEST) -run 'TestRecord/$(RUN)' -record -compose $(COMPOSE)/bin/docker-compose
 	$(COMPOSE_TEST) -run 'TestReplay/$(RUN)'
 
+KUBERNETES := $(CACHE)/kubernetes
+$(KUBERNETES)/bin/kube-apiserver:
+	@command -v micromamba >/dev/null || { echo 'Install micromamba: it is needed to get kube-apiserver from conda-forge.' >&2; exit 1; }
+	micromamba create -y -q -p $(KUBERNETES) -c conda-forge kubernetes-server=1.34 etcd
+
+.PHONY: kube-test
+kube-test: $(KUBERNETES)/bin/kube-apiserver ## Record the API scenarios on kube-apiserver, then compare skein with them
+	PATH=$(KUBERNETES)/bin:$$PATH $(TEST) -count=1 -parallel 8 ./agent/api/kube/kubetest -run TestRecord -record
+	$(TEST) -count=1 -v ./agent/api/kube/kubetest -run TestReplay
+
 .PHONY: images
 images: root deps ## Build the nginx, Redis, PostgreSQL, Apache and Python images for lab tests
 	@$(INSTALL) mmdebstrap docker-registry
@@ -255,10 +265,10 @@ bench-proxies:
 		echo 'The chapter "router" needs caddy, traefik and nginx. Install them, or micromamba to get them from conda-forge.' >&2
 
 .PHONY: bench
-bench: root build bench-proxies $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit
+bench: root build bench-proxies $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit
 	@$(INSTALL) skopeo umoci containerd postgresql-client redis-tools
 	$(GO) build -o bin/bench ./agent/agenttest/bench
-	PATH=$(PROXIES)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
+	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
 
 .PHONY: bench-packages
 bench-packages: root deps payload ## Run the Go benchmarks of every package

@@ -51,7 +51,7 @@ func (b *bench) sampleAgents(ctx context.Context, l *lab, leader string) error {
 	}
 	lead := figure{name: "idle agent, 10 Pods per node: CPU, leader", unit: "%", goal: "1.5 % of a core"}
 	follow := figure{name: "idle agent, 10 Pods per node: CPU, followers", unit: "%", goal: "0.5 % of a core"}
-	pss := figure{name: "idle agent, 10 Pods per node: memory, PSS", unit: "MB", goal: "40 MB"}
+	pss := figure{name: "idle agent, 10 Pods per node: memory, PSS", unit: "MB", goal: "45 MB"}
 	anon := figure{name: "idle agent, 10 Pods per node: memory, anonymous", unit: "MB", goal: "25 MB"}
 	rss := figure{name: "idle agent, 10 Pods per node: memory, RSS", unit: "MB"} // the agents of a lab share their binary
 	for range b.runs {

@@ -133,6 +133,8 @@ var chapters = []chapter{
 	{"exec", execs},
 	{"top", top},
 	{"scrape", scrapes},
+	{"kube-requests", kubeRequests},
+	{"kube-watches", kubeWatches},
 	{"idle", idle},
 	{"busy", busy},
 	{"swarm", swarm},

@@ -1,0 +1,55 @@
+# ServiceAccount tokens, RBAC and access reviews.
+- {do: GET $CORE/pods, as: not-a-token}
+- {do: POST $CORE/serviceaccounts, body: {metadata: {name: robot}}}
+- {do: POST $CORE/serviceaccounts/robot/token, body: {spec: {expirationSeconds: 3600}}, save: {robot: status.token}, only: [kind, spec, status]}
+- {do: POST $CORE/serviceaccounts/robot/token, body: {spec: {audiences: [vault]}}, save: {vault: status.token}, only: [spec]}
+- {do: POST $CORE/serviceaccounts/robot/token, body: {spec: {expirationSeconds: 5}}}
+- {do: POST $CORE/serviceaccounts/missing/token, body: {spec: {}}}
+- {do: GET /api, as: $vault}
+- {do: GET /api, as: $robot, only: [kind, versions]}
+- {do: POST /apis/authentication.k8s.io/v1/selfsubjectreviews, as: $robot, body: {}, only: [status.userInfo.username, status.userInfo.groups, status.userInfo.uid]}
+- {do: POST /apis/authentication.k8s.io/v1/tokenreviews, body: {spec: {token: $robot}}, only: &review [status.authenticated, status.audiences, status.user.username, status.user.groups]}
+- {do: POST /apis/authentication.k8s.io/v1/tokenreviews, body: {spec: {token: $vault, audiences: [vault]}}, only: *review}
+- {do: POST /apis/authentication.k8s.io/v1/tokenreviews, body: {spec: {token: $vault}}, only: *review}
+- {do: POST /apis/authentication.k8s.io/v1/tokenreviews, as: $robot, body: {spec: {token: $robot}}}
+- {do: POST $CORE/configmaps, body: {metadata: {name: a}}}
+- {do: GET $CORE/configmaps/a, as: $robot}
+- {do: GET $CORE/configmaps/missing, as: $robot}
+- do: POST $RBAC/roles
+  body:
+    metadata: {name: robot}
+    rules:
+      - {apiGroups: [""], resources: [configmaps], resourceNames: [a], verbs: [get, list, patch]}
+      - {apiGroups: [""], resources: [pods/log], verbs: [get]}
+      - {apiGroups: [rbac.authorization.k8s.io], resources: [roles, rolebindings], verbs: [create]}
+- {do: POST $RBAC/rolebindings, body: {metadata: {name: robot}, roleRef: {kind: Role, name: robot}, subjects: [{kind: ServiceAccount, name: robot}]}, settle: true}
+- {do: GET $CORE/configmaps/a, as: $robot}
+- {do: GET $CORE/configmaps/b, as: $robot}
+- {do: GET $CORE/configmaps, as: $robot}
+- {do: "GET $CORE/configmaps?fieldSelector=metadata.name%3Da", as: $robot}
+- {do: "GET /api/v1/configmaps?fieldSelector=metadata.name%3Da", as: $robot}
+- {do: GET /api/v1/namespaces/default/configmaps/a, as: $robot}
+- {do: "GET $CORE/configmaps?fieldSelector=metadata.name%3Da&watch=true", as: $robot}
+- {do: PATCH $CORE/configmaps/a, as: $robot, type: merge, body: {data: {k: v}}}
+- {do: PUT $CORE/configmaps/a, as: $robot, body: {metadata: {name: a}}}
+- {do: DELETE $CORE/configmaps/a, as: $robot}
+- {do: DELETE $CORE/configmaps/a}
+# Applying a new object also needs the right to create it.
+- {do: "PATCH $CORE/configmaps/a?fieldManager=robot", as: $robot, type: apply, body: {apiVersion: v1, kind: ConfigMap, metadata: {name: a}}}
+- {do: GET $CORE/pods/missing, as: $robot}
+- {do: GET $CORE/pods/missing/log, as: $robot}
+- {do: "POST $CORE/pods/missing/exec?command=sh&stdout=true", as: $robot}
+- {do: POST $RBAC/roles, as: $robot, body: {metadata: {name: same}, rules: [{apiGroups: [""], resources: [pods/log], verbs: [get]}]}}
+- {do: POST $RBAC/roles, as: $robot, body: {metadata: {name: more}, rules: [{apiGroups: [""], resources: [secrets], verbs: [get]}]}}
+- {do: POST $RBAC/rolebindings, as: $robot, body: {metadata: {name: more}, roleRef: {kind: ClusterRole, name: cluster-admin}, subjects: [{kind: ServiceAccount, name: robot}]}}
+- {do: PATCH $RBAC/rolebindings/robot, type: merge, body: {roleRef: {name: same}}}
+- {do: POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews, as: $robot, body: {spec: {resourceAttributes: {namespace: $NS, verb: get, resource: pods, subresource: log}}}, only: &allowed [kind, status.allowed]}
+- {do: POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews, as: $robot, body: {spec: {resourceAttributes: {namespace: $NS, verb: get, resource: pods}}}, only: *allowed}
+- {do: POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews, as: $robot, body: {spec: {nonResourceAttributes: {verb: get, path: /version}}}, only: *allowed}
+- {do: POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews, as: $robot, body: {spec: {}}}
+- {do: POST /apis/authorization.k8s.io/v1/subjectaccessreviews, body: &robot {spec: {user: "system:serviceaccount:$NS:robot", resourceAttributes: {namespace: $NS, verb: get, resource: configmaps, name: a}}}, only: *allowed}
+- {do: POST /apis/authorization.k8s.io/v1/namespaces/$NS/localsubjectaccessreviews, body: *robot, only: *allowed}
+- {do: POST /apis/authorization.k8s.io/v1/subjectaccessreviews, body: {spec: {user: anna, resourceAttributes: {verb: get, resource: nodes}}}, only: *allowed}
+- {do: POST /apis/authorization.k8s.io/v1/subjectaccessreviews, as: $robot, body: *robot}
+- {do: DELETE $RBAC/rolebindings/robot, settle: true}
+- {do: GET $CORE/pods/missing/log, as: $robot}

@@ -1,0 +1,18 @@
+- {do: GET /api, only: [kind, versions]}
+- {do: GET /apis/apps}
+- {do: GET /apis/batch/v1, only: &resources [kind, groupVersion, resources.*.name, resources.*.singularName, resources.*.namespaced, resources.*.kind, resources.*.verbs, resources.*.shortNames, resources.*.categories, resources.*.group, resources.*.version]}
+- {do: GET /apis/policy/v1, only: *resources}
+- {do: GET /apis/coordination.k8s.io/v1, only: *resources}
+- {do: GET /apis/rbac.authorization.k8s.io/v1, only: *resources}
+- {do: GET /apis/authorization.k8s.io/v1, only: *resources}
+- {do: GET /apis/authentication.k8s.io/v1, only: *resources}
+- {do: GET /apis/autoscaling/v2, only: *resources}
+- {do: GET /apis/discovery.k8s.io/v1, only: *resources}
+- {do: GET /apis/events.k8s.io/v1, only: *resources}
+- {do: GET /apis, accept: "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList", only: [kind, apiVersion]}
+- {do: GET /version, only: [major]}
+- {do: GET /readyz}
+- {do: GET /api/v1/namespaces/kube-system, only: [status, spec, metadata.labels]}
+- {do: GET /apis/scheduling.k8s.io/v1/priorityclasses/system-node-critical, only: [value, preemptionPolicy]}
+- {do: GET /apis/rbac.authorization.k8s.io/v1/clusterroles/cluster-admin, only: [rules]}
+- {do: GET /apis/rbac.authorization.k8s.io/v1/clusterroles/system:auth-delegator, only: [rules]}

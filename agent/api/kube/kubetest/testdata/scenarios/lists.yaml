@@ -1,0 +1,41 @@
+# Selectors, paging and the forms of a list.
+- {do: "GET $CORE/configmaps?labelSelector=app"}
+- {do: POST $CORE/configmaps, body: {metadata: {name: a, labels: {app: web, tier: front}}}}
+- {do: POST $CORE/configmaps, body: {metadata: {name: b, labels: {app: web}}}}
+- {do: POST $CORE/configmaps, body: {metadata: {name: c, labels: {app: db}}}}
+- {do: POST $CORE/configmaps, body: {metadata: {name: d, labels: {app: ""}}}}
+- {do: "GET $CORE/configmaps?labelSelector=app%3Dweb", only: &names [items.*.metadata.name, metadata.continue]}
+- {do: "GET $CORE/configmaps?labelSelector=app,app!%3Dweb", only: *names}
+- {do: "GET $CORE/configmaps?labelSelector=app+in+(web,db),!tier", only: *names}
+- {do: "GET $CORE/configmaps?labelSelector=app%3D", only: *names}
+- {do: "GET $CORE/configmaps?labelSelector=app%3D%3D%3D"}
+- {do: "GET $CORE/configmaps?labelSelector=app&fieldSelector=metadata.name!%3Da", only: *names}
+- {do: "GET $CORE/configmaps?fieldSelector=data.a%3D1"}
+- {do: "GET /api/v1/configmaps?fieldSelector=metadata.namespace%3D$NS&labelSelector=app", only: *names}
+- {do: "GET $CORE/configmaps?labelSelector=app&limit=2", save: {next: metadata.continue, rv: metadata.resourceVersion}, only: *names}
+# Later pages show the state at the time of the first page.
+- {do: DELETE $CORE/configmaps/c}
+- {do: POST $CORE/configmaps, body: {metadata: {name: cc, labels: {app: web}}}}
+- {do: "GET $CORE/configmaps?labelSelector=app&limit=10&continue=$next", only: *names}
+- {do: "GET $CORE/configmaps?labelSelector=app&resourceVersion=$rv&resourceVersionMatch=Exact", only: *names}
+- {do: "GET $CORE/configmaps?labelSelector=app", only: *names}
+- {do: "GET $CORE/configmaps?limit=2&continue=garbage"}
+- {do: "GET $CORE/configmaps?continue=$next&resourceVersion=$rv"}
+- {do: "GET $CORE/configmaps?resourceVersionMatch=Exact"}
+- {do: "GET $CORE/configmaps?limit=many"}
+- {do: "GET $CORE/configmaps?labelSelector=tier", accept: metadata-list}
+- {do: GET $CORE/configmaps/a, accept: metadata}
+- {do: GET $CORE/configmaps/a, accept: table, only: [rows.*.cells.0, rows.*.cells.1, rows.*.object.kind]}
+- {do: "GET $CORE/configmaps/a?includeObject=Object", accept: table, only: [rows.*.object.kind]}
+- {do: GET $CORE/configmaps/a, accept: text/html}
+- {do: GET /api/v1/namespaces/missing/configmaps}
+- {do: GET /api/v1/namespaces/missing/configmaps/a}
+- {do: "DELETE $CORE/configmaps?labelSelector=app%3Dweb", only: [kind, items.*.metadata.name]}
+- {do: "GET $CORE/configmaps?labelSelector=app", only: *names}
+- {do: POST $CORE/secrets, body: {metadata: {name: release}, type: helm.sh/release.v1}}
+- {do: POST $CORE/secrets, body: {metadata: {name: other}}}
+- {do: "GET $CORE/secrets?fieldSelector=type%3Dhelm.sh/release.v1", only: *names}
+- {do: POST $CORE/pods, body: {metadata: {name: p}, spec: {containers: [{name: p, image: "skein/demo:v1"}]}}, only: [kind]}
+- {do: "GET $CORE/pods?fieldSelector=status.phase%3DPending,spec.nodeName%3D", only: *names}
+- {do: "GET $CORE/pods?fieldSelector=spec.serviceAccountName%3Ddefault", only: *names}
+- {do: GET $CORE/pods, accept: table, only: [rows.*.cells.0, rows.*.cells.1, rows.*.cells.2, rows.*.cells.3]}

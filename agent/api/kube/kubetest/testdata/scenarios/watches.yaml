@@ -1,0 +1,15 @@
+- {do: POST $CORE/configmaps, body: {metadata: {name: a, labels: {app: web}}}, save: {rv: metadata.resourceVersion}}
+- {do: POST $CORE/configmaps, body: {metadata: {name: b, labels: {app: db}}}}
+- {do: PATCH $CORE/configmaps/b, type: merge, body: {metadata: {labels: {app: web}}}}
+- {do: PATCH $CORE/configmaps/a, type: merge, body: {data: {k: v}}, save: {middle: metadata.resourceVersion}}
+- {do: PATCH $CORE/configmaps/a, type: merge, body: {data: {k: v}}}
+- {do: PATCH $CORE/configmaps/a, type: merge, body: {metadata: {labels: {app: db}}}}
+- {do: DELETE $CORE/configmaps/b, settle: true}
+- {do: "GET $CORE/configmaps?watch=true&timeoutSeconds=1&resourceVersion=$rv&labelSelector=app"}
+# An object that starts or stops matching is added or deleted.
+- {do: "GET $CORE/configmaps?watch=true&timeoutSeconds=1&resourceVersion=$rv&labelSelector=app%3Dweb"}
+- {do: "GET $CORE/configmaps?watch=True&timeoutSeconds=1&resourceVersion=$middle&fieldSelector=metadata.name%3Db"}
+- {do: "GET $CORE/configmaps?watch=true&timeoutSeconds=1&labelSelector=app"}
+- {do: "GET $CORE/configmaps?watch=true&timeoutSeconds=1&resourceVersion=$middle&labelSelector=app", accept: metadata}
+- {do: "GET $CORE/configmaps?watch=true&sendInitialEvents=true"}
+- {do: "GET $CORE/configmaps?watch=true&resourceVersionMatch=NotOlderThan"}

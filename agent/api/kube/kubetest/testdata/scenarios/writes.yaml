@@ -1,0 +1,48 @@
+# Decoding, validation and the preconditions of writes.
+- {do: POST $CORE/configmaps, body: {metadata: {generateName: generated-}}}
+- {do: POST $CORE/configmaps, body: {metadata: {}}}
+- {do: POST $CORE/configmaps, body: {metadata: {name: Not_Valid}}}
+- {do: POST $CORE/configmaps, body: {metadata: {name: a, labels: {"not valid": x}}}}
+- {do: POST $CORE/configmaps, body: {metadata: {name: a}, data: {"not/valid": x}}}
+- {do: POST $CORE/configmaps, body: {metadata: {name: a, namespace: other}}}
+- {do: POST $CORE/configmaps, body: {apiVersion: v1, kind: Secret, metadata: {name: a}}}
+- {do: POST $CORE/configmaps, body: {apiVersion: v2, kind: ConfigMap, metadata: {name: a}}}
+- {do: POST /api/v1/namespaces/missing/configmaps, body: {metadata: {name: a}}}
+- {do: POST $CORE/configmaps, raw: "{not json"}
+- {do: POST $CORE/configmaps, body: {metadata: {name: a}, data: {k: 1}}}
+- {do: POST $CORE/configmaps, type: text/plain, raw: "{}"}
+- {do: "POST $CORE/configmaps?dryRun=Some", body: {metadata: {name: a}}}
+- {do: POST $CORE/configmaps, type: yaml, raw: "metadata:\n  name: yaml\ndata:\n  k: v\n"}
+- {do: POST $CORE/configmaps, type: protobuf, body: {apiVersion: v1, kind: ConfigMap, metadata: {name: proto}, data: {k: v}}}
+- {do: POST $CORE/configmaps, type: protobuf, raw: "k8s\0garbage"}
+- {do: POST $CORE/configmaps, body: {metadata: {name: unknown}, dat: {k: v}}}
+- {do: "POST $CORE/configmaps?fieldValidation=Ignore", body: {metadata: {name: ignored}, dat: {k: v}}}
+- {do: "POST $CORE/configmaps?fieldValidation=Strict", body: {metadata: {name: strict}, dat: {k: v}}}
+- {do: "POST $CORE/configmaps?fieldValidation=Strict", raw: '{"metadata": {"name": "strict"}, "data": {"k": "1", "k": "2"}}'}
+- {do: POST $CORE/configmaps, body: {metadata: {name: a, uid: 11111111-1111-1111-1111-111111111111, generation: 7, creationTimestamp: "2001-01-01T00:00:00Z"}}, only: [metadata.creationTimestamp, metadata.uid]}
+- {do: PUT $CORE/configmaps/a, body: {metadata: {name: a}, data: {k: v}}, only: [data]}
+- {do: PUT $CORE/configmaps/a, body: {metadata: {name: b}}}
+- {do: PUT $CORE/configmaps/a, body: {metadata: {name: a, uid: 22222222-2222-2222-2222-222222222222}}}
+- {do: PUT $CORE/configmaps/missing, body: {metadata: {name: missing}}}
+- {do: PUT $CORE/configmaps, body: {metadata: {name: a}}}
+- {do: POST $CORE/configmaps/a, body: {metadata: {name: a}}}
+- {do: POST $CORE/configmaps, body: {metadata: {name: fixed}, immutable: true, data: {k: v}}}
+- {do: PATCH $CORE/configmaps/fixed, type: merge, body: {data: {k: w}}}
+- {do: PATCH $CORE/configmaps/fixed, type: merge, body: {metadata: {labels: {a: b}}}}
+- {do: POST $CORE/secrets, body: {metadata: {name: tls}, type: kubernetes.io/tls}}
+- {do: POST $CORE/secrets, body: {metadata: {name: s}, data: {k: "not base64"}}}
+- {do: POST $CORE/services, body: {metadata: {name: s}, spec: {ports: [{port: 70000}]}}}
+- {do: POST $CORE/services, body: {metadata: {name: s}, spec: {ports: [{port: 80}]}}, save: {s: .}}
+- {do: PUT $CORE/services/s, from: s, body: {spec: {clusterIP: null, clusterIPs: null}}}
+- {do: PATCH $CORE/services/s, type: merge, body: {spec: {clusterIP: 10.96.200.200, clusterIPs: [10.96.200.200]}}}
+- {do: PATCH $CORE/services/s, type: merge, body: {spec: {type: NodePort}}}
+- {do: PATCH $CORE/services/s, type: merge, body: {spec: {type: ClusterIP}}}
+- {do: POST $APPS/deployments, body: {metadata: {name: d}, spec: {selector: {matchLabels: {a: b}}, template: {spec: {containers: [{name: c, image: "skein/demo:v1"}]}}}}}
+- {do: POST $CORE/pods, body: {metadata: {name: p}, spec: {containers: []}}}
+- {do: POST $CORE/pods, body: {metadata: {name: p}, spec: {containers: [{name: c, image: "skein/demo:v1"}]}}, only: [metadata.generation, status.phase, status.qosClass]}
+- {do: PATCH $CORE/pods/p, type: strategic, body: {spec: {containers: [{name: c, command: [sh]}]}}}
+- {do: PUT /apis/coordination.k8s.io/v1/namespaces/$NS/leases/l, body: {metadata: {name: l}, spec: {holderIdentity: a}}}
+- {do: PUT /apis/coordination.k8s.io/v1/namespaces/$NS/leases/l, body: {metadata: {name: l}, spec: {holderIdentity: b}}}
+- {do: GET $CORE/widgets}
+- {do: GET /apis/example.com/v1/widgets}
+- {do: GET $CORE/configmaps/a/status}
