@@ -155,6 +155,11 @@ func (c *session) do(st step) response {
 		out.Body = keepPaths(out.Body, st.Only)
 	}
 	out.Body = c.names.normalize("", out.Body)
+	if method == http.MethodPost && strings.Contains(path, "dryRun") {
+		// A later request may or may not be allocated the same values.
+		delete(c.names, "address")
+		delete(c.names, "port")
+	}
 	return out
 }
 

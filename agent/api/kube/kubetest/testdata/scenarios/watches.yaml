@@ -9,7 +9,7 @@
 # An object that starts or stops matching is added or deleted.
 - {do: "GET $CORE/configmaps?watch=true&timeoutSeconds=1&resourceVersion=$rv&labelSelector=app%3Dweb"}
 - {do: "GET $CORE/configmaps?watch=True&timeoutSeconds=1&resourceVersion=$middle&fieldSelector=metadata.name%3Db"}
-- {do: "GET $CORE/configmaps?watch=true&timeoutSeconds=1&labelSelector=app"}
+- {do: "GET $CORE/configmaps?watch=true&timeoutSeconds=1&resourceVersion=0&labelSelector=app"}
 - {do: "GET $CORE/configmaps?watch=true&timeoutSeconds=1&resourceVersion=$middle&labelSelector=app", accept: metadata}
 - {do: "GET $CORE/configmaps?watch=true&sendInitialEvents=true"}
 - {do: "GET $CORE/configmaps?watch=true&resourceVersionMatch=NotOlderThan"}
