@@ -140,6 +140,7 @@ func (s *Store) planSingle(w *write, out *Result) (*logv1.Op, error) {
 		return nil, err
 	}
 	out.Gone = op.GetDelete()
+	out.Settles = out.Settles && w.next.GetDeletionTimestamp() == nil // a deleted object never becomes ready
 	err = s.warn(w.batch)
 	out.Warnings = w.batch.out.Results[0].Warnings
 	return op, err

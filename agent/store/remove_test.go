@@ -89,7 +89,7 @@ func TestLastFinalizerRemovesRow(t *testing.T) {
 			}
 			again.Object.SetFinalizers(nil)
 			last, err := s.Write(t.Context(), Writer{}, WriteRequest{Object: again.Object, Expect: object.Version(again.Object)})
-			if _, stays := s.state().Get(key); err != nil || last.Gone != tt.gone || stays == tt.gone {
+			if _, stays := s.state().Get(key); err != nil || last.Gone != tt.gone || stays == tt.gone || last.Settles {
 				t.Errorf("got Gone = %v, row stays = %v, %v; want Gone = %v", last.Gone, stays, err, tt.gone)
 			}
 		})

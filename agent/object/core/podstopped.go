@@ -26,8 +26,12 @@ func SetPodStopped(p *corev1.Pod, now time.Time) {
 	for i := range s.ContainerStatuses {
 		c := &s.ContainerStatuses[i]
 		if c.Ready = false; c.State.Terminated == nil {
+			started := stamp
+			if c.State.Running != nil {
+				started = c.State.Running.StartedAt
+			}
 			c.State = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{
-				ExitCode: 137, Reason: "ContainerStatusUnknown", Message: "the Pod was deleted", FinishedAt: stamp,
+				ExitCode: 137, Reason: "ContainerStatusUnknown", Message: "the Pod was deleted", StartedAt: started, FinishedAt: stamp,
 			}}
 		}
 		succeeded = succeeded && c.State.Terminated.ExitCode == 0
