@@ -186,10 +186,10 @@ type objectPlan struct {
 // planObject plans the change to one object. It records conflicts but does not fail on them.
 func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, error) {
 	key := m.Key()
-	if err := s.checkCompare(set.by, key); err != nil {
+	row, exists := s.state().Get(key)
+	if err := checkCompare(set.by, key, exists); err != nil {
 		return nil, err
 	}
-	row, exists := s.state().Get(key)
 	system, err := planSystemClass(key)
 	if err != nil || system != nil && !set.Create {
 		return system, err

@@ -40,8 +40,7 @@ func checkApply(by Writer, key state.Key, exists bool) error { //nolint:revive /
 // checkCompare returns an error unless the writer may learn how a manifest compares with the
 // cluster. Permission to read is enough, so that a manifest can include an unchanged object that the
 // writer may not change.
-func (s *Store) checkCompare(by Writer, key state.Key) error {
-	_, exists := s.state().Get(key)
+func checkCompare(by Writer, key state.Key, exists bool) error {
 	err := checkApply(by, key, exists)
 	if err != nil && !IsSystem(key) && by.can(authz.OnKey("get", key)) == nil {
 		return nil

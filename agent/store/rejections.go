@@ -121,7 +121,8 @@ func (s *Store) Precheck(by Writer, manifests []manifest.Manifest, opt ApplyOpti
 		m := &manifests[i]
 		var err error
 		if m.Kind.Name == object.KindService { // planning a Service would allocate an address
-			err = cmp.Or(s.checkCompare(by, m.Key()), s.checkNamespace(m.Key().Namespace, manifests))
+			_, exists := s.state().Get(m.Key())
+			err = cmp.Or(checkCompare(by, m.Key(), exists), s.checkNamespace(m.Key().Namespace, manifests))
 		} else {
 			_, err = s.planObject(set, m)
 		}
