@@ -70,7 +70,7 @@ func (g *guardedStream) open() error {
 // similarVerbs returns the verbs that a call with the given example action may turn out to need.
 func similarVerbs(a authz.Attributes) []string {
 	if a.IsRead() {
-		return []string{"get", "list", "watch", "create"} // Drain needs create, or only root's read access
+		return []string{"get", "list", "watch", "create"} // Drain needs create, unless root shuts down its own node
 	}
 	return []string{a.Verb, "patch"}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/kube"
+	"github.com/skein-dev/skein/agent/api/kube/access"
 	"github.com/skein-dev/skein/agent/api/kube/openapi"
 	"github.com/skein-dev/skein/agent/api/kube/podapi"
 	"github.com/skein-dev/skein/agent/api/kube/resource"
@@ -27,13 +28,16 @@ func (s *Server) newKubeServer() *kube.Server {
 // kubeResources lists the resources of the Kubernetes API. If two groups have a resource of the
 // same name, kubectl uses the first.
 func (s *Server) kubeResources() []resource.Resource {
-	return slices.Concat(
+	resources := slices.Concat(
 		view.Resources(view.Config{
 			Secrets: func() []*state.Row { return s.Cfg.Consensus.Store().List(object.KindSecret, "", "") },
 			Decrypt: func(row *state.Row) (*state.Row, error) { return s.Store.Unsealed(row) },
 		}),
 		podapi.Resources(s.Server, s.nodeMetrics()),
+		access.Resources(s.Server),
 	)
+	access.AddBuiltin(s.Server, resources)
+	return resources
 }
 
 // nodeMetrics returns the pages that the Kubernetes API offers through nodes/proxy.

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/kube/resource"
 )
 
 // CheckProcedures fails the test unless procedures declares exactly the procedures that clients can
@@ -45,3 +46,5 @@ func newRequest(t *testing.T, spec connect.Spec) any {
 	}
 	return input.New().Interface()
 }
+
+func (s *Server) KubeResources() []resource.Resource { return s.kubeResources() }
