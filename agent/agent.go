@@ -304,6 +304,7 @@ func (a *Agent) assemble() error {
 		Name: a.cfg.Name, Consensus: a.raft, Voting: a.raft, Prober: prober{a}, Answers: prober{a}.Answers, Preparer: voter, Sampler: podUsage{a}, VolumeUsage: volumeUsageClient{a}, Backups: dueBackups{a},
 		ClusterBackups: scheduledBackups{a},
 		Activity:       use,
+		CA:             a.id.CA(),
 		Certificates:   a.certificateConfig(),
 		Observers:      func() func(string) []string { return a.gossip.Ring().Observers },
 		Load:           a.nodeLoad, DiskUsed: a.nodeDiskUsage, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writable, Logger: a.log,

@@ -64,6 +64,9 @@ func (s *Server) bearer(r *http.Request) (backend.Caller, error) {
 	if !ok {
 		return backend.Caller{}, errNoToken
 	}
+	if identity.IsAccountToken(text) {
+		return s.accountCaller(text)
+	}
 	return s.tokenCaller(text)
 }
 

@@ -29,10 +29,11 @@ func (s *Server) newKubeServer() *kube.Server {
 // same name, kubectl uses the first.
 func (s *Server) kubeResources() []resource.Resource {
 	resources := slices.Concat(
-		view.Resources(view.Config{
+		s.Accounts.WithSecretTokens(view.Resources(view.Config{
 			Secrets: func() []*state.Row { return s.Cfg.Consensus.Store().List(object.KindSecret, "", "") },
 			Decrypt: func(row *state.Row) (*state.Row, error) { return s.Store.Unsealed(row) },
-		}),
+		})),
+		s.Accounts.Resources(s.tokenUser),
 		podapi.Resources(s.Server, s.nodeMetrics()),
 		access.Resources(s.Server),
 	)

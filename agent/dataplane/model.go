@@ -35,6 +35,7 @@ type model struct {
 // A node holds the network settings of a cluster node.
 type node struct {
 	addr         netip.Addr
+	port         uint16 // the agent's port
 	blocks       []netip.Prefix
 	key          [32]byte // WireGuard public key; zero if encryption is off
 	lost         bool
@@ -210,7 +211,7 @@ func (m *model) remove(key state.Key, n *modelDiff, touched map[state.Key]bool) 
 func newNode(obj *corev1.Node) node {
 	out := node{blocks: object.PodCIDRs(obj)}
 	if at, err := netip.ParseAddrPort(obj.Annotations[object.AnnotationAdvertise]); err == nil {
-		out.addr = at.Addr().Unmap()
+		out.addr, out.port = at.Addr().Unmap(), at.Port()
 	}
 	out.key = object.TunnelKey(obj)
 	out.returns = slices.ContainsFunc(obj.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == networking.AddressReturn })
@@ -226,7 +227,7 @@ func newNode(obj *corev1.Node) node {
 func (m *model) putNode(name string, next node, n *modelDiff) {
 	old, exists := m.nodes[name]
 	m.nodes[name] = next
-	if !exists || old.addr != next.addr || old.key != next.key || old.returns != next.returns || old.mode != next.mode || !slices.Equal(old.blocks, next.blocks) {
+	if !exists || old.addr != next.addr || old.port != next.port || old.key != next.key || old.returns != next.returns || old.mode != next.mode || !slices.Equal(old.blocks, next.blocks) {
 		n.nodes = true
 	}
 	n.ownBlocks = n.ownBlocks || name == m.self && !slices.Equal(old.blocks, next.blocks)

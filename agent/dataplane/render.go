@@ -31,6 +31,9 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 		all, local := t.endpoints(list, p)
 		fallbackAll, fallbackLocal := t.endpoints(fallback, p)
 		all, local = orFallback(all, fallbackAll), orFallback(local, fallbackLocal)
+		if networking.IsAPIService(s.Service) {
+			all, local = t.apiEndpoints(), t.apiEndpoints()
+		}
 		svc := loadbalancer.Service{Endpoints: all, Affinity: s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP}
 		if !headless {
 			internal := svc

@@ -27,6 +27,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/apiaccess"
 	"github.com/skein-dev/skein/agent/leader/autopilot"
 	"github.com/skein-dev/skein/agent/leader/autoscale"
 	"github.com/skein-dev/skein/agent/leader/backupschedule"
@@ -88,6 +89,9 @@ type Config struct {
 	ClusterBackups backupschedule.Runner
 	// Certificates gives access to CAs, DNS and the routers. The zero value uses only the local CA.
 	Certificates certificate.Config
+	// CA is the cluster's DER-encoded CA certificate. If nil, the objects for API access from Pods
+	// are not created.
+	CA []byte
 	// Load returns a node's load, from 0 to 1, and whether the load is known. If nil, no load is
 	// known.
 	Load func(node string) (float64, bool)
@@ -176,6 +180,9 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	r.restores, r.garbage = restore.New(t), gc
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
 	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller(), namespaces.New(t))
+	if l.cfg.CA != nil {
+		r.controllers = append(r.controllers, apiaccess.New(t, l.cfg.CA).Controller())
+	}
 	if l.cfg.Sampler != nil {
 		r.controllers = append(r.controllers, autoscale.New(t, l.cfg.Sampler, owners).Controller())
 	}
@@ -197,6 +204,7 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 	r := l.newLeadership(log)
 	l.begin(r)
 	defer l.end()
+	defer r.Close()
 
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return r.Cache.Follow(ctx, r.Store) })

@@ -145,7 +145,7 @@ var knownAnnotations = append([]string{
 	AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS,
 	AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames,
 	networking.AnnotationAllPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,
-	core.AnnotationAPIToken, core.AnnotationUnused, rbac.AnnotationActive,
+	core.AnnotationAPIToken, core.AnnotationUnused, rbac.AnnotationActive, AnnotationBuiltin, podspec.AnnotationTokenMounted,
 	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits,
 	networking.AnnotationPodAddresses, networking.AnnotationProbe, ingress.AnnotationTLS, ingress.AnnotationClaims, ingress.AnnotationRenew,
 	autoscaling.AnnotationIdleTimeout, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand,

@@ -53,7 +53,7 @@ func countedRows(store *state.Store, c quota.Count, namespace string) map[state.
 		}
 		for _, row := range store.List(name, namespace, "") {
 			copied := (name == object.KindConfigMap || name == object.KindSecret) && object.CopyOf(row) != ""
-			if !copied { // copies that belong to Revisions do not count
+			if !copied && !object.IsBuiltin(row) { // copies that belong to Revisions do not count
 				out[row.Key] = row
 			}
 		}

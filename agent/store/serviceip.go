@@ -156,7 +156,7 @@ func (a *serviceIPs) freeAddress(self string) (string, error) {
 	for i := range uint32(n) {
 		offset := (searchStart(svcName(self), n)+i)%n + 1
 		addr := netip.AddrFrom4([4]byte{base[0], base[1], byte(offset >> 8), byte(offset)}).String()
-		if a.owner(addr, self) == "" {
+		if addr != networking.APIServiceAddress && a.owner(addr, self) == "" {
 			return addr, nil
 		}
 	}

@@ -112,7 +112,7 @@ func isRestorable(obj object.Object) bool {
 	case *object.Revision, *object.Image:
 		return true
 	}
-	return !manifest.SkipRestore(obj)
+	return !manifest.SkipRestore(obj) && !object.HasBuiltinMeta(obj)
 }
 
 func (inv *inventory) warnHostVolumes(obj object.Object) {

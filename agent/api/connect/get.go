@@ -62,6 +62,8 @@ func (sel *selection) matches(row *state.Row) bool {
 	switch {
 	case row.Key.Kind != sel.kind.Name, sel.ns != "" && row.Key.Namespace != sel.ns, sel.name != "" && row.Key.Name != sel.name:
 		return false
+	case sel.name == "" && object.IsBuiltin(row):
+		return false
 	case sel.req.GetLabelSelector() != "" && !sel.labels(object.Labels(row)):
 		return false
 	}

@@ -40,7 +40,8 @@ func (s *Server) SourcesOf(ctx context.Context, node string, send func(*skeinv1.
 	store := s.Cfg.Consensus.Store()
 	pods := store.Mirror(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(node)})
 	defer pods.Close()
-	watch := store.Changed(state.Selector{Kind: object.KindNamespace}, state.Selector{Kind: object.KindConfigMap}, state.Selector{Kind: object.KindSecret})
+	watch := store.Changed(state.Selector{Kind: object.KindNamespace}, state.Selector{Kind: object.KindConfigMap}, state.Selector{Kind: object.KindSecret},
+		state.Selector{Kind: object.KindServiceAccount})
 	defer watch.Close()
 	due := time.NewTimer(0)
 	defer due.Stop()
@@ -90,7 +91,7 @@ type podConfigStream struct {
 	sources  map[string]podSources      // by Pod UID, for Pods that reference anything
 	sent     map[state.Key]uint64
 	policies map[string]*skeinv1.NamespacePolicy // by namespace
-	renew    map[state.Key]time.Time             // when each sent token must be renewed; nil before the first pass
+	renew    map[state.Key]sentToken             // nil before the first pass
 }
 
 // update sends what has changed since the last call and reports whether it sent anything.
@@ -213,7 +214,7 @@ func (s *Server) sourceOf(row *state.Row) (*skeinv1.Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := s.fillToken(secret); err != nil {
+	if err := s.Accounts.FillSecret(secret); err != nil {
 		return nil, err
 	}
 	out.Type, out.Data = string(secret.Type), secret.Data

@@ -9,6 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/images"
+	"github.com/skein-dev/skein/agent/api/kube/accounts"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -24,13 +25,14 @@ type Server struct {
 	*backend.Server
 	*streamServer
 	*imageServer
+	Accounts  *accounts.Tokens
 	followers atomic.Int64  // open Follow streams
 	joining   chan struct{} // holds one element while a join is committed
 }
 
 // New returns a Server that delegates container requests to c and image requests to i.
 func New(b *backend.Server, c *streaming.Server, i *images.Server) *Server {
-	return &Server{Server: b, streamServer: c, imageServer: i, joining: make(chan struct{}, 1)}
+	return &Server{Server: b, streamServer: c, imageServer: i, Accounts: accounts.New(b), joining: make(chan struct{}, 1)}
 }
 
 type (

@@ -2,17 +2,16 @@ package peer
 
 import (
 	"encoding/json"
-	"encoding/pem"
 	"net/http"
 	"time"
 
+	"github.com/go-jose/go-jose/v4/jwt"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
-	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -29,21 +28,31 @@ type podToken struct {
 }
 
 func tokensOf(pod *corev1.Pod) (out []podToken) {
-	for _, want := range podspec.Tokens(&pod.Spec) {
+	for _, want := range podspec.Tokens(pod) {
 		out = append(out, podToken{key: object.TokenKey(pod, want), want: want, account: identity.Account{
 			Namespace: pod.Namespace, Account: identity.AccountRef{Name: core.AccountOf(&pod.Spec)},
-			Pod: &identity.AccountRef{Name: pod.Name, UID: string(pod.UID)}, Node: &identity.AccountRef{Name: pod.Spec.NodeName},
+			Pod: &identity.AccountRef{Name: pod.Name, UID: string(pod.UID)},
 		}})
 	}
 	return out
 }
 
-// issuer returns the token signer. It works on any voter.
-func (s *Server) issuer() (*identity.AccountIssuer, error) {
-	if s.Cfg.Sealer == nil {
-		return nil, store.ErrNoSealer
+// sentToken describes the last token that was sent for a request.
+type sentToken struct {
+	due        time.Time // when it must be renewed
+	accountUID string    // a recreated ServiceAccount needs a new token
+}
+
+func signPodToken(issuer *identity.AccountIssuer, account identity.Account, want podspec.Token, now time.Time) (string, error) {
+	lifetime := time.Duration(want.Seconds) * time.Second
+	var audiences []string
+	if want.Audience != "" {
+		audiences = []string{want.Audience}
 	}
-	return identity.NewAccountIssuer(s.Cfg.Sealer.Mark)
+	if want == podspec.DefaultToken() {
+		account.WarnAfter = jwt.NewNumericDate(now.Add(lifetime))
+	}
+	return issuer.Sign(account, audiences, now, lifetime)
 }
 
 // tokens sends the tokens that the node's Pods request, and rotates each after four fifths of its
@@ -56,30 +65,34 @@ func (t *podConfigStream) tokens() (next time.Time, changed bool, err error) {
 		}
 	}
 	if t.renew == nil {
-		t.renew = map[state.Key]time.Time{}
-		emit(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: sourceKey(object.TokenIssuer), Data: map[string][]byte{corev1.ServiceAccountRootCAKey: t.server.caPEM()}}})
+		t.renew = map[state.Key]sentToken{}
+		emit(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: sourceKey(object.TokenIssuer), Data: map[string][]byte{corev1.ServiceAccountRootCAKey: t.server.Accounts.CA()}}})
 	}
 	requested := map[state.Key]bool{}
 	var issuer *identity.AccountIssuer
 	for _, pod := range t.sources {
 		for _, token := range pod.tokens {
 			requested[token.key] = true
-			due, sent := t.renew[token.key]
-			if !sent || !now.Before(due) {
+			account := token.account
+			account.Account.UID = t.server.Accounts.AccountUID(account.Namespace, account.Account.Name)
+			last, sent := t.renew[token.key]
+			due := last.due
+			if !sent || !now.Before(due) || account.Account.UID != "" && account.Account.UID != last.accountUID {
 				if issuer == nil {
 					var signErr error
-					if issuer, signErr = t.server.issuer(); signErr != nil { // keep the stream open for other Pods
+					if issuer, signErr = t.server.Accounts.Issuer(); signErr != nil { // keep the stream open for other Pods
 						t.server.Log.Error("failed to sign ServiceAccount tokens", "err", signErr)
 						return now.Add(time.Minute), changed, err
 					}
 				}
 				lifetime := time.Duration(token.want.Seconds) * time.Second
-				text, signErr := issuer.Sign(token.account, token.want.Audience, now, lifetime)
+				account.Node = t.server.Accounts.NodeRef(t.node)
+				text, signErr := signPodToken(issuer, account, token.want, now)
 				if signErr != nil {
 					return next, changed, signErr
 				}
 				due = now.Add(min(lifetime*4/5, maxTokenAge))
-				t.renew[token.key] = due
+				t.renew[token.key] = sentToken{due, account.Account.UID}
 				emit(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: sourceKey(token.key), Data: map[string][]byte{corev1.ServiceAccountTokenKey: []byte(text)}}})
 			}
 			if next.IsZero() || due.Before(next) {
@@ -94,37 +107,6 @@ func (t *podConfigStream) tokens() (next time.Time, changed bool, err error) {
 		}
 	}
 	return next, changed, err
-}
-
-// caPEM returns the cluster's CA certificate in PEM format.
-func (s *Server) caPEM() []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Cfg.Cluster.CA})
-}
-
-// fillToken adds a token to a Secret of type service-account-token, as Kubernetes does. The token
-// is valid for as long as the Secret exists.
-func (s *Server) fillToken(secret *corev1.Secret) error {
-	if secret.Type != corev1.SecretTypeServiceAccountToken || len(secret.Data[corev1.ServiceAccountTokenKey]) > 0 {
-		return nil
-	}
-	issuer, err := s.issuer()
-	if err != nil {
-		return err
-	}
-	text, err := issuer.Sign(identity.Account{
-		Namespace: secret.Namespace, Account: identity.AccountRef{Name: secret.Annotations[corev1.ServiceAccountNameKey]},
-		Secret: &identity.AccountRef{Name: secret.Name, UID: string(secret.UID)},
-	}, "", secret.CreationTimestamp.Time, 0)
-	if err != nil {
-		return err
-	}
-	if secret.Data == nil {
-		secret.Data = map[string][]byte{}
-	}
-	secret.Data[corev1.ServiceAccountTokenKey] = []byte(text)
-	secret.Data[corev1.ServiceAccountNamespaceKey] = []byte(secret.Namespace)
-	secret.Data[corev1.ServiceAccountRootCAKey] = s.caPEM()
-	return nil
 }
 
 // Paths of the documents needed to verify tokens. They are the same as in the Kubernetes API.
@@ -145,7 +127,7 @@ func (s *Server) Discovery(w http.ResponseWriter, _ *http.Request) {
 
 // AccountKeys serves the public keys that verify tokens.
 func (s *Server) AccountKeys(w http.ResponseWriter, _ *http.Request) {
-	issuer, err := s.issuer()
+	issuer, err := s.Accounts.Issuer()
 	if err != nil {
 		s.Log.Error("failed to load token signing keys", "err", err)
 		http.Error(w, "the signing keys are unavailable on this node", http.StatusServiceUnavailable)

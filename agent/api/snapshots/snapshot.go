@@ -45,6 +45,9 @@ func (s *Server) WriteSnapshot(ctx context.Context, w io.Writer, passphrase stri
 	})
 	included := rows[:0:0]
 	for _, row := range rows {
+		if object.IsBuiltin(row) {
+			continue
+		}
 		if kind, known := object.KindNamed(row.Key.Kind); !known || kind.Internal {
 			header.LeftOut[row.Key.Kind]++
 			continue

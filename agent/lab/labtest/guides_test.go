@@ -61,7 +61,7 @@ const (
 var guideSequences = [][]string{
 	{"start/install", "start/first-application", "start/concepts", "start/coming-from", "deploy/compose", "deploy/ci", "deploy/examples", "operate/monitoring"},
 	{"operate/backup", "operate/access", "operate/production", "operate/logs", "deploy/https", "operate/troubleshooting", "deploy/jobs", "deploy/autoscaling"},
-	{"operate/nodes", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/configuration", "deploy/kubectl"},
+	{"operate/nodes", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/api-access", "deploy/configuration", "deploy/kubectl"},
 	{"operate/failures"},
 	{labGuide},
 }

@@ -3,6 +3,7 @@ package cache
 import (
 	"cmp"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -26,6 +27,7 @@ type Node struct {
 	Since      time.Time // last change of Ready, on this agent's clock
 	NeverVotes bool      // not eligible to vote
 	Drain      DrainRequest
+	Advertise  netip.AddrPort // the agent's address
 
 	Capacity int64 // maximum number of Pods
 	PodCIDRs int   // number of Pod address ranges
@@ -78,6 +80,7 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 	if out.Drain, err = DrainRequestOf(n); err != nil {
 		return nil, err
 	}
+	out.Advertise, _ = netip.ParseAddrPort(n.Annotations[object.AnnotationAdvertise]) // stays invalid if missing
 	out.Place.Leaving = out.GoingDown()
 	out.Place.Drained = out.Drain.Leaving != nil && !out.Place.Leaving
 	out.Place.Cordoned = out.Place.Cordoned || out.Place.Drained

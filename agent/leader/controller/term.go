@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/reconcile"
@@ -43,6 +44,7 @@ type Term struct {
 	Store        *state.Store
 	Cache        *cache.Cache
 	Events       *recorder
+	authorizer   *authz.Authorizer
 	turn         chan struct{} // held while planning and writing; see TakeTurn
 	loadsUpdated time.Time     // last update of node loads in the view
 }
@@ -50,8 +52,12 @@ type Term struct {
 func NewTerm(cfg Config, log *slog.Logger) *Term {
 	t := &Term{Config: cfg, Log: log, Store: cfg.Consensus.Store(), Cache: cache.New(log, cfg.Now), turn: make(chan struct{}, 1)}
 	t.Events = newRecorder(t)
+	t.authorizer = authz.New(cfg.Consensus.Store)
 	return t
 }
+
+// Close releases the term's watches. The controllers must have stopped.
+func (t *Term) Close() { t.authorizer.Close() }
 
 // Format returns the newest stored format that all nodes support. Writing a newer format is unsafe:
 // a node with an older build may become the leader, and would reject user changes to objects with

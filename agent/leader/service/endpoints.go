@@ -206,6 +206,9 @@ func (w *Controller) slices(key state.Key) map[string]*discoveryv1.EndpointSlice
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
 	s := w.services[key]
+	if networking.IsAPIService(s) {
+		return w.apiSlices(s)
+	}
 	if s == nil || firstPair(s) == "" {
 		return w.mirrored(s)
 	}

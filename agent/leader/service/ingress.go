@@ -39,7 +39,8 @@ func (w *Controller) loadBalancerKeysLocked() []state.Key {
 
 // nodeChanged requeues the LoadBalancer Services, because the node may be lost, or a process on the
 // node may have taken a port.
-func (w *Controller) nodeChanged(_, _ *cache.Node) {
+func (w *Controller) nodeChanged(old, cur *cache.Node) {
+	w.apiNodeChanged(old, cur)
 	for _, key := range w.loadBalancerKeysLocked() {
 		w.ingressQueue.Add(key)
 	}

@@ -22,10 +22,10 @@ const (
 
 // WithAccount expands automountServiceAccountToken. It returns a copy of pod with an additional
 // volume that holds a token, the cluster's CA certificate and the Pod's namespace. Each container
-// mounts the volume at accountDir, unless it already has a mount at that path. If
-// automountServiceAccountToken is not true, WithAccount returns pod unchanged.
+// mounts the volume at accountDir, unless it already has a mount at that path. If the Pod
+// gets no token by default, WithAccount returns pod unchanged.
 func WithAccount(pod *corev1.Pod) *corev1.Pod {
-	if !isTrue(pod.Spec.AutomountServiceAccountToken) {
+	if !podspec.MountsToken(pod) {
 		return pod
 	}
 	pod = pod.DeepCopy()

@@ -50,7 +50,7 @@ func TestServiceAccountVolume(t *testing.T) {
 	if got, err := files(); err == nil {
 		t.Errorf("before the token is signed: got files %v, want an error", got)
 	}
-	put(object.TokenKey(pod, podspec.Tokens(&pod.Spec)[0]), "token", "T")
+	put(object.TokenKey(pod, podspec.Tokens(pod)[0]), "token", "T")
 	if got, err := files(); err != nil || !slices.Equal(got, []string{"ca.crt=CA", "namespace=shop", "token=T"}) {
 		t.Errorf("got %v, %v, want the certificate, namespace and token", got, err)
 	}

@@ -1,9 +1,11 @@
 package podspec
 
 import (
+	"maps"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
 )
@@ -11,11 +13,38 @@ import (
 // FormatToken is the first stored format whose nodes provide ServiceAccount tokens to Pods.
 const FormatToken = kind.FormatReleased + 7
 
+// FormatDefaultToken is the first stored format whose nodes serve the Kubernetes API to Pods and
+// honor AnnotationTokenMounted.
+const FormatDefaultToken = 12
+
+// AnnotationTokenMounted records that a Pod gets its ServiceAccount's token although it does not
+// set automountServiceAccountToken. The cluster sets it when it creates the Pod.
+const AnnotationTokenMounted = "skein.dev/token-mounted"
+
+// SetTokenMounted sets AnnotationTokenMounted. It does not modify the Pod's previous annotations,
+// which may be shared with a template.
+func SetTokenMounted(pod *corev1.Pod) {
+	pod.Annotations = maps.Clone(pod.Annotations)
+	metav1.SetMetaDataAnnotation(&pod.ObjectMeta, AnnotationTokenMounted, "true")
+}
+
+// MountsToken reports whether a Pod's containers get the token, CA certificate and namespace files
+// at the standard path.
+func MountsToken(pod *corev1.Pod) bool {
+	if automount := pod.Spec.AutomountServiceAccountToken; automount != nil {
+		return *automount
+	}
+	return pod.Annotations[AnnotationTokenMounted] == "true"
+}
+
+// DefaultToken returns the request for the token at the standard path.
+func DefaultToken() Token { return Token{Seconds: defaultTokenSeconds} }
+
 // The default, minimum and maximum lifetime of a token in seconds, as in Kubernetes.
 const (
 	defaultTokenSeconds = 3600
-	minTokenSeconds     = 600
-	maxTokenSeconds     = 1 << 32
+	MinTokenSeconds     = 600
+	MaxTokenSeconds     = 1 << 32
 )
 
 // A Token is a Pod's request for a ServiceAccount token.
@@ -33,15 +62,16 @@ func TokenOf(source *corev1.ServiceAccountTokenProjection) Token {
 	return t
 }
 
-// Tokens returns the distinct tokens that a Pod spec requests.
-func Tokens(s *corev1.PodSpec) (out []Token) {
+// Tokens returns the distinct tokens that a Pod requests.
+func Tokens(pod *corev1.Pod) (out []Token) {
+	s := &pod.Spec
 	add := func(t Token) {
 		if !slices.Contains(out, t) {
 			out = append(out, t)
 		}
 	}
-	if s.AutomountServiceAccountToken != nil && *s.AutomountServiceAccountToken {
-		add(TokenOf(&corev1.ServiceAccountTokenProjection{}))
+	if MountsToken(pod) {
+		add(DefaultToken())
 	}
 	for i := range s.Volumes {
 		if p := s.Volumes[i].Projected; p != nil {
@@ -58,6 +88,6 @@ func Tokens(s *corev1.PodSpec) (out []Token) {
 func (p *specValidator) token(t *corev1.ServiceAccountTokenProjection, at string) {
 	p.relativePath(t.Path, at+".path")
 	if t.ExpirationSeconds != nil {
-		p.Between(at+".expirationSeconds", *t.ExpirationSeconds, minTokenSeconds, maxTokenSeconds)
+		p.Between(at+".expirationSeconds", *t.ExpirationSeconds, MinTokenSeconds, MaxTokenSeconds)
 	}
 }

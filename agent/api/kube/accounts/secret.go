@@ -1,0 +1,106 @@
+package accounts
+
+import (
+	"bytes"
+	"maps"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/skein-dev/skein/agent/api/kube/resource"
+	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// FillSecret adds the token, namespace and CA certificate to a Secret of type service-account-token
+// that has no token. The token is valid for as long as the Secret and its ServiceAccount exist. It
+// is computed on each read and never stored, so it does not appear in backups and does not roll the
+// Pods that mount the Secret.
+func (t *Tokens) FillSecret(secret *corev1.Secret) error {
+	if secret.Type != corev1.SecretTypeServiceAccountToken || len(secret.Data[corev1.ServiceAccountTokenKey]) > 0 {
+		return nil
+	}
+	data, err := t.secretData(secret)
+	if err != nil {
+		return err
+	}
+	if secret.Data == nil {
+		secret.Data = map[string][]byte{}
+	}
+	maps.Copy(secret.Data, data)
+	return nil
+}
+
+func (t *Tokens) secretData(secret *corev1.Secret) (map[string][]byte, error) {
+	issuer, err := t.Issuer()
+	if err != nil {
+		return nil, err
+	}
+	text, err := issuer.Sign(identity.Account{
+		Namespace: secret.Namespace, Account: identity.AccountRef{Name: secret.Annotations[corev1.ServiceAccountNameKey]},
+		Secret: &identity.AccountRef{Name: secret.Name, UID: string(secret.UID)},
+	}, nil, secret.CreationTimestamp.Time, 0)
+	if err != nil {
+		return nil, err
+	}
+	return map[string][]byte{
+		corev1.ServiceAccountTokenKey:     []byte(text),
+		corev1.ServiceAccountNamespaceKey: []byte(secret.Namespace),
+		corev1.ServiceAccountRootCAKey:    t.CA(),
+	}, nil
+}
+
+// WithSecretTokens changes the Secret resource in list so that it shows the values of FillSecret.
+// It returns list.
+func (t *Tokens) WithSecretTokens(list []resource.Resource) []resource.Resource {
+	for _, r := range list {
+		if r.Stored == nil || r.Group != "" || r.Resource != "secrets" {
+			continue
+		}
+		source := &r.Stored.Sources[0]
+		out, in := source.Out, source.In
+		source.Out = func(row *state.Row) (runtime.Object, error) {
+			view, err := out(row)
+			if secret, ok := view.(*corev1.Secret); ok && err == nil {
+				err = t.FillSecret(secret)
+			}
+			return view, err
+		}
+		source.In = func(view runtime.Object, old object.Object) (object.Object, error) {
+			view, err := t.withoutFilled(view, old)
+			if err != nil {
+				return nil, err
+			}
+			return in(view, old)
+		}
+	}
+	return list
+}
+
+// withoutFilled returns the view of a Secret without the values that FillSecret added to old.
+func (t *Tokens) withoutFilled(view runtime.Object, old object.Object) (runtime.Object, error) {
+	secret, isSecret := view.(*corev1.Secret)
+	stored, exists := old.(*corev1.Secret)
+	if !isSecret || !exists || stored.Type != corev1.SecretTypeServiceAccountToken || len(stored.Data[corev1.ServiceAccountTokenKey]) > 0 {
+		return view, nil
+	}
+	filled, err := t.secretData(stored)
+	if err != nil {
+		return nil, err
+	}
+	secret = secret.DeepCopy()
+	for key, value := range filled {
+		if !bytes.Equal(secret.Data[key], value) {
+			continue
+		}
+		delete(secret.Data, key)
+		if own, ok := stored.Data[key]; ok {
+			secret.Data[key] = own
+		}
+	}
+	if len(secret.Data) == 0 {
+		secret.Data = nil
+	}
+	return secret, nil
+}

@@ -1,0 +1,16 @@
+package controller
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/store"
+)
+
+// MountToken decides whether a new Pod of a workload gets a ServiceAccount token by default.
+func (t *Term) MountToken(pod *corev1.Pod, workload metav1.Object) {
+	if t.Format() >= podspec.FormatDefaultToken {
+		store.MountToken(t.Store, t.authorizer, pod, workload)
+	}
+}

@@ -1,0 +1,101 @@
+package store
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/object/rbac"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// MountToken decides whether a new Pod that does not set automountServiceAccountToken gets a token,
+// and records that on the Pod. The decision is final: later changes to bindings never alter a
+// running Pod. workload is the object that the Pod is created for. The cluster must be at
+// [podspec.FormatDefaultToken].
+func MountToken(st *state.Store, z *authz.Authorizer, pod *corev1.Pod, workload metav1.Object) {
+	mountToken(st, z, pod, workload, nil)
+}
+
+// mountToken is like MountToken, but also considers the manifests that are applied with the Pod.
+func mountToken(st *state.Store, z *authz.Authorizer, pod *corev1.Pod, workload metav1.Object, set []manifest.Manifest) {
+	if pod.Spec.AutomountServiceAccountToken != nil {
+		return
+	}
+	key := state.Key{Kind: object.KindServiceAccount, Namespace: pod.Namespace, Name: core.AccountOf(&pod.Spec)}
+	var mount bool
+	if setting := accountAutomount(st, key, set); setting != nil {
+		mount = *setting
+	} else {
+		mount = requestsToken(st, workload) || z.HasBinding(key.Namespace, key.Name) ||
+			slices.ContainsFunc(set, func(m manifest.Manifest) bool { return bindsAccount(m.Object, key) })
+	}
+	if mount {
+		podspec.SetTokenMounted(pod)
+	}
+}
+
+// accountAutomount returns a ServiceAccount's automountServiceAccountToken.
+func accountAutomount(st *state.Store, key state.Key, set []manifest.Manifest) *bool {
+	for i := range set {
+		if account, ok := set[i].Object.(*corev1.ServiceAccount); ok && set[i].Key() == key {
+			return account.AutomountServiceAccountToken
+		}
+	}
+	if row, ok := st.Get(key); ok {
+		if account, err := object.Decode[corev1.ServiceAccount](row); err == nil {
+			return account.AutomountServiceAccountToken
+		}
+	}
+	return nil
+}
+
+// requestsToken reports whether a workload, or the CronJob that created it, has the annotation that
+// asks for tokens.
+func requestsToken(st *state.Store, workload metav1.Object) bool {
+	if workload.GetAnnotations()[core.AnnotationAPIToken] == core.APITokenMount {
+		return true
+	}
+	owner := metav1.GetControllerOfNoCopy(workload)
+	if owner == nil || owner.Kind != object.KindCronJob {
+		return false
+	}
+	row, ok := st.Get(state.Key{Kind: owner.Kind, Namespace: workload.GetNamespace(), Name: owner.Name})
+	if !ok || row.UID != string(owner.UID) || !bytes.Contains(row.Body, []byte(core.AnnotationAPIToken)) {
+		return false
+	}
+	var meta metav1.PartialObjectMetadata
+	return json.Unmarshal(row.Body, &meta) == nil && meta.Annotations[core.AnnotationAPIToken] == core.APITokenMount
+}
+
+// bindsAccount reports whether obj is a binding that names a ServiceAccount.
+func bindsAccount(obj object.Object, account state.Key) bool {
+	var subjects []rbacv1.Subject
+	switch b := obj.(type) {
+	case *rbacv1.RoleBinding:
+		subjects = rbac.SubjectsOf(b)
+	case *rbacv1.ClusterRoleBinding:
+		subjects = b.Subjects
+	}
+	return slices.ContainsFunc(subjects, func(s rbacv1.Subject) bool {
+		return s.Kind == rbacv1.ServiceAccountKind && s.Namespace == account.Namespace && s.Name == account.Name
+	})
+}
+
+// mountPodToken is the step that applies MountToken to Pods that users create.
+func (s *Store) mountPodToken(w *write) error {
+	pod, ok := w.next.(*corev1.Pod)
+	if ok && w.before == nil && (s.cfg.Format == nil || s.cfg.Format() >= podspec.FormatDefaultToken) {
+		mountToken(s.state(), s.authorizer, pod, pod, w.set)
+	}
+	return nil
+}
