@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"maps"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -35,6 +37,20 @@ func (s suggestingSerializer) Decode(data []byte, defaults *schema.GroupVersionK
 		}
 	}
 	return obj, kind, runtime.NewStrictDecodingError(all)
+}
+
+// undeclaredField matches the error of server-side apply for an unknown field. A path looks like
+// .spec.containers[name="web"].imag.
+var undeclaredField = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\.(\S+): field not declared in schema`) })
+
+// suggestDeclared adds the most similar field name of t to each such error in a message.
+func suggestDeclared(t reflect.Type, message string) string {
+	return undeclaredField().ReplaceAllStringFunc(message, func(match string) string {
+		if name := similarField(t, undeclaredField().FindStringSubmatch(match)[1]); name != "" {
+			return match + "; did you mean " + name + "?"
+		}
+		return match
+	})
 }
 
 // similarField returns the field of t that resembles the first unknown name in a path such as

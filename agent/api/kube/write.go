@@ -204,7 +204,7 @@ func (g *registry) Update(ctx context.Context, name string, info rest.UpdatedObj
 		empty.GetObjectKind().SetGroupVersionKind(g.res.Kind)
 		obj, err := info.UpdatedObject(ctx, empty)
 		if err != nil {
-			return err
+			return g.patchError(err)
 		}
 		rest.WipeObjectMetaSystemFields(accessor(obj))
 		accessor(obj).SetResourceVersion("")
@@ -225,7 +225,7 @@ func (g *registry) update(ctx context.Context, live *reader.Found, info rest.Upd
 	}
 	obj, err := info.UpdatedObject(ctx, live.Object.DeepCopyObject())
 	if err != nil {
-		return nil, ownership.ExplainConflict(err, old)
+		return nil, g.patchError(ownership.ExplainConflict(err, old))
 	}
 	if err := g.keepSystemFields(accessor(obj), old); err != nil {
 		return nil, err
@@ -243,6 +243,15 @@ func (g *registry) update(ctx context.Context, live *reader.Found, info rest.Upd
 		return nil, err
 	}
 	return g.write(ctx, live.Source, obj, live, dryRun)
+}
+
+// patchError keeps the message of a patch that does not fit the object's schema. Such errors have
+// no type, and Kubernetes reports them with the code 500.
+func (g *registry) patchError(err error) error {
+	if known := apierrors.APIStatus(nil); errors.As(err, &known) {
+		return err
+	}
+	return newStatus(http.StatusInternalServerError, metav1.StatusReasonUnknown, suggestDeclared(reflect.TypeOf(g.res.New()), err.Error()))
 }
 
 // keepSystemFields checks the resourceVersion and uid of an update, and restores the metadata that

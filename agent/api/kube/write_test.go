@@ -198,6 +198,7 @@ func TestFieldValidation(t *testing.T) {
 	k := apitest.New(t).Kube("")
 	typo := strings.Replace(web, "image:", "comand: [a], image:", 1)
 	k.Do("POST", deployments+"?fieldValidation=Strict", typo).Want(400, "containers[0].comand", "did you mean command?")
+	k.Do("PATCH", deployments+"/web?fieldManager=helm", typo, contentType, applyPatch).Want(500, "field not declared in schema; did you mean command?")
 	if got := k.Do("POST", deployments+"?dryRun=All", typo).Want(201).Header.Get("Warning"); !strings.Contains(got, "unknown field") {
 		t.Errorf("Warning = %q, want the unknown field", got)
 	}
