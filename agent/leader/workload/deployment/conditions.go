@@ -139,6 +139,9 @@ type stage struct {
 	remaining                 int32     // Pods of other Revisions
 	at                        time.Time // time of the last progress
 	written                   time.Time // when the Deployment was last written
+	// awaitsPromotion means that no progress was expected. The transaction that replaces the Pods of
+	// a lost node ends that state without updating the stage.
+	awaitsPromotion bool
 }
 
 // beyond reports whether a has progressed past b.
@@ -189,6 +192,9 @@ func (e *rollout) hasProgressed(s *appsv1.DeploymentStatus) bool {
 // that the cluster must have been without a leader.
 func (e *rollout) sinceProgress() (d time.Duration, known bool) {
 	if s, seen := e.stages[e.row.UID]; seen {
+		if s.awaitsPromotion {
+			return 0, true
+		}
 		return time.Since(s.at), true
 	}
 	if existing := ConditionOf(e.d.Status.Conditions, appsv1.DeploymentProgressing); existing != nil {

@@ -35,6 +35,7 @@ func (e *rollout) status() time.Duration {
 	if idle, _ := e.sinceProgress(); !progressed {
 		e.reached.at = e.reached.at.Add(-idle)
 	}
+	e.reached.awaitsPromotion = ConditionOf(s.Conditions, appsv1.DeploymentProgressing).Reason == object.ReasonCanary
 	e.d.Status = s
 	if e.number > 0 {
 		if e.d.Annotations == nil {
