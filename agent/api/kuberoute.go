@@ -83,6 +83,7 @@ func (s *Server) kubeAttempt(w http.ResponseWriter, r *http.Request, body *repla
 		if s.kube.Serve(w, body.attach(r), route) {
 			return true, s.Cfg.Name
 		}
+		leader = s.Cfg.Consensus.Leader() // the attempt may have ended because of an election
 	}
 	node = leader
 	switch {

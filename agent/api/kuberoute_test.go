@@ -48,6 +48,18 @@ func newKubeCluster(t *testing.T) *kubeCluster {
 	return c
 }
 
+// promoteOther makes the other node a follower that is up to date.
+func (c *kubeCluster) promoteOther() {
+	c.other.Server.Cfg.Name = "n1"
+	c.other.Consensus.SetLeader("n1")
+	token, err := object.DecodeAny(c.leader.Consensus.Store().List(object.KindToken, "", "")[0])
+	if err != nil {
+		c.other.T.Fatal(err)
+	}
+	c.other.Put(token)
+	c.other.Consensus.SetLeader("n2")
+}
+
 func (c *kubeCluster) addPeer(name string, h http.Handler) *httptest.Server {
 	srv := httptest.NewUnstartedServer(h)
 	srv.Config.Protocols = new(http.Protocols)
@@ -165,7 +177,7 @@ func TestKubeOldLeaderIsNotMistakenForMissingObject(t *testing.T) {
 
 func TestKubeFollowerReadsAreConsistent(t *testing.T) {
 	c := newKubeCluster(t)
-	c.other.Server.Cfg.Name = "n1" // a voter
+	c.promoteOther()
 	var forwarded atomic.Int32
 	peer := c.leader.Server.KubePeerHandler()
 	c.addPeer("n2", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -174,13 +186,6 @@ func TestKubeFollowerReadsAreConsistent(t *testing.T) {
 		}
 		peer.ServeHTTP(w, r)
 	}))
-	c.other.Consensus.SetLeader("n1")
-	token, err := object.DecodeAny(c.leader.Consensus.Store().List(object.KindToken, "", "")[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.other.Put(token)
-	c.other.Consensus.SetLeader("n2")
 
 	c.client.Do("GET", kubeConfigMaps+"/a", "").Want(404)
 	c.leader.Kube("").Do("POST", kubeConfigMaps, `metadata: {name: a}`).Want(201)
@@ -189,6 +194,21 @@ func TestKubeFollowerReadsAreConsistent(t *testing.T) {
 		t.Errorf("the follower forwarded %d reads that it can serve", n)
 	}
 	c.client.Do("GET", kubeConfigMaps+"/a", "").Want(200)
+}
+
+func TestKubeFollowerDoesNotForwardToFormerLeader(t *testing.T) {
+	c := newKubeCluster(t)
+	c.promoteOther()
+	c.addPeer("n3", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if c.other.Consensus.Leader() != "n3" {
+			t.Errorf("the former leader received %s", r.URL.Path)
+			return
+		}
+		c.other.Consensus.SetLeader("n2")
+		<-r.Context().Done()
+	}))
+	c.other.Consensus.SetLeader("n3")
+	c.client.Do("GET", kubeConfigMaps, "").Want(200)
 }
 
 func TestKubeWithoutLeader(t *testing.T) {

@@ -52,11 +52,15 @@ func (s *Server) status(ctx context.Context, about subject, err error) *apierror
 	case errors.As(err, &known):
 		return &apierrors.StatusError{ErrStatus: known.Status()}
 	case errors.As(err, &refusal):
-		return about.refusal(refusal)
+		visible := *refusal
+		if visible.Reason != store.Forbidden { // a denial names only what the caller requested
+			visible.Message, visible.Hint = s.cfg.Backend.RedactError(ctx, visible.Message, visible.Hint)
+		}
+		return about.refusal(&visible)
 	case errors.As(err, &invalid):
 		var causes []metav1.StatusCause
 		for _, e := range append([]*manifest.Error{invalid}, invalid.More...) {
-			causes = append(causes, invalidField(e.Path, withHint(e.Msg, e.Hint)))
+			causes = append(causes, invalidField(e.Path, withHint(s.cfg.Backend.RedactError(ctx, e.Msg, e.Hint))))
 		}
 		return about.invalid(causes)
 	case isStale(err):
@@ -116,6 +120,9 @@ func (a subject) refusal(e *store.Error) *apierrors.StatusError {
 	case store.NoNamespace:
 		return apierrors.NewNotFound(schema.GroupResource{Resource: "namespaces"}, a.namespace)
 	case store.AlreadyExists:
+		if e.Field != "" { // an address or port is taken, not the name
+			return a.invalid([]metav1.StatusCause{invalidField(e.Field, text)})
+		}
 		return apierrors.NewAlreadyExists(a.resource, a.name)
 	case store.Conflict:
 		return apierrors.NewConflict(a.resource, a.name, errors.New(text))

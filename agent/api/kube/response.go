@@ -77,6 +77,7 @@ func (r *response) audit(code int) {
 
 // AddWarning implements warning.Recorder.
 func (r *response) AddWarning(_, text string) {
+	text, _ = r.backend.RedactError(r.ctx, text, "")
 	text = strings.Map(func(c rune) rune {
 		if unicode.IsControl(c) {
 			return ' '

@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 const (
@@ -280,4 +281,22 @@ func TestWritesWaitForUpgrade(t *testing.T) {
 	k := w.Kube("")
 	k.Do("POST", configMaps, `metadata: {name: a}`).Want(503, "finish the upgrade")
 	k.Do("GET", configMaps, "").Want(200)
+}
+
+func TestErrorsHideOtherNamespaces(t *testing.T) {
+	w := apitest.New(t)
+	root := w.Kube("")
+	const service = `{metadata: {name: %s}, spec: {type: NodePort, selector: {a: b}, ports: [{port: 80, nodePort: 30080}]}}`
+	root.Do("POST", "/api/v1/namespaces", `metadata: {name: shop}`).Want(201)
+	root.Do("POST", "/api/v1/namespaces/default/services", fmt.Sprintf(service, "vault")).Want(201)
+	root.Do("POST", "/api/v1/namespaces/shop/services", fmt.Sprintf(service, "web")).Want(422, "30080", "vault")
+
+	token, err := w.Root.CreateToken(t.Context(), &skeinv1.CreateTokenRequest{Role: "edit", Namespace: "shop"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := w.Kube(token.GetToken()).Do("POST", "/api/v1/namespaces/shop/services", fmt.Sprintf(service, "web")).Want(422)
+	if strings.Contains(got.Body, "vault") {
+		t.Errorf("the error names a Service of another namespace: %s", got.Body)
+	}
 }
