@@ -57,18 +57,10 @@ func (c *insideHandler) Attach(ctx context.Context, stream skeinv1connect.Inside
 	if err != nil {
 		return err
 	}
-	start.Pod = byUID(pod)
 	if start.GetRemove() {
 		defer c.removeAttached(ctx, pod)
 	}
-	if pod.Spec.NodeName == c.Cfg.Name {
-		return notRunning(pod, start.GetContainer(), c.attachLocal(ctx, start, stream))
-	}
-	remote, err := c.Cfg.Peers.Inside(pod.Spec.NodeName).PodAttach(ctx)
-	if err != nil {
-		return c.Unreachable(pod.Spec.NodeName, err)
-	}
-	return notRunning(pod, start.GetContainer(), Splice(c.Server, pod.Spec.NodeName, stream, remote, first))
+	return c.RelayAttach(ctx, pod, first, stream)
 }
 
 // removeTimeout limits the deletion of a temporary Pod after its call has ended.

@@ -43,15 +43,7 @@ func (s *Server) Exec(ctx context.Context, stream skeinv1connect.ClusterServiceE
 	if err := backend.CheckContainer(pod, start.GetContainer()); err != nil {
 		return err
 	}
-	start.Pod = byUID(pod)
-	if pod.Spec.NodeName == s.Cfg.Name {
-		return notRunning(pod, start.GetContainer(), s.execLocal(ctx, start, stream))
-	}
-	remote, err := s.Cfg.Peers.Client(pod.Spec.NodeName).PodExec(ctx)
-	if err != nil {
-		return s.Unreachable(pod.Spec.NodeName, err)
-	}
-	return notRunning(pod, start.GetContainer(), Splice(s, pod.Spec.NodeName, stream, remote, first))
+	return s.RelayExec(ctx, pod, first, stream)
 }
 
 // serverStream is the server side of a bidirectional stream.

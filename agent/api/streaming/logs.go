@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"slices"
 	"sync"
 	"time"
@@ -235,7 +234,10 @@ func (m *logMerger) readOne(ctx context.Context, pod *corev1.Pod, container stri
 
 // podLogs reads the logs of one Pod from its node.
 func (s *Server) podLogs(ctx context.Context, pod *corev1.Pod, req *skeinv1.LogsRequest, send func(*skeinv1.LogsResponse) error) error {
-	err := s.readLogs(ctx, pod, req, send)
+	err := s.RelayLogs(ctx, pod, &skeinv1.PodLogsRequest{
+		Container: req.GetContainer(), Follow: req.GetFollow(), Previous: req.GetPrevious(),
+		SinceMs: req.GetSinceMs(), TailLines: req.GetTailLines(), Batches: req.GetBatches(),
+	}, send)
 	var missing backend.NotFound
 	if err == nil || !errors.As(err, &missing) && connect.CodeOf(err) != connect.CodeNotFound {
 		return err
@@ -245,34 +247,6 @@ func (s *Server) podLogs(ctx context.Context, pod *corev1.Pod, req *skeinv1.Logs
 		subject, hint = "previous logs", "omit -p to see the current run"
 	}
 	return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, hint, "no %s found for pod %q", subject, pod.Name)
-}
-
-func (s *Server) readLogs(ctx context.Context, pod *corev1.Pod, req *skeinv1.LogsRequest, send func(*skeinv1.LogsResponse) error) error {
-	podReq := &skeinv1.PodLogsRequest{
-		Namespace: pod.Namespace, Pod: pod.Name, Uid: string(pod.UID), Container: req.GetContainer(),
-		Follow: req.GetFollow(), Previous: req.GetPrevious(), SinceMs: req.GetSinceMs(), TailLines: req.GetTailLines(),
-		Batches: req.GetBatches(),
-	}
-	if pod.Spec.NodeName == s.Cfg.Name {
-		return s.Cfg.Pods.PodLogs(ctx, podReq, send)
-	}
-	remote, err := s.Cfg.Peers.Client(pod.Spec.NodeName).PodLogs(ctx, podReq)
-	if err != nil {
-		return s.Unreachable(pod.Spec.NodeName, err)
-	}
-	defer func() { _ = remote.Close() }()
-	for {
-		msg, err := remote.Receive()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return s.Unreachable(pod.Spec.NodeName, err)
-		}
-		if err := send(msg); err != nil {
-			return err
-		}
-	}
 }
 
 // Tail returns the last lines of a Pod's output, for use in explanations. If the Pod has several

@@ -36,15 +36,8 @@ func (c *insideHandler) PortForward(ctx context.Context, stream skeinv1connect.I
 	if err != nil {
 		return err
 	}
-	first.Pod, first.Port = byUID(pod), port
-	if pod.Spec.NodeName == c.Cfg.Name {
-		return c.forwardLocal(ctx, first, stream)
-	}
-	remote, err := c.Cfg.Peers.Inside(pod.Spec.NodeName).PodForward(ctx)
-	if err != nil {
-		return c.Unreachable(pod.Spec.NodeName, err)
-	}
-	return Splice(c.Server, pod.Spec.NodeName, stream, remote, first)
+	first.Port = port
+	return c.RelayPort(ctx, pod, first, stream)
 }
 
 // PodForward implements PortForward for a Pod on this node.
