@@ -95,8 +95,7 @@ func (r *Reader) listPosition(ctx context.Context, res *resource.Resource, opts 
 		return 0, "", apierrors.NewBadRequest(fmt.Sprintf("invalid continue token: %v", err))
 	}
 	if version < 0 {
-		err := r.cfg.Sync(ctx)
-		return r.cfg.Store.Index(), start, err
+		return r.cfg.Store.Index(), start, nil
 	}
 	return uint64(version), start, r.awaitIndex(ctx, uint64(version))
 }

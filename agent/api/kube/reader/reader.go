@@ -2,8 +2,8 @@
 // reads this node's copy of the cluster state. A resource version is a Raft index, so a client can
 // continue a list or resume a watch on any voter.
 //
-// Errors are Kubernetes status errors, except for those of Config.Sync and of a resource's own
-// functions.
+// A read without a version returns this node's current state. To make it linearizable, the caller
+// must first wait for the leader's index.
 package reader
 
 import (
@@ -31,9 +31,6 @@ const versionTimeout = 3 * time.Second
 type Config struct {
 	Store  *state.Store
 	Sealer object.Sealer // decrypts Secrets; if nil, Secrets cannot be read
-	// Sync returns once Store has every write that was acknowledged before the call. It is nil
-	// if the caller ensures that before each read without a version.
-	Sync func(ctx context.Context) error
 }
 
 // A Reader serves reads of stored resources. It is safe for concurrent use.
@@ -43,15 +40,10 @@ type Reader struct {
 }
 
 // New returns a Reader.
-func New(cfg Config) *Reader {
-	if cfg.Sync == nil {
-		cfg.Sync = func(context.Context) error { return nil }
-	}
-	return &Reader{cfg: cfg}
-}
+func New(cfg Config) *Reader { return &Reader{cfg: cfg} }
 
-// Get returns an object in a state that is at least as new as resourceVersion. An empty version
-// requests the latest state, and "0" accepts any.
+// Get returns an object in a state that is at least as new as resourceVersion. The versions ""
+// and "0" accept any state.
 func (r *Reader) Get(ctx context.Context, res *resource.Resource, namespace, name, resourceVersion string) (runtime.Object, error) {
 	if _, err := r.await(ctx, res, resourceVersion); err != nil {
 		return nil, err
@@ -140,7 +132,7 @@ func builtin(source *resource.Source, key state.Key) *state.Row {
 // version. It returns 0 for "" and "0".
 func (r *Reader) await(ctx context.Context, res *resource.Resource, resourceVersion string) (uint64, error) {
 	if resourceVersion == "" {
-		return 0, r.cfg.Sync(ctx)
+		return 0, nil
 	}
 	version, err := strconv.ParseUint(resourceVersion, 10, 64)
 	if err != nil {

@@ -292,7 +292,7 @@ func BenchmarkWatchFanOut(b *testing.B) {
 	}
 	for i := 0; b.Loop(); i++ {
 		received.Add(100)
-		f.commit(pod(fmt.Sprint(i%5000), "app", "web", "round", fmt.Sprint(i)))
+		f.commit(pod(fmt.Sprint(i%5000), "app", "web", "change", fmt.Sprint(i)))
 		received.Wait()
 	}
 }
