@@ -91,3 +91,13 @@ func TestKubeRolesAndImpersonation(t *testing.T) {
 		t.Errorf("audit log = %q, want the update of the binding", lines)
 	}
 }
+
+func TestKubeErrorsHideOtherNamespaces(t *testing.T) {
+	w := apitest.New(t)
+	u := newShopUser(w, "edit")
+	const services = "/api/v1/namespaces/shop/services"
+	service := "{apiVersion: v1, kind: Service, metadata: {name: %s, namespace: %s}, spec: {type: NodePort, ports: [{port: 80, nodePort: 30080}]}}"
+	w.MustApply(fmt.Sprintf(service, "vault", "bank"))
+	w.Kube("").Do("POST", services, fmt.Sprintf(service, "web", "shop")).Want(422, "service bank/vault")
+	w.Kube(u.token).Do("POST", services, fmt.Sprintf(service, "web", "shop")).Want(422, "service (hidden)")
+}
