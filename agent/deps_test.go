@@ -134,6 +134,8 @@ var leaderImports = map[string][]string{
 	"cache":                nil,
 	"verdict":              nil,
 	"controller":           {"cache"},
+	"apiaccess":            {"cache", "controller"},
+	"namespaces":           {"cache", "controller"},
 	"backupschedule":       {"cache", "controller"},
 	"autopilot":            {"cache", "controller"},
 	"volume/backup":        {"cache", "controller"},
