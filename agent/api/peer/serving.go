@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto"
 	"fmt"
+	"net/netip"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -33,5 +35,13 @@ func ServingHosts(store *state.Store, name string) []string {
 	if row, ok := store.Get(state.Key{Kind: object.KindService, Namespace: networking.APIServiceNamespace, Name: networking.APIServiceName}); ok {
 		service, _ = object.Decode[corev1.Service](row)
 	}
-	return networking.APIHosts(node, service)
+	hosts := networking.APIHosts(node, service)
+	if node == nil {
+		return hosts
+	}
+	advertised, err := netip.ParseAddrPort(node.Annotations[object.AnnotationAdvertise])
+	if host := advertised.Addr().Unmap().WithZone("").String(); err == nil && !slices.Contains(hosts, host) {
+		hosts = append(hosts, host)
+	}
+	return hosts
 }

@@ -66,19 +66,12 @@ func runKubeconfig(s *cmdutil.Session, c *cli.Context) error {
 			return err
 		}
 	}
-	server, caPEM := target.GetServer(), target.GetCaPem()
-	if strings.HasPrefix(server, "unix://") {
-		if server, err = cluster.AdvertisedAddress(c.Context); err != nil {
-			return err
-		}
-		token, err := cluster.CreateToken(c.Context, &skeinv1.CreateTokenRequest{Role: "admin", Description: "kubeconfig"})
-		if err != nil {
-			return err
-		}
-		entry.Token, caPEM = token.GetToken(), token.GetCaPem()
-		fmt.Fprintf(s.Stderr, "created an admin token for the kubeconfig (revoke the token with skein token revoke %s)\n", token.GetId())
+	if strings.HasPrefix(target.GetServer(), "unix://") {
+		err = createAccess(c.Context, s, cluster, &entry)
+	} else {
+		err = describeServer(c.Context, &entry, target.GetServer(), target.GetCaPem())
 	}
-	if err := describeServer(c.Context, &entry, server, caPEM); err != nil {
+	if err != nil {
 		return err
 	}
 	if file == nil {
@@ -92,6 +85,22 @@ func runKubeconfig(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintf(s.Stderr, "warning: %s comes first in KUBECONFIG and selects another context\nhint: kubectl config use-context %s\n",
 			file.ShadowedBy, textutil.ShellQuote(entry.Name))
 	}
+	return nil
+}
+
+// createAccess completes entry for root on the local socket, with a new token and a node's
+// advertised address. That address is always in the node's serving certificate.
+func createAccess(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, entry *kubeconfig.Entry) error {
+	address, err := cluster.AdvertisedAddress(ctx)
+	if err != nil {
+		return err
+	}
+	token, err := cluster.CreateToken(ctx, &skeinv1.CreateTokenRequest{Role: "admin", Description: "kubeconfig"})
+	if err != nil {
+		return err
+	}
+	entry.Server, entry.Token, entry.CA = "https://"+address, token.GetToken(), []byte(token.GetCaPem())
+	fmt.Fprintf(s.Stderr, "created an admin token for the kubeconfig (revoke the token with skein token revoke %s)\n", token.GetId())
 	return nil
 }
 

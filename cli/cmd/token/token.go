@@ -145,7 +145,7 @@ func printTokenJSON(s *cmdutil.Session, response *skeinv1.CreateTokenResponse, a
 func accessCommand(ctx context.Context, cluster *client.Cluster, response *skeinv1.CreateTokenResponse) (string, error) {
 	server := cluster.Server
 	if strings.HasPrefix(server, "unix://") {
-		address, err := advertisedAddress(ctx, cluster)
+		address, err := cluster.AdvertisedAddress(ctx)
 		if err != nil {
 			return "", err
 		}
@@ -156,36 +156,6 @@ func accessCommand(ctx context.Context, cluster *client.Cluster, response *skein
 		command += " -n " + namespace
 	}
 	return command, nil
-}
-
-// advertisedAddress returns an API address that other hosts can reach, preferring the leader's.
-func advertisedAddress(ctx context.Context, cluster *client.Cluster) (string, error) {
-	resp, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "nodes", Format: skeinv1.Format_FORMAT_JSON})
-	if err != nil {
-		return "", err
-	}
-	var nodes struct {
-		Items []struct {
-			Metadata struct {
-				Labels      map[string]string `json:"labels"`
-				Annotations map[string]string `json:"annotations"`
-			} `json:"metadata"`
-		} `json:"items"`
-	}
-	if err := json.Unmarshal(resp.GetDocument(), &nodes); err != nil {
-		return "", fmt.Errorf("decode nodes: %w", err)
-	}
-	found := ""
-	for _, node := range nodes.Items {
-		address := node.Metadata.Annotations["skein.dev/advertise"]
-		if found == "" || address != "" && node.Metadata.Labels["skein.dev/leader"] == "true" {
-			found = address
-		}
-	}
-	if found == "" {
-		return "", clierr.Failed("", "no node has an advertised address")
-	}
-	return found, nil
 }
 
 func listTokens(s *cmdutil.Session, c *cli.Context) error {

@@ -30,6 +30,7 @@ func newWorld(t *testing.T) (*apitest.World, *apitest.KubeClient, func(time.Dura
 	t.Helper()
 	w := apitest.New(t)
 	advance := w.StopClock()
+	w.Backend.Store = w.Backend.NewStore() // use the stopped clock for deletion timestamps
 	w.MustApply(account + `
 ---
 {apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: r}, rules: [{apiGroups: [""], resources: [configmaps], verbs: [list, watch]}]}
