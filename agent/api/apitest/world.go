@@ -5,6 +5,7 @@
 package apitest
 
 import (
+	"context"
 	"crypto/rand"
 	"log/slog"
 	"net/http"
@@ -25,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -62,6 +64,10 @@ func Start(t testing.TB) *World {
 		Name: "n1", Version: "test", Versions: &skeinv1.VersionResponse{Version: "test"},
 		Consensus: w.Consensus, Duties: w.Duties, Peers: NoPeers{}, ImageManager: w.Images, Voting: Vault{ca: ca}, Sealer: Vault{},
 		UID: uuid.NewString, Random: rand.Reader, Logger: slog.New(slog.DiscardHandler),
+		Evict: func(_ context.Context, _ state.Key, remove func() (uint64, error)) ([]string, error) {
+			_, err := remove() // no controller enforces disruption budgets
+			return nil, err
+		},
 		Cluster: backend.Cluster{
 			ID: "c1", CA: ca.Certificate(), GossipKeys: func() [][]byte { return [][]byte{make([]byte, 32)} },
 			Advertise: func() netip.AddrPort { return netip.MustParseAddrPort("192.0.2.1:7373") },

@@ -31,6 +31,11 @@ type step struct {
 	Settle bool              `json:"settle"`
 	Only   []string          `json:"only"`
 
+	difference
+}
+
+// A difference declares how skein's response differs from the recorded one.
+type difference struct {
 	Differs string   `json:"differs"`
 	At      []string `json:"at"`
 	Code    int      `json:"code"`
@@ -38,12 +43,15 @@ type step struct {
 
 // A sample is an object whose whole life cycle is compared.
 type sample struct {
-	Name    string          `json:"name"`
-	Path    string          `json:"path"`
-	Object  json.RawMessage `json:"object"`
-	Change  json.RawMessage `json:"change"` // a merge patch
-	Differs string          `json:"differs"`
-	At      []string        `json:"at"`
+	Name   string          `json:"name"`
+	Path   string          `json:"path"`
+	Object json.RawMessage `json:"object"`
+	Change json.RawMessage `json:"change"` // a merge patch
+
+	Differences []struct {
+		Steps []int `json:"steps"` // positions in the life cycle, starting at 1
+		difference
+	} `json:"differences"`
 }
 
 func readYAML[T any](t *testing.T, path string) T {
@@ -98,8 +106,10 @@ func lifeCycle(t *testing.T, s sample) []step {
 		{Do: "DELETE " + one, Only: []string{"kind"}},
 		{Do: "GET " + named + "&watch=true&resourceVersion=$rv&timeoutSeconds=1", Only: []string{"*.type", "*.object.kind", "*.object.metadata.generation"}},
 	}
-	for _, i := range []int{0, 2, 4, 6, 7, 9} { // the responses that contain the whole object
-		steps[i].Differs, steps[i].At = s.Differs, s.At
+	for _, d := range s.Differences {
+		for _, n := range d.Steps {
+			steps[n-1].difference = d.difference
+		}
 	}
 	return steps
 }

@@ -56,7 +56,33 @@ var (
 		object.KindRole, object.KindClusterRole, object.KindRoleBinding, object.KindClusterRoleBinding,
 	}
 	requireVersion = []string{object.KindLease, object.KindPodDisruptionBudget}
+	noGeneration   = []string{
+		object.KindConfigMap, object.KindSecret, object.KindService, object.KindEndpoints, object.KindServiceAccount,
+		object.KindNamespace, object.KindNode, object.KindEvent, object.KindLease, object.KindHorizontalPodAutoscaler,
+		object.KindPersistentVolume, object.KindPersistentVolumeClaim, object.KindStorageClass, object.KindResourceQuota, object.KindLimitRange,
+		object.KindRole, object.KindClusterRole, object.KindRoleBinding, object.KindClusterRoleBinding,
+	}
 )
+
+// hideGeneration removes the generation from the views of a source. skein counts generations for
+// every kind, but Kubernetes only for some.
+func hideGeneration(s *resource.Source) {
+	out, in := s.Out, s.In
+	s.Out = func(row *state.Row) (runtime.Object, error) {
+		view, err := out(row)
+		if err == nil {
+			view.(object.Object).SetGeneration(0)
+		}
+		return view, err
+	}
+	s.In = func(view runtime.Object, old object.Object) (object.Object, error) {
+		if old != nil {
+			view = view.DeepCopyObject()
+			view.(object.Object).SetGeneration(old.GetGeneration())
+		}
+		return in(view, old)
+	}
+}
 
 // describe returns the resource of a kind in its stored version.
 func describe(k *object.Kind) resource.Resource {
@@ -64,6 +90,9 @@ func describe(k *object.Kind) resource.Resource {
 	source := resource.Source{Kind: k.Name, Out: m.read, Index: resource.Indexes(k.Name, m.addedLabels...)}
 	if k.Fields != nil || k.Name == object.KindEvent {
 		source.In = m.write
+	}
+	if slices.Contains(noGeneration, k.Name) {
+		hideGeneration(&source)
 	}
 	var derived []resource.Source
 	switch k.Name {

@@ -41,6 +41,9 @@
     ports: [{port: 5432}]
     endpoints: [{addresses: [192.0.2.10]}]
   change: {endpoints: [{addresses: [192.0.2.11], conditions: {ready: true}}]}
+  differences:
+    - {steps: [8, 10], differs: Generations, at: [metadata.generation]}
+    - {steps: [12], differs: Generations, at: ["*.object.metadata.generation"]}
 - name: pod
   path: $CORE/pods
   object:
@@ -56,6 +59,9 @@
           resources: {limits: {cpu: 500m, memory: 64Mi}}
           readinessProbe: {httpGet: {port: 8080}}
   change: {metadata: {labels: {tier: front}}}
+  differences:
+    - {steps: [1, 3, 5, 7, 8, 10], differs: Tolerations, at: [spec.tolerations]}
+    - {steps: [12], differs: Deleting Pods, code: 200}
 - name: deployment
   path: $APPS/deployments
   object:
@@ -152,6 +158,8 @@
         metadata: {labels: {app: agent}}
         spec: {containers: [{name: agent, image: "skein/demo:v1"}]}
   change: {spec: {minReadySeconds: 5}}
+  differences:
+    - {steps: [1, 3, 5, 7, 8, 10], differs: DaemonSets, at: [metadata.annotations, "metadata.managedFields.*.fieldsV1.f:metadata"]}
 - name: replicaset
   path: $APPS/replicasets
   object:
@@ -183,6 +191,9 @@
     metadata: {name: migrate}
     spec: {template: {spec: {restartPolicy: Never, containers: [{name: migrate, image: "skein/demo:v1"}]}}}
   change: {spec: {suspend: true}}
+  differences:
+    - {steps: [7, 8, 10], differs: Versions, at: [metadata.resourceVersion]}
+    - {steps: [12], differs: Versions, code: 200}
 - name: cronjob
   path: /apis/batch/v1/namespaces/$NS/cronjobs
   object:
@@ -243,6 +254,10 @@
     metadata: {name: data}
     spec: {storageClassName: local, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
   change: {metadata: {labels: {a: b}}}
+  differences:
+    - {steps: [1, 3, 5], differs: Protection finalizers, at: [metadata.finalizers]}
+    - {steps: [7, 8, 10], differs: Protection finalizers, at: [metadata.finalizers, metadata.resourceVersion]}
+    - {steps: [12], differs: Protection finalizers, code: 200}
 - name: resourcequota
   path: $CORE/resourcequotas
   object: {apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {pods: "10", requests.cpu: "2"}}}

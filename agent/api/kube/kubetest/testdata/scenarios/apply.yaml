@@ -31,7 +31,7 @@
         metadata: {labels: {app: web}}
         spec: {containers: [{name: web, image: "skein/demo:v2"}]}
 - {do: "PATCH $APPS/deployments/web/scale?fieldManager=kubectl", type: merge, body: {spec: {replicas: 4}}}
-- {do: GET $APPS/deployments/web}
+- {do: GET $APPS/deployments/web, differs: Field ownership, at: [metadata.managedFields.*.time]}
 - {do: "PATCH $APPS/deployments/web?fieldManager=other", type: apply, body: *three}
 - {do: "PATCH $APPS/deployments/web?fieldManager=other", type: apply, body: {apiVersion: apps/v1, kind: StatefulSet, metadata: {name: web}}}
 - {do: "PATCH $APPS/deployments/web?fieldManager=other", type: apply, body: {apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {replica: 1}}}

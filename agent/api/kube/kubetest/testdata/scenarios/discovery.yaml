@@ -12,7 +12,7 @@
 - {do: GET /apis, accept: "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList", only: [kind, apiVersion]}
 - {do: GET /version, only: [major]}
 - {do: GET /readyz}
-- {do: GET /api/v1/namespaces/kube-system, only: [status, spec, metadata.labels]}
+- {do: GET /api/v1/namespaces/default, only: [status, spec, metadata.labels]}
 - {do: GET /apis/scheduling.k8s.io/v1/priorityclasses/system-node-critical, only: [value, preemptionPolicy]}
 - {do: GET /apis/rbac.authorization.k8s.io/v1/clusterroles/cluster-admin, only: [rules]}
 - {do: GET /apis/rbac.authorization.k8s.io/v1/clusterroles/system:auth-delegator, only: [rules]}

@@ -22,7 +22,7 @@
 - {do: PUT $APPS/statefulsets/db/scale, from: scale, body: {spec: {replicas: 4}}}
 - {do: PATCH $APPS/statefulsets/db/scale, type: merge, body: {spec: {replicas: -1}}}
 - {do: "PATCH $APPS/statefulsets/db/scale?dryRun=All", type: merge, body: {spec: {replicas: 8}}}
-- {do: GET $APPS/statefulsets/db}
+- {do: GET $APPS/statefulsets/db, differs: Field ownership, at: [metadata.managedFields.*.time]}
 - {do: GET $APPS/statefulsets/missing/scale}
 - {do: DELETE $APPS/statefulsets/db/status}
 - {do: POST $CORE/pods, body: {metadata: {name: p}, spec: {containers: [{name: c, image: "skein/demo:v1"}]}}, only: [kind]}

@@ -44,5 +44,5 @@
 - {do: PUT /apis/coordination.k8s.io/v1/namespaces/$NS/leases/l, body: {metadata: {name: l}, spec: {holderIdentity: a}}}
 - {do: PUT /apis/coordination.k8s.io/v1/namespaces/$NS/leases/l, body: {metadata: {name: l}, spec: {holderIdentity: b}}}
 - {do: GET $CORE/widgets}
-- {do: GET /apis/example.com/v1/widgets}
+- {do: GET /apis/example.com/v1/widgets, differs: Errors, code: 404}
 - {do: GET $CORE/configmaps/a/status}
