@@ -16,8 +16,8 @@ import (
 func TestOnlyPodsWithTokenGetAPIVariables(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, containertest.RunForever)
-		w.putObject(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "kubernetes", Labels: networking.APIServiceLabels()}})
-		w.putObject(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web"}})
+		w.putObject(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "kubernetes", UID: "api", Labels: networking.APIServiceLabels()}})
+		w.putObject(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web", UID: "web"}})
 		worker := &podWorker{node: w.newNode()}
 		for _, tt := range []struct {
 			name string

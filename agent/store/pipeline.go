@@ -104,7 +104,7 @@ var assignments = []step{
 	{kinds(object.KindNamespace), func(_ *Store, w *write) error { markUsed(w.next); return nil }},
 	{kinds(object.KindPod, object.KindNode, object.KindPersistentVolume), func(_ *Store, w *write) error { return keepVolumeAnnotations(w.next, w.before) }},
 	{kinds(object.KindEndpoints, object.KindEndpointSlice), func(s *Store, w *write) error { return s.notePodAddresses(w.next) }},
-	{kinds(object.KindPod), (*Store).mountPodToken},
+	{kinds(object.KindPod), (*Store).applyPodAccount},
 	{kinds(object.KindSecret), (*Store).seal},
 	{kinds(object.KindService), func(s *Store, w *write) error { return s.serviceIPs.allocate(w.next.(*corev1.Service)) }},
 	{kinds(object.KindRouter), unlessRestoring(func(s *Store, w *write) error { return s.serviceIPs.reserveRouterAddress(w.next.(*ingress.Router)) })},

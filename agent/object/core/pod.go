@@ -37,6 +37,9 @@ func PodKind() *kind.Kind {
 			if next.Spec.NodeName == "" {
 				next.Spec.NodeName = old.Spec.NodeName
 			}
+			if len(next.Spec.ImagePullSecrets) == 0 { // they may come from the ServiceAccount
+				next.Spec.ImagePullSecrets = old.Spec.ImagePullSecrets
+			}
 			if next.Spec.Priority == nil {
 				next.Spec.Priority = old.Spec.Priority
 			}

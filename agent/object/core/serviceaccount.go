@@ -35,11 +35,18 @@ func ServiceAccountKind() *kind.Kind {
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Validate Immutable Spec Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: []schema.Rule{
-			schema.Accept("automountServiceAccountToken", "secrets.name"),
+			schema.Accept("automountServiceAccountToken", "secrets.name", "imagePullSecrets.name"),
 			schema.ClusterSets("secrets.kind", "secrets.namespace", "secrets.uid", "secrets.apiVersion", "secrets.resourceVersion", "secrets.fieldPath"),
-			schema.NotYetSupported("set imagePullSecrets in the Pod templates instead", "imagePullSecrets.name"),
 		},
-	}, kind.Parts[corev1.ServiceAccount]{Columns: serviceAccountColumns})
+	}, kind.Parts[corev1.ServiceAccount]{Columns: serviceAccountColumns, NewIn: serviceAccountFormat})
+}
+
+// serviceAccountFormat requires a newer format for imagePullSecrets, which older leaders ignore.
+func serviceAccountFormat(a *corev1.ServiceAccount) (format uint32, cause string) {
+	if len(a.ImagePullSecrets) > 0 {
+		return FormatKubernetesAPI, "imagePullSecrets"
+	}
+	return 0, ""
 }
 
 // AccountOf returns the name of the ServiceAccount that a Pod runs as.

@@ -253,7 +253,7 @@ func (u *update) createPods() error {
 		rev := u.revisions.Named(c.revision).Revision
 		p := newPod(u.set, rev, c.node, u.Random(), u.UID(), u.now)
 		u.Cache.SetLimits(p)
-		u.MountToken(p, u.set)
+		u.ApplyAccount(p, u.set)
 		request := placement.Pod{Key: p.Namespace + "/" + p.Name, Owner: u.row.UID, Shape: cache.ShapeFor(p), Labels: &placement.Labels{Namespace: u.set.Namespace, Set: p.Labels}}
 		request.Shape.Pin = c.node
 		if len(request.Shape.Claims) == 0 { // otherwise the scheduler binds the Pod together with its claims

@@ -214,7 +214,7 @@ func (e *rollout) create(rev *object.Revision, n int) error {
 	for i := range pods {
 		pods[i] = NewPod(rev, e.Random(), e.UID(), e.now)
 		e.Cache.SetLimits(pods[i])
-		e.MountToken(pods[i], e.d)
+		e.ApplyAccount(pods[i], e.d)
 		if i == 0 {
 			shape, labels = cache.ShapeFor(pods[i]), &scheduling.Labels{Namespace: rev.Namespace, Set: pods[i].Labels}
 		}

@@ -183,7 +183,7 @@ func (u *update) createPods() error {
 	for i, index := range u.create {
 		pods[i] = newPod(u.job, index, u.record.Indexes[index].N, u.Random(), u.UID(), u.now)
 		u.Cache.SetLimits(pods[i])
-		u.MountToken(pods[i], u.job)
+		u.ApplyAccount(pods[i], u.job)
 		requests[i] = scheduling.Pod{Key: pods[i].Namespace + "/" + pods[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(pods[i]), Labels: &scheduling.Labels{Namespace: u.job.Namespace, Set: pods[i].Labels}}
 	}
 	u.UpdateLoads()

@@ -180,7 +180,7 @@ func (u *update) createPods() error {
 	for i := range pods {
 		pods[i] = u.newPod()
 		u.Cache.SetLimits(pods[i])
-		u.MountToken(pods[i], u.set.Object)
+		u.ApplyAccount(pods[i], u.set.Object)
 		if i == 0 {
 			shape = cache.ShapeFor(pods[i])
 		}

@@ -210,7 +210,7 @@ func (u *update) createPods() error {
 		rev := u.revisions[slices.IndexFunc(u.revisions, func(r *revision) bool { return r.obj.Name == c.revision })]
 		pods[i] = newPod(u.set, rev.obj, c.ordinal, u.UID(), u.now)
 		u.Cache.SetLimits(pods[i])
-		u.MountToken(pods[i], u.set)
+		u.ApplyAccount(pods[i], u.set)
 		u.recordPod(rev, string(pods[i].UID))
 		requests[i] = scheduling.Pod{Key: pods[i].Namespace + "/" + pods[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(pods[i]), Labels: &scheduling.Labels{Namespace: u.set.Namespace, Set: pods[i].Labels}}
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/skein-dev/skein/agent/store"
 )
 
-// MountToken decides whether a new Pod of a workload gets a ServiceAccount token by default.
-func (t *Term) MountToken(pod *corev1.Pod, workload metav1.Object) {
+// ApplyAccount completes a new Pod of a workload from its ServiceAccount; see store.ApplyAccount.
+func (t *Term) ApplyAccount(pod *corev1.Pod, workload metav1.Object) {
 	if t.Format() >= podspec.FormatDefaultToken {
-		store.MountToken(t.Store, t.authorizer, pod, workload)
+		store.ApplyAccount(t.Store, t.authorizer, pod, workload)
 	}
 }

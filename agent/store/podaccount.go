@@ -18,23 +18,27 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// MountToken decides whether a new Pod that does not set automountServiceAccountToken gets a token,
-// and records that on the Pod. The decision is final: later changes to bindings never alter a
-// running Pod. workload is the object that the Pod is created for. The cluster must be at
-// [podspec.FormatDefaultToken].
-func MountToken(st *state.Store, z *authz.Authorizer, pod *corev1.Pod, workload metav1.Object) {
-	mountToken(st, z, pod, workload, nil)
+// ApplyAccount completes a new Pod from its ServiceAccount. A Pod without imagePullSecrets gets
+// those of the account. For a Pod without automountServiceAccountToken, ApplyAccount decides whether
+// it gets a token. Both are final: later changes never alter a running Pod. workload is the object
+// that the Pod is created for. The cluster must be at [podspec.FormatDefaultToken].
+func ApplyAccount(st *state.Store, z *authz.Authorizer, pod *corev1.Pod, workload metav1.Object) {
+	applyAccount(st, z, pod, workload, nil)
 }
 
-// mountToken is like MountToken, but also considers the manifests that are applied with the Pod.
-func mountToken(st *state.Store, z *authz.Authorizer, pod *corev1.Pod, workload metav1.Object, set []manifest.Manifest) {
+// applyAccount is like ApplyAccount, but also considers the manifests that are applied with the Pod.
+func applyAccount(st *state.Store, z *authz.Authorizer, pod *corev1.Pod, workload metav1.Object, set []manifest.Manifest) {
+	key := state.Key{Kind: object.KindServiceAccount, Namespace: pod.Namespace, Name: core.AccountOf(&pod.Spec)}
+	account := findAccount(st, key, set)
+	if len(pod.Spec.ImagePullSecrets) == 0 {
+		pod.Spec.ImagePullSecrets = slices.Clone(account.ImagePullSecrets)
+	}
 	if pod.Spec.AutomountServiceAccountToken != nil {
 		return
 	}
-	key := state.Key{Kind: object.KindServiceAccount, Namespace: pod.Namespace, Name: core.AccountOf(&pod.Spec)}
 	var mount bool
-	if setting := accountAutomount(st, key, set); setting != nil {
-		mount = *setting
+	if account.AutomountServiceAccountToken != nil {
+		mount = *account.AutomountServiceAccountToken
 	} else {
 		mount = requestsToken(st, workload) || z.HasBinding(key.Namespace, key.Name) ||
 			slices.ContainsFunc(set, func(m manifest.Manifest) bool { return bindsAccount(m.Object, key) })
@@ -44,29 +48,29 @@ func mountToken(st *state.Store, z *authz.Authorizer, pod *corev1.Pod, workload 
 	}
 }
 
-// accountAutomount returns a ServiceAccount's automountServiceAccountToken.
-func accountAutomount(st *state.Store, key state.Key, set []manifest.Manifest) *bool {
+// findAccount returns a ServiceAccount, or an empty one if it does not exist.
+func findAccount(st *state.Store, key state.Key, set []manifest.Manifest) *corev1.ServiceAccount {
 	for i := range set {
 		if account, ok := set[i].Object.(*corev1.ServiceAccount); ok && set[i].Key() == key {
-			return account.AutomountServiceAccountToken
+			return account
 		}
 	}
 	if row, ok := st.Get(key); ok {
 		if account, err := object.Decode[corev1.ServiceAccount](row); err == nil {
-			return account.AutomountServiceAccountToken
+			return account
 		}
 	}
-	return nil
+	return new(corev1.ServiceAccount)
 }
 
-// requestsToken reports whether a workload, or the CronJob that created it, has the annotation that
-// asks for tokens.
+// requestsToken reports whether a workload or its controller, such as a CronJob, has the
+// annotation that asks for tokens.
 func requestsToken(st *state.Store, workload metav1.Object) bool {
 	if workload.GetAnnotations()[core.AnnotationAPIToken] == core.APITokenMount {
 		return true
 	}
 	owner := metav1.GetControllerOfNoCopy(workload)
-	if owner == nil || owner.Kind != object.KindCronJob {
+	if owner == nil {
 		return false
 	}
 	row, ok := st.Get(state.Key{Kind: owner.Kind, Namespace: workload.GetNamespace(), Name: owner.Name})
@@ -91,11 +95,11 @@ func bindsAccount(obj object.Object, account state.Key) bool {
 	})
 }
 
-// mountPodToken is the step that applies MountToken to Pods that users create.
-func (s *Store) mountPodToken(w *write) error {
+// applyPodAccount is the step that calls ApplyAccount for Pods that users create.
+func (s *Store) applyPodAccount(w *write) error {
 	pod, ok := w.next.(*corev1.Pod)
 	if ok && w.before == nil && (s.cfg.Format == nil || s.cfg.Format() >= podspec.FormatDefaultToken) {
-		mountToken(s.state(), s.authorizer, pod, pod, w.set)
+		applyAccount(s.state(), s.authorizer, pod, pod, w.set)
 	}
 	return nil
 }
