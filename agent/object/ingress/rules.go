@@ -122,8 +122,8 @@ func setPath(rule *route.Rule, path *networkingv1.HTTPIngressPath, s *Settings) 
 
 // setInvalidRegexp sets the Problem of a rule whose regular expression is invalid. The rule then
 // matches the literal prefix of the expression, so that a less specific rule does not receive its
-// requests. If the expression has no literal prefix, the rule matches nothing, because it would
-// otherwise block the whole host. Errors rejects that case if the Ingress restricts access.
+// requests. If the expression has no literal prefix, that would block the whole host, so the rule
+// matches nothing unless the Ingress restricts access.
 func setInvalidRegexp(rule *route.Rule, s *Settings, err error) {
 	cause := "it cannot be compiled"
 	if syntaxErr := (*syntax.Error)(nil); errors.As(err, &syntaxErr) {
@@ -137,8 +137,14 @@ func setInvalidRegexp(rule *route.Rule, s *Settings, err error) {
 		if s.restricted() {
 			rule.Type = route.Regexp
 		}
+	} else if s.restricted() {
+		// Match every path. The expression keeps its length, because that is its priority.
+		rule.Path = "/|" + strings.Repeat("/", min(len(rule.Path), maxPadding))
 	}
 }
+
+// maxPadding keeps a padded expression within the size that route.Compile accepts.
+const maxPadding = 1024
 
 // literalPrefix returns the text before the first special character of an expression, or "" if that
 // is only the root.
@@ -156,7 +162,7 @@ func (s *Settings) restricted() bool {
 }
 
 // Errors returns the problems for which an Ingress that the router serves is rejected: the errors in
-// its annotations, and the restricted paths whose requests would go to other rules.
+// its annotations, and the invalid restricted paths that would block their host.
 func Errors(ing *networkingv1.Ingress) []schema.Problem {
 	s := ParseAnnotations(ing.Namespace, ing.Annotations)
 	if !s.restricted() {
@@ -171,7 +177,7 @@ func Errors(ing *networkingv1.Ingress) []schema.Problem {
 			rule := newRule(ing, s, &path.Backend)
 			if setPath(&rule, &path, s); rule.Problem != "" {
 				errs = append(errs, schema.Problem{
-					Path: pathField(i, j), Msg: rule.Problem + "; the access restrictions would not apply to its requests",
+					Path: pathField(i, j), Msg: rule.Problem + "; because the Ingress restricts access, this would block the whole host",
 					Hint: "correct the expression; RE2 has no lookahead, so give exceptions their own Ingress",
 				})
 			}

@@ -43,3 +43,15 @@ func TestRules(t *testing.T) {
 		}
 	}
 }
+
+func TestRestrictedInvalidExpressionFailsClosed(t *testing.T) {
+	t.Parallel()
+	ing := &networkingv1.Ingress{}
+	ing.Spec.Rules = []networkingv1.IngressRule{{Host: "a.test"}}
+	ing.Spec.Rules[0].HTTP = &networkingv1.HTTPIngressRuleValue{Paths: []networkingv1.HTTPIngressPath{{Path: "/(?!public)"}}}
+	byHost, _ := Rules(ing, ParseAnnotations("shop", annotations("use-regex=true", "allowlist-source-range=10.0.0.0/8")))
+	rules := append(byHost["a.test"], route.Rule{Path: "/", Type: route.Prefix}, route.Rule{Path: "/(.*)", Type: route.Regexp})
+	if got := rules[route.NewMatcher(rules).Match("/admin")]; got.Problem == "" {
+		t.Errorf("/admin matches the unrestricted rule %q, want the broken rule", got.Path)
+	}
+}
