@@ -11,6 +11,8 @@
   path: $CORE/serviceaccounts
   object: {apiVersion: v1, kind: ServiceAccount, metadata: {name: robot}, imagePullSecrets: [{name: registry}]}
   change: {automountServiceAccountToken: false}
+  differences:
+    - {steps: [6], differs: Tables, at: [columnDefinitions]}
 - name: service
   path: $CORE/services
   object: {apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80}]}}
