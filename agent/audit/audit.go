@@ -84,7 +84,7 @@ func (l *Log) Append(e Entry) error {
 	case statErr != nil:
 		err = os.MkdirAll(filepath.Dir(l.path), 0o700)
 	case info.Size()+int64(len(line)) >= l.fileSize:
-		err = os.Rename(l.path, l.path+".1")
+		err = l.rotate()
 	}
 	if err != nil {
 		return err

@@ -58,3 +58,26 @@ func TestRecords(t *testing.T) {
 		}
 	}
 }
+
+func TestFloodDisplacesOnlyItsOwnEntries(t *testing.T) {
+	t.Parallel()
+	for name, flood := range map[string]func(i int) Entry{
+		"user":          func(int) Entry { return Entry{User: "bob"} },
+		"accounts":      func(i int) Entry { return Entry{User: authz.AccountUser("shop", strconv.Itoa(i)).Name} },
+		"impersonation": func(i int) Entry { return Entry{User: strconv.Itoa(i), Impersonator: "bob"} },
+	} {
+		log := New(t.TempDir(), 4<<10)
+		for i := range 300 {
+			e := flood(i)
+			if i < 5 {
+				e = Entry{User: "alice"}
+			}
+			if err := log.Append(e); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got, err := log.Read(10, func(e *Entry) bool { return e.User == "alice" }); err != nil || len(got) != 5 {
+			t.Errorf("%s: Read() = %d entries of the other user, %v; want 5", name, len(got), err)
+		}
+	}
+}
