@@ -1,6 +1,7 @@
 package api
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net/http"
@@ -42,18 +43,29 @@ func (s *Server) authenticated(authenticate func(*http.Request) (backend.Caller,
 			return
 		}
 		limit, hint := s.limitFor(requestCall(r), c.Name)
-		if !limit.acquire(c.Name) {
+		key := limitKey(r, &c)
+		if !limit.acquire(key) {
 			reject(connect.CodeResourceExhausted, fmt.Sprintf("too many concurrent calls: %s already has %d of this type open on this node", c.Name, limit.max),
 				&skeinv1.ErrorInfo{ExitCode: backend.ExitFailed, Hint: hint})
 			return
 		}
-		defer limit.release(c.Name)
+		defer limit.release(key)
 		if c, err = s.impersonate(r.Context(), r.Header, c); err != nil {
 			reject(s.Explain(r.Context(), err))
 			return
 		}
 		bounded.ServeHTTP(w, r.WithContext(backend.WithCaller(r.Context(), c)))
 	})
+}
+
+// limitKey returns the name under which a caller's calls are counted. The ID of a token is no
+// secret, so an unverified caller must not use up the limit of the token that it claims to have.
+func limitKey(r *http.Request, c *backend.Caller) string {
+	if !c.Unverified {
+		return c.Name
+	}
+	sum := sha256.Sum256([]byte(r.Header.Get("Authorization")))
+	return string(sum[:])
 }
 
 var errNoToken = errors.New("a bearer token is required")
