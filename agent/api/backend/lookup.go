@@ -160,13 +160,22 @@ func (s *Server) PodsOf(ref *skeinv1.ObjectRef) ([]*corev1.Pod, error) {
 // PodsOwnedBy returns the Pods that an object owns directly or indirectly, including terminating
 // ones.
 func (s *Server) PodsOwnedBy(namespace, uid string) ([]*corev1.Pod, error) {
+	return s.podsOwnedBy(namespace, uid, map[string]bool{})
+}
+
+// podsOwnedBy skips the owners in seen, because clients can create a cycle of owners.
+func (s *Server) podsOwnedBy(namespace, uid string, seen map[string]bool) ([]*corev1.Pod, error) {
+	if seen[uid] {
+		return nil, nil
+	}
+	seen[uid] = true
 	var out []*corev1.Pod
 	for _, kind := range object.Kinds() {
 		if kind.PodTemplate == nil || kind.Name == object.KindPod {
 			continue
 		}
 		for _, row := range s.Cfg.Consensus.Store().List(kind.Name, namespace, object.OwnerIndex(uid)) {
-			pods, err := s.PodsOwnedBy(namespace, row.UID)
+			pods, err := s.podsOwnedBy(namespace, row.UID, seen)
 			if err != nil {
 				return nil, err
 			}
