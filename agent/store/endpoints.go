@@ -24,6 +24,11 @@ func (s *Store) checkManualEndpoints(obj object.Object, before *state.Row) error
 			return err
 		}
 	}
+	// Nodes trust the addresses in a generated slice, which they recognize by its controller.
+	if slice, ok := obj.(*discoveryv1.EndpointSlice); ok && !networking.UserDefined(slice) {
+		return withField("metadata.ownerReferences", errorf(Refused, "remove controller: true from the owner reference",
+			"endpointslice/%s: only the cluster creates slices whose controller is a %s%s", slice.Name, object.BuiltinController(slice).Kind, nothingChanged))
+	}
 	service, addrs := networking.UserDefinedAddresses(obj)
 	if service == "" {
 		return nil

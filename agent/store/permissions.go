@@ -4,6 +4,7 @@ import (
 	"reflect"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/object"
@@ -46,6 +47,32 @@ func checkCompare(by Writer, key state.Key, exists bool) error {
 		return nil
 	}
 	return err
+}
+
+// checkNewOwners requires permission to delete an existing object in order to give it an owner,
+// because the garbage collector deletes an object whose owners are gone.
+func checkNewOwners(by Writer, obj object.Object, before *state.Row) error {
+	if before == nil || len(obj.GetOwnerReferences()) == 0 {
+		return nil
+	}
+	old, err := object.Meta(before)
+	if err != nil {
+		return err
+	}
+	identity := func(ref metav1.OwnerReference) metav1.OwnerReference {
+		ref.Controller, ref.BlockOwnerDeletion = nil, nil
+		return ref
+	}
+	known := map[metav1.OwnerReference]bool{}
+	for _, ref := range old.GetOwnerReferences() {
+		known[identity(ref)] = true
+	}
+	for _, ref := range obj.GetOwnerReferences() {
+		if !known[identity(ref)] {
+			return by.can(authz.OnKey("delete", before.Key))
+		}
+	}
+	return nil
 }
 
 // IsSystem reports whether key identifies the system namespace or an object in it. That namespace
