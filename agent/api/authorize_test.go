@@ -105,7 +105,7 @@ func TestNamespaceTokenIsConfined(t *testing.T) {
 		"Get nodes":      apitest.ErrorOf(u.Get(ctx, &skeinv1.GetRequest{Kind: "nodes", Namespace: "shop"})),
 		"Get namespaces": apitest.ErrorOf(u.Get(ctx, &skeinv1.GetRequest{Kind: "ns", Namespace: "shop"})),
 		"Top -A":         apitest.ErrorOf(u.Top(ctx, &skeinv1.TopRequest{Kind: "pods", Namespace: "shop", AllNamespaces: true})),
-		"Status":         apitest.ErrorOf(u.Status(ctx, &skeinv1.StatusRequest{})),
+		"Doctor":         apitest.ErrorOf(u.Doctor(ctx, &skeinv1.DoctorRequest{})),
 		"CheckSites":     apitest.ErrorOf(u.CheckSites(ctx, &skeinv1.CheckSitesRequest{Url: "http://bank.test"})),
 		"ListImages":     apitest.ErrorOf(u.ListImages(ctx, &skeinv1.ListImagesRequest{})),
 		"Drain":          apitest.FirstError(u.Drain(ctx, &skeinv1.DrainRequest{Node: "n1", Shutdown: true})),

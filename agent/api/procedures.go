@@ -101,7 +101,11 @@ var procedures = map[string]procedure{
 	}),
 	rpc.InsideServiceTopProcedure: byKind("list", (*planner).top),
 
-	rpc.ClusterServiceStatusProcedure:      readStatus,
+	rpc.ClusterServiceStatusProcedure: byKind("get", func(p *planner, _ *skeinv1.StatusRequest) {
+		if p.redact = len(p.server.StatusScope(p.ctx)) > 0; !p.redact {
+			p.add(readStatus.action)
+		}
+	}),
 	rpc.ClusterServiceDoctorProcedure:      readStatus,
 	rpc.ExplainServiceListRoutersProcedure: readStatus,
 	rpc.ExplainServiceCheckSitesProcedure: byKind("get", func(p *planner, req *skeinv1.CheckSitesRequest) {
@@ -175,12 +179,18 @@ var procedures = map[string]procedure{
 
 	// Image names are shared by all namespaces.
 	rpc.ImageServiceListImagesProcedure:    cluster("list", authz.APIGroup, "images"),
-	rpc.ImageServiceInspectImageProcedure:  cluster("get", authz.APIGroup, "images/config"),
 	rpc.ImageServicePullImageProcedure:     cluster("create", authz.APIGroup, "images"),
 	rpc.ImageServicePushImageProcedure:     cluster("create", authz.APIGroup, "images"),
 	rpc.ClusterServiceImportImageProcedure: cluster("create", authz.APIGroup, "images"),
 	rpc.ImageServiceRemoveImageProcedure:   cluster("delete", authz.APIGroup, "images"),
 	rpc.ImageServicePruneImagesProcedure:   cluster("deletecollection", authz.APIGroup, "images"),
+	// Converting a Compose file needs the configuration of its images. A user who may run an image
+	// can read that anyway.
+	rpc.ImageServiceInspectImageProcedure: byKind("get", func(p *planner, _ *skeinv1.InspectImageRequest) {
+		if !p.server.Store.Authorizer().AllowedSomewhere(backend.CallerFrom(p.ctx).User, authz.Action("create", "apps", "deployments")) {
+			p.add(authz.Action("get", authz.APIGroup, "images/config"))
+		}
+	}),
 
 	rpc.ClusterServiceDrainProcedure: byKind("get", func(p *planner, req *skeinv1.DrainRequest) {
 		if !backend.CallerFrom(p.ctx).ShutsDownOwnNode(req) {

@@ -1,12 +1,9 @@
 package diagnose
 
 import (
-	"cmp"
 	"fmt"
 
-	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/printer"
-	"github.com/skein-dev/skein/agent/routernet"
 	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -25,13 +22,9 @@ func (dg *Diagnoser) relateIngress(out *printer.Related, key state.Key) {
 }
 
 // summarizeIngresses adds the most severe issue of each Ingress to o.
-func (dg *Diagnoser) summarizeIngresses(o *Overview) error {
+func (dg *Diagnoser) summarizeIngresses(o *Overview, ingresses []*state.Row) error {
 	r, sources := dg.siteResolver(), dg.newPodSources()
-	store := dg.Cfg.Consensus.Store()
-	if problem := cmp.Or(routernet.AddressProblem(store), routernet.ExclusionProblem(store)); problem != "" {
-		o.Problems = append(o.Problems, problem)
-	}
-	for _, row := range store.List(object.KindIngress, "", "") {
+	for _, row := range ingresses {
 		report := r.Diagnose(row.Key)
 		if err := sources.summarizeBackends(o, row.Key, &report); err != nil {
 			return err

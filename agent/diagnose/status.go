@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -13,8 +14,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/routernet"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // Overview is the summary of the cluster that "skein status" prints as text or JSON.
@@ -29,6 +33,8 @@ type Overview struct {
 	Notes     []string           `json:"notes,omitempty"`   // information that needs no action
 	AgeMillis int64              `json:"ageMs,omitempty"`   // -1 if unknown
 	Partial   string             `json:"partial,omitempty"` // why this overview is incomplete
+	// Namespaces is set if the overview covers only these namespaces, and therefore no nodes.
+	Namespaces []string `json:"namespaces,omitempty"`
 
 	impaired []string // voters that are up but not voting, as in "n3: its disk is read-only"
 }
@@ -76,8 +82,16 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		o.Throttles = append(o.Throttles, dg.Cfg.Throttles()...)
 	}
 	silent := dg.silentNodes()
-	perNode, err := dg.summarize(o, silent)
+	store := dg.Cfg.Consensus.Store()
+	all := func(kind string) []*state.Row { return store.List(kind, "", "") }
+	perNode, err := dg.summarize(o, silent, all)
 	if err != nil {
+		return nil, err
+	}
+	if problem := cmp.Or(routernet.AddressProblem(store), routernet.ExclusionProblem(store)); problem != "" {
+		o.Problems = append(o.Problems, problem)
+	}
+	if err := dg.summarizeIngresses(o, all(object.KindIngress)); err != nil {
 		return nil, err
 	}
 	failing, err := dg.failingRoutes(ctx)
@@ -164,6 +178,30 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		o.Problems = append(noQuorum(o.impaired), o.Problems...)
 	}
 	return o, nil
+}
+
+// NamespaceOverview summarizes the objects in some namespaces that the caller may list. The caller
+// must set AgeMillis.
+func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string) (*Overview, error) {
+	o := &Overview{
+		Namespaces: namespaces, Leader: dg.Cfg.Consensus.Leader(),
+		Problems: []string{}, Voters: []string{}, Nodes: []NodeOverview{}, Throttles: []backend.Throttle{},
+	}
+	if o.Leader == "" {
+		o.Problems = append(o.Problems, noQuorum(nil)[0])
+	}
+	visible := func(kind string) (rows []*state.Row) {
+		for _, namespace := range namespaces {
+			if dg.Allowed(ctx, authz.OnKey("list", state.Key{Kind: kind, Namespace: namespace})) {
+				rows = append(rows, dg.Cfg.Consensus.Store().List(kind, namespace, "")...)
+			}
+		}
+		return rows
+	}
+	if _, err := dg.summarize(o, dg.silentNodes(), visible); err != nil {
+		return nil, err
+	}
+	return o, dg.summarizeIngresses(o, visible(object.KindIngress))
 }
 
 // checkVoter reports whether a voter counts toward the quorum. If the voter does not count,
@@ -270,15 +308,15 @@ func (dg *Diagnoser) withPressure(node *corev1.Node) *corev1.Node {
 	return current
 }
 
-// summarize adds the health of all objects to o and returns the number of Pods on each node. Pods
-// on silent nodes do not count as ready.
-func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool) (map[string]int, error) {
+// summarize adds the health of the objects that list returns to o, and returns the number of Pods
+// on each node. Pods on silent nodes do not count as ready.
+func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(kind string) []*state.Row) (map[string]int, error) {
 	perNode, sources := map[string]int{}, dg.newPodSources()
 	for _, k := range object.Kinds() {
 		if k.Health == nil {
 			continue
 		}
-		for _, row := range dg.Cfg.Consensus.Store().List(k.Name, "", "") {
+		for _, row := range list(k.Name) {
 			obj, err := object.DecodeAny(row)
 			if err != nil {
 				return nil, err
@@ -323,9 +361,6 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool) (map[string]
 			o.Notes = append(o.Notes, health.Notes...)
 		}
 	}
-	if err := dg.summarizeIngresses(o); err != nil {
-		return nil, err
-	}
 	return perNode, nil
 }
 
@@ -355,6 +390,10 @@ func (dg *Diagnoser) taintProblems(ctx context.Context, node *corev1.Node) (out 
 // Text formats the overview as "skein status" prints it.
 func (o *Overview) Text() string {
 	var b strings.Builder
+	if len(o.Namespaces) > 0 {
+		fmt.Fprintf(&b, "Namespace: %s\nPods:      %d of %d ready\n", strings.Join(o.Namespaces, ", "), o.Pods.Ready, o.Pods.Desired)
+		return b.String() + o.findings()
+	}
 	leader := o.Leader
 	if leader == "" {
 		leader = "none"
@@ -383,6 +422,12 @@ func (o *Overview) Text() string {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\t%s\t%s\n", n.Name, n.Status, role, n.Pods, load[0], load[1], load[2], n.Address)
 	}
 	_ = w.Flush() // writing to a Builder cannot fail
+	return b.String() + o.findings()
+}
+
+// findings formats the problems and the notes.
+func (o *Overview) findings() string {
+	var b strings.Builder
 	if len(o.Problems) == 0 {
 		b.WriteString("\nNo problems found.\n")
 	} else {

@@ -190,6 +190,9 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 	if err := checkCompare(set.by, key, exists); err != nil {
 		return nil, err
 	}
+	if exists && !set.Create && marksProjectOnly(set.by, m) {
+		return s.planProjectMarker(set.by, m, row)
+	}
 	system, err := planSystemClass(key)
 	if err != nil || system != nil && !set.Create {
 		return system, err

@@ -44,6 +44,17 @@ func (s *Server) HiddenSecrets(ctx context.Context) string {
 	return ""
 }
 
+// StatusScope returns the sorted namespaces that the caller's status is limited to. It returns none
+// if the caller may see the status of the whole cluster, or that of no namespace.
+func (s *Server) StatusScope(ctx context.Context) []string {
+	if s.Allowed(ctx, authz.Action("get", authz.APIGroup, authz.ResourceStatus)) {
+		return nil
+	}
+	namespaces, _ := s.Store.Authorizer().Confinement(CallerFrom(ctx).User)
+	slices.Sort(namespaces)
+	return slices.DeleteFunc(namespaces, func(name string) bool { return !s.Allowed(ctx, authz.Action("list", "", "pods").In(name, "")) })
+}
+
 // LeastRole returns the lowest cluster-wide token role that allows an action.
 func (s *Server) LeastRole(a authz.Attributes) Role {
 	for role := RoleMetrics; role < RoleAdmin; role++ {

@@ -4,18 +4,25 @@ import (
 	"context"
 	"encoding/json"
 
+	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/diagnose"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 // Status summarizes the cluster: its nodes, its leader, how many failures it tolerates, and its
-// problems.
+// problems. A caller without that permission gets a summary of its own namespaces.
 func (c *ClusterHandler) Status(ctx context.Context, req *skeinv1.StatusRequest) (*skeinv1.TextResponse, error) {
 	age, err := c.Freshness(ctx)
 	if err != nil {
 		return nil, err
 	}
-	o, err := c.Diagnoser.Overview(ctx)
+	var o *diagnose.Overview
+	if c.Allowed(ctx, authz.Action("get", authz.APIGroup, authz.ResourceStatus)) {
+		o, err = c.Diagnoser.Overview(ctx)
+	} else {
+		o, err = c.Diagnoser.NamespaceOverview(ctx, c.StatusScope(ctx))
+	}
 	if err != nil {
 		return nil, err
 	}

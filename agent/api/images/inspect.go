@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/consensus/state"
@@ -52,7 +53,9 @@ func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectIma
 	if err != nil {
 		return nil, err
 	}
-	if out.GetResolved() && !req.GetDryRun() {
+	// All namespaces share the record, so changing an existing one needs a cluster-wide permission.
+	existing, _ := c.recorded(ref)
+	if out.GetResolved() && !req.GetDryRun() && (existing == nil || c.Allowed(ctx, authz.Action("get", authz.APIGroup, "images/config"))) {
 		spec := object.ImageSpec{Reference: ref, Digest: out.GetDigest(), MediaType: out.GetMediaType(), Registry: true}
 		if err := c.recordResolved(ctx, spec, req.GetMaxAgeSeconds() > 0); err != nil {
 			return nil, err

@@ -1,0 +1,133 @@
+package api_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect/v2"
+	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/object"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	shopDeployments = "/apis/apps/v1/namespaces/shop/deployments"
+	// deploymentWith takes the fields of the metadata and further fields of the Pod template.
+	deploymentWith = `{apiVersion: apps/v1, kind: Deployment, metadata: {%s}, spec: {selector: {matchLabels: {app: web}},
+  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: "i:1"}], %s}}}}`
+)
+
+func TestOwnerCycleEnds(t *testing.T) {
+	w := apitest.New(t)
+	user := w.Kube(newShopUser(w, "edit").token)
+	var web metav1.PartialObjectMetadata
+	user.Do("POST", shopDeployments, fmt.Sprintf(deploymentWith, "name: web", "")).Want(201).Decode(&web)
+	self := fmt.Sprintf(`{"metadata": {"ownerReferences": [{"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": %q, "controller": true}]}}`, web.UID)
+	user.Do("PATCH", shopDeployments+"/web", self).Want(200)
+	if pods, err := w.Backend.PodsOwnedBy("shop", string(web.UID)); err != nil || len(pods) != 0 {
+		t.Errorf("PodsOwnedBy() = %v, %v; want no Pods", pods, err)
+	}
+}
+
+func TestNewOwnerNeedsPermissionToDelete(t *testing.T) {
+	w := apitest.New(t)
+	u := newShopUser(w, "view")
+	w.MustApply(roleWith("ClusterRole", "writer", `{apiGroups: [""], resources: [configmaps], verbs: [create, patch]}`) + bind("shop", "ClusterRole", "writer", "skein:token:"+u.id))
+	const path, owned = "/api/v1/namespaces/shop/configmaps", `{"apiVersion": "v1", "kind": "ConfigMap",
+		"metadata": {"name": "c", "ownerReferences": [{"apiVersion": "v1", "kind": "Secret", "name": %q, "uid": "1"}]}}`
+	user := w.Kube(u.token)
+	user.Do("POST", path, fmt.Sprintf(owned, "first")).Want(201)
+	user.Do("PATCH", path+"/c", `{"data": {"k": "v"}}`).Want(200)
+	user.Do("PATCH", path+"/c", fmt.Sprintf(owned, "missing")).Want(403, "cannot delete")
+	if err := u.apply(strings.Replace(fmt.Sprintf(owned, "missing"), `"1"`, `"2"`, 1)); connect.CodeOf(err) != connect.CodePermissionDenied {
+		t.Errorf("apply: got %v, want a denial", err)
+	}
+	user.Do("PATCH", path+"/c", `{"metadata": {"ownerReferences": null}}`).Want(200)
+}
+
+func TestEndpointSliceCannotPassAsGenerated(t *testing.T) {
+	w := apitest.New(t)
+	const path, slice = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices", `{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice,
+  metadata: {name: s, labels: {kubernetes.io/service-name: db}, ownerReferences: [{apiVersion: v1, kind: %s, name: db, uid: "1", controller: %t}]},
+  addressType: IPv4, endpoints: [{addresses: [192.0.2.77]}], ports: [{port: 80}]}`
+	root := w.Kube("")
+	for _, kind := range []string{"Service", "Endpoints"} {
+		root.Do("POST", path, fmt.Sprintf(slice, kind, true)).Want(422, "only the cluster creates")
+	}
+	root.Do("POST", path, fmt.Sprintf(slice, "Service", false)).Want(201)
+	root.Do("PUT", path+"/s", fmt.Sprintf(slice, "Service", true)).Want(422, "only the cluster creates")
+}
+
+func TestPodPolicyAppliesToKubeWrites(t *testing.T) {
+	w := apitest.New(t)
+	u := newShopUser(w, "admin")
+	w.MustApply(bind("shop", "ClusterRole", "cluster-admin", "skein:token:"+u.id))
+	user := w.Kube(u.token)
+	for _, path := range []string{"/api/v1/namespaces/shop", "/api/v1/namespaces/shop/status"} {
+		user.Do("PATCH", path, `{"metadata": {"annotations": {"skein.dev/privileged": "allow"}}}`).Want(403, "podpolicies")
+	}
+	privileged := fmt.Sprintf(deploymentWith, "name: web", "hostPID: true")
+	for _, r := range []apitest.KubeResponse{
+		user.Do("POST", shopDeployments, privileged),
+		user.Do("PATCH", shopDeployments+"/web?fieldManager=m", privileged, "Content-Type", "application/apply-patch+yaml"),
+	} {
+		if r.Code < 400 || !strings.Contains(r.Body, "does not allow") {
+			t.Errorf("got %d %s, want a refusal", r.Code, r.Body)
+		}
+	}
+}
+
+func TestStatusOfOneNamespace(t *testing.T) {
+	w := apitest.New(t)
+	u := newShopUser(w, "view")
+	for _, namespace := range []string{"shop", "bank"} {
+		w.MustApply(fmt.Sprintf(deploymentWith, "name: "+namespace+"-web, namespace: "+namespace, ""))
+	}
+	status, err := u.Status(t.Context(), &skeinv1.StatusRequest{Json: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if text := status.GetText(); !strings.HasPrefix(text, "Namespace: shop\nPods:      0 of 1 ready\n") || !strings.Contains(text, "shop-web") {
+		t.Errorf("the status does not describe the namespace:\n%s", text)
+	}
+	if all := status.GetText() + string(status.GetJson()); strings.Contains(all, "bank") || strings.Contains(all, "(hidden)") || !strings.Contains(all, `"nodes": []`) {
+		t.Errorf("the status covers more than the namespace:\n%s", all)
+	}
+}
+
+func TestNamespaceTokenAppliesComposeProject(t *testing.T) {
+	const marker = "com.docker.compose.project.config_files"
+	const namespace = "{apiVersion: v1, kind: Namespace, metadata: {name: %s, annotations: {" + marker + ": compose.yaml, %s}}}"
+	w := apitest.New(t)
+	viewer, u := newShopUser(w, "view"), newShopUser(w, "edit")
+	w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {team: a}, annotations: {skein.dev/nfs: allow}}}")
+	inspect := func(u *shopUser) error {
+		return apitest.ErrorOf(u.InspectImage(t.Context(), &skeinv1.InspectImageRequest{Reference: "web:1"}))
+	}
+	for name, err := range map[string]error{
+		"viewer":           viewer.apply(fmt.Sprintf(namespace, "shop", "")),
+		"viewer's image":   inspect(viewer),
+		"other namespace":  u.apply(fmt.Sprintf(namespace, "bank", "")),
+		"other annotation": u.apply(fmt.Sprintf(namespace, "shop", "a: b")),
+	} {
+		if connect.CodeOf(err) != connect.CodePermissionDenied {
+			t.Errorf("%s: got %v, want a denial", name, err)
+		}
+	}
+	if err := inspect(u); connect.CodeOf(err) == connect.CodePermissionDenied {
+		t.Errorf("InspectImage() = %v", err)
+	}
+	if err := u.apply(fmt.Sprintf(namespace, "shop", "")); err != nil {
+		t.Fatal(err)
+	}
+	var ns corev1.Namespace
+	w.Kube("").Do("GET", "/api/v1/namespaces/shop", "").Want(200).Decode(&ns)
+	if diff := cmp.Diff([]any{true, "a", "allow"}, []any{object.IsProject(&ns), ns.Labels["team"], ns.Annotations["skein.dev/nfs"]}); diff != "" {
+		t.Errorf("marker, label and policy (-want +got):\n%s", diff)
+	}
+}

@@ -1,0 +1,52 @@
+package store
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// marksProjectOnly reports whether m only marks a namespace as a Compose project, and the writer
+// may deploy to that namespace but not change it. Every converted Compose file has such a manifest.
+// The marker affects only the namespace's own Pods and claims.
+func marksProjectOnly(by Writer, m *manifest.Manifest) bool {
+	ns, ok := m.Object.(*corev1.Namespace)
+	if !ok || !object.IsProject(ns) || len(ns.Annotations) > 1 {
+		return false
+	}
+	for key := range ns.Labels {
+		if key != corev1.LabelMetadataName {
+			return false
+		}
+	}
+	return checkApply(by, m.Key(), true) != nil && by.can(authz.Action("create", "apps", "deployments").In(ns.Name, "")) == nil
+}
+
+// planProjectMarker sets the annotation of m on the namespace in row. Unlike an apply, it removes
+// nothing that an administrator's manifest has set.
+func (s *Store) planProjectMarker(by Writer, m *manifest.Manifest, row *state.Row) (*objectPlan, error) {
+	old, err := object.Decode[corev1.Namespace](row)
+	if err != nil {
+		return nil, err
+	}
+	next := old.DeepCopy()
+	out := &objectPlan{old: old, next: next, result: Result{Key: row.Key, Action: manifest.Unchanged, Version: row.Version, Generation: old.Generation}}
+	for key, value := range m.Object.GetAnnotations() {
+		if current, ok := old.Annotations[key]; !ok || current != value {
+			metav1.SetMetaDataAnnotation(&next.ObjectMeta, key, value)
+			out.result.Action = manifest.Configured
+		}
+	}
+	if out.result.Action == manifest.Unchanged {
+		return out, nil
+	}
+	if _, _, err := m.Update(row); err != nil { // validates the annotation's size
+		return nil, err
+	}
+	out.op, err = s.admit(by, next, nil, row, nil)
+	return out, err
+}
