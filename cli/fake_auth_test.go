@@ -18,3 +18,27 @@ func (f *fake) ReviewAccess(_ context.Context, req *skeinv1.ReviewAccessRequest)
 	}
 	return resp, nil
 }
+
+// ActivateBindings responds as if one binding were inactive.
+func (f *fake) ActivateBindings(_ context.Context, req *skeinv1.ActivateBindingsRequest) (*skeinv1.ActivateBindingsResponse, error) {
+	ci := &skeinv1.ObjectRef{Kind: "rolebinding", Namespace: "shop", Name: "ci"}
+	switch {
+	case req.GetAll():
+		return &skeinv1.ActivateBindingsResponse{Activated: []*skeinv1.ObjectRef{ci}}, nil
+	case len(req.GetBindings()) > 0:
+		return &skeinv1.ActivateBindingsResponse{Activated: req.GetBindings()}, nil
+	}
+	return &skeinv1.ActivateBindingsResponse{Inactive: []*skeinv1.InactiveBinding{{Binding: ci, Grants: "ClusterRole edit to ServiceAccount shop/ci"}}}, nil
+}
+
+// AuditLog returns two entries, unless the request names the user "nobody". The second one has
+// control characters in its name.
+func (f *fake) AuditLog(_ context.Context, req *skeinv1.AuditLogRequest) (*skeinv1.AuditLogResponse, error) {
+	if req.GetUser() == "nobody" {
+		return &skeinv1.AuditLogResponse{}, nil
+	}
+	return &skeinv1.AuditLogResponse{Unreachable: []string{"n3"}, Entries: []string{
+		`{"time":"2026-01-02T03:04:05Z","user":"skein:token:7f3k9q","description":"anna","verb":"get","resource":"secrets","namespace":"shop","name":"db","code":200}`,
+		`{"time":"2026-01-02T03:04:06Z","user":"bob","impersonator":"root@n1","verb":"delete","resource":"nodes","name":"a\n\u001b[2Jb","code":403}`,
+	}}, nil
+}

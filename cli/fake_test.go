@@ -490,7 +490,10 @@ func (f *fake) RemoveNode(_ context.Context, req *skeinv1.RemoveNodeRequest) (*s
 }
 
 func (f *fake) CreateToken(_ context.Context, req *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
-	response := &skeinv1.CreateTokenResponse{Id: "7f3k9q", Token: f.secret()}
+	response := &skeinv1.CreateTokenResponse{Id: "7f3k9q", Token: f.secret(), Namespace: req.GetNamespace()}
+	if req.GetNamespace() == "old" { // an earlier release ignores the field
+		response.Namespace = ""
+	}
 	if req.GetRole() == "" {
 		response.JoinCommand = "skeind run --join 192.0.2.2:7373 --token skein1-x"
 	}

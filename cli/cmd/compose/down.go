@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/cmd/volume"
@@ -188,5 +189,9 @@ func dropNamespace(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) 
 	if err != nil || output.Field(object, "metadata", "annotations", compose.FileAnnotation) == nil {
 		return nil //nolint:nilerr // the namespace is already deleted or is not a project's
 	}
-	return project.DeleteAll(s, c, cluster, []*skeinv1.ObjectRef{ref})
+	err = project.DeleteAll(s, c, cluster, []*skeinv1.ObjectRef{ref})
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
+		return nil // a user who is limited to the namespace leaves it in place
+	}
+	return err
 }

@@ -141,7 +141,7 @@ func checkPublish(cluster *client.Cluster, c *cli.Context, document []byte) erro
 	self := cmp.Or(service.Metadata.Namespace, cluster.Namespace) + "/" + service.Metadata.Name
 	server, err := url.Parse(cluster.Server)
 	isLocal := err == nil && (server.Hostname() == "localhost" || net.ParseIP(server.Hostname()).IsLoopback())
-	response, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: "services", AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
+	response, err := visibleServices(c.Context, cluster)
 	if err != nil {
 		return err
 	}
@@ -266,7 +266,7 @@ func printAddresses(ctx context.Context, s *cmdutil.Session, cluster *client.Clu
 	if len(hosts) == 0 {
 		return nil
 	}
-	response, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "services", AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
+	response, err := visibleServices(ctx, cluster)
 	if err != nil {
 		return err
 	}
@@ -474,4 +474,14 @@ func targetPort(text string, port int, known []containerPort) (containerPort, er
 		return containerPort{}, fmt.Errorf("port %d is not a declared container port", port)
 	}
 	return containerPort{}, errors.New("no container ports are declared")
+}
+
+// visibleServices returns the Services of all namespaces, or those of the current one if the user
+// may not list the others.
+func visibleServices(ctx context.Context, cluster *client.Cluster) (*skeinv1.GetResponse, error) {
+	response, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "services", AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
+		return cluster.Get(ctx, &skeinv1.GetRequest{Kind: "services", Namespace: cluster.Namespace, Format: skeinv1.Format_FORMAT_JSON})
+	}
+	return response, err
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 	"google.golang.org/protobuf/proto"
 
@@ -179,7 +180,9 @@ func checkProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, p
 		return err
 	}
 	images, err := cluster.ListImages(c.Context, &skeinv1.ListImagesRequest{})
-	if err != nil {
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
+		return nil // the list is needed only for warnings
+	} else if err != nil {
 		return err
 	}
 	for _, build := range project.Builds {
@@ -217,7 +220,9 @@ func checkData(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, proj
 		return nil
 	}
 	resp, err := cluster.Get(c.Context, &skeinv1.GetRequest{Kind: "persistentvolumeclaims", AllNamespaces: true, LabelSelector: compose.Component + "=" + compose.Data})
-	if err != nil {
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
+		return nil // the user could not use the volumes of another namespace either
+	} else if err != nil {
 		return err
 	}
 	claims := map[string][]string{}
