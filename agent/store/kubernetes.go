@@ -50,7 +50,7 @@ func (s *Store) checkOwnerFormat(w *write) error {
 
 // reportMissingAccount warns about a new workload whose ServiceAccount does not exist, and returns
 // the operation that records an Event about it. The usual cause is a Helm hook that runs before the
-// chart's own objects exist. Its Pods start, but the API rejects their requests.
+// chart's own objects exist.
 func (s *Store) reportMissingAccount(obj object.Object, out *Result) ([]*logv1.Op, error) {
 	template, hasTemplate := object.PodTemplateOf(obj)
 	if !hasTemplate {
@@ -61,7 +61,7 @@ func (s *Store) reportMissingAccount(obj object.Object, out *Result) ([]*logv1.O
 		return nil, nil
 	}
 	kind, now := object.KindOf(obj), metav1.NewTime(s.cfg.Now())
-	text := fmt.Sprintf("ServiceAccount %s does not exist; Pods start without it, but cannot use the Kubernetes API", account.Name)
+	text := core.MissingAccountText(account.Name) + "; Pods are not scheduled until it is created"
 	out.Warnings = append(out.Warnings, kind.Singular+"/"+obj.GetName()+": "+text)
 	uid := s.cfg.UID()
 	op, err := object.Put(&corev1.Event{
@@ -69,7 +69,7 @@ func (s *Store) reportMissingAccount(obj object.Object, out *Result) ([]*logv1.O
 		InvolvedObject: corev1.ObjectReference{
 			Kind: kind.Name, APIVersion: kind.APIVersion, Namespace: obj.GetNamespace(), Name: obj.GetName(), UID: obj.GetUID(),
 		},
-		Type: corev1.EventTypeWarning, Reason: "MissingServiceAccount", Message: text, Count: 1,
+		Type: corev1.EventTypeWarning, Reason: core.ReasonMissingAccount, Message: text, Count: 1,
 		FirstTimestamp: now, LastTimestamp: now, Source: corev1.EventSource{Component: "leader"},
 	}, 0)
 	return []*logv1.Op{op}, err

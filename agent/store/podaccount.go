@@ -29,6 +29,7 @@ func ApplyAccount(st *state.Store, z *authz.Authorizer, pod *corev1.Pod, workloa
 // applyAccount is like ApplyAccount, but also considers the manifests that are applied with the Pod.
 func applyAccount(st *state.Store, z *authz.Authorizer, pod *corev1.Pod, workload metav1.Object, set []manifest.Manifest) {
 	key := state.Key{Kind: object.KindServiceAccount, Namespace: pod.Namespace, Name: core.AccountOf(&pod.Spec)}
+	awaitMissingAccount(st, key, pod, workload)
 	account := findAccount(st, key, set)
 	if len(pod.Spec.ImagePullSecrets) == 0 {
 		pod.Spec.ImagePullSecrets = slices.Clone(account.ImagePullSecrets)

@@ -45,6 +45,7 @@ type Pod struct {
 	Exclusive   bool             // two instances must never run at the same time
 	ExclusiveIn string           // scope of exclusivity, if Exclusive
 	Nominated   string           // node on which Pods are preempted for this Pod; empty once scheduled
+	Account     string           // ServiceAccount that it waits for, or empty
 	Refused     string           // why it is unschedulable, from its condition
 	RefusedAt   time.Time        // when Refused was written
 	Evicted     string           // why it is being evicted, or empty
@@ -120,6 +121,10 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 	}
 	if out.Shape == nil {
 		out.Shape = ShapeOf(&p.Spec)
+	}
+	if out.Account = core.AwaitedAccount(p); out.Account != "" {
+		out.Shape = ShapeOf(&p.Spec) // not shared with its siblings
+		out.Shape.Absent = core.MissingAccountText(out.Account)
 	}
 	out.addClaims(p)
 	out.Probed = podspec.Probed(&p.Spec)

@@ -67,6 +67,9 @@ func ShapeIn(namespace string, spec *corev1.PodSpec) *scheduling.Shape {
 // ShapeFor returns the node requirements of a Pod, including the Pod's ephemeral claims.
 func ShapeFor(p *corev1.Pod) *scheduling.Shape {
 	s := ShapeOf(&p.Spec)
+	if account := core.AwaitedAccount(p); account != "" {
+		s.Absent = core.MissingAccountText(account)
+	}
 	s.Claims = ClaimsOf(p.Namespace, &p.Spec)
 	for i := range p.Spec.Volumes {
 		if v := &p.Spec.Volumes[i]; v.Ephemeral != nil {

@@ -54,6 +54,8 @@ func (p *Scheduler) Controller() *controller.Controller {
 		Name: "placement", Queue: p.queue, Reconcile: p.reconcile, Resync: 10 * time.Second,
 		Watches: cache.Watches{
 			OnReset: func() { clear(p.waiting) },
+			// The watch makes a new ServiceAccount trigger OnUpdate.
+			OnRow: []cache.RowWatch{{Kind: object.KindServiceAccount, Put: func(state.Key, *state.Row) error { return nil }}},
 			OnPod: func(old, cur *cache.Pod) {
 				if old != nil {
 					delete(p.waiting, old.Key)
@@ -97,6 +99,9 @@ func (p *Scheduler) batch(ctx context.Context) (more bool, err error) {
 		return false, err
 	}
 	defer release()
+	if err := p.applyAccounts(ctx); err != nil {
+		return false, err
+	}
 	if err := p.renewLimits(ctx); err != nil {
 		return false, err
 	}
