@@ -15,6 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -207,7 +208,8 @@ func (c *Complete) withStatus(old object.Object, p *schema.Problems) object.Obje
 }
 
 // checkStatus rejects changes to the status fields that decide where traffic goes. They would
-// bypass the checks of endpoints and Service addresses.
+// bypass the checks of endpoints and Service addresses. It also protects the record that a deleted
+// Pod has stopped, on which fencing relies.
 func checkStatus(next, old object.Object, p *schema.Problems) {
 	keep := func(path string, a, b any) {
 		if !schema.SameJSON(a, b) {
@@ -221,6 +223,7 @@ func checkStatus(next, old object.Object, p *schema.Problems) {
 		keep("status.podIPs", a.PodIPs, b.PodIPs)
 		keep("status.hostIP", a.HostIP, b.HostIP)
 		keep("status.hostIPs", a.HostIPs, b.HostIPs)
+		keep("status.conditions[type=PodReadyToStartContainers]", core.HasStopMark(n), core.HasStopMark(old.(*corev1.Pod)))
 	case *corev1.Node:
 		a, b := &n.Status, &old.(*corev1.Node).Status
 		keep("status.addresses", a.Addresses, b.Addresses)

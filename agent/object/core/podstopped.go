@@ -16,7 +16,12 @@ const reasonPodDeleted = "PodDeleted"
 // PodStopped reports whether a deleted Pod exists only because it has finalizers. Nodes and
 // controllers treat such a Pod as removed, except that its name is still taken.
 func PodStopped(p *corev1.Pod) bool {
-	return p.DeletionTimestamp != nil && PodCondition(p, corev1.PodReadyToStartContainers).Reason == reasonPodDeleted
+	return p.DeletionTimestamp != nil && HasStopMark(p)
+}
+
+// HasStopMark reports whether a Pod's status has the condition that [SetPodStopped] sets.
+func HasStopMark(p *corev1.Pod) bool {
+	return PodCondition(p, corev1.PodReadyToStartContainers).Reason == reasonPodDeleted
 }
 
 // SetPodStopped gives a deleted Pod its final status. See [PodStopped].
