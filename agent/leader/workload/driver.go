@@ -174,13 +174,16 @@ func (d *Driver) Plan(key state.Key, gone map[state.Key]bool, now time.Time) (*P
 		return nil, nil
 	}
 	obj, err := object.DecodeAny(row)
-	if err != nil || obj.GetDeletionTimestamp() != nil {
+	if err != nil || obj.GetDeletionTimestamp() != nil && gone != nil {
 		return nil, err
 	}
 	d.Cache.Lock()
 	defer d.Cache.Unlock()
 	if d.Cache.Terminating[key.Namespace] {
 		return nil, nil // its Pods are deleted with the namespace
+	}
+	if obj.GetDeletionTimestamp() != nil {
+		return planDeleted(obj, row, d.Cache.ByOwner[row.UID])
 	}
 	if gone == nil {
 		out := &Proposal{About: controller.AboutObject(obj)}

@@ -19,6 +19,15 @@ import (
 // problem. progressed is true if the rollout made progress. requeueAfter is the delay after which
 // the conditions will change even if nothing else happens, or 0 if they will not.
 func (e *rollout) conditions(s *appsv1.DeploymentStatus) (progressed bool, requeueAfter time.Duration) {
+	e.setAvailable(s)
+	c, progressed, requeueAfter := e.progress(s)
+	c.Type = appsv1.DeploymentProgressing
+	e.setCondition(s, c, progressed)
+	return progressed, requeueAfter
+}
+
+// setAvailable sets the Available condition.
+func (e *rollout) setAvailable(s *appsv1.DeploymentStatus) {
 	available := appsv1.DeploymentCondition{
 		Type: appsv1.DeploymentAvailable, Status: corev1.ConditionTrue, Reason: reasonAvailable,
 		Message: "minimum number of replicas is available",
@@ -32,10 +41,6 @@ func (e *rollout) conditions(s *appsv1.DeploymentStatus) (progressed bool, reque
 		available.Message = fmt.Sprintf("fewer replicas are available than the minimum of %d: %s", minAvailable, e.progressText(s))
 	}
 	e.setCondition(s, available, false)
-	c, progressed, requeueAfter := e.progress(s)
-	c.Type = appsv1.DeploymentProgressing
-	e.setCondition(s, c, progressed)
-	return progressed, requeueAfter
 }
 
 // progress returns the Progressing condition.

@@ -118,13 +118,17 @@ func (d *Controller) rollout(key state.Key, gone map[state.Key]bool, now time.Ti
 	if err != nil {
 		return nil, err
 	}
-	if full.DeletionTimestamp != nil {
+	if full.DeletionTimestamp != nil && gone != nil {
 		return nil, nil
 	}
 	d.Cache.Lock()
 	defer d.Cache.Unlock()
 	e := &rollout{Controller: d, d: full, row: row, now: now, strategy: strategyOf(full), batched: gone != nil}
 	e.out.About = controller.AboutObject(full)
+	if full.DeletionTimestamp != nil {
+		e.load(nil)
+		return e, e.finishDeleted()
+	}
 	if gone == nil {
 		if released, err := e.releasePods(); err != nil || released {
 			return e, err

@@ -214,3 +214,13 @@ func ConditionOf(list []appsv1.DeploymentCondition, t appsv1.DeploymentCondition
 	}
 	return nil
 }
+
+// finishDeleted proposes new Pod counts for a deleted Deployment that waits for finalizers.
+func (e *rollout) finishDeleted() error {
+	e.d.Status, e.out.RequeueAfter = e.count()
+	e.setAvailable(&e.d.Status)
+	if err := e.revisionStatus(); err != nil {
+		return err
+	}
+	return e.out.Finish(e.d, e.row)
+}
