@@ -33,6 +33,9 @@ func OwnerKeys(ref *metav1.OwnerReference, namespace string) []state.Key {
 	if (ref.Kind == KindReplicaSet || ref.Kind == "ControllerRevision") && kind.InGroup(ref, "apps/v1") {
 		names = append(names, KindRevision) // the Kubernetes API shows Revisions as these kinds
 	}
+	if ref.Kind == KindEndpoints && kind.InGroup(ref, "v1") {
+		names = append(names, KindServiceEndpoints) // the Endpoints of a Service with a selector
+	}
 	var keys []state.Key
 	for _, name := range names {
 		switch {

@@ -92,6 +92,7 @@ var validations = []step{
 	{anyKind, func(s *Store, w *write) error { return s.checkFormat(w.next) }},
 	{anyKind, (*Store).checkOwnerFormat},
 	{anyKind, (*Store).checkWriter},
+	{anyKind, unlessRestoring((*Store).checkOwnersExist)},
 	{withPods, unlessFinalizing(func(s *Store, w *write) error { return s.checkPodSecurity(w.next, w.set) })},
 	{withPods, unlessRestoring(func(s *Store, w *write) error { return s.checkRouterHostPorts(w.next, w.before, w.set) })},
 	{kinds(object.KindPod, object.KindPersistentVolumeClaim), unlessRestoring(func(s *Store, w *write) error { return s.checkLimits(w.next, w.before, w.set) })},

@@ -49,8 +49,8 @@ func (s *Store) RestoreOwners(ctx context.Context, saved []*manifest.Saved) erro
 // currentOwners returns refs with the UIDs that the owners have now.
 func (s *Store) currentOwners(refs []metav1.OwnerReference, namespace string) (out []metav1.OwnerReference) {
 	for _, ref := range refs {
-		keys := object.OwnerKeys(&ref, namespace)
-		exists := len(keys) == 0 // an owner of an unknown kind is kept as it is
+		keys := OwnerKeys(&ref, namespace)
+		exists := len(keys) == 0 // a built-in owner, or one of an unknown kind, is kept as it is
 		for _, key := range keys {
 			if owner, ok := s.state().Get(key); ok && !object.Finalizing(owner) {
 				ref.UID, exists = types.UID(owner.UID), true

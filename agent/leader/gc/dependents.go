@@ -108,6 +108,9 @@ func hasOwnCollector(meta metav1.Object) bool {
 	if !ok {
 		return false
 	}
+	if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok && core.IsEphemeralClaim(claim) {
+		return core.DeletedWithPod(claim)
+	}
 	k := object.KindOf(obj)
 	return k.Internal || (k.Name == object.KindPersistentVolumeClaim || k.Name == object.KindEndpointSlice) && object.Generated(obj)
 }
@@ -120,7 +123,7 @@ func (g *Collector) checkOwners(row *state.Row, meta metav1.Object) ([]*logv1.Op
 	waiting := false
 	refs := meta.GetOwnerReferences()
 	for _, ref := range refs {
-		keys := object.OwnerKeys(&ref, row.Key.Namespace)
+		keys := store.OwnerKeys(&ref, row.Key.Namespace)
 		var owner *state.Row
 		for _, key := range keys {
 			if found, ok := g.Store.Get(key); !ok {
@@ -129,7 +132,7 @@ func (g *Collector) checkOwners(row *state.Row, meta metav1.Object) ([]*logv1.Op
 				owner = found
 			}
 		}
-		if owner == nil && len(keys) > 0 && !g.mayBeComputed(keys[0]) {
+		if owner == nil && len(keys) > 0 {
 			continue
 		}
 		if owner != nil && object.Finalizing(owner) {
@@ -173,15 +176,6 @@ func (g *Collector) checkOwners(row *state.Row, meta metav1.Object) ([]*logv1.Op
 	return append(ops, checks...), nil
 }
 
-// mayBeComputed reports whether the API may show an object at key although no row exists.
-func (g *Collector) mayBeComputed(key state.Key) bool {
-	if key.Kind != object.KindEndpoints {
-		return false
-	}
-	_, ok := g.Store.Get(state.Key{Kind: object.KindService, Namespace: key.Namespace, Name: key.Name})
-	return ok
-}
-
 // orphanDependents removes the references to owner from some of its dependents. Once none is left,
 // it removes the finalizer.
 func (g *Collector) orphanDependents(owner *state.Row) ([]*logv1.Op, error) {
@@ -191,7 +185,7 @@ func (g *Collector) orphanDependents(owner *state.Row) ([]*logv1.Op, error) {
 			break // these writes queue the owner again
 		}
 		op, err := object.EditMeta(row, func(meta metav1.Object) bool {
-			if hasOwnCollector(meta) {
+			if hasOwnCollector(meta) && row.Key.Kind != object.KindPersistentVolumeClaim { // an orphaned claim keeps its data
 				return false
 			}
 			meta.SetOwnerReferences(slices.DeleteFunc(meta.GetOwnerReferences(), func(ref metav1.OwnerReference) bool { return ref.UID == types.UID(owner.UID) }))

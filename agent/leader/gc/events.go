@@ -29,7 +29,7 @@ type agedEvent struct {
 
 // trimEvents deletes Events older than eventTTL, and those in excess of maxEvents.
 func (g *Collector) trimEvents(ctx context.Context) error {
-	var doomed []agedEvent
+	var expired []agedEvent
 	byWriter, now := map[string][]agedEvent{}, g.Now()
 	for _, row := range g.Store.List(object.KindEvent, "", "") {
 		e, err := object.Decode[corev1.Event](row)
@@ -41,7 +41,7 @@ func (g *Collector) trimEvents(ctx context.Context) error {
 			last = e.CreationTimestamp.Time
 		}
 		if now.Sub(last) >= eventTTL {
-			doomed = append(doomed, agedEvent{row, last})
+			expired = append(expired, agedEvent{row, last})
 			continue
 		}
 		writer := "" // the cluster's own Events have no field manager
@@ -51,7 +51,7 @@ func (g *Collector) trimEvents(ctx context.Context) error {
 		byWriter[writer] = append(byWriter[writer], agedEvent{row, last})
 	}
 	var ops []*logv1.Op
-	for _, e := range append(doomed, excessEvents(byWriter)...) {
+	for _, e := range append(expired, excessEvents(byWriter)...) {
 		ops = append(ops, object.Delete(e.row.Key, object.AnyVersion)) //nolint:forbidigo // Events expire even if they have finalizers
 	}
 	for chunk := range slices.Chunk(ops, 512) {

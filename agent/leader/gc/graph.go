@@ -3,13 +3,15 @@ package gc
 import (
 	"context"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
 // A graph finds the objects that a change may have turned into garbage. It reads only keys and
-// index strings, so it covers every kind and decodes nothing.
+// index strings, so it covers every kind and decodes only deleted objects.
 type graph struct {
 	store *state.Store
 	byKey map[state.Key]*state.Row
@@ -62,12 +64,14 @@ func (g *graph) apply(batch state.Batch, suspect func(state.Key)) {
 		replace(key, nil)
 	}
 	for _, row := range batch.Puts {
+		if inForeground(row) && !inForeground(g.byUID[row.UID]) { // once, not for every status update
+			dependents(row)
+		}
 		replace(row.Key, row)
 	}
 	for _, row := range batch.Puts {
 		if object.Finalizing(row) {
 			suspect(row.Key)
-			dependents(row)
 		}
 		for _, uid := range object.OwnerUIDs(row) {
 			owner := g.byUID[uid]
@@ -76,6 +80,15 @@ func (g *graph) apply(batch state.Batch, suspect func(state.Key)) {
 			}
 		}
 	}
+}
+
+// inForeground reports whether a row, which may be nil, is being deleted in the foreground.
+func inForeground(row *state.Row) bool {
+	if row == nil || !object.Finalizing(row) {
+		return false
+	}
+	meta, err := object.Meta(row)
+	return err == nil && deletedWith(meta, metav1.FinalizerDeleteDependents)
 }
 
 // waitingOwners calls suspect for the deleted owners that may be waiting for row, directly or

@@ -44,6 +44,12 @@ func IsEphemeralClaim(c *corev1.PersistentVolumeClaim) bool {
 	return owner != nil && owner.Kind == "Pod"
 }
 
+// DeletedWithPod reports whether a claim is the ephemeral volume of a Pod and has no other owner.
+// Its data is then deleted with the Pod, without a retention period.
+func DeletedWithPod(c *corev1.PersistentVolumeClaim) bool {
+	return IsEphemeralClaim(c) && len(c.OwnerReferences) == 1 && strings.HasPrefix(c.Name, c.OwnerReferences[0].Name+"-")
+}
+
 // A PodVolume is the volume that one of a Pod's claims is bound to.
 type PodVolume struct {
 	ID string `json:"id"` // ID of a managed volume, or name of a manually created one

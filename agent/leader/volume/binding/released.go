@@ -170,7 +170,8 @@ func (s *syncPass) bound(v *corev1.PersistentVolume, version uint64, claim *core
 		return err
 	}
 	changed := s.recordUse(v) || updated
-	if _, released := storage.KeptUntil(v); released || v.Spec.ClaimRef.UID != claim.UID {
+	// A deleted claim that waits for finalizers must not undo the discarding of its data.
+	if _, released := storage.KeptUntil(v); released && claim.DeletionTimestamp == nil || v.Spec.ClaimRef.UID != claim.UID {
 		storage.ReclaimVolume(v, claim)
 		changed = true
 	}

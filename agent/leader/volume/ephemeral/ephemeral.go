@@ -130,10 +130,13 @@ func (c *Controller) deleteOrphans(key state.Key, uid types.UID) (ops []*logv1.O
 		if err != nil {
 			return nil, err
 		}
-		if !core.IsEphemeralClaim(claim) || ownerKey(claim) != key || metav1.GetControllerOfNoCopy(claim).UID == uid {
+		if !core.DeletedWithPod(claim) || ownerKey(claim) != key || metav1.GetControllerOfNoCopy(claim).UID == uid {
 			continue
 		}
 		ops = append(ops, object.Remove(row, c.Now()))
+		if object.HasFinalizers(row) {
+			continue // the data must outlive the finalizers; it is then retained like that of any claim
+		}
 		volumeRow, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName})
 		if !ok {
 			continue

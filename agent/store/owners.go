@@ -1,0 +1,61 @@
+package store
+
+import (
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/scheduling"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// OwnerKeys is like [object.OwnerKeys], but also returns nil for a built-in role, binding or
+// PriorityClass. These objects always exist, although they have no row.
+func OwnerKeys(ref *metav1.OwnerReference, namespace string) []state.Key {
+	keys := object.OwnerKeys(ref, namespace)
+	if slices.ContainsFunc(keys, isBuiltin) {
+		return nil
+	}
+	return keys
+}
+
+func isBuiltin(key state.Key) bool {
+	_, system := scheduling.System[key.Name]
+	return system && key.Kind == object.KindPriorityClass || authz.IsBuiltin(key)
+}
+
+// checkOwnersExist rejects a new reference to a missing owner, because the garbage collector would
+// delete the object at once. Manifests that were exported from another cluster have such
+// references. Clients of the Kubernetes API are exempt, as in Kubernetes.
+func (s *Store) checkOwnersExist(w *write) error {
+	refs := w.next.GetOwnerReferences()
+	if w.by.Kubernetes || len(refs) == 0 {
+		return nil
+	}
+	existing := map[string]bool{}
+	if w.before != nil {
+		old, err := object.Meta(w.before)
+		if err != nil {
+			return err
+		}
+		for _, ref := range old.GetOwnerReferences() {
+			existing[string(ref.UID)] = true
+		}
+	}
+	for _, ref := range refs {
+		isOwner := func(key state.Key) bool {
+			row, ok := s.state().Get(key)
+			return ok && row.UID == string(ref.UID)
+		}
+		keys := OwnerKeys(&ref, w.next.GetNamespace())
+		if len(keys) == 0 || existing[string(ref.UID)] || slices.ContainsFunc(keys, isOwner) {
+			continue
+		}
+		return withField("metadata.ownerReferences", errorf(Invalid, "remove metadata.ownerReferences",
+			"%s would be deleted at once, because its owner %s %q with UID %q does not exist%s",
+			describeKey(object.KeyOf(w.next)), ref.Kind, ref.Name, ref.UID, nothingChanged))
+	}
+	return nil
+}
