@@ -547,6 +547,8 @@ type GetRequest struct {
 	LabelColumns  []string               `protobuf:"bytes,11,rep,name=label_columns,json=labelColumns,proto3" json:"label_columns,omitempty"`     // add a table column for each of these labels
 	ShowLabels    bool                   `protobuf:"varint,12,opt,name=show_labels,json=showLabels,proto3" json:"show_labels,omitempty"`          // add a table column with all labels
 	WithoutCopies bool                   `protobuf:"varint,13,opt,name=without_copies,json=withoutCopies,proto3" json:"without_copies,omitempty"` // omit from tables the ConfigMap and Secret copies kept for revisions
+	// For a Get of Events: include archived Events, and omit Events that were last seen longer ago.
+	SinceMs       int64 `protobuf:"varint,14,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -656,6 +658,13 @@ func (x *GetRequest) GetWithoutCopies() bool {
 		return x.WithoutCopies
 	}
 	return false
+}
+
+func (x *GetRequest) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
 }
 
 // Table is rendered by the client, because the layout depends on its terminal.
@@ -1873,6 +1882,11 @@ type LogsRequest struct {
 	SinceMs       int64                  `protobuf:"varint,7,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`       // maximum age of lines; 0 means no limit
 	TailLines     int64                  `protobuf:"varint,8,opt,name=tail_lines,json=tailLines,proto3" json:"tail_lines,omitempty"` // -1 means all lines
 	Batches       bool                   `protobuf:"varint,9,opt,name=batches,proto3" json:"batches,omitempty"`                      // the client supports LogsResponse.batch
+	// Include archived lines: those of deleted Pods, earlier restarts and lost nodes. It is ignored
+	// with previous.
+	History       bool   `protobuf:"varint,10,opt,name=history,proto3" json:"history,omitempty"`
+	UntilMs       int64  `protobuf:"varint,11,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"` // minimum age of lines; cannot be combined with follow
+	Grep          string `protobuf:"bytes,12,opt,name=grep,proto3" json:"grep,omitempty"`                       // an RE2 expression that lines must match; applied before tail_lines
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1970,18 +1984,42 @@ func (x *LogsRequest) GetBatches() bool {
 	return false
 }
 
+func (x *LogsRequest) GetHistory() bool {
+	if x != nil {
+		return x.History
+	}
+	return false
+}
+
+func (x *LogsRequest) GetUntilMs() int64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
+func (x *LogsRequest) GetGrep() string {
+	if x != nil {
+		return x.Grep
+	}
+	return ""
+}
+
 type LogsResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Pod           string                 `protobuf:"bytes,1,opt,name=pod,proto3" json:"pod,omitempty"`
-	Container     string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"`
-	TimeUnixNano  int64                  `protobuf:"varint,3,opt,name=time_unix_nano,json=timeUnixNano,proto3" json:"time_unix_nano,omitempty"`
-	Stderr        bool                   `protobuf:"varint,4,opt,name=stderr,proto3" json:"stderr,omitempty"`
-	Line          []byte                 `protobuf:"bytes,5,opt,name=line,proto3" json:"line,omitempty"`        // without the trailing newline
-	Partial       bool                   `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"` // the line continues in the next message
-	Notice        string                 `protobuf:"bytes,7,opt,name=notice,proto3" json:"notice,omitempty"`    // message for the user, not part of the log
-	Batch         []*LogsResponse        `protobuf:"bytes,8,rep,name=batch,proto3" json:"batch,omitempty"`      // if set, no other field is set
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Pod          string                 `protobuf:"bytes,1,opt,name=pod,proto3" json:"pod,omitempty"`
+	Container    string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"`
+	TimeUnixNano int64                  `protobuf:"varint,3,opt,name=time_unix_nano,json=timeUnixNano,proto3" json:"time_unix_nano,omitempty"`
+	Stderr       bool                   `protobuf:"varint,4,opt,name=stderr,proto3" json:"stderr,omitempty"`
+	Line         []byte                 `protobuf:"bytes,5,opt,name=line,proto3" json:"line,omitempty"`          // without the trailing newline
+	Partial      bool                   `protobuf:"varint,6,opt,name=partial,proto3" json:"partial,omitempty"`   // the line continues in the next message
+	Notice       string                 `protobuf:"bytes,7,opt,name=notice,proto3" json:"notice,omitempty"`      // message for the user, not part of the log
+	Batch        []*LogsResponse        `protobuf:"bytes,8,rep,name=batch,proto3" json:"batch,omitempty"`        // if set, no other field is set, except filtered
+	Filtered     bool                   `protobuf:"varint,9,opt,name=filtered,proto3" json:"filtered,omitempty"` // the server applied grep or until_ms, which older builds ignore
+	// Between agents: the time of the container's preceding line, if known. It reveals gaps.
+	PreviousUnixNano int64 `protobuf:"varint,10,opt,name=previous_unix_nano,json=previousUnixNano,proto3" json:"previous_unix_nano,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *LogsResponse) Reset() {
@@ -2068,6 +2106,20 @@ func (x *LogsResponse) GetBatch() []*LogsResponse {
 		return x.Batch
 	}
 	return nil
+}
+
+func (x *LogsResponse) GetFiltered() bool {
+	if x != nil {
+		return x.Filtered
+	}
+	return false
+}
+
+func (x *LogsResponse) GetPreviousUnixNano() int64 {
+	if x != nil {
+		return x.PreviousUnixNano
+	}
+	return 0
 }
 
 type ExecRequest struct {
@@ -4252,7 +4304,7 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\x04diff\x18\n" +
 	" \x01(\tR\x04diff\x12\x1c\n" +
 	"\tconflicts\x18\v \x03(\tR\tconflicts\x12\x10\n" +
-	"\x03uid\x18\f \x01(\tR\x03uid\"\x85\x03\n" +
+	"\x03uid\x18\f \x01(\tR\x03uid\"\xa0\x03\n" +
 	"\n" +
 	"GetRequest\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
@@ -4267,7 +4319,8 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\rlabel_columns\x18\v \x03(\tR\flabelColumns\x12\x1f\n" +
 	"\vshow_labels\x18\f \x01(\bR\n" +
 	"showLabels\x12%\n" +
-	"\x0ewithout_copies\x18\r \x01(\bR\rwithoutCopies\"I\n" +
+	"\x0ewithout_copies\x18\r \x01(\bR\rwithoutCopies\x12\x19\n" +
+	"\bsince_ms\x18\x0e \x01(\x03R\asinceMs\"I\n" +
 	"\x05Table\x12\x18\n" +
 	"\acolumns\x18\x01 \x03(\tR\acolumns\x12&\n" +
 	"\x04rows\x18\x02 \x03(\v2\x12.skein.v1.TableRowR\x04rows\"2\n" +
@@ -4366,7 +4419,7 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"go_version\x18\x02 \x01(\tR\tgoVersion\x12!\n" +
 	"\frunc_version\x18\x03 \x01(\tR\vruncVersion\x12\x12\n" +
 	"\x04node\x18\x04 \x01(\tR\x04node\x12\x16\n" +
-	"\x06leader\x18\x05 \x01(\tR\x06leader\"\xa7\x02\n" +
+	"\x06leader\x18\x05 \x01(\tR\x06leader\"\xf0\x02\n" +
 	"\vLogsRequest\x12-\n" +
 	"\aobjects\x18\x01 \x03(\v2\x13.skein.v1.ObjectRefR\aobjects\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12%\n" +
@@ -4377,7 +4430,11 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\bsince_ms\x18\a \x01(\x03R\asinceMs\x12\x1d\n" +
 	"\n" +
 	"tail_lines\x18\b \x01(\x03R\ttailLines\x12\x18\n" +
-	"\abatches\x18\t \x01(\bR\abatches\"\xf0\x01\n" +
+	"\abatches\x18\t \x01(\bR\abatches\x12\x18\n" +
+	"\ahistory\x18\n" +
+	" \x01(\bR\ahistory\x12\x19\n" +
+	"\buntil_ms\x18\v \x01(\x03R\auntilMs\x12\x12\n" +
+	"\x04grep\x18\f \x01(\tR\x04grep\"\xba\x02\n" +
 	"\fLogsResponse\x12\x10\n" +
 	"\x03pod\x18\x01 \x01(\tR\x03pod\x12\x1c\n" +
 	"\tcontainer\x18\x02 \x01(\tR\tcontainer\x12$\n" +
@@ -4386,7 +4443,10 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\x04line\x18\x05 \x01(\fR\x04line\x12\x18\n" +
 	"\apartial\x18\x06 \x01(\bR\apartial\x12\x16\n" +
 	"\x06notice\x18\a \x01(\tR\x06notice\x12,\n" +
-	"\x05batch\x18\b \x03(\v2\x16.skein.v1.LogsResponseR\x05batch\"\xf0\x01\n" +
+	"\x05batch\x18\b \x03(\v2\x16.skein.v1.LogsResponseR\x05batch\x12\x1a\n" +
+	"\bfiltered\x18\t \x01(\bR\bfiltered\x12,\n" +
+	"\x12previous_unix_nano\x18\n" +
+	" \x01(\x03R\x10previousUnixNano\"\xf0\x01\n" +
 	"\vExecRequest\x12+\n" +
 	"\x05start\x18\x01 \x01(\v2\x13.skein.v1.ExecStartH\x00R\x05start\x12\x16\n" +
 	"\x05stdin\x18\x02 \x01(\fH\x00R\x05stdin\x12#\n" +
