@@ -3,6 +3,7 @@ package kube_test
 import (
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -193,6 +194,27 @@ func TestCreateInTerminatingNamespace(t *testing.T) {
 	k.Do("POST", "/api/v1/namespaces", `metadata: {name: shop}`).Want(201)
 	k.Do("DELETE", "/api/v1/namespaces/shop", "").Want(200, "Terminating")
 	k.Do("POST", "/api/v1/namespaces/shop/configmaps", `metadata: {name: a}`).Want(403, `"reason":"NamespaceTerminating"`)
+}
+
+func TestTerraformSeesOnlyItsOwnAnnotations(t *testing.T) {
+	k := apitest.New(t).Kube("")
+	const terraform = "?fieldManager=HashiCorp"
+	check := func(step string, got apitest.KubeResponse, want map[string]string) {
+		t.Helper()
+		if annotations := metadata(got).Annotations; !maps.Equal(annotations, want) {
+			t.Errorf("%s: annotations = %v, want %v", step, annotations, want)
+		}
+	}
+	annotated := func(text string) string {
+		return strings.Replace(web, "{name: web}", "{name: web, annotations: {"+text+"}}", 1)
+	}
+	check("create", k.Do("POST", deployments+terraform, web).Want(201), nil)
+	check("set a marker", k.Do("PUT", deployments+"/web"+terraform, annotated("skein.dev/config: rollout")).Want(200),
+		map[string]string{"skein.dev/config": "rollout"})
+	check("remove it", k.Do("PUT", deployments+"/web"+terraform, annotated("note: a")).Want(200), map[string]string{"note": "a"})
+
+	// The hidden marker is still stored. It shows when Terraform no longer manages the object.
+	k.Do("PATCH", deployments+"/web", `{"metadata": {"managedFields": [{}]}}`).Want(200, `"skein.dev/api-token":"mount"`)
 }
 
 func TestFieldValidation(t *testing.T) {

@@ -1,8 +1,12 @@
 package view
 
 import (
+	"bytes"
 	"maps"
+	"slices"
 	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -18,6 +22,35 @@ func with(set map[string]string, key, value string) map[string]string {
 
 func isSkeinAnnotation(key string) bool { return strings.HasPrefix(key, "skein.dev/") }
 
+// terraformManager is the field manager of the typed resources of Terraform's and OpenTofu's
+// Kubernetes provider.
+const terraformManager = "HashiCorp"
+
+func managedByTerraform(obj object.Object) bool {
+	return slices.ContainsFunc(obj.GetManagedFields(), func(e metav1.ManagedFieldsEntry) bool { return e.Manager == terraformManager })
+}
+
+// addedByCluster reports whether the cluster set an annotation of obj, rather than a client.
+func addedByCluster(obj object.Object, key, value string) bool {
+	marker := key == object.AnnotationConfig && value == object.ConfigLive || key == core.AnnotationAPIToken
+	if !marker && !object.IsClusterAnnotation(key) {
+		return false
+	}
+	field := []byte(`"f:` + key + `"`)
+	return !slices.ContainsFunc(obj.GetManagedFields(), func(e metav1.ManagedFieldsEntry) bool {
+		return e.FieldsV1 != nil && bytes.Contains(e.FieldsV1.GetRawBytes(), field)
+	})
+}
+
+// hideAnnotations removes the annotations that the cluster added to an object that Terraform
+// manages. The provider reports every annotation that is neither in its configuration nor under
+// kubernetes.io as drift, so its plans would never be empty.
+func hideAnnotations(view object.Object) {
+	if managedByTerraform(view) {
+		maps.DeleteFunc(view.GetAnnotations(), func(key, value string) bool { return addedByCluster(view, key, value) })
+	}
+}
+
 // restoreAnnotations copies the annotations of old to next that a client dropped because it does
 // not know them.
 //
@@ -29,7 +62,7 @@ func restoreAnnotations(next, old object.Object) {
 	annotations := next.GetAnnotations()
 	edited := false
 	for key := range annotations {
-		edited = edited || object.IsClusterAnnotation(key)
+		edited = edited || object.IsClusterAnnotation(key) && !managedByTerraform(old)
 	}
 	_, undo := annotations[annotationRevision]
 	for key, value := range old.GetAnnotations() {
@@ -37,6 +70,9 @@ func restoreAnnotations(next, old object.Object) {
 			continue
 		}
 		marker := key == object.AnnotationConfig || key == core.AnnotationAPIToken
+		if managedByTerraform(old) { // the client saw, and removed, any marker that was not hidden
+			marker = addedByCluster(old, key, value)
+		}
 		if object.IsClusterAnnotation(key) || !edited && (marker || undo && isSkeinAnnotation(key)) {
 			if annotations == nil {
 				annotations = map[string]string{}

@@ -54,7 +54,9 @@ func (m *mapping) read(row *state.Row) (runtime.Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	return m.show(asSubmitted(obj)).(runtime.Object), nil
+	obj = m.show(asSubmitted(obj))
+	hideAnnotations(obj)
+	return obj.(runtime.Object), nil
 }
 
 // show turns obj into its view, and returns it.
