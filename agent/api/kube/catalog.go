@@ -39,12 +39,28 @@ func newCatalog(s *Server, resources []resource.Resource) *catalog {
 			add(scaleResource(res), res)
 		}
 		if res.Stored != nil && res.Stored.Status {
-			status := *res
-			status.Subresource, status.ShortNames, status.Categories, status.NewList = "status", nil, nil, nil
-			add(&status, res)
+			add(subresourceOf(res, "status"), res)
+		}
+		if isNamespaces(res) {
+			add(subresourceOf(res, subresourceFinalize), res)
 		}
 	}
 	return c
+}
+
+// subresourceFinalize is the subresource through which Kubernetes' clients change the
+// spec.finalizers of a Namespace. skein does not store that field, so it is an ordinary update.
+const subresourceFinalize = "finalize"
+
+// subresourceOf returns a subresource that has the same type as res.
+func subresourceOf(res *resource.Resource, name string) *resource.Resource {
+	sub := *res
+	sub.Subresource, sub.ShortNames, sub.Categories, sub.NewList = name, nil, nil, nil
+	return &sub
+}
+
+func isNamespaces(res *resource.Resource) bool {
+	return res.Group == "" && res.Resource == "namespaces" && res.Subresource == ""
 }
 
 // otherVersions returns the resources that show the same rows as res under the same kind name.
@@ -67,13 +83,15 @@ func verbsOf(res *resource.Resource) []string {
 	if res.Stored != nil {
 		writable := slices.ContainsFunc(res.Stored.Sources, func(s resource.Source) bool { return s.In != nil })
 		switch {
+		case res.Subresource == subresourceFinalize:
+			return []string{"update"}
 		case res.Subresource != "" && writable:
 			return []string{"get", "patch", "update"}
 		case res.Subresource != "":
 			return []string{"get"}
 		case !writable:
 			return readVerbs
-		case res.Group == "" && res.Resource == "namespaces": // Kubernetes does not delete them in bulk
+		case isNamespaces(res): // Kubernetes does not delete them in bulk
 			return []string{"create", "delete", "get", "list", "patch", "update", "watch"}
 		}
 		return []string{"create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"}

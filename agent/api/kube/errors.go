@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"connectrpc.com/connect/v2"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -148,7 +149,12 @@ func isStoreNotFound(err error) bool {
 	return errors.As(err, &e) && e.Reason == store.NotFound
 }
 
+// invalidField returns the cause of a 422 error. Controllers look for Kubernetes' wording to decide
+// whether they must recreate an object.
 func invalidField(path, message string) metav1.StatusCause {
+	if strings.HasPrefix(message, "cannot be changed") {
+		message = "field is immutable: it " + message
+	}
 	return metav1.StatusCause{Type: metav1.CauseTypeFieldValueInvalid, Field: path, Message: message}
 }
 

@@ -96,7 +96,9 @@ const maxNameAttempts = 8
 
 func (g *registry) Create(ctx context.Context, obj runtime.Object, validate rest.ValidateObjectFunc, opt *metav1.CreateOptions) (runtime.Object, error) {
 	m := accessor(obj)
-	if m.GetResourceVersion() != "" {
+	if len(opt.DryRun) > 0 {
+		m.SetResourceVersion("") // Kubernetes checks it only when it stores the object
+	} else if m.GetResourceVersion() != "" {
 		return nil, apierrors.NewBadRequest("resourceVersion should not be set on objects to be created")
 	}
 	generate := m.GetName() == "" && m.GetGenerateName() != ""
@@ -303,6 +305,13 @@ func (g *registry) checkPreconditions(name string, pre *metav1.Preconditions, ob
 // write stores a view and returns the view of the result. live is nil for a new object.
 func (g *registry) write(ctx context.Context, source *resource.Source, view runtime.Object, live *reader.Found, dryRun bool) (runtime.Object, error) {
 	req := store.WriteRequest{Subresource: g.subresource, Expect: versionOf(live), DryRun: dryRun}
+	if ns, ok := view.(*corev1.Namespace); ok && g.subresource == subresourceFinalize {
+		req.Subresource = ""
+		if !slices.Equal(ns.Spec.Finalizers, []corev1.FinalizerName{corev1.FinalizerKubernetes}) {
+			warning.AddWarning(ctx, "", "spec.finalizers is ignored: a deleted namespace is removed as soon as it is empty; "+
+				`run "skein explain namespace/`+ns.Name+`" to see which objects remain`)
+		}
+	}
 	var old object.Object
 	if live != nil {
 		row, err := g.server.cfg.Backend.Store.Unsealed(live.Row)

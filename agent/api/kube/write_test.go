@@ -196,6 +196,33 @@ func TestCreateInTerminatingNamespace(t *testing.T) {
 	k.Do("POST", "/api/v1/namespaces/shop/configmaps", `metadata: {name: a}`).Want(403, `"reason":"NamespaceTerminating"`)
 }
 
+func TestFinalizeNamespace(t *testing.T) {
+	k := apitest.New(t).Kube("")
+	const shop = "/api/v1/namespaces/shop"
+	k.Do("POST", "/api/v1/namespaces", `metadata: {name: shop}`).Want(201)
+	k.Do("POST", shop+"/configmaps", `metadata: {name: a, finalizers: [example.com/hold]}`).Want(201)
+	k.Do("DELETE", shop, "").Want(200)
+	got := k.Do("PUT", shop+"/finalize", `{metadata: {name: shop}, spec: {finalizers: []}}`).Want(200, "Terminating")
+	if warning := got.Header.Get("Warning"); !strings.Contains(warning, "skein explain namespace/shop") {
+		t.Errorf("Warning = %q, want the command that lists the remaining objects", warning)
+	}
+	k.Do("GET", shop, "").Want(200, "Terminating")
+	k.Do("PUT", "/api/v1/namespaces/other/finalize", `metadata: {name: other}`).Want(404)
+}
+
+func TestDryRunIgnoresVersionOfNewObject(t *testing.T) {
+	k := apitest.New(t).Kube("")
+	const copied = `metadata: {name: a, resourceVersion: "7"}`
+	k.Do("POST", configMaps+"?dryRun=All", copied).Want(201)
+	k.Do("POST", configMaps, copied).Want(400, "resourceVersion should not be set")
+}
+
+func TestImmutableFieldHasKubernetesWording(t *testing.T) {
+	k := apitest.New(t).Kube("")
+	k.Do("POST", deployments, web).Want(201)
+	k.Do("PUT", deployments+"/web", strings.ReplaceAll(web, "app: web", "app: other")).Want(422, "spec.selector: field is immutable", "delete the Deployment")
+}
+
 func TestTerraformSeesOnlyItsOwnAnnotations(t *testing.T) {
 	k := apitest.New(t).Kube("")
 	const terraform = "?fieldManager=HashiCorp"
