@@ -158,7 +158,7 @@ compose-replay: root build ## Run the Compose scenarios matching RUN on a lab an
 
 ##@ Nightly
 
-NIGHTLY := test-long test-race sim sim-bugs lab-test soak-lab fuzz package-test vm-test vagrant-validate
+NIGHTLY := test-long test-race sim sim-bugs lab-test clients-test soak-lab fuzz package-test vm-test vagrant-validate
 
 .PHONY: nightly
 nightly: ## Run everything that the gate does not, continuing after failures (several hours)
@@ -206,7 +206,7 @@ kube-test: $(KUBERNETES)/bin/kube-apiserver ## Record the API scenarios on kube-
 	$(TEST) -count=1 -v ./agent/api/kube/kubetest -run TestReplay
 
 .PHONY: images
-images: root deps ## Build the nginx, Redis, PostgreSQL, Apache and Python images for lab tests
+images: root deps ## Build the nginx, Redis, PostgreSQL, Apache, Python and Patroni images for lab tests
 	@$(INSTALL) mmdebstrap docker-registry
 	bash agent/lab/images/build.sh $(CACHE)/images
 
@@ -214,6 +214,17 @@ images: root deps ## Build the nginx, Redis, PostgreSQL, Apache and Python image
 lab-test: root build images ## Run all lab tests against bin/, including upgrades from each release
 	$(TEST) -count=1 -timeout 2h -tags lab ./agent/lab/...
 	$(TEST) -count=1 -tags lab ./agent/lab/labtest -run '^TestNoIngressRequestsFailDuringRollouts$$' -ingress-rounds 30
+
+CLIENTS := $(CACHE)/clients
+$(CLIENTS)/bin/kubectl:
+	@command -v micromamba >/dev/null || { echo 'Install micromamba: it is needed to get the Kubernetes clients from conda-forge.' >&2; exit 1; }
+	micromamba create -y -q -p $(CLIENTS) -c conda-forge kubernetes-client kubernetes-helm k9s stern prometheus \
+		opentofu terraform-provider-kubernetes python-kubernetes
+
+.PHONY: clients-test
+clients-test: root build images $(CLIENTS)/bin/kubectl ## Use a lab with kubectl, Helm, Patroni and other Kubernetes clients; RUN selects tests
+	@$(INSTALL) busybox-static
+	PATH=$(CLIENTS)/bin:$$PATH; $(TEST) -count=1 -timeout 1h -v -tags lab,clients ./agent/lab/labtest -run '^TestClients$(RUN)'
 
 FOR ?= 15m
 

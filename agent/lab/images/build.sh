@@ -90,6 +90,7 @@ install redis redis-server
 install apache apache2
 install postgres postgresql
 install python python3
+install patroni patroni postgresql
 
 # Send the web servers' logs to stdout and stderr.
 mkdir -p "$work"/logs/var/log/{nginx,apache2}
@@ -102,4 +103,5 @@ save redis:7 '{"Entrypoint":["redis-server"],"Cmd":["--protected-mode","no"],"Us
 save apache:2.4 '{"Cmd":["apache2ctl","-D","FOREGROUND"],"ExposedPorts":{"80/tcp":{}},"StopSignal":"SIGWINCH"}' base apache logs
 save postgres:15 '{"Cmd":["postgres"],"User":"postgres","Env":["PATH=/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin:/sbin:/bin","PGDATA=/var/lib/postgresql/data"],"ExposedPorts":{"5432/tcp":{}},"StopSignal":"SIGINT"}' base postgres
 save python:3.11 '{"Cmd":["python3"]}' base python
+save patroni:3 '{"Entrypoint":["patroni"],"User":"postgres","Env":["PATH=/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin:/sbin:/bin"],"ExposedPorts":{"5432/tcp":{},"8008/tcp":{}}}' base patroni
 echo "$made" >"$out/made"
