@@ -16,6 +16,9 @@ import (
 const gib = 1 << 30
 
 func (f *fake) ListVolumes(_ context.Context, req *skeinv1.ListVolumesRequest) (*skeinv1.ListVolumesResponse, error) {
+	if f.currentMode() == "confined" && req.GetNamespace() == "" {
+		return nil, apiError(connect.CodePermissionDenied, clierr.ExitForbidden, "", "permission denied")
+	}
 	if f.currentMode() == "released" {
 		return nil, apiError(connect.CodeUnimplemented, clierr.ExitFailed, "", "unimplemented")
 	}

@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -10,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/api"
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -106,28 +108,55 @@ func TestNamespaceTokenAppliesComposeProject(t *testing.T) {
 	w := apitest.New(t)
 	viewer, u := newShopUser(w, "view"), newShopUser(w, "edit")
 	w.MustApply("{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {team: a}, annotations: {skein.dev/nfs: allow}}}")
-	inspect := func(u *shopUser) error {
-		return apitest.ErrorOf(u.InspectImage(t.Context(), &skeinv1.InspectImageRequest{Reference: "web:1"}))
-	}
 	for name, err := range map[string]error{
 		"viewer":           viewer.apply(fmt.Sprintf(namespace, "shop", "")),
-		"viewer's image":   inspect(viewer),
+		"viewer's image":   apitest.ErrorOf(viewer.InspectImage(t.Context(), &skeinv1.InspectImageRequest{Reference: "web:1"})),
 		"other namespace":  u.apply(fmt.Sprintf(namespace, "bank", "")),
+		"other label":      u.apply("{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {team: b}}}"),
 		"other annotation": u.apply(fmt.Sprintf(namespace, "shop", "a: b")),
 	} {
 		if connect.CodeOf(err) != connect.CodePermissionDenied {
 			t.Errorf("%s: got %v, want a denial", name, err)
 		}
 	}
-	if err := inspect(u); connect.CodeOf(err) == connect.CodePermissionDenied {
-		t.Errorf("InspectImage() = %v", err)
-	}
-	if err := u.apply(fmt.Sprintf(namespace, "shop", "")); err != nil {
-		t.Fatal(err)
+	for _, manifest := range []string{fmt.Sprintf(namespace, "shop", ""), "{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {team: a}}}"} {
+		if err := u.apply(manifest); err != nil {
+			t.Fatal(err)
+		}
 	}
 	var ns corev1.Namespace
 	w.Kube("").Do("GET", "/api/v1/namespaces/shop", "").Want(200).Decode(&ns)
 	if diff := cmp.Diff([]any{true, "a", "allow"}, []any{object.IsProject(&ns), ns.Labels["team"], ns.Annotations["skein.dev/nfs"]}); diff != "" {
 		t.Errorf("marker, label and policy (-want +got):\n%s", diff)
+	}
+}
+
+func TestNamespaceTokenDoesNotMoveRecordedTags(t *testing.T) {
+	w := apitest.New(t)
+	u := newShopUser(w, "edit")
+	first, second := "sha256:"+strings.Repeat("1", 64), "sha256:"+strings.Repeat("2", 64)
+	for _, digest := range []string{first, second} {
+		w.Images.Registry = map[string]string{"web:1": digest}
+		got, err := u.InspectImage(t.Context(), &skeinv1.InspectImageRequest{Reference: "web:1", PullPolicy: skeinv1.PullPolicy_PULL_POLICY_ALWAYS})
+		if err != nil || got.GetDigest() != digest {
+			t.Fatalf("InspectImage() = %v, %v; want %s", got, err, digest)
+		}
+	}
+	w.Kube("").Do("GET", "/apis/skein.dev/v1/images", "").Want(200, first)
+}
+
+func TestUnverifiedCallsDoNotShareALimitByTokenID(t *testing.T) {
+	leader, follower := apitest.New(t), apitest.Start(t)
+	follower.Server.Cfg.Name = "n9" // not a voter
+	token := createToken(leader, "view").GetToken()
+	c, err := follower.Server.TokenCaller(token)
+	if err != nil || !c.Unverified {
+		t.Fatalf("TokenCaller() = %+v, %v; want an unverified caller", c, err)
+	}
+	for range api.MaxCalls {
+		follower.Server.CallLimit().Acquire(c.Name)
+	}
+	if code, body := readPage(t, follower.Server.ClientHandler(), "/", token); code != http.StatusOK {
+		t.Errorf("got %d %s, want 200", code, body)
 	}
 }

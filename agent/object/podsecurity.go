@@ -77,13 +77,13 @@ func (p Privilege) Description() string {
 	return "privileged containers"
 }
 
-// annotationProject holds the names of the Compose files that a namespace was created from. Docker
+// AnnotationProject holds the names of the Compose files that a namespace was created from. Docker
 // Compose uses the same key.
-const annotationProject = "com.docker.compose.project.config_files"
+const AnnotationProject = "com.docker.compose.project.config_files"
 
 // IsProject reports whether a namespace was created from a Compose file.
 func IsProject(ns *corev1.Namespace) bool {
-	_, ok := ns.Annotations[annotationProject]
+	_, ok := ns.Annotations[AnnotationProject]
 	return ok
 }
 

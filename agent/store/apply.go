@@ -190,7 +190,7 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 	if err := checkCompare(set.by, key, exists); err != nil {
 		return nil, err
 	}
-	if exists && !set.Create && marksProjectOnly(set.by, m) {
+	if exists && !set.Create && marksProjectOnly(set.by, m, row) {
 		return s.planProjectMarker(set.by, m, row)
 	}
 	system, err := planSystemClass(key)

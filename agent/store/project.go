@@ -1,6 +1,8 @@
 package store
 
 import (
+	"maps"
+
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -10,23 +12,35 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// marksProjectOnly reports whether m only marks a namespace as a Compose project, and the writer
-// may deploy to that namespace but not change it. Every converted Compose file has such a manifest.
-// The marker affects only the namespace's own Pods and claims.
-func marksProjectOnly(by Writer, m *manifest.Manifest) bool {
+// marksProjectOnly reports whether m requests nothing new for the existing namespace in row, except
+// perhaps to mark it as a Compose project, and the writer may deploy to that namespace but not
+// change it. Many manifests and every converted Compose file include their namespace. The marker
+// affects only the namespace's own Pods and claims.
+func marksProjectOnly(by Writer, m *manifest.Manifest, row *state.Row) bool {
 	ns, ok := m.Object.(*corev1.Namespace)
-	if !ok || !object.IsProject(ns) || len(ns.Annotations) > 1 {
+	if !ok || len(ns.Finalizers)+len(ns.OwnerReferences) > 0 ||
+		checkApply(by, row.Key, true) == nil || by.can(authz.Action("create", "apps", "deployments").In(ns.Name, "")) != nil {
 		return false
 	}
-	for key := range ns.Labels {
-		if key != corev1.LabelMetadataName {
+	old, err := object.Decode[corev1.Namespace](row)
+	if err != nil {
+		return false // planUpdate reports the error
+	}
+	annotations := maps.Clone(ns.Annotations)
+	delete(annotations, object.AnnotationProject)
+	return includes(old.Labels, ns.Labels) && includes(old.Annotations, annotations)
+}
+
+func includes(all, some map[string]string) bool {
+	for key, value := range some {
+		if current, ok := all[key]; !ok || current != value {
 			return false
 		}
 	}
-	return checkApply(by, m.Key(), true) != nil && by.can(authz.Action("create", "apps", "deployments").In(ns.Name, "")) == nil
+	return true
 }
 
-// planProjectMarker sets the annotation of m on the namespace in row. Unlike an apply, it removes
+// planProjectMarker sets the annotations of m on the namespace in row. Unlike an apply, it removes
 // nothing that an administrator's manifest has set.
 func (s *Store) planProjectMarker(by Writer, m *manifest.Manifest, row *state.Row) (*objectPlan, error) {
 	old, err := object.Decode[corev1.Namespace](row)

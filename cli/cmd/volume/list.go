@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/client"
@@ -40,6 +41,10 @@ func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 		request.Namespace = cluster.Namespace
 	}
 	resp, err := cluster.ListVolumes(c.Context, request)
+	if connect.CodeOf(err) == connect.CodePermissionDenied && request.GetNamespace() == "" && !c.Bool("all-namespaces") {
+		request.Namespace = cluster.Namespace // the user may be limited to this namespace
+		resp, err = cluster.ListVolumes(c.Context, request)
+	}
 	if client.IsUnimplemented(err) {
 		return listing.ListKind(s, c, "persistentvolumes")
 	}
