@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -90,9 +91,16 @@ func followers(l *lab) (voter, nonvoter string) {
 	return voter, nonvoter
 }
 
-// kubeStatus sends a GET with the server and CA of "skein ctx kubeconfig", and returns the status
-// code.
+// kubeStatus sends a GET and returns the status code.
 func kubeStatus(l *lab, token, path string) int {
+	l.Helper()
+	code, _ := kubeRequest(l, token, http.MethodGet, path, "", "")
+	return code
+}
+
+// kubeRequest sends a request with the server and CA of "skein ctx kubeconfig". An empty token
+// selects the kubeconfig's own.
+func kubeRequest(l *lab, token, method, path, contentType, body string) (code int, answer string) {
 	l.Helper()
 	config := l.skein("ctx", "kubeconfig")
 	value := func(key string) string { return regexp.MustCompile(key + `: (\S+)`).FindStringSubmatch(config)[1] }
@@ -101,10 +109,11 @@ func kubeStatus(l *lab, token, path string) int {
 	if err != nil || !roots.AppendCertsFromPEM(ca) {
 		l.Fatalf("the kubeconfig has no valid CA: %v", err)
 	}
-	req, err := http.NewRequestWithContext(l.Context(), http.MethodGet, value("server")+path, nil)
+	req, err := http.NewRequestWithContext(l.Context(), method, value("server")+path, strings.NewReader(body))
 	if err != nil {
 		l.Fatal(err)
 	}
+	req.Header.Set("Content-Type", contentType)
 	req.Header.Set("Authorization", "Bearer "+cmpOr(token, value("token")))
 	resp, err := (&http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
@@ -114,7 +123,11 @@ func kubeStatus(l *lab, token, path string) int {
 	if _, ok := resp.TLS.PeerCertificates[0].PublicKey.(*ecdsa.PublicKey); !ok {
 		l.Errorf("the serving certificate has a %T, want an ECDSA key", resp.TLS.PeerCertificates[0].PublicKey)
 	}
-	return resp.StatusCode
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		l.Fatal(err)
+	}
+	return resp.StatusCode, string(text)
 }
 
 func TestPodHasItsAccountsRights(t *testing.T) {

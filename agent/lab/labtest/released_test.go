@@ -87,6 +87,12 @@ func upgradeFrom(t *testing.T, release string) {
 	t.Cleanup(func() { bin = current })
 	l := startLab(t, 3)
 	l.apply(typicalWorkload)
+	l.apply(beforeTrimming)
+	l.skein("label", "deploy/trimmed", "owner=anna")
+	var oldToken string
+	if release != releases[0] { // the first release has no ServiceAccounts
+		oldToken = runRobot(l)
+	}
 	containers, restarts := pids(t, "n1", "n2", "n3"), l.restarts()
 	stop := l.keepWriting()
 	bin = current
@@ -103,13 +109,18 @@ func upgradeFrom(t *testing.T, release string) {
 	if got.code != 0 || got.out == "" {
 		t.Errorf("reapply the manifest: exit code %d\n%s%s", got.code, got.out, got.err)
 	}
+	l.checkWrites(stop())
+	checkRemovedFields(l)
+	checkKubectlWrites(l)
+	if oldToken != "" {
+		checkOldAccess(l, oldToken)
+	}
 	if diff := cmp.Diff(containers, pids(t, "n1", "n2", "n3")); diff != "" {
 		t.Errorf("processes in containers (-before +after):\n%s", diff)
 	}
 	if diff := cmp.Diff(restarts, l.restarts()); diff != "" {
 		t.Errorf("restarts (-before +after):\n%s", diff)
 	}
-	l.checkWrites(stop())
 
 	// The new agents must be able to control the containers that the release started, and to start
 	// new ones.
