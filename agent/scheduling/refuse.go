@@ -72,7 +72,7 @@ func (r *Refusal) Has(f Filter) bool {
 // String returns a one-line summary, such as "0/3 nodes fit: 2 with insufficient memory (needs 4Gi,
 // most free 1.2Gi on n2), 1 cordoned; uncordon n3 to make it fit".
 func (r *Refusal) String() string {
-	if r.Has(OverQuota) || r.Has(OutOfRange) {
+	if r.Has(OverQuota) || r.Has(OutOfRange) || r.Nodes == 0 && r.Has(Absent) {
 		return r.Reasons[0].Detail
 	}
 	if r.Nodes == 0 {
@@ -207,6 +207,9 @@ func (v *View) capacityFilters(i int32, s *Shape) filterSet {
 // refuse explains why a Pod of the current class is unschedulable.
 func (c *chooser) refuse() *Refusal {
 	v, s := c.view, c.shape.Shape
+	if s.Awaits {
+		return &Refusal{Reasons: []Reason{{Filter: Absent, Detail: s.Absent}}}
+	}
 	r := &Refusal{}
 	var counts [filters]int
 	change := changeFinder{view: v, shape: s}

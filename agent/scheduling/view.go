@@ -52,6 +52,7 @@ type Shape struct {
 	Selector map[string]string
 	Users    bool   // the Pod needs a user namespace
 	Absent   string // describes a requested resource that no node has; usually empty
+	Awaits   bool   // Absent describes a missing object instead, so nodes are not considered
 	Pin      string // the only allowed node; empty allows any
 	Ports    []Port
 	Images   []string

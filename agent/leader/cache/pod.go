@@ -124,7 +124,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 	}
 	if out.Account = core.AwaitedAccount(p); out.Account != "" {
 		out.Shape = ShapeOf(&p.Spec) // not shared with its siblings
-		out.Shape.Absent = core.MissingAccountText(out.Account)
+		out.Shape.Absent, out.Shape.Awaits = core.MissingAccountText(out.Account), true
 	}
 	out.addClaims(p)
 	out.Probed = podspec.Probed(&p.Spec)

@@ -68,7 +68,7 @@ func ShapeIn(namespace string, spec *corev1.PodSpec) *scheduling.Shape {
 func ShapeFor(p *corev1.Pod) *scheduling.Shape {
 	s := ShapeOf(&p.Spec)
 	if account := core.AwaitedAccount(p); account != "" {
-		s.Absent = core.MissingAccountText(account)
+		s.Absent, s.Awaits = core.MissingAccountText(account), true
 	}
 	s.Claims = ClaimsOf(p.Namespace, &p.Spec)
 	for i := range p.Spec.Volumes {

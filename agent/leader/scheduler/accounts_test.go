@@ -1,7 +1,6 @@
 package scheduler_test
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -30,7 +29,7 @@ func TestPodWaitsForServiceAccount(t *testing.T) {
 				continue
 			}
 			message := core.PodCondition(p, corev1.PodScheduled).Message
-			if !strings.Contains(message, "ServiceAccount robot does not exist") || w.Events(p.Name)["FailedScheduling"] == 0 {
+			if message != "ServiceAccount robot does not exist" || w.Events(p.Name)["FailedScheduling"] == 0 {
 				t.Errorf("pod %s has the message %q and the Events %v", p.Name, message, w.Events(p.Name))
 			}
 		}
