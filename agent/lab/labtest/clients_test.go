@@ -190,7 +190,7 @@ func (k *kubeLab) importImage(ref string, programs ...string) {
 }
 
 // Unmodified Kubernetes clients work with the kubeconfig that skein writes.
-func TestClients(t *testing.T) {
+func TestClientsTools(t *testing.T) {
 	k := startKubeLab(t)
 	k.importImage(toolsImage)
 	k.subtest("kubectl", testKubectl)
