@@ -66,20 +66,25 @@ func (h *helmReleases) use(t metav1.TypeMeta) bool {
 	return used
 }
 
-// removedTypes returns the types in a release whose API version was removed. Helm stores a release
-// as JSON that is compressed and then encoded in base64.
-func removedTypes(data []byte) []metav1.TypeMeta {
+// A helmRelease holds the manifests of one revision of a release.
+type helmRelease struct {
+	Manifest string
+	Hooks    []struct{ Manifest string }
+}
+
+// unpackRelease decodes a release, which Helm stores as JSON that is compressed and then encoded in
+// base64. It returns an empty release if data is damaged.
+func unpackRelease(data []byte) (release helmRelease) {
 	unpacked, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(data)))
-	if err != nil {
-		return nil
+	if err != nil || json.NewDecoder(io.LimitReader(unpacked, maxRelease)).Decode(&release) != nil {
+		return helmRelease{}
 	}
-	var release struct {
-		Manifest string
-		Hooks    []struct{ Manifest string }
-	}
-	if json.NewDecoder(io.LimitReader(unpacked, maxRelease)).Decode(&release) != nil {
-		return nil
-	}
+	return release
+}
+
+// removedTypes returns the types in a release whose API version was removed.
+func removedTypes(data []byte) []metav1.TypeMeta {
+	release := unpackRelease(data)
 	out := appendRemovedTypes(nil, release.Manifest)
 	for _, hook := range release.Hooks {
 		out = appendRemovedTypes(out, hook.Manifest)

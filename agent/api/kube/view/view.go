@@ -15,6 +15,7 @@ package view
 import (
 	"slices"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
@@ -23,8 +24,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// Config gives the views access to the cluster. It is only used to decide which removed API
-// versions discovery lists. With the zero value, discovery lists none.
+// Config gives the views access to the cluster. It is only used to read Helm releases that have
+// removed API versions. With the zero value, discovery lists no such version.
 type Config struct {
 	// Secrets returns the rows of all Secrets.
 	Secrets func() []*state.Row
@@ -42,7 +43,14 @@ func Resources(cfg Config) []resource.Resource {
 		out = append(out, byKind[k.Name])
 	}
 	out = append(out, controllerRevisions(), eventsV1(byKind[object.KindEvent]), autoscalersV1(byKind[object.KindHorizontalPodAutoscaler]))
-	return append(out, removedVersions(byKind, &helmReleases{Config: cfg})...)
+	releases := &helmReleases{Config: cfg}
+	out = append(out, removedVersions(byKind, releases)...)
+	for _, r := range out {
+		if changedGroup(r.Kind.Kind) {
+			r.Stored.Retain = func(obj metav1.Object) string { return releases.retain(r.Kind.GroupKind(), obj) }
+		}
+	}
+	return out
 }
 
 // These lists give the kinds the same traits as in Kubernetes.
