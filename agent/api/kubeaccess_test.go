@@ -101,3 +101,13 @@ func TestKubeErrorsHideOtherNamespaces(t *testing.T) {
 	w.Kube("").Do("POST", services, fmt.Sprintf(service, "web", "shop")).Want(422, "service bank/vault")
 	w.Kube(u.token).Do("POST", services, fmt.Sprintf(service, "web", "shop")).Want(422, "service (hidden)")
 }
+
+func TestKubeSuggestsNamespaceOnlyIfItHelps(t *testing.T) {
+	w := apitest.New(t)
+	k := w.Kube(newShopUser(w, "edit").token)
+	for path, want := range map[string]bool{"/pods": true, "/namespaces/default/pods": true, "/namespaces": false, "/namespaces/default": false, "/nodes": false} {
+		if got := k.Do("GET", "/api/v1"+path, ""); got.Code != 403 || strings.Contains(got.Body, "use -n shop") != want {
+			t.Errorf("GET %s = %d %s; want 403, and a hint about -n: %t", path, got.Code, got.Body, want)
+		}
+	}
+}

@@ -76,7 +76,7 @@ func (s *Server) Denial(ctx context.Context, a authz.Attributes) error {
 	switch {
 	case c.Namespace != "":
 		err.Hint = fmt.Sprintf("this token has the %s role in namespace %s only", c.Role, c.Namespace)
-		if a.Namespace != c.Namespace && s.Store.Authorizer().Allowed(c.User, a.In(c.Namespace, a.Name)) {
+		if a.Namespace != c.Namespace && a.Resource != "namespaces" && s.Store.Authorizer().Allowed(c.User, a.In(c.Namespace, a.Name)) {
 			err.Hint += "; use -n " + c.Namespace
 		}
 	case c.Role != RoleNone:
