@@ -65,7 +65,7 @@ func warnKeptReplicas(a *autoscalingv2.HorizontalPodAutoscaler, old object.Objec
 		return []string{fmt.Sprintf("%s stays at 0 replicas because it was scaled to zero; start it with \"skein scale %s "+
 			"--replicas %d\", and horizontalpodautoscaler/%s will resume scaling", name, name, requested, a.Name)}
 	}
-	return []string{fmt.Sprintf("%s keeps %d replicas instead of the manifest's %d, because horizontalpodautoscaler/%s controls the count",
+	return []string{fmt.Sprintf("%s keeps %d replicas instead of %d, because horizontalpodautoscaler/%s controls the count",
 		name, live, requested, a.Name)}
 }
 

@@ -90,7 +90,7 @@ func TestApplyKeepsAutoscaledReplicas(t *testing.T) {
 		t.Errorf("unchanged manifest has a diff or conflicts: %s%v", r.Diff, r.Conflicts)
 	}
 	warnings, done := s.apply(ApplyOptions{}, scaledWeb, 2, strings.Replace(main, "image: i", "image: j", 1))
-	s.wantWarning(warnings, "deployment/web keeps 8 replicas instead of the manifest's 2, because "+
+	s.wantWarning(warnings, "deployment/web keeps 8 replicas instead of 2, because "+
 		"horizontalpodautoscaler/web controls the count")
 	if s.replicas() != 8 || done.Results[0].Action != manifest.Configured {
 		t.Errorf("got %d replicas, %s; want 8, configured", s.replicas(), done.Results[0].Action)
@@ -128,7 +128,7 @@ func TestApplyKeepsAutoscaledReplicasAllKinds(t *testing.T) {
 			s.apply(ApplyOptions{}, workload, head, 8, parts[1])
 			s.apply(ApplyOptions{}, autoscaler, "web", kind, "web")
 			warnings, _ := s.apply(ApplyOptions{}, workload, head, 2, parts[1])
-			s.wantWarning(warnings, strings.ToLower(kind)+"/web keeps 8 replicas instead of the manifest's 2")
+			s.wantWarning(warnings, strings.ToLower(kind)+"/web keeps 8 replicas instead of 2")
 			row, _ := s.state().Get(state.Key{Kind: kind, Namespace: DefaultNamespace, Name: "web"})
 			obj, err := object.DecodeAny(row)
 			if err != nil {
