@@ -110,7 +110,7 @@ func (e *endpoint) serve(w http.ResponseWriter, r *http.Request, info *request.R
 	if err != nil {
 		return err
 	}
-	h(w, r)
+	h(w, recordPatch(r))
 	return nil
 }
 

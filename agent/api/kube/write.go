@@ -229,6 +229,9 @@ func (g *registry) update(ctx context.Context, live *reader.Found, info rest.Upd
 	if err != nil {
 		return nil, g.patchError(ownership.ExplainConflict(err, old))
 	}
+	if lost := checkPatchedPorts(ctx, obj); lost != nil {
+		return nil, apierrors.NewInvalid(g.res.Kind.GroupKind(), name, field.ErrorList{lost})
+	}
 	if err := g.keepSystemFields(accessor(obj), old); err != nil {
 		return nil, err
 	}
