@@ -19,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/api/volumes"
+	"github.com/skein-dev/skein/internal/websession"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
@@ -45,6 +46,7 @@ type Server struct {
 	calls, streams, tunnels *callLimit
 	pages                   []Page
 	roles                   roleCache
+	browsers                *websession.Gate
 }
 
 // New returns a Server. Serve ClientHandler, SocketHandler, NodeHandler and JoinHandler each on its
@@ -63,6 +65,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 		),
 	}
 	s.kube = s.newKubeServer()
+	s.browsers = &websession.Gate{MaxAge: sessionMaxAge, MaxIdle: sessionMaxIdle}
 	return s
 }
 
@@ -72,7 +75,7 @@ const maxMessage = 8 << 20
 
 // ClientHandler returns the handler for the client port. Callers authenticate with a bearer token.
 func (s *Server) ClientHandler() http.Handler {
-	return s.handler(s.bearer)
+	return s.recovered(s.withBrowsers(s.handler(s.bearer)))
 }
 
 // SocketHandler returns the handler for the local socket, which only root can open.
@@ -91,7 +94,9 @@ func (s *Server) handler(authenticate func(*http.Request) (backend.Caller, error
 	for _, p := range s.pages {
 		s.registerPage(mux, p)
 	}
-	return s.recovered(s.withKubernetes(authenticate, s.authenticated(authenticate, s.classify, s.routed(mux))))
+	api := s.recovered(s.withKubernetes(authenticate, s.authenticated(authenticate, s.classify, s.routed(mux))))
+	s.registerDashboard(mux, api)
+	return api
 }
 
 // registerClientServices registers the services that clients call.

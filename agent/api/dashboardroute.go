@@ -1,0 +1,81 @@
+package api
+
+import (
+	"encoding/json"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	"connectrpc.com/connect/v2/connecthttp"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/dashboard/terminal"
+	"github.com/skein-dev/skein/internal/websession"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// Limits on the browser sessions of a node. A session also ends with its token.
+const (
+	sessionMaxAge  = 12 * time.Hour
+	sessionMaxIdle = time.Hour
+)
+
+// registerDashboard adds the dashboard to mux. The dashboard has no access of its own: it calls
+// api, the handler that mux belongs to, with the credential of each request.
+func (s *Server) registerDashboard(mux *http.ServeMux, api http.Handler) {
+	transport := func(r *http.Request) http.RoundTripper { return inProcess{api, r.Header.Get("Authorization")} }
+	client := func(r *http.Request) *connect.Client {
+		return connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport(r)}, "http://"+s.Cfg.Name,
+			connecthttp.WithReadMaxBytes(0), connecthttp.WithCompressors()))
+	}
+	pages := sync.OnceValue(func() http.Handler {
+		return http.StripPrefix(strings.TrimSuffix(websession.PathDashboard, "/"), terminal.WithFiles(s.newDashboard(client)))
+	})
+	mux.HandleFunc(websession.PathDashboard, func(w http.ResponseWriter, r *http.Request) { pages().ServeHTTP(w, r) })
+	mux.HandleFunc("GET "+websession.PathSession, func(w http.ResponseWriter, r *http.Request) { verifyCaller(w, r, client(r)) })
+	mux.HandleFunc("POST "+websession.PathSession, func(w http.ResponseWriter, r *http.Request) {
+		if verifyCaller(w, r, client(r)) {
+			w.Header().Set("Content-Type", "application/json")
+			w.Header().Set("Cache-Control", "no-store")
+			path := s.browsers.NewLink(backend.CallerFrom(r.Context()).Name, transport(r))
+			_ = json.NewEncoder(w).Encode(websession.Link{Address: s.Cfg.Cluster.Advertise().String(), Path: path}) //nolint:errchkjson // the client may have disconnected
+		}
+	})
+}
+
+// verifyCaller reports whether the caller's token is valid, and otherwise responds with an error.
+// If this agent cannot verify the token, it makes a call that every user may make.
+func verifyCaller(w http.ResponseWriter, r *http.Request, client *connect.Client) bool {
+	if !backend.CallerFrom(r.Context()).Unverified {
+		return true
+	}
+	_, err := skeinv1connect.NewClusterServiceClient(client).ReviewAccess(r.Context(), &skeinv1.ReviewAccessRequest{})
+	switch {
+	case err == nil:
+		return true
+	case connect.CodeOf(err) == connect.CodeUnauthenticated:
+		http.Error(w, "unknown, expired or revoked token", http.StatusUnauthorized)
+	default:
+		http.Error(w, "cannot verify the token: no voter is reachable", http.StatusServiceUnavailable)
+	}
+	return false
+}
+
+// withBrowsers serves the requests of browsers, which have a session instead of a token, and passes
+// all others to next.
+func (s *Server) withBrowsers(next http.Handler) http.Handler {
+	browsers := withBodyTimeout(s.browsers)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case strings.HasPrefix(r.URL.Path, websession.PathBrowser):
+			browsers.ServeHTTP(w, r)
+		case r.URL.Path == "/" && r.Header.Get("Sec-Fetch-Dest") == "document":
+			http.Redirect(w, r, websession.PathBrowser, http.StatusSeeOther)
+		default:
+			next.ServeHTTP(w, r)
+		}
+	})
+}
