@@ -43,6 +43,7 @@ import (
 	"github.com/skein-dev/skein/cli/cmd/image"
 	"github.com/skein-dev/skein/cli/cmd/logs"
 	"github.com/skein-dev/skein/cli/cmd/node"
+	"github.com/skein-dev/skein/cli/cmd/open"
 	"github.com/skein-dev/skein/cli/cmd/rollout"
 	"github.com/skein-dev/skein/cli/cmd/router"
 	"github.com/skein-dev/skein/cli/cmd/run"
@@ -139,6 +140,7 @@ func newApp(s *cmdutil.Session) *cli.App {
 			describe.NewCommand(s),
 			describe.NewExplainCommand(s),
 			describe.NewStatusCommand(s),
+			open.NewCommand(s),
 			get.NewEventsCommand(s),
 			logs.NewCommand(s),
 			compose.NewPsCommand(s),
