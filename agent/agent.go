@@ -313,7 +313,8 @@ func (a *Agent) assemble() error {
 		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.leader, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeReplicas{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.leader.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
 		Images: a.images, ImageManager: imageService{a.images, a}, Pulls: a.pulls, Voting: voter, Sealer: voter, Format: a.format.Writable, FormatHeldBack: a.format.HeldBack, Replica: a.replica, Throttles: a.throttles, Pressure: a.pressures, Now: a.cfg.Host.Now, UID: uid, Random: rand.Reader, Logger: a.log,
 		Versions: versions(a.cfg), Simulate: a.leader.Simulate, Evict: a.leader.Evict, Router: a.routing, LookupIP: a.cfg.Host.LookupIP, RouterLogs: a.routerLogs, Activity: use,
-		Audit: audit.New(filepath.Join(a.cfg.DataDir, "audit"), audit.DefaultFileSize),
+		UsageHistory: a.usageHistory().Read,
+		Audit:        audit.New(filepath.Join(a.cfg.DataDir, "audit"), audit.DefaultFileSize),
 		Cluster: backend.Cluster{
 			ID: a.id.ClusterID(), CA: a.id.CA(), GossipKeys: a.id.GossipKeys,
 			Advertise: func() netip.AddrPort { return a.cfg.Advertise },
@@ -365,7 +366,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.writeSnapshots),
 		together(a.node.Run, a.volumeManager.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
-		together(a.serveClients, a.watchdog),
+		together(a.serveClients, a.usageHistory().Run, a.watchdog),
 	)
 	var removed *RemovedError
 	if errors.As(err, &removed) {

@@ -100,6 +100,11 @@ var procedures = map[string]procedure{
 		p.summary("get", p.ref(req.GetObject()))
 	}),
 	rpc.InsideServiceTopProcedure: byKind("list", (*planner).top),
+	rpc.InsideServiceUsageHistoryProcedure: byKind("get", func(p *planner, req *skeinv1.UsageHistoryRequest) {
+		key := p.ref(req.GetObject())
+		p.summary("get", key)
+		p.add(authz.Action("list", "metrics.k8s.io", "pods").In(key.Namespace, ""))
+	}),
 
 	rpc.ClusterServiceStatusProcedure: byKind("get", func(p *planner, _ *skeinv1.StatusRequest) {
 		if p.redact = len(p.server.StatusScope(p.ctx)) > 0; !p.redact {

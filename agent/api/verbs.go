@@ -45,6 +45,7 @@ var connectCalls = map[string]call{
 	skeinv1connect.ExplainServiceExplainFieldsProcedure:  {verb: read},
 	skeinv1connect.ExplainServiceCheckSitesProcedure:     {verb: read},
 	skeinv1connect.ExplainServiceListRoutersProcedure:    {verb: read},
+	skeinv1connect.InsideServiceUsageHistoryProcedure:    {verb: read},
 	skeinv1connect.StorageServiceListVolumesProcedure:    {verb: read},
 
 	skeinv1connect.ClusterServiceWatchProcedure: {verb: follow},

@@ -148,6 +148,8 @@ type Config struct {
 	ImageManager ImageManager
 	// RouterLogs sends batches of lines from a log of this node's router.
 	RouterLogs func(ctx context.Context, req *skeinv1.RouterLogsRequest, send func(lines []byte) error) error
+	// UsageHistory reads this node's usage history. It may be nil.
+	UsageHistory func(*skeinv1.NodeUsageHistoryRequest) (*skeinv1.UsageHistoryResponse, error)
 	// Pulls returns the image pulls in progress on this node, and a channel that signals when one
 	// starts or ends. It may be nil.
 	Pulls  func() (pulls []*skeinv1.ImagePull, changed <-chan struct{})

@@ -1331,6 +1331,203 @@ func (x *ServiceTraffic) GetOpen() int64 {
 	return 0
 }
 
+type UsageHistoryRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Object        *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"` // a workload, or a Pod without a controller
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsageHistoryRequest) Reset() {
+	*x = UsageHistoryRequest{}
+	mi := &file_skein_v1_inside_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsageHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsageHistoryRequest) ProtoMessage() {}
+
+func (x *UsageHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_inside_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsageHistoryRequest.ProtoReflect.Descriptor instead.
+func (*UsageHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_inside_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *UsageHistoryRequest) GetObject() *ObjectRef {
+	if x != nil {
+		return x.Object
+	}
+	return nil
+}
+
+// The series have one value per step, oldest first. NaN means that no node has data for the step.
+type UsageHistoryResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	StartUnix     int64                  `protobuf:"varint,1,opt,name=start_unix,json=startUnix,proto3" json:"start_unix,omitempty"`
+	StepSeconds   int64                  `protobuf:"varint,2,opt,name=step_seconds,json=stepSeconds,proto3" json:"step_seconds,omitempty"`
+	CpuMilli      []float64              `protobuf:"fixed64,3,rep,packed,name=cpu_milli,json=cpuMilli,proto3" json:"cpu_milli,omitempty"`
+	MemoryBytes   []float64              `protobuf:"fixed64,4,rep,packed,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	Requests      []float64              `protobuf:"fixed64,5,rep,packed,name=requests,proto3" json:"requests,omitempty"` // per second, through Ingresses
+	Errors        []float64              `protobuf:"fixed64,6,rep,packed,name=errors,proto3" json:"errors,omitempty"`     // responses with a 5xx status per second
+	Notices       []string               `protobuf:"bytes,7,rep,name=notices,proto3" json:"notices,omitempty"`            // nodes whose data is missing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsageHistoryResponse) Reset() {
+	*x = UsageHistoryResponse{}
+	mi := &file_skein_v1_inside_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsageHistoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsageHistoryResponse) ProtoMessage() {}
+
+func (x *UsageHistoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_inside_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsageHistoryResponse.ProtoReflect.Descriptor instead.
+func (*UsageHistoryResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_inside_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *UsageHistoryResponse) GetStartUnix() int64 {
+	if x != nil {
+		return x.StartUnix
+	}
+	return 0
+}
+
+func (x *UsageHistoryResponse) GetStepSeconds() int64 {
+	if x != nil {
+		return x.StepSeconds
+	}
+	return 0
+}
+
+func (x *UsageHistoryResponse) GetCpuMilli() []float64 {
+	if x != nil {
+		return x.CpuMilli
+	}
+	return nil
+}
+
+func (x *UsageHistoryResponse) GetMemoryBytes() []float64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return nil
+}
+
+func (x *UsageHistoryResponse) GetRequests() []float64 {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
+func (x *UsageHistoryResponse) GetErrors() []float64 {
+	if x != nil {
+		return x.Errors
+	}
+	return nil
+}
+
+func (x *UsageHistoryResponse) GetNotices() []string {
+	if x != nil {
+		return x.Notices
+	}
+	return nil
+}
+
+type NodeUsageHistoryRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	StartUnix     int64                  `protobuf:"varint,1,opt,name=start_unix,json=startUnix,proto3" json:"start_unix,omitempty"`
+	Owners        []string               `protobuf:"bytes,2,rep,name=owners,proto3" json:"owners,omitempty"`     // UIDs of the controllers of Pods, or of Pods without one
+	Services      []string               `protobuf:"bytes,3,rep,name=services,proto3" json:"services,omitempty"` // UIDs of Services
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeUsageHistoryRequest) Reset() {
+	*x = NodeUsageHistoryRequest{}
+	mi := &file_skein_v1_inside_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeUsageHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeUsageHistoryRequest) ProtoMessage() {}
+
+func (x *NodeUsageHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_inside_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeUsageHistoryRequest.ProtoReflect.Descriptor instead.
+func (*NodeUsageHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_inside_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *NodeUsageHistoryRequest) GetStartUnix() int64 {
+	if x != nil {
+		return x.StartUnix
+	}
+	return 0
+}
+
+func (x *NodeUsageHistoryRequest) GetOwners() []string {
+	if x != nil {
+		return x.Owners
+	}
+	return nil
+}
+
+func (x *NodeUsageHistoryRequest) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
 var File_skein_v1_inside_proto protoreflect.FileDescriptor
 
 const file_skein_v1_inside_proto_rawDesc = "" +
@@ -1437,13 +1634,30 @@ const file_skein_v1_inside_proto_rawDesc = "" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05begun\x18\x03 \x01(\x03R\x05begun\x12\x12\n" +
-	"\x04open\x18\x04 \x01(\x03R\x04open2\xd3\x02\n" +
+	"\x04open\x18\x04 \x01(\x03R\x04open\"B\n" +
+	"\x13UsageHistoryRequest\x12+\n" +
+	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\"\xe6\x01\n" +
+	"\x14UsageHistoryResponse\x12\x1d\n" +
+	"\n" +
+	"start_unix\x18\x01 \x01(\x03R\tstartUnix\x12!\n" +
+	"\fstep_seconds\x18\x02 \x01(\x03R\vstepSeconds\x12\x1b\n" +
+	"\tcpu_milli\x18\x03 \x03(\x01R\bcpuMilli\x12!\n" +
+	"\fmemory_bytes\x18\x04 \x03(\x01R\vmemoryBytes\x12\x1a\n" +
+	"\brequests\x18\x05 \x03(\x01R\brequests\x12\x16\n" +
+	"\x06errors\x18\x06 \x03(\x01R\x06errors\x12\x18\n" +
+	"\anotices\x18\a \x03(\tR\anotices\"l\n" +
+	"\x17NodeUsageHistoryRequest\x12\x1d\n" +
+	"\n" +
+	"start_unix\x18\x01 \x01(\x03R\tstartUnix\x12\x16\n" +
+	"\x06owners\x18\x02 \x03(\tR\x06owners\x12\x1a\n" +
+	"\bservices\x18\x03 \x03(\tR\bservices2\xa2\x03\n" +
 	"\rInsideService\x12=\n" +
 	"\x06Attach\x12\x17.skein.v1.AttachRequest\x1a\x16.skein.v1.ExecResponse(\x010\x01\x12@\n" +
 	"\aCopyOut\x12\x18.skein.v1.CopyOutRequest\x1a\x19.skein.v1.CopyOutResponse0\x01\x12=\n" +
 	"\x06CopyIn\x12\x17.skein.v1.CopyInRequest\x1a\x18.skein.v1.CopyInResponse(\x01\x12N\n" +
 	"\vPortForward\x12\x1c.skein.v1.PortForwardRequest\x1a\x1d.skein.v1.PortForwardResponse(\x010\x01\x122\n" +
-	"\x03Top\x12\x14.skein.v1.TopRequest\x1a\x15.skein.v1.TopResponse2\x8f\x04\n" +
+	"\x03Top\x12\x14.skein.v1.TopRequest\x1a\x15.skein.v1.TopResponse\x12M\n" +
+	"\fUsageHistory\x12\x1d.skein.v1.UsageHistoryRequest\x1a\x1e.skein.v1.UsageHistoryResponse2\xe6\x04\n" +
 	"\x11InsidePeerService\x12@\n" +
 	"\tPodAttach\x12\x17.skein.v1.AttachRequest\x1a\x16.skein.v1.ExecResponse(\x010\x01\x12C\n" +
 	"\n" +
@@ -1453,7 +1667,8 @@ const file_skein_v1_inside_proto_rawDesc = "" +
 	"PodForward\x12\x1c.skein.v1.PortForwardRequest\x1a\x1d.skein.v1.PortForwardResponse(\x010\x01\x12D\n" +
 	"\tNodeUsage\x12\x1a.skein.v1.NodeUsageRequest\x1a\x1b.skein.v1.NodeUsageResponse\x12G\n" +
 	"\n" +
-	"PodSamples\x12\x1b.skein.v1.PodSamplesRequest\x1a\x1c.skein.v1.PodSamplesResponse\x12S\n" +
+	"PodSamples\x12\x1b.skein.v1.PodSamplesRequest\x1a\x1c.skein.v1.PodSamplesResponse\x12U\n" +
+	"\x10NodeUsageHistory\x12!.skein.v1.NodeUsageHistoryRequest\x1a\x1e.skein.v1.UsageHistoryResponse\x12S\n" +
 	"\x0eServiceTraffic\x12\x1f.skein.v1.ServiceTrafficRequest\x1a .skein.v1.ServiceTrafficResponseB\x8f\x01\n" +
 	"\fcom.skein.v1B\vInsideProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
@@ -1469,78 +1684,86 @@ func file_skein_v1_inside_proto_rawDescGZIP() []byte {
 	return file_skein_v1_inside_proto_rawDescData
 }
 
-var file_skein_v1_inside_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_skein_v1_inside_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_skein_v1_inside_proto_goTypes = []any{
-	(*AttachRequest)(nil),          // 0: skein.v1.AttachRequest
-	(*AttachStart)(nil),            // 1: skein.v1.AttachStart
-	(*CopyOutRequest)(nil),         // 2: skein.v1.CopyOutRequest
-	(*CopyOutResponse)(nil),        // 3: skein.v1.CopyOutResponse
-	(*CopyInRequest)(nil),          // 4: skein.v1.CopyInRequest
-	(*CopyInStart)(nil),            // 5: skein.v1.CopyInStart
-	(*CopyInResponse)(nil),         // 6: skein.v1.CopyInResponse
-	(*PortForwardRequest)(nil),     // 7: skein.v1.PortForwardRequest
-	(*PortForwardResponse)(nil),    // 8: skein.v1.PortForwardResponse
-	(*TopRequest)(nil),             // 9: skein.v1.TopRequest
-	(*TopResponse)(nil),            // 10: skein.v1.TopResponse
-	(*NodeUsageRequest)(nil),       // 11: skein.v1.NodeUsageRequest
-	(*NodeUsageResponse)(nil),      // 12: skein.v1.NodeUsageResponse
-	(*ContainerUsage)(nil),         // 13: skein.v1.ContainerUsage
-	(*PodSamplesRequest)(nil),      // 14: skein.v1.PodSamplesRequest
-	(*PodSamplesResponse)(nil),     // 15: skein.v1.PodSamplesResponse
-	(*ContainerSample)(nil),        // 16: skein.v1.ContainerSample
-	(*ServiceTrafficRequest)(nil),  // 17: skein.v1.ServiceTrafficRequest
-	(*ServiceTrafficResponse)(nil), // 18: skein.v1.ServiceTrafficResponse
-	(*ServiceTraffic)(nil),         // 19: skein.v1.ServiceTraffic
-	nil,                            // 20: skein.v1.ServiceTrafficResponse.OpenByEndpointEntry
-	(*ExecRequest)(nil),            // 21: skein.v1.ExecRequest
-	(*ObjectRef)(nil),              // 22: skein.v1.ObjectRef
-	(*TerminalSize)(nil),           // 23: skein.v1.TerminalSize
-	(*Table)(nil),                  // 24: skein.v1.Table
-	(*ExecResponse)(nil),           // 25: skein.v1.ExecResponse
+	(*AttachRequest)(nil),           // 0: skein.v1.AttachRequest
+	(*AttachStart)(nil),             // 1: skein.v1.AttachStart
+	(*CopyOutRequest)(nil),          // 2: skein.v1.CopyOutRequest
+	(*CopyOutResponse)(nil),         // 3: skein.v1.CopyOutResponse
+	(*CopyInRequest)(nil),           // 4: skein.v1.CopyInRequest
+	(*CopyInStart)(nil),             // 5: skein.v1.CopyInStart
+	(*CopyInResponse)(nil),          // 6: skein.v1.CopyInResponse
+	(*PortForwardRequest)(nil),      // 7: skein.v1.PortForwardRequest
+	(*PortForwardResponse)(nil),     // 8: skein.v1.PortForwardResponse
+	(*TopRequest)(nil),              // 9: skein.v1.TopRequest
+	(*TopResponse)(nil),             // 10: skein.v1.TopResponse
+	(*NodeUsageRequest)(nil),        // 11: skein.v1.NodeUsageRequest
+	(*NodeUsageResponse)(nil),       // 12: skein.v1.NodeUsageResponse
+	(*ContainerUsage)(nil),          // 13: skein.v1.ContainerUsage
+	(*PodSamplesRequest)(nil),       // 14: skein.v1.PodSamplesRequest
+	(*PodSamplesResponse)(nil),      // 15: skein.v1.PodSamplesResponse
+	(*ContainerSample)(nil),         // 16: skein.v1.ContainerSample
+	(*ServiceTrafficRequest)(nil),   // 17: skein.v1.ServiceTrafficRequest
+	(*ServiceTrafficResponse)(nil),  // 18: skein.v1.ServiceTrafficResponse
+	(*ServiceTraffic)(nil),          // 19: skein.v1.ServiceTraffic
+	(*UsageHistoryRequest)(nil),     // 20: skein.v1.UsageHistoryRequest
+	(*UsageHistoryResponse)(nil),    // 21: skein.v1.UsageHistoryResponse
+	(*NodeUsageHistoryRequest)(nil), // 22: skein.v1.NodeUsageHistoryRequest
+	nil,                             // 23: skein.v1.ServiceTrafficResponse.OpenByEndpointEntry
+	(*ExecRequest)(nil),             // 24: skein.v1.ExecRequest
+	(*ObjectRef)(nil),               // 25: skein.v1.ObjectRef
+	(*TerminalSize)(nil),            // 26: skein.v1.TerminalSize
+	(*Table)(nil),                   // 27: skein.v1.Table
+	(*ExecResponse)(nil),            // 28: skein.v1.ExecResponse
 }
 var file_skein_v1_inside_proto_depIdxs = []int32{
 	1,  // 0: skein.v1.AttachRequest.start:type_name -> skein.v1.AttachStart
-	21, // 1: skein.v1.AttachRequest.input:type_name -> skein.v1.ExecRequest
-	22, // 2: skein.v1.AttachStart.pod:type_name -> skein.v1.ObjectRef
-	23, // 3: skein.v1.AttachStart.size:type_name -> skein.v1.TerminalSize
-	22, // 4: skein.v1.CopyOutRequest.pod:type_name -> skein.v1.ObjectRef
+	24, // 1: skein.v1.AttachRequest.input:type_name -> skein.v1.ExecRequest
+	25, // 2: skein.v1.AttachStart.pod:type_name -> skein.v1.ObjectRef
+	26, // 3: skein.v1.AttachStart.size:type_name -> skein.v1.TerminalSize
+	25, // 4: skein.v1.CopyOutRequest.pod:type_name -> skein.v1.ObjectRef
 	5,  // 5: skein.v1.CopyInRequest.start:type_name -> skein.v1.CopyInStart
-	22, // 6: skein.v1.CopyInStart.pod:type_name -> skein.v1.ObjectRef
-	22, // 7: skein.v1.PortForwardRequest.pod:type_name -> skein.v1.ObjectRef
-	24, // 8: skein.v1.TopResponse.table:type_name -> skein.v1.Table
+	25, // 6: skein.v1.CopyInStart.pod:type_name -> skein.v1.ObjectRef
+	25, // 7: skein.v1.PortForwardRequest.pod:type_name -> skein.v1.ObjectRef
+	27, // 8: skein.v1.TopResponse.table:type_name -> skein.v1.Table
 	13, // 9: skein.v1.NodeUsageResponse.containers:type_name -> skein.v1.ContainerUsage
 	16, // 10: skein.v1.PodSamplesResponse.containers:type_name -> skein.v1.ContainerSample
 	19, // 11: skein.v1.ServiceTrafficResponse.services:type_name -> skein.v1.ServiceTraffic
-	20, // 12: skein.v1.ServiceTrafficResponse.open_by_endpoint:type_name -> skein.v1.ServiceTrafficResponse.OpenByEndpointEntry
-	0,  // 13: skein.v1.InsideService.Attach:input_type -> skein.v1.AttachRequest
-	2,  // 14: skein.v1.InsideService.CopyOut:input_type -> skein.v1.CopyOutRequest
-	4,  // 15: skein.v1.InsideService.CopyIn:input_type -> skein.v1.CopyInRequest
-	7,  // 16: skein.v1.InsideService.PortForward:input_type -> skein.v1.PortForwardRequest
-	9,  // 17: skein.v1.InsideService.Top:input_type -> skein.v1.TopRequest
-	0,  // 18: skein.v1.InsidePeerService.PodAttach:input_type -> skein.v1.AttachRequest
-	2,  // 19: skein.v1.InsidePeerService.PodCopyOut:input_type -> skein.v1.CopyOutRequest
-	4,  // 20: skein.v1.InsidePeerService.PodCopyIn:input_type -> skein.v1.CopyInRequest
-	7,  // 21: skein.v1.InsidePeerService.PodForward:input_type -> skein.v1.PortForwardRequest
-	11, // 22: skein.v1.InsidePeerService.NodeUsage:input_type -> skein.v1.NodeUsageRequest
-	14, // 23: skein.v1.InsidePeerService.PodSamples:input_type -> skein.v1.PodSamplesRequest
-	17, // 24: skein.v1.InsidePeerService.ServiceTraffic:input_type -> skein.v1.ServiceTrafficRequest
-	25, // 25: skein.v1.InsideService.Attach:output_type -> skein.v1.ExecResponse
-	3,  // 26: skein.v1.InsideService.CopyOut:output_type -> skein.v1.CopyOutResponse
-	6,  // 27: skein.v1.InsideService.CopyIn:output_type -> skein.v1.CopyInResponse
-	8,  // 28: skein.v1.InsideService.PortForward:output_type -> skein.v1.PortForwardResponse
-	10, // 29: skein.v1.InsideService.Top:output_type -> skein.v1.TopResponse
-	25, // 30: skein.v1.InsidePeerService.PodAttach:output_type -> skein.v1.ExecResponse
-	3,  // 31: skein.v1.InsidePeerService.PodCopyOut:output_type -> skein.v1.CopyOutResponse
-	6,  // 32: skein.v1.InsidePeerService.PodCopyIn:output_type -> skein.v1.CopyInResponse
-	8,  // 33: skein.v1.InsidePeerService.PodForward:output_type -> skein.v1.PortForwardResponse
-	12, // 34: skein.v1.InsidePeerService.NodeUsage:output_type -> skein.v1.NodeUsageResponse
-	15, // 35: skein.v1.InsidePeerService.PodSamples:output_type -> skein.v1.PodSamplesResponse
-	18, // 36: skein.v1.InsidePeerService.ServiceTraffic:output_type -> skein.v1.ServiceTrafficResponse
-	25, // [25:37] is the sub-list for method output_type
-	13, // [13:25] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	23, // 12: skein.v1.ServiceTrafficResponse.open_by_endpoint:type_name -> skein.v1.ServiceTrafficResponse.OpenByEndpointEntry
+	25, // 13: skein.v1.UsageHistoryRequest.object:type_name -> skein.v1.ObjectRef
+	0,  // 14: skein.v1.InsideService.Attach:input_type -> skein.v1.AttachRequest
+	2,  // 15: skein.v1.InsideService.CopyOut:input_type -> skein.v1.CopyOutRequest
+	4,  // 16: skein.v1.InsideService.CopyIn:input_type -> skein.v1.CopyInRequest
+	7,  // 17: skein.v1.InsideService.PortForward:input_type -> skein.v1.PortForwardRequest
+	9,  // 18: skein.v1.InsideService.Top:input_type -> skein.v1.TopRequest
+	20, // 19: skein.v1.InsideService.UsageHistory:input_type -> skein.v1.UsageHistoryRequest
+	0,  // 20: skein.v1.InsidePeerService.PodAttach:input_type -> skein.v1.AttachRequest
+	2,  // 21: skein.v1.InsidePeerService.PodCopyOut:input_type -> skein.v1.CopyOutRequest
+	4,  // 22: skein.v1.InsidePeerService.PodCopyIn:input_type -> skein.v1.CopyInRequest
+	7,  // 23: skein.v1.InsidePeerService.PodForward:input_type -> skein.v1.PortForwardRequest
+	11, // 24: skein.v1.InsidePeerService.NodeUsage:input_type -> skein.v1.NodeUsageRequest
+	14, // 25: skein.v1.InsidePeerService.PodSamples:input_type -> skein.v1.PodSamplesRequest
+	22, // 26: skein.v1.InsidePeerService.NodeUsageHistory:input_type -> skein.v1.NodeUsageHistoryRequest
+	17, // 27: skein.v1.InsidePeerService.ServiceTraffic:input_type -> skein.v1.ServiceTrafficRequest
+	28, // 28: skein.v1.InsideService.Attach:output_type -> skein.v1.ExecResponse
+	3,  // 29: skein.v1.InsideService.CopyOut:output_type -> skein.v1.CopyOutResponse
+	6,  // 30: skein.v1.InsideService.CopyIn:output_type -> skein.v1.CopyInResponse
+	8,  // 31: skein.v1.InsideService.PortForward:output_type -> skein.v1.PortForwardResponse
+	10, // 32: skein.v1.InsideService.Top:output_type -> skein.v1.TopResponse
+	21, // 33: skein.v1.InsideService.UsageHistory:output_type -> skein.v1.UsageHistoryResponse
+	28, // 34: skein.v1.InsidePeerService.PodAttach:output_type -> skein.v1.ExecResponse
+	3,  // 35: skein.v1.InsidePeerService.PodCopyOut:output_type -> skein.v1.CopyOutResponse
+	6,  // 36: skein.v1.InsidePeerService.PodCopyIn:output_type -> skein.v1.CopyInResponse
+	8,  // 37: skein.v1.InsidePeerService.PodForward:output_type -> skein.v1.PortForwardResponse
+	12, // 38: skein.v1.InsidePeerService.NodeUsage:output_type -> skein.v1.NodeUsageResponse
+	15, // 39: skein.v1.InsidePeerService.PodSamples:output_type -> skein.v1.PodSamplesResponse
+	21, // 40: skein.v1.InsidePeerService.NodeUsageHistory:output_type -> skein.v1.UsageHistoryResponse
+	18, // 41: skein.v1.InsidePeerService.ServiceTraffic:output_type -> skein.v1.ServiceTrafficResponse
+	28, // [28:42] is the sub-list for method output_type
+	14, // [14:28] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_inside_proto_init() }
@@ -1559,7 +1782,7 @@ func file_skein_v1_inside_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_inside_proto_rawDesc), len(file_skein_v1_inside_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -36,6 +36,8 @@ const (
 	InsideServicePortForwardProcedure = "/skein.v1.InsideService/PortForward"
 	// InsideServiceTopProcedure is the procedure name of the InsideService's Top RPC.
 	InsideServiceTopProcedure = "/skein.v1.InsideService/Top"
+	// InsideServiceUsageHistoryProcedure is the procedure name of the InsideService's UsageHistory RPC.
+	InsideServiceUsageHistoryProcedure = "/skein.v1.InsideService/UsageHistory"
 	// InsidePeerServicePodAttachProcedure is the procedure name of the InsidePeerService's PodAttach
 	// RPC.
 	InsidePeerServicePodAttachProcedure = "/skein.v1.InsidePeerService/PodAttach"
@@ -54,6 +56,9 @@ const (
 	// InsidePeerServicePodSamplesProcedure is the procedure name of the InsidePeerService's PodSamples
 	// RPC.
 	InsidePeerServicePodSamplesProcedure = "/skein.v1.InsidePeerService/PodSamples"
+	// InsidePeerServiceNodeUsageHistoryProcedure is the procedure name of the InsidePeerService's
+	// NodeUsageHistory RPC.
+	InsidePeerServiceNodeUsageHistoryProcedure = "/skein.v1.InsidePeerService/NodeUsageHistory"
 	// InsidePeerServiceServiceTrafficProcedure is the procedure name of the InsidePeerService's
 	// ServiceTraffic RPC.
 	InsidePeerServiceServiceTrafficProcedure = "/skein.v1.InsidePeerService/ServiceTraffic"
@@ -95,6 +100,13 @@ var (
 			Procedure:  InsideServiceTopProcedure,
 		}
 	})
+	insideServiceUsageHistorySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_inside_proto.Services().ByName("InsideService").Methods().ByName("UsageHistory"),
+			Procedure:  InsideServiceUsageHistoryProcedure,
+		}
+	})
 )
 
 // InsideServiceClient is a client for the skein.v1.InsideService service.
@@ -111,6 +123,8 @@ type InsideServiceClient interface {
 	PortForward(context.Context) (InsideServicePortForwardClientStream, error)
 	// Top returns the current resource usage of nodes or Pods.
 	Top(context.Context, *v1.TopRequest) (*v1.TopResponse, error)
+	// UsageHistory returns the last day of a workload's resource usage and requests.
+	UsageHistory(context.Context, *v1.UsageHistoryRequest) (*v1.UsageHistoryResponse, error)
 }
 
 // NewInsideServiceClient constructs a client for the skein.v1.InsideService service. Multiple
@@ -255,6 +269,8 @@ type InsideServiceHandler interface {
 	PortForward(context.Context, InsideServicePortForwardServerStream) error
 	// Top returns the current resource usage of nodes or Pods.
 	Top(context.Context, *v1.TopRequest) (*v1.TopResponse, error)
+	// UsageHistory returns the last day of a workload's resource usage and requests.
+	UsageHistory(context.Context, *v1.UsageHistoryRequest) (*v1.UsageHistoryResponse, error)
 }
 
 // RegisterInsideServiceHandler registers svc as the skein.v1.InsideService implementation on
@@ -267,6 +283,7 @@ func RegisterInsideServiceHandler(server *connect.Server, svc InsideServiceHandl
 		connect.Method{Spec: insideServiceCopyInSpec(), Handler: adapter.copyIn},
 		connect.Method{Spec: insideServicePortForwardSpec(), Handler: adapter.portForward},
 		connect.Method{Spec: insideServiceTopSpec(), Handler: adapter.top},
+		connect.Method{Spec: insideServiceUsageHistorySpec(), Handler: adapter.usageHistory},
 	)
 }
 
@@ -371,6 +388,10 @@ func (UnimplementedInsideServiceHandler) Top(context.Context, *v1.TopRequest) (*
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.InsideService.Top is not implemented")
 }
 
+func (UnimplementedInsideServiceHandler) UsageHistory(context.Context, *v1.UsageHistoryRequest) (*v1.UsageHistoryResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.InsideService.UsageHistory is not implemented")
+}
+
 type insideServiceClient struct {
 	client *connect.Client
 }
@@ -415,6 +436,14 @@ func (c *insideServiceClient) Top(ctx context.Context, req *v1.TopRequest) (*v1.
 	return &res, nil
 }
 
+func (c *insideServiceClient) UsageHistory(ctx context.Context, req *v1.UsageHistoryRequest) (*v1.UsageHistoryResponse, error) {
+	var res v1.UsageHistoryResponse
+	if err := c.client.CallUnary(ctx, insideServiceUsageHistorySpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
 type insideServiceHandler struct{ svc InsideServiceHandler }
 
 func (h insideServiceHandler) attach(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
@@ -447,6 +476,18 @@ func (h insideServiceHandler) top(ctx context.Context, _ connect.Spec, stream co
 		return err
 	}
 	res, err := h.svc.Top(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h insideServiceHandler) usageHistory(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.UsageHistoryRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.UsageHistory(ctx, &req)
 	if err != nil {
 		return err
 	}
@@ -496,6 +537,13 @@ var (
 			Procedure:  InsidePeerServicePodSamplesProcedure,
 		}
 	})
+	insidePeerServiceNodeUsageHistorySpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_inside_proto.Services().ByName("InsidePeerService").Methods().ByName("NodeUsageHistory"),
+			Procedure:  InsidePeerServiceNodeUsageHistoryProcedure,
+		}
+	})
 	insidePeerServiceServiceTrafficSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeUnary,
@@ -515,6 +563,8 @@ type InsidePeerServiceClient interface {
 	NodeUsage(context.Context, *v1.NodeUsageRequest) (*v1.NodeUsageResponse, error)
 	// PodSamples returns cumulative resource counters for the containers of the callee's Pods.
 	PodSamples(context.Context, *v1.PodSamplesRequest) (*v1.PodSamplesResponse, error)
+	// NodeUsageHistory returns the callee's share of a workload's usage history.
+	NodeUsageHistory(context.Context, *v1.NodeUsageHistoryRequest) (*v1.UsageHistoryResponse, error)
 	// ServiceTraffic counts the connections to Services that passed through the callee.
 	ServiceTraffic(context.Context, *v1.ServiceTrafficRequest) (*v1.ServiceTrafficResponse, error)
 }
@@ -660,6 +710,8 @@ type InsidePeerServiceHandler interface {
 	NodeUsage(context.Context, *v1.NodeUsageRequest) (*v1.NodeUsageResponse, error)
 	// PodSamples returns cumulative resource counters for the containers of the callee's Pods.
 	PodSamples(context.Context, *v1.PodSamplesRequest) (*v1.PodSamplesResponse, error)
+	// NodeUsageHistory returns the callee's share of a workload's usage history.
+	NodeUsageHistory(context.Context, *v1.NodeUsageHistoryRequest) (*v1.UsageHistoryResponse, error)
 	// ServiceTraffic counts the connections to Services that passed through the callee.
 	ServiceTraffic(context.Context, *v1.ServiceTrafficRequest) (*v1.ServiceTrafficResponse, error)
 }
@@ -675,6 +727,7 @@ func RegisterInsidePeerServiceHandler(server *connect.Server, svc InsidePeerServ
 		connect.Method{Spec: insidePeerServicePodForwardSpec(), Handler: adapter.podForward},
 		connect.Method{Spec: insidePeerServiceNodeUsageSpec(), Handler: adapter.nodeUsage},
 		connect.Method{Spec: insidePeerServicePodSamplesSpec(), Handler: adapter.podSamples},
+		connect.Method{Spec: insidePeerServiceNodeUsageHistorySpec(), Handler: adapter.nodeUsageHistory},
 		connect.Method{Spec: insidePeerServiceServiceTrafficSpec(), Handler: adapter.serviceTraffic},
 	)
 }
@@ -787,6 +840,10 @@ func (UnimplementedInsidePeerServiceHandler) PodSamples(context.Context, *v1.Pod
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.InsidePeerService.PodSamples is not implemented")
 }
 
+func (UnimplementedInsidePeerServiceHandler) NodeUsageHistory(context.Context, *v1.NodeUsageHistoryRequest) (*v1.UsageHistoryResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.InsidePeerService.NodeUsageHistory is not implemented")
+}
+
 func (UnimplementedInsidePeerServiceHandler) ServiceTraffic(context.Context, *v1.ServiceTrafficRequest) (*v1.ServiceTrafficResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.InsidePeerService.ServiceTraffic is not implemented")
 }
@@ -838,6 +895,14 @@ func (c *insidePeerServiceClient) NodeUsage(ctx context.Context, req *v1.NodeUsa
 func (c *insidePeerServiceClient) PodSamples(ctx context.Context, req *v1.PodSamplesRequest) (*v1.PodSamplesResponse, error) {
 	var res v1.PodSamplesResponse
 	if err := c.client.CallUnary(ctx, insidePeerServicePodSamplesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *insidePeerServiceClient) NodeUsageHistory(ctx context.Context, req *v1.NodeUsageHistoryRequest) (*v1.UsageHistoryResponse, error) {
+	var res v1.UsageHistoryResponse
+	if err := c.client.CallUnary(ctx, insidePeerServiceNodeUsageHistorySpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -895,6 +960,18 @@ func (h insidePeerServiceHandler) podSamples(ctx context.Context, _ connect.Spec
 		return err
 	}
 	res, err := h.svc.PodSamples(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h insidePeerServiceHandler) nodeUsageHistory(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.NodeUsageHistoryRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.NodeUsageHistory(ctx, &req)
 	if err != nil {
 		return err
 	}
