@@ -47,6 +47,7 @@ type Server struct {
 	pages                   []Page
 	roles                   roleCache
 	browsers                *websession.Gate
+	dashboard               http.Handler
 }
 
 // New returns a Server. Serve ClientHandler, SocketHandler, NodeHandler and JoinHandler each on its
@@ -65,6 +66,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 		),
 	}
 	s.kube = s.newKubeServer()
+	s.dashboard = s.lazyDashboard()
 	s.browsers = &websession.Gate{MaxAge: sessionMaxAge, MaxIdle: sessionMaxIdle}
 	return s
 }
@@ -91,11 +93,12 @@ func (s *Server) handler(authenticate func(*http.Request) (backend.Caller, error
 	s.registerClientServices(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
 	mux.HandleFunc("/", s.root)
+	mux.Handle(websession.PathDashboard, s.dashboard)
 	for _, p := range s.pages {
 		s.registerPage(mux, p)
 	}
 	api := s.recovered(s.withKubernetes(authenticate, s.authenticated(authenticate, s.classify, s.routed(mux))))
-	s.registerDashboard(mux, api)
+	s.registerSessions(mux, api)
 	return api
 }
 
@@ -146,6 +149,7 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.RouterLogServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)
 	mux.Handle(pathKubernetes+"/", s.kubePeerHandler(s.forwardedCaller))
+	mux.Handle(websession.PathDashboard, s.authenticated(s.forwardedCaller, dashboardCall, s.forwarded(s.dashboard)))
 	mux.HandleFunc(pathIndex, s.serveIndex)
 	mux.Handle("GET "+podapi.PathPeerMetrics, s.nodeMetrics().PeerHandler(s.Server))
 	mux.Handle(pathCaller, s.authenticated(s.forwardedCaller, s.classify, s.forwarded(http.HandlerFunc(s.serveCallerRole))))

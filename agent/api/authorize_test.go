@@ -91,6 +91,7 @@ func TestNamespaceTokenIsConfined(t *testing.T) {
 			"Logs by selector": apitest.FirstError(u.Logs(ctx, &skeinv1.LogsRequest{Namespace: ns, LabelSelector: "a"})),
 			"CopyOut":          apitest.FirstError(u.CopyOut(ctx, &skeinv1.CopyOutRequest{Pod: pod, Path: "/"})),
 			"Top":              apitest.ErrorOf(u.Top(ctx, &skeinv1.TopRequest{Kind: "pods", Namespace: ns})),
+			"UsageHistory":     apitest.ErrorOf(u.UsageHistory(ctx, &skeinv1.UsageHistoryRequest{Object: pod})),
 			"ListVolumes":      apitest.ErrorOf(u.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: ns})),
 			"SaveVolume":       apitest.FirstError(u.SaveVolume(ctx, &skeinv1.SaveVolumeRequest{Namespace: ns, Claim: "c"})),
 			"RemoveVolumes":    apitest.ErrorOf(u.RemoveVolumes(ctx, &skeinv1.RemoveVolumesRequest{Namespace: ns, Claims: []string{"c"}})),

@@ -23,21 +23,44 @@ const (
 	sessionMaxIdle = time.Hour
 )
 
-// registerDashboard adds the dashboard to mux. The dashboard has no access of its own: it calls
-// api, the handler that mux belongs to, with the credential of each request.
-func (s *Server) registerDashboard(mux *http.ServeMux, api http.Handler) {
-	transport := func(r *http.Request) http.RoundTripper { return inProcess{api, r.Header.Get("Authorization")} }
-	client := func(r *http.Request) *connect.Client {
-		return connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport(r)}, "http://"+s.Cfg.Name,
-			connecthttp.WithReadMaxBytes(0), connecthttp.WithCompressors()))
+// dashboardCall classifies a request for the dashboard. Like an RPC, it is served by the leader, or
+// by a voter if there is none.
+func dashboardCall(r *http.Request) call {
+	switch {
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		return call{verb: write}
+	case r.Header.Get("Accept") == "text/event-stream":
+		return call{verb: follow, immediate: true}
 	}
+	return call{verb: read, immediate: true}
+}
+
+// lazyDashboard returns the handler for websession.PathDashboard. It loads nothing before the first
+// request.
+func (s *Server) lazyDashboard() http.Handler {
 	pages := sync.OnceValue(func() http.Handler {
-		return http.StripPrefix(strings.TrimSuffix(websession.PathDashboard, "/"), terminal.WithFiles(s.newDashboard(client)))
+		return http.StripPrefix(strings.TrimSuffix(websession.PathDashboard, "/"), terminal.WithFiles(s.newDashboard()))
 	})
-	mux.HandleFunc(websession.PathDashboard, func(w http.ResponseWriter, r *http.Request) { pages().ServeHTTP(w, r) })
-	mux.HandleFunc("GET "+websession.PathSession, func(w http.ResponseWriter, r *http.Request) { verifyCaller(w, r, client(r)) })
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if backend.CallerFrom(r.Context()).Unverified {
+			s.noDashboard(w, r)
+			return
+		}
+		pages().ServeHTTP(w, r)
+	})
+}
+
+func (s *Server) noDashboard(w http.ResponseWriter, r *http.Request) {
+	s.unavailable(w, r, "no voter that can verify the token is reachable")
+}
+
+// registerSessions adds the endpoint for "skein open" to mux. A session calls api, the handler that
+// mux belongs to, with the credential of the request that created its link.
+func (s *Server) registerSessions(mux *http.ServeMux, api http.Handler) {
+	transport := func(r *http.Request) http.RoundTripper { return inProcess{api, r.Header.Get("Authorization")} }
+	mux.HandleFunc("GET "+websession.PathSession, func(w http.ResponseWriter, r *http.Request) { verifyCaller(w, r, transport(r)) })
 	mux.HandleFunc("POST "+websession.PathSession, func(w http.ResponseWriter, r *http.Request) {
-		if verifyCaller(w, r, client(r)) {
+		if verifyCaller(w, r, transport(r)) {
 			w.Header().Set("Content-Type", "application/json")
 			w.Header().Set("Cache-Control", "no-store")
 			path := s.browsers.NewLink(backend.CallerFrom(r.Context()).Name, transport(r))
@@ -48,10 +71,11 @@ func (s *Server) registerDashboard(mux *http.ServeMux, api http.Handler) {
 
 // verifyCaller reports whether the caller's token is valid, and otherwise responds with an error.
 // If this agent cannot verify the token, it makes a call that every user may make.
-func verifyCaller(w http.ResponseWriter, r *http.Request, client *connect.Client) bool {
+func verifyCaller(w http.ResponseWriter, r *http.Request, transport http.RoundTripper) bool {
 	if !backend.CallerFrom(r.Context()).Unverified {
 		return true
 	}
+	client := connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport}, "http://localhost"))
 	_, err := skeinv1connect.NewClusterServiceClient(client).ReviewAccess(r.Context(), &skeinv1.ReviewAccessRequest{})
 	switch {
 	case err == nil:

@@ -32,7 +32,7 @@ func (s *Server) routed(next http.Handler) http.Handler {
 			return
 		}
 		leader := s.Cfg.Consensus.Leader()
-		if leader == "" && s.IsVoter() { // only voters learn the result of an election directly
+		if leader == "" && s.IsVoter() && !requestCall(r).immediate { // only voters learn the result of an election directly
 			leader = s.AwaitLeader(r.Context())
 		}
 		switch {
@@ -63,7 +63,7 @@ func (s *Server) forwarded(next http.Handler) http.Handler {
 	next = s.whileTokenValid(next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		hops, _ := strconv.Atoi(r.Header.Get(backend.HeaderHops))
-		if s.Cfg.Consensus.IsLeader() || !s.IsVoter() || s.servesDirect(r) {
+		if s.Cfg.Consensus.IsLeader() || !s.IsVoter() || s.servesDirect(r) || requestCall(r).immediate && s.Cfg.Consensus.Leader() == "" {
 			next.ServeHTTP(w, r)
 			return
 		}

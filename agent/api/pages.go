@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/internal/websession"
 )
 
 // Page is a plain HTTP endpoint that the agent serves alongside the RPCs. The caller needs
@@ -29,6 +31,9 @@ type Page struct {
 
 // classify classifies a request for a page or an RPC.
 func (s *Server) classify(r *http.Request) call {
+	if strings.HasPrefix(r.URL.Path, websession.PathDashboard) {
+		return dashboardCall(r)
+	}
 	needsLeader := r.URL.Path == pathCaller
 	for _, p := range s.pages {
 		needsLeader = needsLeader || p.Leader && p.Path == r.URL.Path

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/websession"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -61,5 +62,6 @@ func (s *Server) replicaHandler() http.Handler {
 	server := connect.NewServer(s.translated, authorized(&local))
 	objects.New(&local, streaming.New(&local), images.New(&local)).RegisterObjects(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxRead))
+	mux.HandleFunc(websession.PathDashboard, s.noDashboard)
 	return mux
 }

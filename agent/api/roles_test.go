@@ -260,6 +260,9 @@ func insideCalls(t *testing.T) map[string]roleCall {
 		"Doctor": {role: backend.RoleView, call: func(c clients) error {
 			return apitest.ErrorOf(c.Doctor(t.Context(), &skeinv1.DoctorRequest{}))
 		}},
+		"UsageHistory": {role: backend.RoleView, call: func(c clients) error {
+			return apitest.ErrorOf(c.UsageHistory(t.Context(), &skeinv1.UsageHistoryRequest{Object: &skeinv1.ObjectRef{Kind: "deployment", Name: "web"}}))
+		}},
 		"Top": {role: backend.RoleView, call: func(c clients) error {
 			return apitest.ErrorOf(c.Top(t.Context(), &skeinv1.TopRequest{Kind: "nodes"}))
 		}},

@@ -26,6 +26,8 @@ type call struct {
 	verb   verb
 	upload bool // the request body may stream indefinitely
 	tunnel bool // one of many port-forward connections
+	// immediate means that a voter without a leader serves the call instead of awaiting an election.
+	immediate bool
 
 	kube *kube.Route // nil unless the request is for the Kubernetes API
 }

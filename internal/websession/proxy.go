@@ -11,7 +11,11 @@ import (
 	"strings"
 )
 
-var errUnauthenticated = errors.New("the API rejected the credential")
+var (
+	errUnauthenticated = errors.New("the API rejected the credential")
+	errNoVoter         = errors.New("no voter is reachable")
+	errOldLeader       = errors.New("the leader has no dashboard")
+)
 
 // proxy sends a request to the dashboard. base is the session's path.
 func (g *Gate) proxy(w http.ResponseWriter, r *http.Request, s *grant, base string) {
@@ -28,8 +32,14 @@ func (g *Gate) proxy(w http.ResponseWriter, r *http.Request, s *grant, base stri
 			}
 		},
 		ModifyResponse: func(resp *http.Response) error {
-			if resp.StatusCode == http.StatusUnauthorized {
+			switch status := resp.StatusCode; {
+			case status == http.StatusUnauthorized:
 				return errUnauthenticated
+			case strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html"): // the dashboard explains its own failures
+			case status == http.StatusServiceUnavailable && r.Method == http.MethodGet:
+				return errNoVoter
+			case status == http.StatusNotFound && target == PathDashboard:
+				return errOldLeader
 			}
 			if to := resp.Header.Get("Location"); strings.HasPrefix(to, "/") {
 				resp.Header.Set("Location", base+strings.TrimLeft(to, "/"))
@@ -48,7 +58,14 @@ func (g *Gate) proxy(w http.ResponseWriter, r *http.Request, s *grant, base stri
 				return
 			}
 			w.Header().Set("Refresh", "3")
-			writePage(w, http.StatusBadGateway, pageUnreachable)
+			switch {
+			case errors.Is(err, errNoVoter):
+				writePage(w, http.StatusServiceUnavailable, pageNoVoter)
+			case errors.Is(err, errOldLeader):
+				writePage(w, http.StatusServiceUnavailable, pageOldLeader)
+			default:
+				writePage(w, http.StatusBadGateway, pageUnreachable)
+			}
 		},
 	}
 	proxy.ServeHTTP(w, r)
