@@ -31,6 +31,7 @@ import (
 	"github.com/skein-dev/skein/agent/images"
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/node"
+	"github.com/skein-dev/skein/agent/notify"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/readiness"
 	"github.com/skein-dev/skein/agent/routing"
@@ -78,6 +79,7 @@ type Agent struct {
 	readiness     *readiness.Store
 	tunnel        *ecdh.PrivateKey // nil if Pod traffic between nodes is not encrypted
 	api           *api.Server
+	notifier      *notify.Notifier
 }
 
 // Run runs an agent until ctx is done. Pods keep running after it returns, unless it returns a
@@ -312,7 +314,7 @@ func (a *Agent) assemble() error {
 	a.api = api.New(backend.Config{
 		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.leader, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeReplicas{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.leader.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
 		Images: a.images, ImageManager: imageService{a.images, a}, Pulls: a.pulls, Voting: voter, Sealer: voter, Format: a.format.Writable, FormatHeldBack: a.format.HeldBack, Replica: a.replica, Throttles: a.throttles, Pressure: a.pressures, Now: a.cfg.Host.Now, UID: uid, Random: rand.Reader, Logger: a.log,
-		Versions: versions(a.cfg), Simulate: a.leader.Simulate, Evict: a.leader.Evict, Router: a.routing, LookupIP: a.cfg.Host.LookupIP, RouterLogs: a.routerLogs, Activity: use,
+		Versions: versions(a.cfg), Simulate: a.leader.Simulate, Evict: a.leader.Evict, Router: a.routing, LookupIP: a.cfg.Host.LookupIP, DialOutward: a.cfg.Host.DialOutward, RouterLogs: a.routerLogs, Activity: use,
 		UsageHistory: a.usageHistory().Read,
 		Audit:        audit.New(filepath.Join(a.cfg.DataDir, "audit"), audit.DefaultFileSize),
 		Cluster: backend.Cluster{
@@ -335,6 +337,8 @@ func (a *Agent) assemble() error {
 	a.raft.Lead(a.format.Raise)
 	a.raft.Lead(a.leader.Run)
 	a.raft.Lead(a.api.ReplicateImages)
+	a.notifier = a.newNotifier()
+	a.raft.Lead(a.notifier.Lead)
 	return nil
 }
 
@@ -366,7 +370,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.writeSnapshots),
 		together(a.node.Run, a.volumeManager.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
-		together(a.serveClients, a.usageHistory().Run, a.watchdog),
+		together(a.serveClients, a.notifier.Run, a.usageHistory().Run, a.watchdog),
 	)
 	var removed *RemovedError
 	if errors.As(err, &removed) {

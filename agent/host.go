@@ -47,6 +47,8 @@ type Host struct {
 	BackupVolumes func(pods func() freeze.Pods) backup.Volumes
 	// Buckets sends the S3 requests of volume backups.
 	Buckets http.RoundTripper
+	// DialOutward connects to notification targets.
+	DialOutward func(ctx context.Context, network, address string) (net.Conn, error)
 	// Registry returns a function that opens an image in its registry.
 	Registry func(Config) images.OpenRepository
 	// Machine returns the host's properties and capacity.

@@ -43,6 +43,7 @@ import (
 	"github.com/skein-dev/skein/cli/cmd/image"
 	"github.com/skein-dev/skein/cli/cmd/logs"
 	"github.com/skein-dev/skein/cli/cmd/node"
+	"github.com/skein-dev/skein/cli/cmd/notify"
 	"github.com/skein-dev/skein/cli/cmd/open"
 	"github.com/skein-dev/skein/cli/cmd/rollout"
 	"github.com/skein-dev/skein/cli/cmd/router"
@@ -181,6 +182,7 @@ func newApp(s *cmdutil.Session) *cli.App {
 			image.NewCommand(s),
 			volume.NewCommand(s),
 			backup.NewCommand(s),
+			notify.NewCommand(s),
 			snapshot.NewCommand(s),
 			contexts.NewCommand(s),
 			versioncmd.NewCommand(s),

@@ -22,6 +22,7 @@ type apiClient struct {
 	skeinv1connect.ExplainServiceClient
 	skeinv1connect.VolumeServiceClient
 	skeinv1connect.VolumeBackupServiceClient
+	skeinv1connect.NotificationServiceClient
 	transport *http.Transport
 }
 
@@ -74,6 +75,6 @@ func (c *Cluster) newClient(number int, m *Machine) *apiClient {
 	client := connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport}, "https://"+m.addr.String()), bearer)
 	return &apiClient{
 		skeinv1connect.NewClusterServiceClient(client), skeinv1connect.NewRolloutServiceClient(client), skeinv1connect.NewExplainServiceClient(client),
-		skeinv1connect.NewVolumeServiceClient(client), skeinv1connect.NewVolumeBackupServiceClient(client), transport,
+		skeinv1connect.NewVolumeServiceClient(client), skeinv1connect.NewVolumeBackupServiceClient(client), skeinv1connect.NewNotificationServiceClient(client), transport,
 	}
 }

@@ -46,6 +46,7 @@ type Cluster struct {
 	autoFailover   bool         // volumes fail over automatically
 	data           *ledger
 	bucket         *bucket
+	webhook        webhook
 
 	load atomic.Pointer[loadModel] // nil until the workload starts
 

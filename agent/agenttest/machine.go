@@ -176,8 +176,9 @@ func (m *Machine) agentHost(proc *process) agent.Host {
 		BackupVolumes: func(pods func() freeze.Pods) backup.Volumes {
 			return &backupVolumes{disk: &volumetest.Replicator{Store: m.volumes, Alive: proc.enter}, pods: pods, ledger: m.cluster.data, scratch: scratch}
 		},
-		Buckets: bucketClient{m.cluster.bucket, proc.enter},
-		Images:  func(agent.Config) (imagestore.Store, error) { return images{}, nil },
+		DialOutward: m.cluster.webhook.dialer(proc.enter),
+		Buckets:     bucketClient{m.cluster.bucket, proc.enter},
+		Images:      func(agent.Config) (imagestore.Store, error) { return images{}, nil },
 		Machine: func(agent.Config) (containerspec.Machine, error) {
 			return containerspec.Machine{CPUMilli: 8000, MemoryBytes: 16 << 30, DiskBytes: 100 << 30, Pods: 200, Info: corev1.NodeSystemInfo{MachineID: m.Name}}, nil
 		},

@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/kube"
 	"github.com/skein-dev/skein/agent/api/kube/podapi"
+	"github.com/skein-dev/skein/agent/api/notifications"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/api/volumes"
@@ -40,6 +41,7 @@ type Server struct {
 	*imageServer
 	*volumeServer
 	ClusterBackups *clusterbackups.Server
+	Notifications  *notifications.Server
 
 	kube                    *kube.Server
 	accountStreams          *callLimit
@@ -58,8 +60,8 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	p, v := peer.New(b, c, i), volumes.New(b)
 	s := &Server{
 		Server: b, connectServer: objects.New(b, c, i), peerServer: p, streamServer: c, imageServer: i, volumeServer: v,
-		ClusterBackups: clusterbackups.New(b, i, v),
-		calls:          newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels), accountStreams: newCallLimit(maxAccountStreams),
+		ClusterBackups: clusterbackups.New(b, i, v), Notifications: notifications.New(b),
+		calls: newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels), accountStreams: newCallLimit(maxAccountStreams),
 		pages: append(pages,
 			Page{Path: peer.PathDiscovery, Leader: true, Handler: http.HandlerFunc(p.Discovery)},
 			Page{Path: peer.PathAccountKeys, Leader: true, Handler: http.HandlerFunc(p.AccountKeys)},
@@ -109,6 +111,7 @@ func (s *Server) registerClientServices(server *connect.Server) {
 	s.RegisterImages(server)
 	s.RegisterVolumes(server)
 	s.ClusterBackups.Register(server)
+	s.Notifications.Register(server)
 }
 
 // root handles requests that match no RPC or page.
@@ -146,6 +149,7 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.VolumeBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.VolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.ClusterBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.Handle("/"+skeinv1connect.NotificationServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.RouterLogServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)
 	mux.Handle(pathKubernetes+"/", s.kubePeerHandler(s.forwardedCaller))

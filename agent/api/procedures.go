@@ -222,6 +222,12 @@ var procedures = map[string]procedure{
 	rpc.ClusterBackupServicePutBackupScheduleProcedure:    cluster("update", authz.APIGroup, authz.ResourceBackupSchedules),
 	rpc.ClusterBackupServiceListBackupSchedulesProcedure:  cluster("list", authz.APIGroup, authz.ResourceBackupSchedules),
 	rpc.ClusterBackupServiceDeleteBackupScheduleProcedure: cluster("delete", authz.APIGroup, authz.ResourceBackupSchedules),
+
+	rpc.NotificationServiceAddNotificationTargetProcedure:    cluster("create", authz.APIGroup, authz.ResourceNotifications),
+	rpc.NotificationServiceListNotificationsProcedure:        cluster("list", authz.APIGroup, authz.ResourceNotifications),
+	rpc.NotificationServiceTestNotificationTargetProcedure:   cluster("update", authz.APIGroup, authz.ResourceNotifications),
+	rpc.NotificationServiceSilenceNotificationsProcedure:     cluster("update", authz.APIGroup, authz.ResourceNotifications),
+	rpc.NotificationServiceRemoveNotificationTargetProcedure: cluster("delete", authz.APIGroup, authz.ResourceNotifications),
 }
 
 const (

@@ -75,6 +75,8 @@ var connectCalls = map[string]call{
 	skeinv1connect.ClusterBackupServiceRestoreClusterProcedure:      {upload: true},
 	skeinv1connect.ClusterBackupServiceListBackupSchedulesProcedure: {verb: read},
 
+	skeinv1connect.NotificationServiceListNotificationsProcedure: {verb: read},
+
 	skeinv1connect.ClusterServiceImportImageProcedure:     {upload: true},
 	skeinv1connect.ImageServicePushImageProcedure:         {upload: true},
 	skeinv1connect.ClusterServiceRestoreSnapshotProcedure: {upload: true},

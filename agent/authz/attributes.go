@@ -42,6 +42,7 @@ const (
 	ResourceClusterBackups  = "clusterbackups"  // get: save all objects and data; create: restore them
 	ResourceBackupSchedules = "backupschedules" // schedules of cluster backups
 	ResourceHostVolumes     = "hostvolumes"     // create: point a PersistentVolume at a host directory
+	ResourceNotifications   = "notifications"   // notification targets and silences
 	ResourcePodPolicies     = "podpolicies"     // update: change the host access that a namespace allows
 	ResourceStatus          = "status"          // get: see the health of the whole cluster
 	ResourceSystemNamespace = "systemnamespace" // use: change the system namespace and read its Secrets

@@ -49,7 +49,7 @@ var namespaced = sync.OnceValue(func() map[groupResource]bool {
 	}
 	for _, name := range []string{
 		ResourceAuditLog, ResourceBackupSchedules, ResourceClusterBackups, ResourceHostVolumes, ResourcePodPolicies, ResourceStatus,
-		ResourceSystemNamespace, ResourceTokens,
+		ResourceNotifications, ResourceSystemNamespace, ResourceTokens,
 	} {
 		out[groupResource{APIGroup, name}] = false
 	}

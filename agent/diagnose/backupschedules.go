@@ -28,7 +28,8 @@ func (dg *Diagnoser) addBackupScheduleProblems(ctx context.Context, o *Overview)
 		default:
 			continue
 		}
-		o.Problems = append(o.Problems, fmt.Sprintf("backup schedule %s: %s (see \"skein backup schedules\")", b.Name, problem))
+		text := fmt.Sprintf("backup schedule %s: %s (see \"skein backup schedules\")", b.Name, problem)
+		o.add(objectProblem(row.Key, "backup", text).withRemedy("skein backup schedules"))
 	}
 	return nil
 }

@@ -38,7 +38,7 @@ func mostlyFail(requests, failures int) bool {
 
 // failingRoutes describes the routes whose recent requests mostly got no response from a Service
 // that has ready endpoints. It reports one route for each Service of an Ingress.
-func (dg *Diagnoser) failingRoutes(ctx context.Context) ([]string, error) {
+func (dg *Diagnoser) failingRoutes(ctx context.Context) ([]Problem, error) {
 	if len(dg.Cfg.Consensus.Store().List(object.KindSite, "", "")) == 0 {
 		return nil, nil
 	}
@@ -52,7 +52,7 @@ func (dg *Diagnoser) failingRoutes(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	ids, routes := set.recentOutcomes()
-	var problems []string
+	var problems []Problem
 	reported := map[routeID]bool{}
 	for _, id := range ids {
 		r, service := routes[id], routeID{namespace: id.namespace, ingress: id.ingress, service: id.service}
@@ -72,10 +72,11 @@ func (dg *Diagnoser) failingRoutes(ctx context.Context) ([]string, error) {
 			continue
 		}
 		reported[service] = true
-		problems = append(problems, fmt.Sprintf(
+		key := state.Key{Kind: object.KindIngress, Namespace: id.namespace, Name: id.ingress}
+		problems = append(problems, objectProblem(key, "requests/"+id.service, fmt.Sprintf(
 			"ingress %[1]s/%[2]s: most recent requests for %[3]s%[4]s fail%[5]s, because the router gets no response from service %[6]s: "+
 				`%[7]s; check the Service's targetPort, or run "skein -n %[1]s explain ingress/%[2]s"`,
-			id.namespace, id.ingress, id.host, id.path, where, id.service, cmp.Or(r.cause, "the request failed")))
+			id.namespace, id.ingress, id.host, id.path, where, id.service, cmp.Or(r.cause, "the request failed"))))
 	}
 	return problems, nil
 }

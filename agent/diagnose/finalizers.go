@@ -76,19 +76,19 @@ func (dg *Diagnoser) explainHolds(e *kind.Explanation, obj object.Object) *kind.
 }
 
 // finalizerProblems describes the deleted objects that finalizers have held for too long.
-func (dg *Diagnoser) finalizerProblems() (problems []string) {
+func (dg *Diagnoser) finalizerProblems() (problems []Problem) {
 	more := 0
 	for _, row := range dg.Cfg.Consensus.Store().List(state.AllKinds, "", object.IndexFinalizing) {
 		switch hold := holdOf(row); {
 		case hold == nil || dg.Cfg.Now().Sub(hold.Since) < stuckAfter:
 		case len(problems) < maxHolds:
-			problems = append(problems, hold.String())
+			problems = append(problems, objectProblem(row.Key, "finalizer", hold.String()))
 		default:
 			more++
 		}
 	}
 	if more > 0 {
-		problems = append(problems, fmt.Sprintf("deleted objects that also wait for finalizers: %d", more))
+		problems = append(problems, clusterProblem("finalizers", "", fmt.Sprintf("deleted objects that also wait for finalizers: %d", more)))
 	}
 	return problems
 }

@@ -38,7 +38,7 @@ func (dg *Diagnoser) summarizeIngresses(o *Overview, ingresses []*state.Row) err
 			text += fmt.Sprintf(` (for more problems, see "skein describe ingress %s -n %s")`, row.Key.Name, row.Key.Namespace)
 		}
 		if issues[0].Level == sites.Problem {
-			o.Problems = append(o.Problems, text)
+			o.add(objectProblem(row.Key, "health", text))
 		} else {
 			o.Notes = append(o.Notes, text)
 		}

@@ -195,7 +195,7 @@ func (p podSources) summarizeBackends(o *Overview, key state.Key, report *sites.
 			case b.stopped != "": // the workload may have been stopped on purpose
 				o.Notes = append(o.Notes, prefix+b.stopped+" has no Pods")
 			case b.misconfig != "":
-				o.Problems = append(o.Problems, prefix+b.misconfig)
+				o.add(objectProblem(key, "backend/"+svc.Name, prefix+b.misconfig).causedBy(objectProblem(object.KeyOf(svc), "selector", "").ID))
 			}
 		}
 	}

@@ -28,8 +28,9 @@ type Overview struct {
 	Survives  int                `json:"survives"` // voter failures that the cluster can tolerate
 	Nodes     []NodeOverview     `json:"nodes"`
 	Pods      PodOverview        `json:"pods"`
-	Throttles []backend.Throttle `json:"brakes"` // actions that the leader is delaying
-	Problems  []string           `json:"troubles"`
+	Throttles []backend.Throttle `json:"brakes"`   // actions that the leader is delaying
+	Summaries []string           `json:"troubles"` // the Summary of each problem
+	Problems  []Problem          `json:"problems"`
 	Notes     []string           `json:"notes,omitempty"`   // information that needs no action
 	AgeMillis int64              `json:"ageMs,omitempty"`   // -1 if unknown
 	Partial   string             `json:"partial,omitempty"` // why this overview is incomplete
@@ -61,7 +62,7 @@ type PodOverview struct {
 
 // Overview summarizes the cluster. The caller must set AgeMillis.
 func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
-	o := &Overview{Leader: dg.Cfg.Consensus.Leader(), Problems: []string{}, Voters: []string{}, Throttles: []backend.Throttle{}, Partial: dg.PartialNote()}
+	o := &Overview{Leader: dg.Cfg.Consensus.Leader(), Problems: []Problem{}, Voters: []string{}, Throttles: []backend.Throttle{}, Partial: dg.PartialNote()}
 	voters := map[string]bool{}
 	if members, _, err := dg.Cfg.Consensus.Members(); err == nil {
 		for _, m := range members {
@@ -89,7 +90,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		return nil, err
 	}
 	if problem := cmp.Or(routernet.AddressProblem(store), routernet.ExclusionProblem(store)); problem != "" {
-		o.Problems = append(o.Problems, problem)
+		o.add(clusterProblem("router", "skein router status", problem))
 	}
 	if err := dg.summarizeIngresses(o, all(object.KindIngress)); err != nil {
 		return nil, err
@@ -98,7 +99,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.Problems = append(o.Problems, failing...)
+	o.add(failing...)
 	health := dg.Cfg.Peers.Health()
 	down := 0
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindNode, "", "") {
@@ -110,7 +111,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		if err != nil {
 			return nil, err
 		}
-		o.Problems = append(o.Problems, staying...)
+		o.add(staying...)
 		h := health[node.Name]
 		n := NodeOverview{
 			Name: node.Name, Status: core.NodeStatus(node), Address: node.Annotations[object.AnnotationAdvertise],
@@ -122,9 +123,10 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 			n.Status = "Unknown"
 		case h.State == "suspect":
 			n.Status = "Suspect"
-			o.Problems = append(o.Problems, "node "+node.Name+" is suspect: it is missing heartbeats")
+			o.add(nodeProblem(node.Name, core.TopicNodeDown, "node "+node.Name+" is suspect: it is missing heartbeats"))
 		case h.State == "dead", h.State == "agent-gone":
-			o.Problems = append(o.Problems, "node "+node.Name+" is connected to the leader but does not respond over UDP; check for a firewall between the nodes")
+			text := "node " + node.Name + " is connected to the leader but does not respond over UDP; check for a firewall between the nodes"
+			o.add(nodeProblem(node.Name, "gossip", text).withRemedy("skein doctor net"))
 		}
 		switch {
 		case node.Name == o.Leader:
@@ -140,25 +142,30 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	o.Survives = max(0, (len(voters)-1)/2-down)
 	if dg.Cfg.FormatHeldBack != nil {
 		if reason := dg.Cfg.FormatHeldBack(); reason != "" {
-			o.Problems = append(o.Problems, reason)
+			o.add(clusterProblem("format", "skein get nodes -o wide", reason))
 		}
 	}
 	lost, err := dg.lostVolumes()
 	if err != nil {
 		return nil, err
 	}
-	o.Problems = append(append(o.Problems, lost...), dg.finalizerProblems()...)
+	o.add(append(lost, dg.finalizerProblems()...)...)
 	if reason, err := dg.replicaProblems(len(o.Nodes) - 1); err != nil {
 		return nil, err
 	} else if reason != "" {
-		o.Problems = append(o.Problems, reason)
+		o.add(clusterProblem("replicas", "skein volume ls -A", reason).causedBy(o.downNodes()...))
 	}
 	problems, notes, err := dg.images.ImageStatus()
 	if err != nil {
 		return nil, err
 	}
-	o.Problems, o.Notes = append(o.Problems, problems...), append(o.Notes, notes...)
-	o.Notes = append(o.Notes, dg.bindingNotes()...)
+	for _, text := range problems {
+		o.add(clusterProblem("images", "skein image ls", text).causedBy(o.downNodes()...))
+	}
+	o.Notes = append(append(o.Notes, notes...), dg.bindingNotes()...)
+	if err := dg.addNotificationProblems(ctx, o); err != nil {
+		return nil, err
+	}
 	if err := dg.addBackupScheduleProblems(ctx, o); err != nil {
 		return nil, err
 	}
@@ -173,10 +180,11 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	o.Notes = append(append(o.Notes, remains...), failovers...)
 	if o.Leader == "" {
 		if reason := silentNodesWarning(silent); reason != "" {
-			o.Problems = append([]string{reason}, o.Problems...)
+			o.Problems = append([]Problem{clusterProblem("contact", "", reason).causedBy(quorumID)}, o.Problems...)
 		}
 		o.Problems = append(noQuorum(o.impaired), o.Problems...)
 	}
+	o.finish()
 	return o, nil
 }
 
@@ -185,10 +193,10 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string) (*Overview, error) {
 	o := &Overview{
 		Namespaces: namespaces, Leader: dg.Cfg.Consensus.Leader(),
-		Problems: []string{}, Voters: []string{}, Nodes: []NodeOverview{}, Throttles: []backend.Throttle{},
+		Problems: []Problem{}, Voters: []string{}, Nodes: []NodeOverview{}, Throttles: []backend.Throttle{},
 	}
 	if o.Leader == "" {
-		o.Problems = append(o.Problems, noQuorum(nil)[0])
+		o.add(noQuorum(nil)[0])
 	}
 	visible := func(kind string) (rows []*state.Row) {
 		for _, namespace := range namespaces {
@@ -201,7 +209,11 @@ func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string)
 	if _, err := dg.summarize(o, dg.silentNodes(), visible); err != nil {
 		return nil, err
 	}
-	return o, dg.summarizeIngresses(o, visible(object.KindIngress))
+	if err := dg.summarizeIngresses(o, visible(object.KindIngress)); err != nil {
+		return nil, err
+	}
+	o.finish()
+	return o, nil
 }
 
 // checkVoter reports whether a voter counts toward the quorum. If the voter does not count,
@@ -216,7 +228,8 @@ func (dg *Diagnoser) checkVoter(o *Overview, node *corev1.Node, up bool) bool { 
 		fault = "its disk is hung" // a voter that still responds has its log on another disk
 	case unresponsive:
 		fault = "it is not responding to the leader"
-		o.Problems = append(o.Problems, "node "+node.Name+" is a voter but is not responding to the leader's Raft messages; check its agent's log")
+		text := "node " + node.Name + " is a voter but is not responding to the leader's Raft messages; check its agent's log"
+		o.add(nodeProblem(node.Name, "raft", text).causedBy(nodeDownID(node.Name)))
 	default:
 		return true
 	}
@@ -269,15 +282,15 @@ func silentNodesWarning(nodes map[string]bool) string {
 }
 
 // noQuorum describes the effects of having no leader and how to recover.
-func noQuorum(impaired []string) []string {
+func noQuorum(impaired []string) []Problem {
 	cause, disks := "", ""
 	if len(impaired) > 0 {
 		cause, disks = " or unable to write ("+strings.Join(impaired, ", ")+")", " or fix their disks"
 	}
-	return []string{
-		"no leader: a majority of the voters is unreachable" + cause + ". Pods keep running and are still probed and restarted, and reads work, but changes are " +
-			"rejected and no Pods are rescheduled",
-		"bring enough voters back online" + disks + `; only if those voters are permanently lost, run "skeind recover" on a remaining voter`,
+	return []Problem{
+		{ID: quorumID, Summary: "no leader: a majority of the voters is unreachable" + cause + ". Pods keep running and are still probed and restarted, and reads work, but changes are " +
+			"rejected and no Pods are rescheduled"},
+		clusterProblem("recovery", "", "bring enough voters back online"+disks+`; only if those voters are permanently lost, run "skeind recover" on a remaining voter`).causedBy(quorumID),
 	}
 }
 
@@ -333,13 +346,14 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 					perNode[typed.Spec.NodeName]++
 				}
 				if reason := dg.heldByLostNode(typed); reason != "" {
-					o.Problems = append(o.Problems, fmt.Sprintf("pod %s/%s is terminating: %s", typed.Namespace, typed.Name, reason))
+					text := fmt.Sprintf("pod %s/%s is terminating: %s", typed.Namespace, typed.Name, reason)
+					o.add(objectProblem(row.Key, "terminating", text).causedBy(nodeDownID(typed.Spec.NodeName)))
 				}
 			case *corev1.Service:
 				if reason, err := sources.problem(typed); err != nil {
 					return nil, err
 				} else if reason != "" {
-					o.Problems = append(o.Problems, fmt.Sprintf("service %s/%s: %s", typed.Namespace, typed.Name, reason))
+					o.add(objectProblem(row.Key, "selector", fmt.Sprintf("service %s/%s: %s", typed.Namespace, typed.Name, reason)))
 				}
 			}
 			pods := sync.OnceValue(func() (pods []*corev1.Pod) {
@@ -350,6 +364,7 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 				return pods
 			})
 			health := k.Health(obj, pods)
+			o.add(dg.healthProblems(obj, &health, pods)...)
 			if health.Desired > 0 && o.Partial == "" { // one workload's surplus does not offset another's shortfall
 				o.Pods.Ready += min(health.Desired, countReady(silent, pods()...))
 			}
@@ -357,7 +372,6 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 				return nil, err
 			}
 			o.Pods.Desired += health.Desired
-			o.Problems = append(o.Problems, health.Problems...)
 			o.Notes = append(o.Notes, health.Notes...)
 		}
 	}
@@ -374,14 +388,15 @@ func countReady(silent map[string]bool, pods ...*corev1.Pod) (n int) {
 }
 
 // taintProblems describes the Pods that remain on a node despite its taints.
-func (dg *Diagnoser) taintProblems(ctx context.Context, node *corev1.Node) (out []string, err error) {
+func (dg *Diagnoser) taintProblems(ctx context.Context, node *corev1.Node) (out []Problem, err error) {
 	if !core.HasNoExecuteTaint(node) {
 		return nil, nil
 	}
 	f := &facts{Diagnoser: dg, ctx: ctx}
 	for _, p := range f.Pods(node) {
 		if reason := core.WhyStays(p, node, f); reason != "" {
-			out = append(out, fmt.Sprintf("pod %s/%s remains on %s despite a taint that it does not tolerate: %s", p.Namespace, p.Name, node.Name, reason))
+			text := fmt.Sprintf("pod %s/%s remains on %s despite a taint that it does not tolerate: %s", p.Namespace, p.Name, node.Name, reason)
+			out = append(out, objectProblem(object.KeyOf(p), "taint", text).causedBy(nodeDownID(node.Name)))
 		}
 	}
 	return out, f.err
@@ -431,7 +446,7 @@ func (o *Overview) findings() string {
 	if len(o.Problems) == 0 {
 		b.WriteString("\nNo problems found.\n")
 	} else {
-		b.WriteString("\nProblems:\n  " + strings.Join(o.Problems, "\n  ") + "\n")
+		b.WriteString("\nProblems:\n  " + strings.Join(o.Summaries, "\n  ") + "\n")
 	}
 	if len(o.Notes) > 0 {
 		b.WriteString("\nNotes:\n  " + strings.Join(o.Notes, "\n  ") + "\n")

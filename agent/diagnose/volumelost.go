@@ -180,8 +180,8 @@ func (dg *Diagnoser) copyAfter(v *corev1.PersistentVolume) (after time.Duration,
 }
 
 // lostVolumes describes all volumes whose nodes are lost and all claims whose volumes are missing.
-func (dg *Diagnoser) lostVolumes() ([]string, error) {
-	var out []string
+func (dg *Diagnoser) lostVolumes() ([]Problem, error) {
+	var out []Problem
 	var lost []state.Key // claims for which a failover command was printed
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
@@ -201,7 +201,7 @@ func (dg *Diagnoser) lostVolumes() ([]string, error) {
 				text = before + "; it fails over together with persistentvolumeclaim/" + partner
 			}
 		}
-		out = append(out, text)
+		out = append(out, objectProblem(backend.ClaimOf(v), "data", text).causedBy(nodeDownID(storage.VolumeNode(v))))
 	}
 	var missing []string
 	first := ""
@@ -213,15 +213,15 @@ func (dg *Diagnoser) lostVolumes() ([]string, error) {
 	}
 	switch n := len(missing); {
 	case n == 1:
-		out = append(out, first)
+		out = append(out, clusterProblem("volumes", "skein get pvc -A", first))
 	case n > 1: // typically after a snapshot was restored on a new cluster
 		const limit = 5
 		named := strings.Join(missing[:min(n, limit)], ", ")
 		if n > limit {
 			named += fmt.Sprintf(" and %d more", n-limit)
 		}
-		out = append(out, fmt.Sprintf("persistentvolumeclaims %s have no data in this cluster because their volumes are missing: "+
-			"restore each from a backup with \"skein volume restore CLAIM FILE -n NAMESPACE\"", named))
+		out = append(out, clusterProblem("volumes", "skein get pvc -A", fmt.Sprintf("persistentvolumeclaims %s have no data in this cluster because their volumes are missing: "+
+			"restore each from a backup with \"skein volume restore CLAIM FILE -n NAMESPACE\"", named)))
 	}
 	return out, nil
 }

@@ -96,7 +96,7 @@ const (
 //	   Services that wait for another Service's port; application metrics in HorizontalPodAutoscalers;
 //	   address leases that expire within a second
 //	11 the host field of probes and hooks; ServiceAccount tokens; PersistentVolumes of other CSI drivers
-//	12 VolumeState, VolumeAssignment and BackupSchedule;
+//	12 VolumeState, VolumeAssignment, BackupSchedule, NotificationTarget and NotificationSilence;
 //	   container settings of Compose services;
 //	   the annotations backup-verify, last-backup and last-backup-state;
 //	   backup schedules with Sunday as the last weekday (7, fri-sun) or a nonstandard descriptor spelling (@Daily);
@@ -116,7 +116,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	autoscaling.HorizontalPodAutoscalerKind(workloads...), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
 	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), coordination.LeaseKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
 	networking.ResolvedNetworkPolicyKind(), networking.ServiceEndpointsKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
-	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(),
+	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
 })
 
 // workloads are the kinds with a PodTemplate.

@@ -1,35 +1,17 @@
 package s3bucket
 
 import (
-	"errors"
-	"net"
 	"net/http"
-	"net/netip"
-	"syscall"
 	"time"
+
+	"github.com/skein-dev/skein/internal/outward"
 )
 
-var errLocalAddress = errors.New("the bucket has a loopback or link-local address; use an address that other nodes can reach")
-
-func checkRemote(address string) error {
-	addr, err := netip.ParseAddrPort(address)
-	if err != nil {
-		return err
-	}
-	if ip := addr.Addr().Unmap(); ip.IsLoopback() || ip.IsLinkLocalUnicast() || ip.IsUnspecified() || ip.IsMulticast() {
-		return errLocalAddress
-	}
-	return nil
-}
-
-// RemoteTransport returns a transport that refuses loopback and link-local addresses. The endpoint
-// comes from a user's Secret, so it must not be able to direct an agent to services on the agent's
-// own host or to a cloud metadata service.
+// RemoteTransport returns a transport that refuses loopback and link-local addresses, because the
+// endpoint comes from a user's Secret.
 func RemoteTransport() http.RoundTripper {
-	const dialTimeout = 15 * time.Second
-	dialer := &net.Dialer{Timeout: dialTimeout, Control: func(_, address string, _ syscall.RawConn) error { return checkRemote(address) }}
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext, TLSHandshakeTimeout: dialTimeout,
+		Proxy: http.ProxyFromEnvironment, DialContext: outward.Dial, TLSHandshakeTimeout: outward.Timeout,
 		MaxIdleConnsPerHost: 16, IdleConnTimeout: time.Minute, ForceAttemptHTTP2: true,
 		DisableCompression: true, // objects must arrive as they were written
 		// Without pings, retries would reuse an HTTP/2 connection that is dead.

@@ -202,6 +202,14 @@ type Health struct {
 	Desired  int      // number of Pods that should be ready
 	Problems []string // problems, as sentences that name the object
 	Notes    []string // facts that may be intended but are worth noting
+	// Topics identifies each of the Problems with a word that does not change while the problem
+	// lasts. It is nil for kinds whose problems have a common cause.
+	Topics []string
+}
+
+// Add adds a problem and its topic.
+func (h *Health) Add(topic, problem string) {
+	h.Problems, h.Topics = append(h.Problems, problem), append(h.Topics, topic)
 }
 
 // Progress describes how close an object is to its desired state.

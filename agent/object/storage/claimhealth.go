@@ -12,12 +12,12 @@ import (
 // claimHealth reports a claim whose volume is nearly full or is filling its disk, or whose backups
 // are failing.
 func claimHealth(c *corev1.PersistentVolumeClaim, _ func() []*corev1.Pod) kind.Health {
-	var out []string
+	var out kind.Health
 	for _, cond := range c.Status.Conditions {
 		full := (cond.Type == ClaimNearlyFull || cond.Type == ClaimFillsDisk) && cond.Status == corev1.ConditionTrue
 		if full || cond.Type == backup.BackedUp && cond.Status == corev1.ConditionFalse {
-			out = append(out, fmt.Sprintf("persistentvolumeclaim %s/%s: %s", c.Namespace, c.Name, cond.Message))
+			out.Add(string(cond.Type), fmt.Sprintf("persistentvolumeclaim %s/%s: %s", c.Namespace, c.Name, cond.Message))
 		}
 	}
-	return kind.Health{Problems: out}
+	return out
 }

@@ -1,6 +1,9 @@
 package describe
 
 import (
+	"encoding/json"
+	"fmt"
+
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
@@ -15,13 +18,17 @@ func NewStatusCommand(s *cmdutil.Session) *cli.Command {
 		Category: cmdutil.GroupInspect,
 		Usage:    "show a summary of the cluster's state",
 		UsageText: `skein status          nodes, leader, voters and problems
-skein status -o json  machine-readable output`,
+skein status -o json  machine-readable output
+skein status --check  exit with code 1 if there are problems`,
 		Description: "If the cluster is currently limiting automatic failover, the summary shows when each " +
 			"limit started, when it ends and why it applies (\"brakes\" in JSON). If there is no leader, " +
 			"this and all other reads are served from the local state of a voter or another node. A " +
 			"warning on standard error then shows how old the data is and what is missing (\"ageMs\" and " +
 			"\"partial\" in JSON).",
-		Flags:  []cli.Flag{&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: json"}},
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Usage: "output `FORMAT`: json"},
+			&cli.BoolFlag{Name: "check", Usage: "exit with code 1 if there are problems"},
+		},
 		Action: s.Action(runStatus),
 	}
 }
@@ -35,16 +42,28 @@ func runStatus(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	resp, err := cluster.Status(c.Context, &skeinv1.StatusRequest{Json: asJSON})
+	resp, err := cluster.Status(c.Context, &skeinv1.StatusRequest{Json: asJSON || c.Bool("check")})
 	if err != nil {
 		return clierr.ReplaceSelfHint(err, "skein status", "run this command as root on a node, where it works without a leader; run \"systemctl status skein\" "+
 			"to check whether the agent is running")
 	}
-	if !asJSON {
+	if asJSON {
+		s.WarnStale(resp.GetAgeMs(), resp.GetNote())
+		_, err = s.Stdout.Write(textutil.EnsureNewline(resp.GetJson()))
+	} else {
 		s.PrintText(resp)
-		return nil
 	}
-	s.WarnStale(resp.GetAgeMs(), resp.GetNote())
-	_, err = s.Stdout.Write(textutil.EnsureNewline(resp.GetJson()))
-	return err
+	if err != nil || !c.Bool("check") {
+		return err
+	}
+	var overview struct {
+		Problems []string `json:"troubles"` // the only list that every release returns
+	}
+	if err := json.Unmarshal(resp.GetJson(), &overview); err != nil {
+		return fmt.Errorf("decode status: %w", err)
+	}
+	if len(overview.Problems) > 0 {
+		return clierr.ExitStatus(clierr.ExitFailed)
+	}
+	return nil
 }

@@ -48,6 +48,7 @@ type Cluster struct {
 	skeinv1connect.StorageServiceClient
 	skeinv1connect.VolumeBackupServiceClient
 	skeinv1connect.ClusterBackupServiceClient
+	skeinv1connect.NotificationServiceClient
 	skeinv1connect.RouterLogServiceClient
 	Server    string // https://host:port or unix:///path
 	caPEM     string
@@ -143,6 +144,7 @@ func Dial(target *skeinv1.ClientContext, command string, interceptors ...connect
 	result.VolumeServiceClient = skeinv1connect.NewVolumeServiceClient(client)
 	result.StorageServiceClient = skeinv1connect.NewStorageServiceClient(client)
 	result.VolumeBackupServiceClient = skeinv1connect.NewVolumeBackupServiceClient(client)
+	result.NotificationServiceClient = skeinv1connect.NewNotificationServiceClient(client)
 	result.ClusterBackupServiceClient = skeinv1connect.NewClusterBackupServiceClient(client)
 	return result, nil
 }

@@ -1,4 +1,4 @@
-package s3bucket
+package outward
 
 import "testing"
 
@@ -7,8 +7,8 @@ func TestLocalAddressesAreRefused(t *testing.T) {
 		"192.0.2.1:443": true, "10.0.0.7:9000": true, "[2001:db8::1]:443": true,
 		"127.0.0.1:9000": false, "[::1]:80": false, "[::ffff:127.0.0.1]:80": false, "169.254.1.1:80": false, "[fe80::1]:80": false, "0.0.0.0:80": false,
 	} {
-		if err := checkRemote(address); (err == nil) != ok {
-			t.Errorf("checkRemote(%s) = %v, want allowed = %t", address, err, ok)
+		if err := check(address); (err == nil) != ok {
+			t.Errorf("check(%s) = %v, want allowed = %t", address, err, ok)
 		}
 	}
 }

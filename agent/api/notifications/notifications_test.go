@@ -1,0 +1,101 @@
+package notifications_test
+
+import (
+	"bytes"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+func TestTargets(t *testing.T) {
+	w := apitest.New(t)
+	ctx, client := t.Context(), skeinv1connect.NewNotificationServiceClient(w.Dial(w.Server.SocketHandler(), ""))
+	paths := make(chan string, 1)
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { paths <- r.URL.Path }))
+	defer server.Close()
+	w.Backend.Cfg.DialOutward = (&net.Dialer{}).DialContext
+	add := &skeinv1.AddNotificationTargetRequest{Name: "ops", Type: "slack", Url: server.URL + "/hunter1"}
+
+	w.Backend.Cfg.Format = func() uint32 { return 11 }
+	apitest.WantError(t, apitest.ErrorOf(client.AddNotificationTarget(ctx, add)), connect.CodeFailedPrecondition, backend.ExitFailed)
+	w.Backend.Cfg.Format = nil
+	token, err := w.Root.CreateToken(ctx, &skeinv1.CreateTokenRequest{Role: "edit"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	editor := skeinv1connect.NewNotificationServiceClient(w.Dial(w.Server.ClientHandler(), token.GetToken()))
+	if _, err := editor.AddNotificationTarget(ctx, add); !backend.HasCode(err, connect.CodePermissionDenied) {
+		t.Errorf("adding with the edit role: %v, want a denial", err)
+	}
+
+	if _, err := client.AddNotificationTarget(ctx, add); err != nil {
+		t.Fatal(err)
+	}
+	apitest.WantError(t, apitest.ErrorOf(client.AddNotificationTarget(ctx, add)), connect.CodeAlreadyExists, backend.ExitFailed)
+	add.Url, add.Replace = server.URL+"/hunter2", true
+	if out, err := client.AddNotificationTarget(ctx, add); err != nil || !out.GetReplaced() {
+		t.Fatalf("replacing: %v, %v", out, err)
+	}
+	if _, err := client.TestNotificationTarget(ctx, &skeinv1.TestNotificationTargetRequest{Name: "ops"}); err != nil {
+		t.Fatal(err)
+	}
+	if got := <-paths; got != "/hunter2" {
+		t.Errorf("the test message went to %s, want /hunter2", got)
+	}
+	var stored bytes.Buffer
+	if err := w.Consensus.Store().WriteSnapshot(&stored); err != nil {
+		t.Fatal(err)
+	}
+	list, err := client.ListNotifications(ctx, &skeinv1.ListNotificationsRequest{})
+	if err != nil || len(list.GetTargets()) != 1 || strings.Contains(list.String()+stored.String(), "hunter") {
+		t.Errorf("ListNotifications() = %v, %v; want one target, and its URL neither listed nor stored in plaintext", list, err)
+	}
+	if _, err := client.RemoveNotificationTarget(ctx, &skeinv1.RemoveNotificationTargetRequest{Name: "ops"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindSecret, Namespace: "skein-system", Name: "skein-notify-ops"}); ok {
+		t.Error("the Secret outlived its target")
+	}
+}
+
+func TestSilences(t *testing.T) {
+	w := apitest.New(t)
+	client := skeinv1connect.NewNotificationServiceClient(w.Dial(w.Server.SocketHandler(), ""))
+	for _, tt := range []struct {
+		kind, name string
+		seconds    int64
+		scope      string // empty if the call fails
+		active     int
+	}{
+		{"no", "n1", 60, "|node/n1", 1},
+		{"node", "n1", 120, "|node/n1", 1},
+		{"ns", "default", 60, "default|", 2},
+		{"node", "typo", 60, "", 2},
+		{"node", "n1", -1, "", 2},
+		{"node", "n1", 0, "|node/n1", 1},
+		{"node", "n1", 0, "", 1},
+	} {
+		out, err := client.SilenceNotifications(t.Context(), &skeinv1.SilenceNotificationsRequest{
+			Object: &skeinv1.ObjectRef{Kind: tt.kind, Namespace: "default", Name: tt.name}, Seconds: tt.seconds,
+		})
+		got := ""
+		if err == nil {
+			got = out.GetSilence().GetNamespace() + "|" + out.GetSilence().GetObject()
+		}
+		list, _ := client.ListNotifications(t.Context(), &skeinv1.ListNotificationsRequest{})
+		if got != tt.scope || len(list.GetSilences()) != tt.active {
+			t.Errorf("%+v: got scope %q (%v) and %d silences", tt, got, err, len(list.GetSilences()))
+		}
+	}
+}

@@ -1,0 +1,114 @@
+package notifications
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/consensus/state"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	maxSilenceSeconds = 366 * 24 * 60 * 60
+	maxSilences       = 100
+)
+
+// SilenceNotifications creates, replaces or ends a silence. It also deletes expired silences.
+func (s *Server) SilenceNotifications(ctx context.Context, req *skeinv1.SilenceNotificationsRequest) (*skeinv1.SilenceNotificationsResponse, error) {
+	if err := s.requireFormat(); err != nil {
+		return nil, err
+	}
+	if req.GetSeconds() < 0 || req.GetSeconds() > maxSilenceSeconds {
+		return nil, backend.BadRequest("a silence can last at most one year")
+	}
+	spec, key, err := s.silenceScope(req.GetObject())
+	if err != nil {
+		return nil, err
+	}
+	stored, now := s.Cfg.Consensus.Store(), s.Cfg.Now()
+	if _, exists := stored.Get(key); !exists && req.GetObject() != nil && req.GetSeconds() > 0 {
+		return nil, backend.NoSuchObject(backend.RefOf(key))
+	}
+	spec.Until = metav1.NewTime(now.Add(time.Duration(req.GetSeconds()) * time.Second)).Rfc3339Copy()
+	sum := sha256.Sum256([]byte(spec.Namespace + "\x00" + spec.Object))
+	next := &cluster.NotificationSilence{ObjectMeta: s.newMeta("", fmt.Sprintf("%x", sum[:8])), Spec: spec}
+	_, err = s.Store.Commit(ctx, func() (*logv1.Txn, error) { return planSilence(stored, next, now) })
+	if err != nil {
+		return nil, err
+	}
+	return &skeinv1.SilenceNotificationsResponse{Silence: silenceInfo(&spec)}, nil
+}
+
+func planSilence(stored *state.Store, next *cluster.NotificationSilence, now time.Time) (*logv1.Txn, error) {
+	txn, others := &logv1.Txn{}, 0
+	var current *state.Row
+	for _, row := range stored.List(cluster.KindNotificationSilence, "", "") {
+		switch old, err := object.Decode[cluster.NotificationSilence](row); {
+		case err != nil:
+			return nil, err
+		case old.Name == next.Name:
+			current = row
+		case now.Before(old.Spec.Until.Time):
+			others++
+		default:
+			txn.Ops = append(txn.Ops, object.Remove(row, now))
+		}
+	}
+	var version uint64
+	switch ends := !now.Before(next.Spec.Until.Time); {
+	case ends && current == nil:
+		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the silences with "skein notify ls"`, "there is no such silence")
+	case ends:
+		txn.Ops = append(txn.Ops, object.Remove(current, now))
+		return txn, nil
+	case others >= maxSilences:
+		return nil, backend.BadRequest("a cluster can have at most %d silences; silence a namespace instead", maxSilences)
+	case current != nil:
+		version = current.Version
+	}
+	op, err := object.Put(next, version)
+	txn.Ops = append(txn.Ops, op)
+	return txn, err
+}
+
+// silenceScope returns the problems that a reference selects, and the key of the object.
+func (s *Server) silenceScope(ref *skeinv1.ObjectRef) (spec cluster.NotificationSilenceSpec, key state.Key, err error) {
+	if ref == nil {
+		return spec, key, nil
+	}
+	for _, internal := range []string{cluster.KindBackupSchedule, cluster.KindNotificationTarget} { // have problems, but cannot be resolved
+		if strings.EqualFold(ref.GetKind(), internal) {
+			key = state.Key{Kind: internal, Name: ref.GetName()}
+		}
+	}
+	if key.Kind == "" {
+		resolved, kind, err := s.Resolve(ref)
+		if err != nil {
+			return spec, key, err
+		}
+		key = state.Key{Kind: kind.Name, Namespace: resolved.GetNamespace(), Name: resolved.GetName()}
+	}
+	switch {
+	case key.Name == "":
+		return spec, key, backend.BadRequest("specify the object as KIND/NAME")
+	case key.Kind == object.KindNamespace:
+		spec.Namespace = key.Name
+	default:
+		spec.Namespace, spec.Object = key.Namespace, strings.ToLower(key.Kind)+"/"+key.Name
+	}
+	return spec, key, nil
+}
+
+func silenceInfo(spec *cluster.NotificationSilenceSpec) *skeinv1.NotificationSilenceInfo {
+	return &skeinv1.NotificationSilenceInfo{Namespace: spec.Namespace, Object: spec.Object, UntilUnix: spec.Until.Unix()}
+}

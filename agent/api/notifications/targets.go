@@ -1,0 +1,202 @@
+package notifications
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/delivery"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	defaultAfterSeconds = 60
+	maxAfterSeconds     = 24 * 60 * 60
+	maxTargets          = 20
+	maxLabel            = 40
+)
+
+func (s *Server) newMeta(namespace, name string) metav1.ObjectMeta {
+	return metav1.ObjectMeta{Namespace: namespace, Name: name, UID: types.UID(s.Cfg.UID()), CreationTimestamp: metav1.NewTime(s.Cfg.Now()).Rfc3339Copy()}
+}
+
+// AddNotificationTarget stores a target and its Secret in one transaction.
+func (s *Server) AddNotificationTarget(ctx context.Context, req *skeinv1.AddNotificationTargetRequest) (*skeinv1.AddNotificationTargetResponse, error) {
+	if err := s.requireFormat(); err != nil {
+		return nil, err
+	}
+	settings := delivery.Target{Type: req.GetType(), URL: req.GetUrl(), Password: req.GetPassword(), CA: req.GetCaPem(), From: req.GetFrom(), To: req.GetTo()}
+	switch err := settings.Validate(); {
+	case err != nil:
+		return nil, backend.BadRequest("%v", err)
+	case len(validation.IsDNS1123Label(req.GetName())) > 0:
+		return nil, backend.BadRequest("invalid name %.80q: use up to 63 lowercase letters, digits and hyphens", req.GetName())
+	case req.GetAfterSeconds() < 0 || req.GetAfterSeconds() > maxAfterSeconds:
+		return nil, backend.BadRequest("the time that a problem must last is limited to 24 hours")
+	case delivery.Line(req.GetLabel(), maxLabel) != req.GetLabel():
+		return nil, backend.BadRequest("the label must be one line of at most %d bytes", maxLabel)
+	case s.Cfg.Sealer == nil:
+		return nil, store.ErrNoSealer
+	}
+	t := &cluster.NotificationTarget{ObjectMeta: s.newMeta("", req.GetName()), Spec: cluster.NotificationTargetSpec{
+		Type: settings.Type, Secret: "skein-notify-" + req.GetName(), Destination: settings.Destination(), From: settings.From, To: settings.To,
+		Label: req.GetLabel(), After: metav1.Duration{Duration: time.Duration(cmp.Or(req.GetAfterSeconds(), defaultAfterSeconds)) * time.Second},
+	}}
+	out, stored := &skeinv1.AddNotificationTargetResponse{}, s.Cfg.Consensus.Store()
+	_, err := s.Store.Commit(ctx, func() (*logv1.Txn, error) {
+		var version uint64
+		row, exists := stored.Get(object.KeyOf(t))
+		switch out.Replaced = exists; {
+		case exists && !req.GetReplace():
+			return nil, backend.Errorf(connect.CodeAlreadyExists, backend.ExitFailed, "choose another name with --name, or use --replace", "notification target %q already exists", t.Name)
+		case exists:
+			old, err := object.Decode[cluster.NotificationTarget](row)
+			if err != nil {
+				return nil, err
+			}
+			if version = row.Version; t.Spec.Type != delivery.Heartbeat {
+				t.Status.Incidents = old.Status.Incidents
+			}
+		case len(stored.List(cluster.KindNotificationTarget, "", "")) >= maxTargets:
+			return nil, backend.BadRequest("a cluster can have at most %d notification targets", maxTargets)
+		}
+		ops, err := s.putSecret(secretKey(t), &settings)
+		if err != nil {
+			return nil, err
+		}
+		op, err := object.Put(t, version)
+		return &logv1.Txn{Ops: append(ops, op)}, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	out.Target = targetInfo(t)
+	return out, nil
+}
+
+// putSecret returns the operations that write a target's Secret, and its namespace if necessary.
+func (s *Server) putSecret(key state.Key, settings *delivery.Target) (ops []*logv1.Op, err error) {
+	stored := s.Cfg.Consensus.Store()
+	if row, exists := stored.Get(state.Key{Kind: object.KindNamespace, Name: key.Namespace}); !exists {
+		ns := &corev1.Namespace{ObjectMeta: s.newMeta("", key.Namespace), Status: corev1.NamespaceStatus{Phase: corev1.NamespaceActive}}
+		op, err := object.Put(ns, 0)
+		if err != nil {
+			return nil, err
+		}
+		ops = append(ops, op)
+	} else if meta, err := object.Meta(row); err != nil || meta.GetDeletionTimestamp() != nil {
+		return nil, cmp.Or(err, backend.BadRequest("namespace %s is being deleted; try again when it is gone", ingress.SystemNamespace))
+	}
+	secret := &corev1.Secret{ObjectMeta: s.newMeta(key.Namespace, key.Name), Type: corev1.SecretTypeOpaque}
+	var version uint64
+	row, exists := stored.Get(key)
+	if exists {
+		if secret, err = object.OpenSecret(row, s.Cfg.Sealer); err != nil {
+			return nil, err
+		}
+		version = row.Version
+	}
+	secret.Data = map[string][]byte{keyURL: []byte(settings.URL), keyPassword: []byte(settings.Password), keyCA: []byte(settings.CA)}
+	if secret, err = object.SealSecret(secret, row, s.Cfg.Sealer); err != nil {
+		return nil, err
+	}
+	op, err := object.Put(secret, version)
+	return append(ops, op), err
+}
+
+func targetInfo(t *cluster.NotificationTarget) *skeinv1.NotificationTargetInfo {
+	info := &skeinv1.NotificationTargetInfo{
+		Name: t.Name, Type: t.Spec.Type, Destination: t.Spec.Destination, AfterSeconds: int64(t.Spec.After.Seconds()), Error: t.Status.Error,
+	}
+	if !t.Status.LastSent.IsZero() {
+		info.LastSentUnix = t.Status.LastSent.Unix()
+	}
+	for _, in := range t.Status.Incidents {
+		if !in.Sent {
+			info.Queued++
+		}
+		if in.Ended.IsZero() {
+			info.OpenIncidents++
+		} else {
+			info.Queued++
+		}
+	}
+	return info
+}
+
+// ListNotifications returns the targets and the active silences.
+func (s *Server) ListNotifications(context.Context, *skeinv1.ListNotificationsRequest) (*skeinv1.ListNotificationsResponse, error) {
+	out := &skeinv1.ListNotificationsResponse{}
+	for _, row := range s.Cfg.Consensus.Store().List(cluster.KindNotificationTarget, "", "") {
+		t, err := object.Decode[cluster.NotificationTarget](row)
+		if err != nil {
+			return nil, err
+		}
+		out.Targets = append(out.Targets, targetInfo(t))
+	}
+	for _, row := range s.Cfg.Consensus.Store().List(cluster.KindNotificationSilence, "", "") {
+		silence, err := object.Decode[cluster.NotificationSilence](row)
+		if err != nil {
+			return nil, err
+		}
+		if s.Cfg.Now().Before(silence.Spec.Until.Time) {
+			out.Silences = append(out.Silences, silenceInfo(&silence.Spec))
+		}
+	}
+	return out, nil
+}
+
+func (s *Server) target(name string) (*cluster.NotificationTarget, *state.Row, error) {
+	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: cluster.KindNotificationTarget, Name: name})
+	if !ok {
+		return nil, nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the targets with "skein notify ls"`, "notification target %.80q not found", name)
+	}
+	t, err := object.Decode[cluster.NotificationTarget](row)
+	return t, row, err
+}
+
+// TestNotificationTarget sends a test message.
+func (s *Server) TestNotificationTarget(ctx context.Context, req *skeinv1.TestNotificationTargetRequest) (*skeinv1.TestNotificationTargetResponse, error) {
+	t, _, err := s.target(req.GetName())
+	if err != nil {
+		return nil, err
+	}
+	m := &delivery.Message{ID: s.Cfg.UID(), Status: delivery.Test, Cluster: t.Spec.Label, Summary: "Test message from skein. Node " + s.Cfg.Name + " can reach target " + t.Name + "."}
+	if err := s.Send(ctx, t, m); err != nil {
+		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `correct the settings with "skein notify add --replace"`,
+			"node %s cannot deliver to target %s: %s", s.Cfg.Name, t.Name, delivery.Line(err.Error(), 500))
+	}
+	return &skeinv1.TestNotificationTargetResponse{}, nil
+}
+
+// RemoveNotificationTarget deletes a target and its Secret.
+func (s *Server) RemoveNotificationTarget(ctx context.Context, req *skeinv1.RemoveNotificationTargetRequest) (*skeinv1.RemoveNotificationTargetResponse, error) {
+	_, err := s.Store.Commit(ctx, func() (*logv1.Txn, error) {
+		t, row, err := s.target(req.GetName())
+		if err != nil {
+			return nil, err
+		}
+		ops := []*logv1.Op{object.Remove(row, s.Cfg.Now())}
+		if secret, ok := s.Cfg.Consensus.Store().Get(secretKey(t)); ok {
+			ops = append(ops, object.Remove(secret, s.Cfg.Now()))
+		}
+		return &logv1.Txn{Ops: ops}, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &skeinv1.RemoveNotificationTargetResponse{}, nil
+}

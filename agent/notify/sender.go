@@ -1,0 +1,149 @@
+package notify
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/internal/delivery"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+)
+
+// A sender delivers the messages of one target. Replacing a target changes its UID, and thereby
+// replaces the sender.
+type sender struct {
+	*Notifier
+	target *cluster.NotificationTarget // used only by the sender's goroutine
+	self   string                      // the target, as the object of a problem
+	wake   chan struct{}
+	stop   context.CancelFunc
+
+	mu      sync.Mutex
+	tracker tracker
+}
+
+func (n *Notifier) startSender(ctx context.Context, t *cluster.NotificationTarget, running *sync.WaitGroup) *sender {
+	s := &sender{Notifier: n, target: t, wake: make(chan struct{}, 1)}
+	s.tracker = tracker{after: t.Spec.After.Duration, incidents: slices.Clone(t.Status.Incidents)}
+	ctx, s.stop = context.WithCancel(ctx)
+	if t.Spec.Type == delivery.Heartbeat {
+		running.Go(func() { s.sendHeartbeats(ctx) })
+		return s
+	}
+	s.self = "notificationtarget/" + t.Name
+	running.Go(func() { s.sendMessages(ctx) })
+	return s
+}
+
+func (s *sender) observe(problems []Problem, silences []*cluster.NotificationSilence) {
+	if s.self == "" { // a heartbeat has no incidents
+		return
+	}
+	problems = slices.DeleteFunc(slices.Clone(problems), func(p Problem) bool { return p.Object == s.self })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.tracker.observe(sample{problems: problems, silences: silences, now: time.Now(), wall: s.cfg.Now()})
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (s *sender) sendMessages(ctx context.Context) {
+	status := &s.target.Status
+	for failures := 0; ctx.Err() == nil; {
+		s.mu.Lock()
+		status.Incidents = slices.Clone(s.tracker.incidents)
+		s.mu.Unlock()
+		due := dueMessages(status.Incidents, s.target.Spec.Label)
+		if len(due) == 0 {
+			status.Error, failures = "", 0
+		}
+		if !s.save(ctx) {
+			sleep(ctx, minBackoff)
+			continue
+		}
+		if len(due) == 0 {
+			select {
+			case <-ctx.Done():
+			case <-s.wake:
+			}
+			continue
+		}
+		m := due[failures%len(due)] // a message that the target rejects must not block the others
+		if !s.send(ctx, m) {
+			s.save(ctx) // retried with the next attempt
+			sleep(ctx, backoff(failures))
+			failures++
+			continue
+		}
+		status.LastSent, failures = metav1.NewTime(s.cfg.Now()).Rfc3339Copy(), 0
+		s.mu.Lock()
+		s.tracker.acknowledge(m)
+		s.mu.Unlock()
+	}
+}
+
+// sendHeartbeats commits only a change of the outcome, so that heartbeats stay out of the log.
+func (s *sender) sendHeartbeats(ctx context.Context) {
+	for failures := 0; ; {
+		delay := heartbeatInterval
+		if s.send(ctx, &delivery.Message{}) {
+			failures = 0
+		} else {
+			delay = min(delay, backoff(failures))
+			failures++
+		}
+		s.save(ctx) // retried with the next heartbeat
+		if !sleep(ctx, delay) {
+			return
+		}
+	}
+}
+
+// send makes one attempt, records its error in the target's status, and reports whether it
+// succeeded.
+func (s *sender) send(ctx context.Context, m *delivery.Message) bool {
+	err := s.cfg.Send(ctx, s.target, m)
+	switch status := &s.target.Status; {
+	case err == nil:
+		status.Error = ""
+	case ctx.Err() == nil:
+		if status.Error == "" {
+			s.log.Warn("cannot deliver notification", "target", s.target.Name, "err", err)
+		}
+		status.Error = delivery.Line(err.Error(), maxLine)
+	}
+	return err == nil
+}
+
+var errReplaced = errors.New("the target was removed or replaced")
+
+// save commits the target's status if it has changed, and reports whether it is stored.
+func (s *sender) save(ctx context.Context) bool {
+	err := s.commit(ctx)
+	if err != nil && ctx.Err() == nil {
+		s.log.Debug("cannot record notifications", "target", s.target.Name, "err", err)
+	}
+	return err == nil
+}
+
+func (s *sender) commit(ctx context.Context) error {
+	row, ok := s.cfg.Consensus.Store().Get(object.KeyOf(s.target))
+	if !ok || row.UID != string(s.target.UID) {
+		return errReplaced
+	}
+	op, err := object.Put(s.target, row.Version)
+	if err != nil || bytes.Equal(op.GetPut().GetBody(), row.Body) {
+		return err
+	}
+	_, err = s.cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op}})
+	return err
+}

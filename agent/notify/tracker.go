@@ -1,0 +1,203 @@
+package notify
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/internal/delivery"
+)
+
+const (
+	// settleTime is how long a problem must be absent before it counts as ended.
+	settleTime = time.Minute
+	// flapWindow is the longest absence after which a returning problem counts as flapping.
+	flapWindow = 10 * time.Minute
+	// maxQueued is how long the messages of an ended incident are retried.
+	maxQueued = 24 * time.Hour
+
+	// Further problems share one incident. The first limit keeps a namespace from using up the
+	// second, which bounds the size of the stored target.
+	maxPerNamespace = 10
+	maxIncidents    = 100
+	maxEffects      = 8
+	maxLine         = 500
+)
+
+// A tracker turns samples of problems into the incidents of one target.
+type tracker struct {
+	after     time.Duration
+	incidents []cluster.Incident
+	history   map[string]*history // by problem ID
+	sampled   time.Time
+}
+
+// history is what a tracker remembers about a problem. It does not survive a change of leader,
+// which therefore delays messages but causes none.
+type history struct {
+	since    time.Time     // wall clock
+	ended    time.Time     // wall clock; zero while the problem is present
+	lastSeen time.Time     // monotonic
+	lasted   time.Duration // total over the samples in which the problem was a root cause
+	counting bool          // the problem was a root cause in the last sample
+	settle   time.Duration // longer than settleTime for a flapping problem
+}
+
+// A sample holds the problems at one time.
+type sample struct {
+	problems  []Problem
+	silences  []*cluster.NotificationSilence
+	now, wall time.Time // monotonic and wall clock
+}
+
+func (t *tracker) observe(s sample) {
+	if t.history == nil {
+		t.history = map[string]*history{}
+		for _, in := range t.incidents {
+			t.history[in.Problem] = &history{since: in.Since.Time, lastSeen: s.now, settle: settleTime}
+		}
+	}
+	open, perNamespace := map[string]bool{}, map[string]int{}
+	for _, in := range t.incidents {
+		open[in.Problem] = open[in.Problem] || in.Ended.IsZero()
+		perNamespace[in.Namespace]++
+	}
+	effects := map[string][]string{}
+	for _, p := range s.problems {
+		effects[p.Cause] = append(effects[p.Cause], p.Summary)
+	}
+	var overflow []Problem
+	for _, p := range s.problems {
+		h := t.see(&p, s)
+		silenced := slices.ContainsFunc(s.silences, func(x *cluster.NotificationSilence) bool { return x.Spec.Covers(p.Namespace, p.Object, s.wall) })
+		if open[p.ID] || silenced || !h.counting || h.lasted < t.after && !p.Final {
+			continue
+		}
+		switch {
+		case len(t.incidents) >= maxIncidents && p.Namespace != "", len(t.incidents) >= 2*maxIncidents:
+			overflow = append(overflow, Problem{ID: "cluster:overflow", Summary: "the cluster has more problems than are reported individually"})
+		case p.Namespace != "" && perNamespace[p.Namespace] >= maxPerNamespace:
+			overflow = append(overflow, Problem{
+				ID: "namespace/" + p.Namespace + ":overflow", Namespace: p.Namespace, Summary: "namespace " + p.Namespace + " has more problems than are reported individually",
+			})
+		default:
+			perNamespace[p.Namespace]++
+			t.open(&p, h.since, s.wall, effects[p.ID])
+			continue
+		}
+		id := overflow[len(overflow)-1].ID
+		effects[id] = append(effects[id], p.Summary)
+	}
+	for _, p := range overflow {
+		if p.Remedy = "skein status"; !open[p.ID] {
+			t.open(&p, s.wall, s.wall, effects[p.ID])
+		}
+		t.see(&p, s)
+		open[p.ID] = true
+	}
+	t.expire(s)
+	t.sampled = s.now
+}
+
+// see records that a problem is present.
+func (t *tracker) see(p *Problem, s sample) *history {
+	h := t.history[p.ID]
+	if h == nil {
+		h = &history{since: s.wall, settle: settleTime}
+		t.history[p.ID] = h
+	} else if !h.ended.IsZero() {
+		gap := s.now.Sub(h.lastSeen)
+		if gap >= h.settle {
+			h.since, h.lasted = s.wall, 0
+		}
+		if gap <= flapWindow {
+			h.settle = max(h.settle, gap*3/2)
+		}
+	}
+	if !p.Since.IsZero() && p.Since.Before(h.since) {
+		h.since = p.Since
+	}
+	root := p.Cause == "" && !p.Transient
+	if root && h.counting {
+		h.lasted += s.now.Sub(t.sampled)
+	}
+	h.lastSeen, h.ended, h.counting = s.now, time.Time{}, root
+	return h
+}
+
+func (t *tracker) open(p *Problem, since, now time.Time, effects []string) {
+	in := cluster.Incident{
+		ID: incidentID(p.ID, now.UnixNano()), Problem: p.ID, Namespace: p.Namespace, Object: p.Object,
+		Summary: delivery.Line(p.Summary, maxLine), Remedy: p.Remedy, Since: metav1.NewTime(since).Rfc3339Copy(),
+	}
+	for _, text := range effects[:min(len(effects), maxEffects)] {
+		in.Effects = append(in.Effects, delivery.Line(text, maxLine))
+	}
+	if more := len(effects) - maxEffects; more > 0 {
+		in.Effects = append(in.Effects, fmt.Sprintf(`and %d more (see "skein status")`, more))
+	}
+	t.incidents = append(t.incidents, in)
+}
+
+// expire ends the incidents whose problems have been absent for long enough.
+func (t *tracker) expire(s sample) {
+	for _, h := range t.history {
+		if h.lastSeen.Before(s.now) && h.ended.IsZero() {
+			h.ended, h.counting = s.wall, false
+		}
+	}
+	for i := range t.incidents {
+		in := &t.incidents[i]
+		if h := t.history[in.Problem]; in.Ended.IsZero() && s.now.Sub(h.lastSeen) >= h.settle {
+			in.Ended = metav1.NewTime(h.ended).Rfc3339Copy()
+		}
+	}
+	for id, h := range t.history {
+		if s.now.Sub(h.lastSeen) > max(flapWindow, h.settle) {
+			delete(t.history, id)
+		}
+	}
+	t.incidents = slices.DeleteFunc(t.incidents, func(in cluster.Incident) bool { return !in.Ended.IsZero() && s.wall.Sub(in.Ended.Time) > maxQueued })
+}
+
+// acknowledge records that the target has accepted a message.
+func (t *tracker) acknowledge(m *delivery.Message) {
+	switch i := slices.IndexFunc(t.incidents, func(in cluster.Incident) bool { return in.ID == m.ID }); {
+	case i < 0:
+	case m.Status == delivery.Resolved:
+		t.incidents = slices.Delete(t.incidents, i, i+1)
+	default:
+		t.incidents[i].Sent, t.incidents[i].Effects = true, nil
+	}
+}
+
+func incidentID(problem string, occurrence any) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s\x00%v", problem, occurrence))
+	return fmt.Sprintf("%x", sum[:6])
+}
+
+// dueMessages returns the next message of each incident that has one.
+func dueMessages(incidents []cluster.Incident, label string) (due []*delivery.Message) {
+	for _, in := range incidents {
+		m := &delivery.Message{
+			ID: in.ID, Status: delivery.Firing, Cluster: label, Problem: in.Problem, Namespace: in.Namespace, Object: in.Object,
+			Summary: in.Summary, Effects: in.Effects, Remedy: in.Remedy, Since: in.Since.UTC(),
+		}
+		switch {
+		case in.Sent && in.Ended.IsZero():
+			continue
+		case in.Sent:
+			m.Status, m.Ended, m.Remedy = delivery.Resolved, in.Ended.UTC(), ""
+		case in.Object != "" && in.Namespace != "":
+			m.Silence = "skein notify silence " + in.Object + " -n " + in.Namespace + " --for 8h"
+		case in.Object != "":
+			m.Silence = "skein notify silence " + in.Object + " --for 8h"
+		}
+		due = append(due, m)
+	}
+	return due
+}

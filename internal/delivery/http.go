@@ -1,0 +1,89 @@
+package delivery
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"mime"
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+// maxChatText keeps a message below the size at which ntfy turns it into an attachment and Slack
+// splits it.
+const maxChatText = 3800
+
+// slackEscaper keeps text from forming links and mentions, or from ending its code block.
+var slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "`", "'")
+
+func (t *Target) sendHTTP(ctx context.Context, dial DialFunc, u *url.URL, config *tls.Config, m *Message) error {
+	req, err := t.request(ctx, m)
+	if err != nil {
+		return err
+	}
+	req.Header.Set("User-Agent", "skein")
+	if password := t.password(u); u.User != nil {
+		req.SetBasicAuth(u.User.Username(), password)
+	} else if password != "" {
+		req.Header.Set("Authorization", "Bearer "+password)
+	}
+	// Unlike a client, a transport follows no redirects and does not quote the URL in its errors.
+	transport := &http.Transport{
+		Proxy: http.ProxyFromEnvironment, DialContext: dial, TLSClientConfig: config, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
+	}
+	defer transport.CloseIdleConnections()
+	resp, err := transport.RoundTrip(req)
+	if err != nil {
+		return err
+	}
+	_ = resp.Body.Close() // only the status matters
+	switch code := resp.StatusCode; code / 100 {
+	case 2:
+		return nil
+	case 3:
+		return fmt.Errorf("%s responded with a redirect (status %d), which is not followed; use the final URL", u.Host, code)
+	default:
+		return fmt.Errorf("%s responded with status %d %s", u.Host, code, http.StatusText(code))
+	}
+}
+
+func (t *Target) request(ctx context.Context, m *Message) (*http.Request, error) {
+	method, header := http.MethodPost, http.Header{"Content-Type": {"application/json"}}
+	var body []byte
+	var err error
+	switch t.Type {
+	case Heartbeat:
+		method, header = http.MethodGet, http.Header{}
+	case Ntfy:
+		body = []byte(truncate(m.Text(), maxChatText))
+		header.Set("Content-Type", "text/plain; charset=utf-8")
+		header.Set("Title", mime.BEncoding.Encode("utf-8", m.Title()))
+		if m.Status == Firing {
+			header.Set("Priority", "high")
+		}
+	case Slack:
+		// Some servers expand a bare @channel outside of code.
+		title := strings.ReplaceAll(slackEscaper.Replace(m.Title()), "@", "@\u200b")
+		body, err = json.Marshal(map[string]string{"text": "*" + title + "*\n```\n" + slackEscaper.Replace(truncate(m.Text(), maxChatText)) + "```"})
+	default:
+		header.Set("Idempotency-Key", m.ID+"-"+m.Status)
+		body, err = json.Marshal(struct {
+			*Message
+			Title string `json:"title"`
+			Text  string `json:"text"`
+		}{m, m.Title(), m.Text()})
+	}
+	if err != nil {
+		return nil, err
+	}
+	req, err := http.NewRequestWithContext(ctx, method, t.URL, bytes.NewReader(body))
+	if err != nil {
+		return nil, errors.New("the URL is invalid")
+	}
+	req.Header = header
+	return req, nil
+}

@@ -1,0 +1,94 @@
+package delivery
+
+import (
+	"fmt"
+	"strings"
+	"time"
+	"unicode"
+)
+
+// The states of a message.
+const (
+	Firing   = "firing"
+	Resolved = "resolved"
+	Test     = "test"
+)
+
+// A Message reports the beginning or the end of an incident. Its JSON form is part of the body that
+// webhooks receive.
+type Message struct {
+	ID        string    `json:"id"` // the same in both messages of an incident
+	Status    string    `json:"status"`
+	Cluster   string    `json:"cluster,omitempty"`
+	Problem   string    `json:"problem,omitempty"` // the same in all incidents of a problem
+	Namespace string    `json:"namespace,omitempty"`
+	Object    string    `json:"object,omitempty"`
+	Summary   string    `json:"summary"`
+	Effects   []string  `json:"effects,omitempty"`
+	Remedy    string    `json:"remedy,omitempty"`
+	Silence   string    `json:"-"` // the command that silences the problem
+	Since     time.Time `json:"since,omitzero"`
+	Ended     time.Time `json:"ended,omitzero"`
+}
+
+const (
+	maxTitle   = 100
+	timeLayout = "Jan 2 15:04:05 UTC"
+)
+
+// Title returns a single line for a subject or a lock screen.
+func (m *Message) Title() string {
+	prefix := ""
+	if m.Cluster != "" {
+		prefix = "[" + m.Cluster + "] "
+	}
+	if m.Status == Resolved {
+		prefix += "Resolved: "
+	}
+	headline, _, _ := strings.Cut(m.Summary, "; ")
+	headline, _, _ = strings.Cut(headline, ". ")
+	return Line(prefix+headline, maxTitle)
+}
+
+// Text returns the body as plain text.
+func (m *Message) Text() string {
+	var b strings.Builder
+	switch m.Status {
+	case Test:
+		return m.Summary + "\n"
+	case Resolved:
+		fmt.Fprintf(&b, "This problem ended on %s, after %v:\n%s\n\nIncident %s\n",
+			m.Ended.UTC().Format(timeLayout), max(0, m.Ended.Sub(m.Since)).Round(time.Second), m.Summary, m.ID)
+		return b.String()
+	}
+	b.WriteString(m.Summary + "\n")
+	if m.Remedy != "" {
+		b.WriteString("\nRun: " + m.Remedy + "\n")
+	}
+	if len(m.Effects) > 0 {
+		b.WriteString("\nAs a result:\n- " + strings.Join(m.Effects, "\n- ") + "\n")
+	}
+	fmt.Fprintf(&b, "\nIncident %s, since %s\n", m.ID, m.Since.UTC().Format(timeLayout))
+	if m.Silence != "" {
+		b.WriteString("To silence further incidents: " + m.Silence + "\n")
+	}
+	return b.String()
+}
+
+// Line returns text as one line of valid UTF-8 without control characters. If the line is longer
+// than limit bytes, Line shortens it and appends an ellipsis.
+func Line(text string, limit int) string {
+	return truncate(strings.Map(func(r rune) rune {
+		if !unicode.IsGraphic(r) {
+			return ' '
+		}
+		return r
+	}, text), limit)
+}
+
+func truncate(text string, limit int) string {
+	if len(text) <= limit {
+		return text
+	}
+	return strings.ToValidUTF8(text[:limit-len("...")], "") + "..."
+}
