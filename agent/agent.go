@@ -26,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/cluster"
 	"github.com/skein-dev/skein/agent/dataplane"
 	"github.com/skein-dev/skein/agent/gossip"
+	"github.com/skein-dev/skein/agent/history"
 	"github.com/skein-dev/skein/agent/hostnet"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/images"
@@ -75,6 +76,7 @@ type Agent struct {
 	router        RouterProcess
 	routing       *routing.Routing
 	routerPorts   *ports.Planner
+	history       *history.History
 	selfTest      *selfTest
 	readiness     *readiness.Store
 	tunnel        *ecdh.PrivateKey // nil if Pod traffic between nodes is not encrypted
@@ -299,6 +301,7 @@ func (a *Agent) assemble() error {
 	a.format = &bootstrap.Format{
 		Name: a.cfg.Name, DataDir: a.cfg.DataDir, Newest: a.cfg.Format, Raft: a.raft, Replica: a.replica, Write: a.disk.Do, SupportedBy: a.nodeFormat, Logger: a.log,
 	}
+	a.history = a.newHistory()
 	voter := a.cluster.VoterKeys()
 	uid := func() string { return uuid.NewString() }
 	use := activity{a, randomNumber()}
@@ -317,6 +320,7 @@ func (a *Agent) assemble() error {
 		Versions: versions(a.cfg), Simulate: a.leader.Simulate, Evict: a.leader.Evict, Router: a.routing, LookupIP: a.cfg.Host.LookupIP, DialOutward: a.cfg.Host.DialOutward, RouterLogs: a.routerLogs, Activity: use,
 		UsageHistory: a.usageHistory().Read,
 		Audit:        audit.New(filepath.Join(a.cfg.DataDir, "audit"), audit.DefaultFileSize),
+		History:      a.history,
 		Cluster: backend.Cluster{
 			ID: a.id.ClusterID(), CA: a.id.CA(), GossipKeys: a.id.GossipKeys,
 			Advertise: func() netip.AddrPort { return a.cfg.Advertise },
@@ -330,7 +334,7 @@ func (a *Agent) assemble() error {
 		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Now: a.cfg.Host.Now,
 		Records:  filepath.Join(a.cfg.DataDir, "records"),
 		LogFiles: logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
-		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing,
+		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing, LogArchive: a.history,
 	})
 	a.volumeManager = a.newVolumeManager()
 	a.raft.Lead(a.seed)
@@ -369,7 +373,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.writeSnapshots),
-		together(a.node.Run, a.volumeManager.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
+		together(a.node.Run, a.history.Run, a.volumeManager.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
 		together(a.serveClients, a.notifier.Run, a.usageHistory().Run, a.watchdog),
 	)
 	var removed *RemovedError

@@ -71,6 +71,9 @@ type Config struct {
 
 	ImageGC imagegc.Policy // when to delete unused images
 
+	LogRetention time.Duration // how long logs and Events are archived; 0 disables the archive
+	LogDiskShare float64       // fraction of the disk that the archive may use
+
 	CgroupParent string // parent cgroup of all containers, relative to each controller's mount
 	PodLimit     int64  // maximum number of Pods on this node
 	DemoImages   bool   // import the embedded demo images

@@ -261,8 +261,8 @@ func (c *collector) readLocked(o *output, limit int) {
 			return
 		}
 		armErr := c.arm(id.String())
-		if errors.Is(armErr, fs.ErrNotExist) {
-			c.completeLocked(o, id)
+		if errors.Is(armErr, fs.ErrNotExist) { // tracked from a status that predates the removal
+			c.forgetLocked(o, id)
 			continue
 		}
 		if o.tail == nil || o.tailID != id {

@@ -142,6 +142,7 @@ func (n *Node) latestAttempts(ctx context.Context, pod, name string, previous bo
 
 // report queues the Pod's current status for the leader.
 func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []container.Status) {
+	w.node.archiveLogs(pod, statuses)
 	v := view{
 		pod: pod, statuses: statuses, messages: w.lastOutput(ctx, pod, statuses), now: w.node.cfg.Now(),
 		waitingReasons: map[string]*waitingReason{}, health: map[string]health{},

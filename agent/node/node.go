@@ -114,6 +114,7 @@ type Config struct {
 	PressureChanged func() <-chan struct{} // closed when Pressure changes; if nil, Pressure is polled
 	Now             func() time.Time       // wall clock for reported times; defaults to time.Now
 	LogFiles        LogFiles               // if nil, no log files are written
+	LogArchive      LogArchive             // if nil, logs are deleted with their containers
 	Records         string                 // directory for Pod records; if empty, they are kept in memory
 	Logger          *slog.Logger
 }
@@ -160,6 +161,9 @@ func New(cfg Config) *Node {
 	}
 	if cfg.Now == nil {
 		cfg.Now = time.Now
+	}
+	if cfg.LogArchive == nil {
+		cfg.LogArchive = noLogArchive{}
 	}
 	n := &Node{
 		cfg:               cfg,

@@ -290,6 +290,9 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	}
 	unpacked := time.Now()
 	err = w.node.cfg.Driver.Start(ctx, spec)
+	if err == nil {
+		w.node.cfg.LogArchive.Track(pod, spec.ID)
+	}
 	w.record.setStartDurations(spec.ID, unpacked.Sub(start), time.Since(unpacked))
 	w.node.runtimeHealth.started(ctx, digest, time.Since(unpacked), err)
 	switch {

@@ -296,6 +296,7 @@ func (w *podWorker) mustStopBy() (time.Time, bool) {
 }
 
 func (w *podWorker) remove(ctx context.Context, id container.ID) error {
+	w.node.cfg.LogArchive.Finish(id)
 	if err := w.node.cfg.Driver.Remove(ctx, id); err != nil {
 		return err
 	}

@@ -60,6 +60,8 @@ func runFlags() []cli.Flag {
 		&cli.Float64Flag{Name: "image-gc-low", Usage: "disk usage, in `PERCENT`, at which image deletion stops", Value: 80, EnvVars: env("IMAGE_GC_LOW")},
 		&cli.DurationFlag{Name: "image-max-age", Usage: "delete images that are unused for `DURATION`; -1s disables deletion by age", Value: 30 * 24 * time.Hour, EnvVars: env("IMAGE_MAX_AGE")},
 		&cli.DurationFlag{Name: "image-min-age", Usage: "keep an image for at least `DURATION` after its last use, even if the disk is full", Value: 2 * time.Minute, EnvVars: env("IMAGE_MIN_AGE")},
+		&cli.DurationFlag{Name: "log-retention", Usage: "archive container logs and Events for `DURATION`; 0 disables the archive", Value: 7 * 24 * time.Hour, EnvVars: env("LOG_RETENTION")},
+		&cli.Float64Flag{Name: "log-disk-percent", Usage: "share of the disk, in `PERCENT`, that archived logs and Events may use", Value: 5, EnvVars: env("LOG_DISK_PERCENT")},
 		&cli.StringFlag{Name: "runc", Usage: "use the runc binary `FILE` instead of the embedded one", EnvVars: env("RUNC")},
 		&cli.StringFlag{Name: "way-out", Hidden: true, Usage: "reach registries through a lab's `SOCKET`", EnvVars: env("WAY_OUT")},
 		&cli.StringFlag{Name: "cgroup-parent", Hidden: true, Value: "/skein", EnvVars: env("CGROUP_PARENT")},
@@ -251,6 +253,10 @@ func config(c *cli.Context) (agent.Config, error) {
 	}
 	if r := cfg.ImageGC; r.High <= 0 || r.High > 1 || r.Low <= 0 || r.Low > r.High {
 		return cfg, &agent.UsageError{Text: "--image-gc-low and --image-gc-high must be percentages, and --image-gc-low must not exceed --image-gc-high"}
+	}
+	cfg.LogRetention, cfg.LogDiskShare = c.Duration("log-retention"), c.Float64("log-disk-percent")/100
+	if cfg.LogRetention < 0 || !(cfg.LogDiskShare > 0 && cfg.LogDiskShare <= 0.5) {
+		return cfg, &agent.UsageError{Text: "--log-retention must not be negative, and --log-disk-percent must be above 0 and at most 50"}
 	}
 	if socket := c.String("way-out"); socket != "" {
 		cfg.RegistryDial = lab.Egress(socket)

@@ -146,6 +146,7 @@ type Config struct {
 	Activity     Activity
 	Images       Images
 	ImageManager ImageManager
+	History      History // may be nil
 	// RouterLogs sends batches of lines from a log of this node's router.
 	RouterLogs func(ctx context.Context, req *skeinv1.RouterLogsRequest, send func(lines []byte) error) error
 	// UsageHistory reads this node's usage history. It may be nil.

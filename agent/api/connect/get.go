@@ -102,6 +102,13 @@ func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*ske
 		out.Note = cmp.Or(out.GetNote(), c.Diagnoser.SilentNodesNote())
 	}
 	rows, index := c.Store.List(sel.kind, sel.ns, sel.name, c.view(sel))
+	if sel.kind.Name == object.KindEvent && req.GetSinceMs() > 0 {
+		var note string
+		if rows, note, err = c.streamServer.EventsSince(ctx, sel.ns, req.GetSinceMs(), rows, sel.matches); err != nil {
+			return nil, err
+		}
+		out.Note = cmp.Or(out.GetNote(), note)
+	}
 	if out.Index = index; sel.name != "" && len(rows) == 0 {
 		if _, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: sel.kind.Name, Namespace: sel.ns, Name: sel.name}); !ok {
 			return nil, c.NotFoundNear(sel.kind, sel.ns, req.GetName())

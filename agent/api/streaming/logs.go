@@ -30,22 +30,35 @@ func (s *Server) Logs(ctx context.Context, req *skeinv1.LogsRequest, stream skei
 	if err != nil {
 		return err
 	}
-	pods, err := listPods()
-	if err != nil {
-		return err
+	if usesArchive(req) || req.GetGrep() != "" || req.GetUntilMs() > 0 {
+		return s.searchLogs(ctx, req, listPods, stream.Send)
 	}
+	return s.streamLogs(ctx, req, listPods, stream.Send)
+}
+
+// checkLogPods returns an error unless the logs of the Pods can be read from their shims.
+func checkLogPods(pods []*corev1.Pod, container string) error {
 	switch {
 	case len(pods) == 0:
 		return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list Pods with "skein get pods"`, "no matching Pods found")
 	case len(pods) > maxLogPods:
 		return backend.BadRequest("%d Pods match, but at most %d can be read at once; narrow the selection with -l", len(pods), maxLogPods)
 	}
-	if err := backend.CheckContainer(pods[0], req.GetContainer()); err != nil {
+	return backend.CheckContainer(pods[0], container)
+}
+
+// streamLogs sends the output that the shims hold.
+func (s *Server) streamLogs(ctx context.Context, req *skeinv1.LogsRequest, listPods func() ([]*corev1.Pod, error), send func(*skeinv1.LogsResponse) error) error {
+	pods, err := listPods()
+	if err != nil {
+		return err
+	}
+	if err := checkLogPods(pods, req.GetContainer()); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	m := &logMerger{server: s, req: req, stream: stream, cancel: cancel, seen: map[types.UID]bool{}, singlePod: len(pods) == 1, order: newTimeline(req.GetFollow())}
+	m := &logMerger{server: s, req: req, out: send, cancel: cancel, seen: map[types.UID]bool{}, singlePod: len(pods) == 1, order: newTimeline(req.GetFollow())}
 	m.start(ctx, pods)
 	merged := make(chan struct{})
 	go func() {
@@ -119,7 +132,7 @@ func (s *Server) logPods(req *skeinv1.LogsRequest) (func() ([]*corev1.Pod, error
 type logMerger struct {
 	server    *Server
 	req       *skeinv1.LogsRequest
-	stream    skeinv1connect.ClusterServiceLogsServerStream
+	out       func(*skeinv1.LogsResponse) error
 	cancel    context.CancelFunc
 	singlePod bool // only one Pod is selected, so its error fails the call
 	wg        sync.WaitGroup
@@ -147,7 +160,7 @@ func (m *logMerger) start(ctx context.Context, pods []*corev1.Pod) {
 		if !fresh {
 			continue
 		}
-		for _, container := range m.containers(pod) {
+		for _, container := range logContainers(m.req, pod) {
 			src := m.order.source() // register before reading starts
 			m.wg.Go(func() {
 				defer m.order.end(src)
@@ -157,11 +170,11 @@ func (m *logMerger) start(ctx context.Context, pods []*corev1.Pod) {
 	}
 }
 
-// containers returns the containers to read separately, so that their lines can be ordered. A
+// logContainers returns the containers to read separately, so that their lines can be ordered. A
 // result with the single name "" means that the whole Pod is read as one stream.
-func (m *logMerger) containers(pod *corev1.Pod) []string {
-	if m.req.GetContainer() != "" || m.req.GetPrevious() {
-		return []string{m.req.GetContainer()}
+func logContainers(req *skeinv1.LogsRequest, pod *corev1.Pod) []string {
+	if req.GetContainer() != "" || req.GetPrevious() {
+		return []string{req.GetContainer()}
 	}
 	var names []string
 	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
@@ -188,7 +201,7 @@ func (m *logMerger) send(msg *skeinv1.LogsResponse) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.sendErr == nil {
-		if m.sendErr = m.stream.Send(msg); m.sendErr != nil {
+		if m.sendErr = m.out(msg); m.sendErr != nil {
 			m.cancel()
 		}
 	}

@@ -1,5 +1,6 @@
 // Package streaming provides access to containers on any node: exec, attach, file copies, port
-// forwarding, logs and resource usage. It also streams the routers' logs.
+// forwarding, logs and resource usage. It also streams the routers' logs, and queries the
+// nodes' archives of logs and Events.
 package streaming
 
 import (
@@ -24,5 +25,6 @@ func (s *Server) RegisterContainers(server *connect.Server) {
 // RegisterPeerContainers registers the container service for other agents.
 func (s *Server) RegisterPeerContainers(server *connect.Server) {
 	skeinv1connect.RegisterInsidePeerServiceHandler(server, &InsidePeerHandler{Server: s})
+	skeinv1connect.RegisterHistoryPeerServiceHandler(server, historyHandler{s})
 	skeinv1connect.RegisterRouterLogPeerServiceHandler(server, routerLogHandler{s})
 }

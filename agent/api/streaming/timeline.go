@@ -61,12 +61,8 @@ func (t *timeline) put(ctx context.Context, s *logSource, msg *skeinv1.LogsRespo
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	lines := msg.GetBatch()
-	if len(lines) == 0 {
-		lines = []*skeinv1.LogsResponse{msg}
-	}
 	t.mu.Lock()
-	s.lines = lines
+	s.lines = linesOf(msg)
 	t.mu.Unlock()
 	t.wake()
 	return nil

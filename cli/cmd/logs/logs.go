@@ -25,10 +25,13 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		UsageText: `skein logs web-1                   one Pod
 skein logs web -f                  follow all Pods of a Deployment
 skein logs -l app=web --since 10m  Pods that match a selector
+skein logs deploy/web --since 12h  include deleted Pods and lost nodes
+skein logs job/sync --since 7d --grep error
 skein logs web-1 -p --tail 20      the run before the last restart
 skein logs -f                      the Compose project in this directory`,
 		Description: "Without -c, the logs of all containers in a Pod are shown. If the logs come from several " +
-			"Pods or containers, each line is prefixed with the name of its source.",
+			"Pods or containers, each line is prefixed with the name of its source. With --since, --since-time " +
+			"or --until, the archived logs of deleted Pods, earlier restarts and lost nodes are included.",
 		Flags: []cli.Flag{
 			cmdutil.SelectorFlag(),
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "show only the container `NAME`"},
@@ -37,6 +40,8 @@ skein logs -f                      the Compose project in this directory`,
 			&cli.BoolFlag{Name: "all-containers", Usage: "show all containers (the default without -c)"},
 			&cli.StringFlag{Name: "since", Usage: "show only lines newer than `DURATION`"},
 			&cli.StringFlag{Name: "since-time", Usage: "show only lines written since `TIME`, such as 2026-01-02T15:04:05Z"},
+			&cli.StringFlag{Name: "until", Usage: "show only lines older than `AGE`, which is a duration or a time"},
+			&cli.StringFlag{Name: "grep", Usage: "show only lines that match `REGEXP`; start it with (?i) to ignore case"},
 			&cli.Int64Flag{Name: "tail", Value: -1, Usage: "show the last `N` lines of each container; -1 shows all"},
 			&cli.Int64Flag{Name: "limit-bytes", Usage: "stop after `N` bytes in total; 0 means no limit"},
 			&cli.BoolFlag{Name: "timestamps", Aliases: []string{"t"}, Usage: "show the time of each line"},
@@ -66,6 +71,10 @@ func runLogs(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	until, err := until(s, c, since)
+	if err != nil {
+		return err
+	}
 	if c.Bool("all-containers") && c.String("container") != "" {
 		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--all-containers and -c cannot be used together")
 	}
@@ -82,7 +91,7 @@ func runLogs(s *cmdutil.Session, c *cli.Context) error {
 	request := &skeinv1.LogsRequest{
 		Namespace: cluster.Namespace, LabelSelector: selector, Container: container,
 		Follow: c.Bool("follow"), Previous: c.Bool("previous"), SinceMs: since.Milliseconds(), TailLines: c.Int64("tail"),
-		Batches: true,
+		Batches: true, History: since > 0 || until > 0, UntilMs: until.Milliseconds(), Grep: c.String("grep"),
 	}
 	for _, arg := range names {
 		ref, serviceContainer := project.ContainerRef(c.Context, cluster, cluster.Namespace, arg)
@@ -103,6 +112,29 @@ func runLogs(s *cmdutil.Session, c *cli.Context) error {
 		merged.Label = logstream.LabelNever
 	}
 	return target.SuggestName(s, c, cluster, logstream.Follow(c.Context, s, cluster, merged, request), names...)
+}
+
+// until returns how long ago the logs should end, or 0 for no limit.
+func until(s *cmdutil.Session, c *cli.Context, since time.Duration) (time.Duration, error) {
+	text := c.String("until")
+	if text == "" {
+		return 0, nil
+	}
+	if c.Bool("follow") {
+		return 0, clierr.Usage("", "--until and --follow cannot be used together")
+	}
+	age, err := cmdutil.ParseDuration("--until", text)
+	if err != nil {
+		at, err := time.Parse(time.RFC3339Nano, text)
+		if err != nil {
+			return 0, clierr.Usage("", "--until %q: expected a duration such as 2h, or a time such as 2026-01-02T15:04:05Z", text)
+		}
+		age = s.Now().Sub(at)
+	}
+	if since > 0 && age >= since {
+		return 0, clierr.Usage("for the period from 3 to 2 hours ago, use --since 3h --until 2h", "--until must be later than --since")
+	}
+	return max(time.Millisecond, age), nil
 }
 
 // since returns how far back the logs should start, or 0 for all retained lines.

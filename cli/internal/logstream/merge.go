@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/archive"
 	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/wait"
@@ -44,6 +45,8 @@ type Line struct {
 	count int      // number of messages with that time
 	done  position // end of the last printed line
 	skip  position // messages to drop after resuming
+
+	resumed bool // no message has arrived since the stream was resumed
 }
 
 // position is a point in a container's log: a timestamp and the number of messages with that
@@ -87,6 +90,9 @@ func (m *Merger) Follow(ctx context.Context, cluster *client.Cluster, request *s
 				return errors.Join(m.W.Flush(), err)
 			}
 			alive()
+			if (request.GetGrep() != "" || request.GetUntilMs() > 0) && !message.GetFiltered() {
+				return clierr.Failed("upgrade all nodes", "the cluster runs an older version that does not support --grep or --until")
+			}
 			for _, entry := range append(message.GetBatch(), unbatched(message)...) {
 				if err := m.handle(entry); err != nil {
 					return err
@@ -151,6 +157,7 @@ func (m *Merger) resume(request *skeinv1.LogsRequest) {
 	for _, l := range m.Lines {
 		l.text = nil
 		l.at, l.count, l.skip = l.done.at, l.done.count, l.done
+		l.resumed = l.done.at > 0
 		if l.done.at > 0 && (oldest == 0 || l.done.at < oldest) {
 			oldest = l.done.at
 		}
@@ -176,6 +183,13 @@ func (m *Merger) handle(message *skeinv1.LogsResponse) error {
 		l = &Line{}
 		m.Lines[key] = l
 	}
+	// A resumed stream repeats the last printed line, unless the node no longer has it.
+	if l.resumed && message.GetTimeUnixNano() > l.skip.at {
+		if err := m.handle(&skeinv1.LogsResponse{Notice: "lines of pod " + message.GetPod() + " may be missing: its log was rotated or restarted while the connection was down"}); err != nil {
+			return err
+		}
+	}
+	l.resumed = false
 	if l.alreadyPrinted(message.GetTimeUnixNano()) {
 		return nil
 	}

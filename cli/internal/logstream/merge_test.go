@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -53,5 +54,23 @@ func TestMergerInterleavesLongLine(t *testing.T) {
 	want := "a | " + string(long) + string(long) + "\nb | hello\na | end\n"
 	if out.String() != want {
 		t.Errorf("printed %d bytes, want %d", out.Len(), len(want))
+	}
+}
+
+func TestMergerReportsGapAfterReconnect(t *testing.T) {
+	for resumeAt, wantGap := range map[int64]bool{1: false, 2: false, 3: true} {
+		var out, notes bytes.Buffer
+		m := &Merger{Session: &cmdutil.Session{Stderr: &notes, Now: time.Now}, W: bufio.NewWriter(&out), Pods: map[string]*Source{}, Lines: map[string]*Line{}}
+		for i, at := range []int64{2, resumeAt, 4} {
+			if err := m.handle(&skeinv1.LogsResponse{Pod: "p", TimeUnixNano: at}); err != nil {
+				t.Fatal(err)
+			}
+			if i == 0 {
+				m.resume(&skeinv1.LogsRequest{})
+			}
+		}
+		if strings.Contains(notes.String(), "may be missing") != wantGap {
+			t.Errorf("resumed at %d after line 2: notes = %q, want a gap: %t", resumeAt, notes.String(), wantGap)
+		}
 	}
 }

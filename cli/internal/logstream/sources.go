@@ -36,11 +36,11 @@ func (s Sources) Label(prefix bool) LogLabel {
 // FindSources looks up the Pods and containers that request selects.
 func FindSources(ctx context.Context, cluster *client.Cluster, request *skeinv1.LogsRequest) Sources {
 	refs, selector := request.GetObjects(), request.GetLabelSelector()
-	out := Sources{pods: len(refs) > 1}
+	out := Sources{pods: len(refs) > 1 || request.GetHistory() && selector != ""}
 	for _, ref := range refs {
 		object, _, err := resource.Read(ctx, cluster, ref)
-		if err != nil {
-			return Sources{}
+		if err != nil { // a deleted workload may have had several Pods
+			return Sources{pods: request.GetHistory() && (len(refs) > 1 || resource.LookupKind(ref.GetKind()).Name != "Pod")}
 		}
 		names := resource.ObjectContainers(object)
 		out.containers = out.containers || len(names) > 1
@@ -52,10 +52,10 @@ func FindSources(ctx context.Context, cluster *client.Cluster, request *skeinv1.
 		}
 		number, _ := output.Field(object, "spec", "replicas").(json.Number)
 		replicas, _ := number.Int64()
-		out.pods = replicas > 1
+		out.pods = replicas > 1 || request.GetHistory()
 		selector = resource.PodSelector(object)
 		if resource.LookupKind(ref.GetKind()).Name == "CronJob" {
-			out.pods = request.GetFollow() // later runs have other Pods
+			out.pods = request.GetFollow() || request.GetHistory() // other runs have other Pods
 			selector = runSelector(ctx, cluster, request.GetNamespace(), object)
 		}
 	}
