@@ -472,6 +472,9 @@ func (f *fake) Status(_ context.Context, req *skeinv1.StatusRequest) (*skeinv1.T
 	if req.GetJson() {
 		resp.Json = []byte(`{"leader":"n2"}`)
 	}
+	if req.GetJson() && f.currentMode() == "problems" {
+		resp.Json = []byte(`{"leader":"n2","troubles":["node n3 is not ready"]}`)
+	}
 	if f.currentMode() == "noleader" {
 		resp.AgeMs = 65_000
 	}

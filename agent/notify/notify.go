@@ -42,6 +42,7 @@ type Problem struct {
 type Consensus interface {
 	Store() *state.Store
 	Commit(ctx context.Context, txn *logv1.Txn) (uint64, error)
+	CaughtUp() bool
 	Leader() string
 	LeaderChanged() <-chan struct{}
 }
@@ -118,9 +119,10 @@ func (n *Notifier) sample(ctx context.Context, senders map[string]*sender) {
 		}
 		return
 	}
-	silences := n.silences()
+	// With one time for all senders, an incident has the same ID at targets with the same delay.
+	current := sample{problems: problems, silences: n.silences(), now: time.Now(), wall: n.cfg.Now()}
 	for _, s := range senders {
-		s.observe(problems, silences)
+		s.observe(current)
 	}
 }
 

@@ -61,6 +61,8 @@ func (w *world) Commit(_ context.Context, txn *logv1.Txn) (index uint64, err err
 	return index, err
 }
 
+func (*world) CaughtUp() bool { return true }
+
 func (w *world) Leader() (name string) {
 	w.with(func() { name = w.leader })
 	return name

@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/delivery"
 )
 
@@ -34,6 +35,8 @@ type outage struct {
 // Run reports the loss and the return of quorum until ctx is done. It runs on every node. Among the
 // voters that can reach each other, only the one whose name sorts first reports.
 func (n *Notifier) Run(ctx context.Context) error {
+	watch := n.cfg.Consensus.Store().Changed(state.Selector{Kind: cluster.KindNotificationTarget})
+	defer watch.Close()
 	current := n.loadOutage()
 	var leaderless time.Time // monotonic; zero while there is a leader
 	for failures := 0; ; {
@@ -71,6 +74,7 @@ func (n *Notifier) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
+		case <-watch.C(): // after a restart, the targets may appear late
 		case <-retry:
 		}
 	}
@@ -104,7 +108,7 @@ func (n *Notifier) report(ctx context.Context, o *outage) (done bool) {
 	var mu sync.Mutex
 	var sending sync.WaitGroup
 	ended, notified := !o.Incident.Ended.IsZero(), maps.Clone(o.Notified)
-	done = true
+	done = !ended || n.cfg.Consensus.CaughtUp() // otherwise targets may be missing from the store
 	for _, t := range n.targets() {
 		if t.Spec.Type == delivery.Heartbeat || notified[t.Name] != ended {
 			continue

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -42,14 +41,14 @@ func (n *Notifier) startSender(ctx context.Context, t *cluster.NotificationTarge
 	return s
 }
 
-func (s *sender) observe(problems []Problem, silences []*cluster.NotificationSilence) {
+func (s *sender) observe(current sample) {
 	if s.self == "" { // a heartbeat has no incidents
 		return
 	}
-	problems = slices.DeleteFunc(slices.Clone(problems), func(p Problem) bool { return p.Object == s.self })
+	current.problems = slices.DeleteFunc(slices.Clone(current.problems), func(p Problem) bool { return p.Object == s.self })
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.tracker.observe(sample{problems: problems, silences: silences, now: time.Now(), wall: s.cfg.Now()})
+	s.tracker.observe(current)
 	select {
 	case s.wake <- struct{}{}:
 	default:

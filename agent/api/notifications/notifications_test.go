@@ -35,7 +35,7 @@ func TestTargets(t *testing.T) {
 		t.Fatal(err)
 	}
 	editor := skeinv1connect.NewNotificationServiceClient(w.Dial(w.Server.ClientHandler(), token.GetToken()))
-	if _, err := editor.AddNotificationTarget(ctx, add); !backend.HasCode(err, connect.CodePermissionDenied) {
+	if _, err := editor.AddNotificationTarget(ctx, add); connect.CodeOf(err) != connect.CodePermissionDenied {
 		t.Errorf("adding with the edit role: %v, want a denial", err)
 	}
 

@@ -20,7 +20,8 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 				UsageText: `skein notify add slack https://hooks.slack.com/services/T0/B0/KEY
 skein notify add ntfy https://ntfy.example.com/alerts --label prod
 skein notify add webhook - < url.txt
-skein notify add email smtp://me@mail.example.com --password-file pw.txt --from skein@example.com --to ops@example.com
+skein notify add email smtp://me@mail.example.com --password-file pw.txt \
+    --from skein@example.com --to ops@example.com
 skein notify add heartbeat https://status.example.com/ping/KEY`,
 				Description: "TYPE is webhook, slack, ntfy, email or heartbeat. A heartbeat URL is requested every minute while the cluster has a leader. " +
 					"If URL is -, it is read from standard input. The URL and the password are stored in a Secret.",
