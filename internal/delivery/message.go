@@ -45,9 +45,14 @@ func (m *Message) Title() string {
 	if m.Status == Resolved {
 		prefix += "Resolved: "
 	}
-	headline, _, _ := strings.Cut(m.Summary, "; ")
-	headline, _, _ = strings.Cut(headline, ". ")
-	return Line(prefix+headline, maxTitle)
+	return Line(prefix+m.headline(), maxTitle)
+}
+
+// headline returns the first clause of the summary, which omits details and advice.
+func (m *Message) headline() string {
+	text, _, _ := strings.Cut(m.Summary, "; ")
+	text, _, _ = strings.Cut(text, ". ")
+	return text
 }
 
 // Text returns the body as plain text.
@@ -58,7 +63,7 @@ func (m *Message) Text() string {
 		return m.Summary + "\n"
 	case Resolved:
 		fmt.Fprintf(&b, "This problem ended on %s, after %v:\n%s\n\nIncident %s\n",
-			m.Ended.UTC().Format(timeLayout), max(0, m.Ended.Sub(m.Since)).Round(time.Second), m.Summary, m.ID)
+			m.Ended.UTC().Format(timeLayout), max(0, m.Ended.Sub(m.Since)).Round(time.Second), m.headline(), m.ID)
 		return b.String()
 	}
 	b.WriteString(m.Summary + "\n")
