@@ -1,0 +1,157 @@
+package dashboard
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// An action is a button that changes the cluster after the user has confirmed it.
+type action struct {
+	Label, Title, Effect string
+	Command              string // the equivalent command; the page appends the replica count
+	URL                  string
+	Replicas             string // the current replica count, if the action requires a new one
+	Disruptive           bool
+}
+
+// applicationActions returns the actions that the caller may perform on an application.
+func (s *server) applicationActions(ctx context.Context, a *application) (out []action) {
+	if !s.Backend.Allowed(ctx, authz.OnKey("patch", a.Key)) {
+		return nil
+	}
+	target := func(do string) string {
+		return link("action", "do", do, "ns", a.Namespace, "kind", a.Kind, "name", a.Name)
+	}
+	if hasRevisions(a.Kind) {
+		out = append(out, action{
+			Label: "Restart", Title: "Restart " + a.Name, Command: "skein restart " + a.Ref(), URL: target("restart"),
+			Effect: "Every Pod is replaced, following the update strategy.",
+		})
+	}
+	if scale := object.KindOf(a.obj).Scale; scale != nil {
+		out = append(out, action{
+			Label: "Scale", Title: "Scale " + a.Name, Command: "skein scale " + a.Ref() + " --replicas ", URL: target("scale"),
+			Effect: "Pods are added or removed until the number matches.", Replicas: kind.Itoa(kind.Deref(*scale(a.obj))),
+		})
+	}
+	if hasRevisions(a.Kind) && a.Revision > 1 {
+		out = append(out, action{
+			Label: "Undo", Title: "Undo the last rollout of " + a.Name, Command: "skein rollout undo " + a.Ref(), URL: target("undo"),
+			Effect: "The previous healthy revision is rolled out again.", Disruptive: true,
+		})
+	}
+	return out
+}
+
+// nodeActions returns the actions that the caller may perform on a node.
+func (s *server) nodeActions(ctx context.Context, obj object.Object) (out []action) {
+	name := obj.GetName()
+	if n, ok := obj.(*corev1.Node); ok && n.Spec.Unschedulable && s.Backend.Allowed(ctx, authz.Action("patch", "", "nodes").In("", name)) {
+		out = append(out, action{
+			Label: "Uncordon", Title: "Uncordon " + name, Command: "skein uncordon " + name, URL: link("action", "do", "uncordon", "name", name),
+			Effect: "The node accepts Pods again, and any drain is canceled.",
+		})
+	}
+	if s.Backend.Allowed(ctx, authz.Action("create", "", "nodes/drain").In("", name)) {
+		out = append(out, action{
+			Label: "Drain", Title: "Drain " + name, Command: "skein drain " + name, URL: link("action", "do", "drain", "name", name), Disruptive: true,
+			Effect: "The node stops accepting Pods, and its Pods move to other nodes. Pods with a volume on the node stay.",
+		})
+	}
+	return out
+}
+
+// progress is one line of the response to an action. The last line has Done or Failure set.
+type progress struct {
+	Line    string   `json:"line,omitempty"`
+	Done    string   `json:"done,omitempty"`
+	Failure *failure `json:"failure,omitempty"`
+}
+
+// serveAction performs an action and streams its progress as lines of JSON.
+func (s *server) serveAction(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "application/x-ndjson")
+	send := func(p progress) { // a disconnect cancels the request's context
+		_ = json.NewEncoder(w).Encode(p)
+		_ = http.NewResponseController(w).Flush()
+	}
+	done, err := s.perform(r.Context(), r.Form, func(line string) { send(progress{Line: line}) })
+	if err != nil {
+		done = ""
+	}
+	send(progress{Done: done, Failure: s.failure(r.Context(), err)})
+}
+
+// perform performs the action that a form names, and describes the result.
+func (s *server) perform(ctx context.Context, form url.Values, report func(line string)) (string, error) {
+	do, name := form.Get("do"), form.Get("name")
+	switch do {
+	case "drain":
+		return name + " is drained.", s.drain(ctx, name, report)
+	case "uncordon":
+		return name + " accepts Pods again.", s.patch(ctx, &skeinv1.ObjectRef{Kind: "node", Name: name}, `{"spec":{"unschedulable":null}}`)
+	}
+	key, err := applicationKey(form)
+	if err != nil {
+		return "", err
+	}
+	switch {
+	case do == "restart" && hasRevisions(key.Kind):
+		patch := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{%q:%q}}}}}`, object.AnnotationRestarted, s.now().UTC().Format(time.RFC3339Nano))
+		return "Restarting " + name + ".", s.patch(ctx, refOf(key), patch)
+	case do == "scale":
+		replicas, err := strconv.ParseUint(form.Get("replicas"), 10, 31)
+		if err != nil {
+			return "", backend.BadRequest("the number of replicas must be a whole number, 0 or greater")
+		}
+		return fmt.Sprintf("Scaling %s to %d.", name, replicas), s.patch(ctx, refOf(key), fmt.Sprintf(`{"spec":{"replicas":%d}}`, replicas))
+	case do == "undo":
+		resp, err := s.rollouts.ChangeRollout(ctx, &skeinv1.ChangeRolloutRequest{Object: refOf(key), Change: skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO})
+		return name + ": " + resp.GetMessage() + ".", err
+	}
+	return "", backend.BadRequest("a %s has no action %q", key.Kind, do)
+}
+
+func (s *server) patch(ctx context.Context, ref *skeinv1.ObjectRef, mergePatch string) error {
+	_, err := s.cluster.Patch(ctx, &skeinv1.PatchRequest{Object: ref, MergePatch: []byte(mergePatch)})
+	return err
+}
+
+func (s *server) drain(ctx context.Context, name string, report func(line string)) error {
+	stream, err := s.cluster.Drain(ctx, &skeinv1.DrainRequest{Node: name})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = stream.Close() }() // Receive has returned any error
+	for {
+		resp, err := stream.Receive()
+		if errors.Is(err, io.EOF) {
+			return backend.BadRequest("the drain of %s was interrupted; start it again", name)
+		} else if err != nil {
+			return err
+		}
+		if resp.GetLine() != "" {
+			report(resp.GetLine())
+		}
+		if resp.GetExitCode() != 0 {
+			return &failure{Message: resp.GetError(), Hint: resp.GetHint()}
+		} else if resp.GetDone() {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,258 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// applicationKinds lists the kinds that run containers. An application is an object of one of these
+// kinds that no other such object controls.
+var applicationKinds = []string{
+	object.KindDeployment, object.KindStatefulSet, object.KindDaemonSet, object.KindReplicaSet,
+	object.KindReplicationController, object.KindCronJob, object.KindJob, object.KindPod,
+}
+
+// An application is a workload with its Pods.
+type application struct {
+	state.Key
+	State    string
+	Tone     tone
+	Ready    int
+	Desired  int
+	Images   []string
+	Revision int64 // 0 if the kind has no revisions
+	Changed  time.Time
+	URLs     []address
+	Usage    *usage // nil if unknown
+
+	obj  object.Object
+	pods []*corev1.Pod
+	hash string // the template hash of the newest revision
+}
+
+// objectLink returns the URL of an object's page, or "" if its kind has none. The kind may have any
+// of the names that the CLI accepts.
+func objectLink(kindName, namespace, name string) string {
+	switch kind, _ := object.Lookup(kindName); {
+	case kind.Name == object.KindNode:
+		return link("node", "name", name)
+	case slices.Contains(applicationKinds, kind.Name):
+		return link("app", "ns", namespace, "kind", strings.ToLower(kind.Name), "name", name)
+	}
+	return ""
+}
+
+func (a *application) Link() string { return objectLink(a.Kind, a.Namespace, a.Name) }
+
+// Ref returns the arguments that name the application in a command.
+func (a *application) Ref() string {
+	kind := strings.ToLower(a.Kind)
+	if a.Kind == object.KindDeployment {
+		kind = "deploy"
+	}
+	return kind + "/" + a.Name + namespaceFlag(a.Namespace)
+}
+
+// namespaceFlag also names the default namespace, because the user's context may select another.
+func namespaceFlag(namespace string) string { return " -n " + namespace }
+
+// Version returns the name and tag of the first image.
+func (a *application) Version() string {
+	if len(a.Images) == 0 {
+		return ""
+	}
+	image, digest, pinned := strings.Cut(a.Images[0][strings.LastIndex(a.Images[0], "/")+1:], "@sha256:")
+	if pinned && !strings.Contains(image, ":") {
+		return image + "@" + digest[:min(len(digest), 8)]
+	}
+	return image
+}
+
+// podsByWorkload groups the Pods that the caller may list by the workloads that control them. The
+// Pods of a CronJob appear under the CronJob and under their Job, and every Pod under its own key.
+func (s *server) podsByWorkload(ctx context.Context, namespace string) (map[state.Key][]*corev1.Pod, error) {
+	pods, err := decodeAll[*corev1.Pod](s.rows(ctx, object.KindPod, namespace))
+	if err != nil {
+		return nil, err
+	}
+	out := map[state.Key][]*corev1.Pod{}
+	for _, pod := range pods {
+		out[state.Key{Kind: object.KindPod, Namespace: pod.Namespace, Name: pod.Name}] = []*corev1.Pod{pod}
+		if kind, name := object.WorkloadOf(pod); kind != "" {
+			key := state.Key{Kind: kind, Namespace: pod.Namespace, Name: name}
+			out[key] = append(out[key], pod)
+		}
+	}
+	jobs, err := decodeAll[*batchv1.Job](s.rows(ctx, object.KindJob, namespace))
+	for _, job := range jobs {
+		if owner, ok := controllerOf(job); ok {
+			out[owner] = append(out[owner], out[state.Key{Kind: object.KindJob, Namespace: job.Namespace, Name: job.Name}]...)
+		}
+	}
+	return out, err
+}
+
+// controllerOf returns the workload that controls obj, if there is one.
+func controllerOf(obj object.Object) (state.Key, bool) {
+	key := state.Key{Namespace: obj.GetNamespace()}
+	if pod, ok := obj.(*corev1.Pod); ok {
+		key.Kind, key.Name = object.WorkloadOf(pod)
+	} else if owner := metav1.GetControllerOfNoCopy(obj); owner != nil {
+		key.Kind, key.Name = owner.Kind, owner.Name
+	}
+	return key, slices.Contains(applicationKinds, key.Kind)
+}
+
+// applications returns the applications that the caller may list, those with problems first.
+func (s *server) applications(ctx context.Context, namespace string) ([]*application, error) {
+	var objects []object.Object
+	for _, kind := range applicationKinds {
+		all, err := decodeAll[object.Object](s.rows(ctx, kind, namespace))
+		if err != nil {
+			return nil, err
+		}
+		objects = append(objects, slices.DeleteFunc(all, func(obj object.Object) bool {
+			_, controlled := controllerOf(obj)
+			return controlled
+		})...)
+	}
+	out, err := s.describeApplications(ctx, namespace, objects)
+	slices.SortFunc(out, func(a, b *application) int {
+		return cmp.Or(cmp.Compare(b.Tone.rank(), a.Tone.rank()), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind))
+	})
+	return out, err
+}
+
+// describeApplications summarizes workloads that the caller is authorized to read.
+func (s *server) describeApplications(ctx context.Context, namespace string, objects []object.Object) ([]*application, error) {
+	pods, err := s.podsByWorkload(ctx, namespace)
+	if err != nil {
+		return nil, err
+	}
+	routes, err := s.routes(ctx, namespace)
+	if err != nil {
+		return nil, err
+	}
+	revisions, err := s.newestRevisions(namespace)
+	if err != nil {
+		return nil, err
+	}
+	out := make([]*application, len(objects))
+	for i, obj := range objects {
+		kind := object.KindOf(obj)
+		a := &application{Key: state.Key{Kind: kind.Name, Namespace: obj.GetNamespace(), Name: obj.GetName()}, Changed: obj.GetCreationTimestamp().Time, obj: obj}
+		a.pods = pods[a.Key]
+		template := kind.PodTemplate(obj)
+		for _, c := range template.Spec.Containers {
+			a.Images = append(a.Images, c.Image)
+		}
+		a.URLs = routes.to(a.Namespace, template.Meta.Labels)
+		if rev := revisions[obj.GetUID()]; rev != nil {
+			a.Revision, a.Changed, a.hash = rev.Spec.Number, rev.Applied(), rev.Labels[core.LabelTemplateHash]
+		}
+		a.assess()
+		out[i] = a
+	}
+	return out, nil
+}
+
+// newestRevisions returns the newest Revision of each workload, by the workload's UID. As for
+// "skein rollout history", the permission to read a workload covers its revisions.
+func (s *server) newestRevisions(namespace string) (map[types.UID]*object.Revision, error) {
+	revisions, err := decodeAll[*object.Revision](s.store().List(object.KindRevision, namespace, ""))
+	out := map[types.UID]*object.Revision{}
+	for _, rev := range revisions {
+		if owner := metav1.GetControllerOfNoCopy(rev); owner != nil && (out[owner.UID] == nil || out[owner.UID].Spec.Number < rev.Spec.Number) {
+			out[owner.UID] = rev
+		}
+	}
+	return out, err
+}
+
+// assess sets the state and the Pod counts. It uses the health checks of "skein status".
+func (a *application) assess() {
+	kind, unhealthy := object.KindOf(a.obj), false
+	if kind.Health != nil {
+		health := kind.Health(a.obj, func() []*corev1.Pod { return a.pods })
+		a.Desired, unhealthy = health.Desired, len(health.Problems) > 0
+	}
+	for _, pod := range a.pods {
+		if core.PodReady(pod) && a.Ready < a.Desired {
+			a.Ready++
+		}
+	}
+	a.State, a.Tone = a.phase()
+	switch {
+	case !unhealthy, a.Tone == bad, a.Tone == warning:
+	case a.Desired == 0:
+		a.State, a.Tone = "Failing", bad
+	case a.Ready == 0:
+		a.State, a.Tone = "Down", bad
+	case a.Tone != busy:
+		a.State, a.Tone = "Degraded", warning
+	}
+}
+
+// deploymentStates maps the states that "skein get" prints for a Deployment to tones.
+var deploymentStates = map[string]tone{
+	"Updating": busy, "Canary": busy, "Paused": neutral, "Sleeping": neutral,
+	"RollingBack": warning, "RolledBack": warning, "Stuck": bad, "Failed": bad,
+}
+
+// phase returns the state of the application, regardless of its health.
+func (a *application) phase() (string, tone) {
+	if _, isPod := a.obj.(*corev1.Pod); !isPod && a.obj.GetDeletionTimestamp() != nil {
+		return "Terminating", neutral
+	}
+	switch obj := a.obj.(type) {
+	case *corev1.Pod:
+		return core.PodStatus(obj), podTone(obj)
+	case *batchv1.CronJob:
+		if obj.Spec.Suspend != nil && *obj.Spec.Suspend {
+			return "Suspended", neutral
+		}
+		return "Scheduled", good
+	case *batchv1.Job:
+		for _, c := range obj.Status.Conditions {
+			if t, final := map[batchv1.JobConditionType]tone{batchv1.JobComplete: neutral, batchv1.JobSuspended: neutral, batchv1.JobFailed: bad}[c.Type]; final && c.Status == corev1.ConditionTrue {
+				return string(c.Type), t
+			}
+		}
+		return "Running", busy
+	case *appsv1.Deployment:
+		// A Deployment is also "Updating" while it replaces a lost Pod, which is not a rollout.
+		current := obj.Status.ObservedGeneration >= obj.Generation && obj.Status.UpdatedReplicas == obj.Status.Replicas
+		if name := apps.State(obj); deploymentStates[name] != "" && (name != "Updating" || !current) {
+			return name, deploymentStates[name]
+		}
+	case *appsv1.StatefulSet:
+		if obj.Status.UpdatedReplicas < obj.Status.Replicas {
+			return "Updating", busy
+		}
+	case *appsv1.DaemonSet:
+		if obj.Status.UpdatedNumberScheduled < obj.Status.CurrentNumberScheduled {
+			return "Updating", busy
+		}
+	}
+	switch {
+	case a.Desired == 0:
+		return "Stopped", neutral
+	case a.Ready < a.Desired:
+		return "Starting", neutral
+	}
+	return "Healthy", good
+}

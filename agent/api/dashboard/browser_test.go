@@ -1,0 +1,216 @@
+//go:build browser
+
+package dashboard_test
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"net/http"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/cdproto/runtime"
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"github.com/skein-dev/skein/internal/websession"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+var axePath = flag.String("axe", "", "path of axe-core's axe.min.js")
+
+// A browser is a headless Chromium that is signed in to the dashboard.
+type browser struct {
+	tb   testing.TB
+	ctx  context.Context //nolint:containedctx // chromedp identifies a tab by its context
+	base string
+}
+
+func newBrowser(tb testing.TB, u *user) *browser {
+	tb.Helper()
+	options := append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]), chromedp.DisableGPU, chromedp.WindowSize(1280, 900),
+		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
+		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"), chromedp.WSURLReadTimeout(time.Minute))
+	allocator, cancelAllocator := chromedp.NewExecAllocator(context.Background(), options...) //nolint:usetesting // the browser must outlive the test's context to exit cleanly
+	tb.Cleanup(cancelAllocator)
+	ctx, cancel := chromedp.NewContext(allocator, chromedp.WithListener(func(event any) {
+		if thrown, ok := event.(*runtime.EventExceptionThrown); ok {
+			tb.Errorf("script error: %v", thrown.ExceptionDetails)
+		}
+	}))
+	tb.Cleanup(cancel)
+	var link websession.Link
+	if _, body := u.fetch(http.MethodPost, websession.PathSession, ""); json.Unmarshal([]byte(body), &link) != nil {
+		tb.Fatalf("no link: %s", body)
+	}
+	b := &browser{tb: tb, ctx: ctx}
+	b.run(chromedp.Navigate(u.url + link.Path))
+	b.await(isLive)
+	b.base = eval[string](b, "location.href")
+	return b
+}
+
+const isLive = `document.querySelector("#connection")?.textContent === "Live"`
+
+func (b *browser) run(actions ...chromedp.Action[chromedp.Void]) {
+	b.tb.Helper()
+	if err := chromedp.Do(b.ctx, actions...); err != nil {
+		b.tb.Fatal(err)
+	}
+}
+
+func eval[T any](b *browser, expression string) T {
+	b.tb.Helper()
+	result, err := chromedp.Run(b.ctx, chromedp.Evaluate[T](expression, chromedp.EvalAwaitPromise))
+	if err != nil {
+		b.tb.Fatal(err)
+	}
+	return result
+}
+
+// await waits until an expression is true. It ignores errors, because the page may be navigating.
+func (b *browser) await(expression string) {
+	b.tb.Helper()
+	deadline := time.Now().Add(30 * time.Second)
+	for range time.Tick(20 * time.Millisecond) {
+		if ok, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool]("Boolean("+expression+")")); err == nil && ok {
+			return
+		}
+		if time.Now().After(deadline) {
+			text := eval[string](b, "document.body.innerText.slice(0, 2000)")
+			b.tb.Fatalf("timed out waiting for %s; the page shows:\n%s", expression, text)
+		}
+	}
+}
+
+func (b *browser) awaitText(text string) {
+	b.tb.Helper()
+	b.await(fmt.Sprintf("document.body.innerText.includes(%q)", text))
+}
+
+func (b *browser) open(page string) {
+	b.tb.Helper()
+	b.run(chromedp.Navigate(b.base + page))
+	b.await(isLive)
+}
+
+// tabTo presses the tab key until the element with the given text has the focus.
+func (b *browser) tabTo(text string) {
+	b.tb.Helper()
+	for range 60 {
+		b.run(chromedp.KeyEvent(kb.Tab))
+		if eval[string](b, "document.activeElement.textContent.slice(0, 100)") == text {
+			return
+		}
+	}
+	b.tb.Fatalf("the tab key does not reach %q", text)
+}
+
+func TestBrowserAccessibility(t *testing.T) {
+	axe, err := os.ReadFile(*axePath)
+	if err != nil {
+		t.Fatalf(`read axe-core: %v; run "make browser-test"`, err)
+	}
+	b := newBrowser(t, populated(t).user("admin", ""))
+	for _, tt := range []struct{ page, script, text string }{
+		{"", "", "40Mi"},
+		{vaultPage, "", "peak 730m"},
+		{webPage, `document.querySelector("#action-scale").click()`, "Equivalent command"},
+		{webPage + "&tab=logs", "", "truncated"},
+		{webPage + "&tab=shell", "", "Open shell"},
+		{"node?name=n1", "", "vault-0"},
+		{"events", "", "Unhealthy"},
+		{"apply", fmt.Sprintf(`manifest.value = %q; document.querySelector("#show-diff").click()`, manifest("default", "web", 7)), "Apply these changes"},
+		{"node?name=none", "", "not found"},
+	} {
+		b.open(tt.page)
+		eval[chromedp.Void](b, tt.script+";0")
+		b.awaitText(tt.text)
+		eval[chromedp.Void](b, string(axe)+";0")
+		for _, scheme := range []string{"light", "dark"} {
+			for _, width := range []int64{320, 1280} {
+				b.run(chromedp.EmulateViewport(width, 900))
+				media := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}}
+				if _, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, media); err != nil {
+					t.Fatal(err)
+				}
+				faults := eval[[]string](b, `axe.run().then(({violations}) => [
+					...violations.flatMap((v) => v.nodes.map((n) => v.id + ": " + n.html + ": " + n.failureSummary)),
+					...(document.documentElement.scrollWidth > innerWidth ? ["the page scrolls horizontally"] : []),
+					...(document.querySelector("#injected") ? ["data was interpreted as HTML"] : []),
+				])`)
+				for _, fault := range faults {
+					t.Errorf("page %q, %s, %d px: %s", tt.page, scheme, width, fault)
+				}
+			}
+		}
+	}
+}
+
+func TestBrowserKeyboard(t *testing.T) {
+	f := populated(t)
+	b := newBrowser(t, f.user("edit", ""))
+	b.run(chromedp.KeyEvent("/web"))
+	b.await(`document.querySelectorAll("#applications tbody tr").length === 1 && document.activeElement.value === "web"`)
+	b.tabTo("web")
+	f.run("default", "another-web", 1, 1)
+	b.awaitText("another-web") // the update must not move the focus
+	b.run(chromedp.KeyEvent(kb.Enter))
+	b.await(`document.title.startsWith("web") && ` + isLive)
+	b.tabTo("Scale")
+	b.run(chromedp.KeyEvent(kb.Enter + "5"))
+	b.awaitText("skein scale statefulset/web -n default --replicas 5")
+	b.run(chromedp.KeyEvent(kb.Enter))
+	b.awaitText("2 of 5 Pods ready")
+	b.await(`document.activeElement.id === "action-scale"`)
+}
+
+func TestBrowserThousandPods(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.run("default", "web", 1000, 999)
+	b := newBrowser(t, f.user("view", ""))
+	b.awaitText("999/1000")
+	b.open(webPage)
+	b.await(`document.querySelectorAll(".tiles i").length === 1000 && document.querySelector("#pods tbody tr").id.endsWith("web-999")`)
+	b.run(chromedp.KeyEvent("/web-777"))
+	b.await(`document.querySelector("#pods tbody").rows.length === 1 && document.getElementById("pod/default/web-777")`)
+}
+
+func TestBrowserSessionEnds(t *testing.T) {
+	f := populated(t)
+	u := f.user("view", "")
+	b := newBrowser(t, u)
+	if _, err := f.Root.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: u.token.GetId()}); err != nil {
+		t.Fatal(err)
+	}
+	b.await(`document.body.innerText.includes("skein open") && !document.querySelector("#applications")`)
+}
+
+// BenchmarkFirstPaint reports the median time from navigation until an overview of 50 applications
+// with three Pods each is painted, and until all of it is parsed.
+func BenchmarkFirstPaint(b *testing.B) {
+	f := newFixture(b)
+	for i := range 50 {
+		f.run("default", fmt.Sprint("app", i), 3, 3)
+	}
+	tab := newBrowser(b, f.user("admin", ""))
+	var paints, loads []float64
+	for b.Loop() {
+		tab.open("")
+		const paint = `performance.getEntriesByName("first-contentful-paint")[0]`
+		tab.await(paint)
+		times := eval[[]float64](tab, "["+paint+`.startTime, performance.getEntriesByType("navigation")[0].domInteractive]`)
+		paints, loads = append(paints, times[0]), append(loads, times[1])
+	}
+	slices.Sort(paints)
+	slices.Sort(loads)
+	b.ReportMetric(paints[len(paints)/2], "ms/paint")
+	b.ReportMetric(loads[len(loads)/2], "ms/parsed")
+	b.ReportMetric(0, "ns/op")
+}

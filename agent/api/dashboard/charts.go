@@ -1,0 +1,101 @@
+package dashboard
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// chartHeight is the height of a chart's coordinate system. Its width is the number of points.
+const chartHeight = 100
+
+type charts struct {
+	Charts  []chart
+	Notices []string
+	Failure *failure
+	// The points are Step milliseconds apart, from the Unix time Start in milliseconds.
+	Start, Step int64
+}
+
+// A chart plots one series of a day.
+type chart struct {
+	Name         string
+	Tone         tone
+	Latest, Peak string // empty if there is no data
+	Width        int
+	Line, Area   string // SVG paths
+	Values       string // the formatted value of each point, separated by "|"
+}
+
+// charts returns the charts of an application, or nil if they are not known yet.
+func (s *server) charts(ctx context.Context, v *view, key state.Key) *charts {
+	return cached(v, "charts", 30*time.Second, func() *charts {
+		day, err := s.inside.UsageHistory(ctx, &skeinv1.UsageHistoryRequest{Object: refOf(key)})
+		if err != nil {
+			return &charts{Failure: s.failure(ctx, err)}
+		}
+		cpu := func(v float64) string { return formatCPU(int64(v + 0.5)) }
+		memory := func(v float64) string { return formatBytes(int64(v)) }
+		out := &charts{Notices: day.GetNotices(), Start: 1000 * day.GetStartUnix(), Step: 1000 * day.GetStepSeconds()}
+		out.Charts = []chart{
+			newChart("CPU", busy, day.GetCpuMilli(), cpu), newChart("Memory", busy, day.GetMemoryBytes(), memory),
+			newChart("Requests", good, day.GetRequests(), formatRate), newChart("Errors", bad, day.GetErrors(), formatRate),
+		}
+		return out
+	})
+}
+
+// formatRate formats a rate per second. A low rate is given per minute, so that a single error does
+// not round to zero.
+func formatRate(perSecond float64) string {
+	value, unit := perSecond, "/s"
+	if perSecond > 0 && perSecond < 1 {
+		value, unit = 60*perSecond, "/min"
+	}
+	return strings.TrimSuffix(strconv.FormatFloat(value, 'f', 1, 64), ".0") + unit
+}
+
+// newChart plots points from zero to their peak. A point that is NaN leaves a gap.
+func newChart(name string, t tone, points []float64, format func(float64) string) chart {
+	c := chart{Name: name, Tone: t, Width: max(len(points), 1)}
+	known := func(i int) bool { return i < len(points) && !math.IsNaN(points[i]) }
+	peak, values := 0.0, make([]string, len(points))
+	for i, p := range points {
+		if known(i) {
+			peak, values[i] = max(peak, p), format(p)
+			c.Latest, c.Peak = values[i], format(peak)
+		}
+	}
+	if !known(max(len(points)-1, 0)) && !known(max(len(points)-2, 0)) { // the last step may have no sample yet
+		c.Latest = ""
+	}
+	c.Values = strings.Join(values, "|")
+	var line, area strings.Builder
+	for start := 0; start < len(points); start++ {
+		var run strings.Builder
+		end := start
+		for ; known(end); end++ {
+			y := chartHeight - 2.0 // the margins keep the line inside the chart
+			if peak > 0 {
+				y -= (chartHeight - 8) * points[end] / peak
+			}
+			fmt.Fprintf(&run, " %d,%.1f", end, y)
+			if !known(end + 1) { // a single point needs a width
+				fmt.Fprintf(&run, " %d,%.1f", end+1, y)
+			}
+		}
+		if end > start {
+			fmt.Fprintf(&line, "M%s", run.String())
+			fmt.Fprintf(&area, "M%d,%d%s %d,%dZ", start, chartHeight, run.String(), end, chartHeight)
+		}
+		start = end
+	}
+	c.Line, c.Area = line.String(), area.String()
+	return c
+}

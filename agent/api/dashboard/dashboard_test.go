@@ -1,0 +1,223 @@
+package dashboard_test
+
+import (
+	"encoding/json"
+	"html"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/skein-dev/skein/agent/diagnose"
+	"github.com/skein-dev/skein/agent/object"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	webPage   = "app?ns=default&kind=statefulset&name=web"
+	vaultPage = "app?ns=secret&kind=statefulset&name=vault"
+)
+
+func populated(t *testing.T) *fixture {
+	t.Helper()
+	t.Parallel()
+	f := newFixture(t)
+	f.populate()
+	return f
+}
+
+func TestOverviewAgreesWithStatusAndTop(t *testing.T) {
+	f := populated(t)
+	resp, err := f.Root.Status(t.Context(), &skeinv1.StatusRequest{Json: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var status diagnose.Overview
+	if err := json.Unmarshal(resp.GetJson(), &status); err != nil || len(status.Problems) == 0 {
+		t.Fatalf("status has no problems: %s, %v", resp.GetJson(), err)
+	}
+	page := html.UnescapeString(awaitContent(t, f.user("view", "").stream("?ns="), ">14m<"))
+	for _, p := range status.Problems {
+		wantText(t, page, p.Summary, p.Remedy)
+	}
+	wantText(t, page, "2 of 3 Pods ready", ">40Mi<", `href="https://web.localhost"`, "web:1.2", "<b>300m</b> requested", ">Healthy<", ">Down<")
+	if strings.Index(page, "app/secret/StatefulSet/vault") > strings.Index(page, "app/default/StatefulSet/web") {
+		t.Error("the failing application is not listed first")
+	}
+}
+
+func TestPagesRenderDataAsText(t *testing.T) {
+	u := populated(t).user("admin", "")
+	for _, path := range []string{"", "events", webPage, "?q=" + url.QueryEscape(`">`+markup), "node?name=" + url.QueryEscape(markup)} {
+		_, page := u.get(path)
+		wantText(t, page, "&lt;img src=x")
+		wantNoText(t, page, markup, " style=", "<script>")
+	}
+}
+
+func TestBadRequests(t *testing.T) {
+	u := populated(t).user("admin", "")
+	for path, want := range map[string]int{
+		"app?kind=secret&name=x": http.StatusBadRequest, "app?kind=deploy&name=none": http.StatusNotFound, "node": http.StatusNotFound,
+		"events?since=-1h": http.StatusBadRequest, "static/none.js": http.StatusNotFound, "action?do=restart": http.StatusMethodNotAllowed,
+	} {
+		if got, _ := u.get(path); got != want {
+			t.Errorf("GET %s: status %d, want %d", path, got, want)
+		}
+	}
+}
+
+func TestNamespaceUserSeesOnlyItsNamespace(t *testing.T) {
+	u := populated(t).user("edit", "default")
+	for _, path := range []string{"?ns=", "events?ns="} {
+		wantNoText(t, awaitContent(t, u.stream(path), "web-0"), "vault", "secret")
+	}
+	for _, path := range []string{"?ns=secret", "events?ns=secret"} {
+		_, page := u.get(path)
+		wantNoText(t, page, "vault")
+	}
+	for _, path := range []string{vaultPage, "app?ns=secret&kind=pod&name=missing", "node?name=n1"} {
+		if status, page := u.get(path); status != http.StatusForbidden {
+			t.Errorf("GET %s: status %d, want 403:\n%s", path, status, page)
+		}
+	}
+	next := u.stream("logs?ns=secret&kind=statefulset&name=vault")
+	next()
+	if name, data := next(); name != "end" || !strings.Contains(string(data), "permission denied") {
+		t.Errorf("logs of another namespace: got event %q with %s, want a denial", name, data)
+	}
+}
+
+func TestViewerCannotChangeAnything(t *testing.T) {
+	f := populated(t)
+	u, before := f.user("view", ""), f.statefulSet("default", "web")
+	for _, path := range []string{webPage, webPage + "&tab=shell", "node?name=n1"} {
+		_, page := u.get(path)
+		wantNoText(t, page, "data-action", `id="shell"`, `id="failure"`)
+	}
+	for _, do := range []string{"restart", "scale", "undo", "drain", "uncordon"} {
+		_, body := u.post("action", url.Values{"do": {do}, "kind": {"sts"}, "name": {"web"}, "replicas": {"5"}})
+		wantText(t, body, "permission denied")
+	}
+	_, body := u.post("apply", url.Values{"manifest": {manifest("default", "web", 5)}})
+	wantText(t, body, "permission denied")
+	if diff := cmp.Diff(before, f.statefulSet("default", "web")); diff != "" {
+		t.Errorf("the StatefulSet changed:\n%s", diff)
+	}
+}
+
+func TestActions(t *testing.T) {
+	f := populated(t)
+	u := f.user("admin", "")
+	_, page := u.get(webPage)
+	wantText(t, page, "skein restart statefulset/web -n default", "skein scale statefulset/web -n default --replicas ")
+	act := func(do, replicas string) string {
+		_, body := u.post("action", url.Values{"do": {do}, "kind": {"sts"}, "name": {"web"}, "replicas": {replicas}})
+		return body
+	}
+	wantText(t, act("scale", "5"), `"done"`)
+	wantText(t, act("scale", `1,"paused":true`), "whole number")
+	wantText(t, act("restart", ""), `"done"`)
+	wantText(t, act("undo", ""), `"failure"`) // no controller has recorded revisions
+	wantText(t, act("delete", ""), "has no action")
+	if set := f.statefulSet("default", "web"); *set.Spec.Replicas != 5 || set.Spec.Template.Annotations[object.AnnotationRestarted] == "" {
+		t.Errorf("got %d replicas and annotations %v, want 5 and a restart", *set.Spec.Replicas, set.Spec.Template.Annotations)
+	}
+}
+
+func TestApplyRequiresCurrentDiff(t *testing.T) {
+	f := populated(t)
+	u, form := f.user("edit", ""), url.Values{"manifest": {manifest("default", "web", 7)}}
+	submit := func(wantReplicas int32, want ...string) {
+		t.Helper()
+		_, body := u.post("apply", form)
+		wantText(t, html.UnescapeString(body), want...)
+		if got := *f.statefulSet("default", "web").Spec.Replicas; got != wantReplicas {
+			t.Errorf("got %d replicas, want %d", got, wantReplicas)
+		}
+		if match := regexp.MustCompile(`name="digest" value="(\w+)"`).FindStringSubmatch(body); match != nil {
+			form.Set("digest", match[1])
+		}
+	}
+	submit(2, "-  replicas: 2", "+  replicas: 7", "skein apply -f")
+	f.MustApply(manifest("default", "web", 3))
+	submit(3, "nothing was applied", "-  replicas: 3")
+	submit(7, "Applied")
+	form = url.Values{"manifest": {"kind: [" + markup}}
+	submit(7, `class="failure"`)
+}
+
+func TestPageFromAnotherBuild(t *testing.T) {
+	f := populated(t)
+	u := f.user("admin", "")
+	u.build = "old"
+	if name, _ := u.stream("?ns=")(); name != "reload" {
+		t.Errorf("the first event is %q, want reload", name)
+	}
+	status, _ := u.post("action", url.Values{"do": {"scale"}, "kind": {"sts"}, "name": {"web"}, "replicas": {"9"}})
+	if replicas := *f.statefulSet("default", "web").Spec.Replicas; status != http.StatusConflict || replicas != 2 {
+		t.Errorf("got status %d and %d replicas, want 409 and 2", status, replicas)
+	}
+}
+
+func TestPageWithoutLeaderShowsAge(t *testing.T) {
+	f := populated(t)
+	u := f.user("view", "")
+	f.Consensus.SetLeader("")
+	status, page := u.get("")
+	if status != http.StatusOK {
+		t.Errorf("status %d, want 200", status)
+	}
+	wantText(t, page, "from 1s ago", "a majority of the voters is unreachable", "web:1.2")
+}
+
+func TestUpdatesEndWhenLeaderChanges(t *testing.T) {
+	f := populated(t)
+	next := f.user("view", "").stream("?ns=")
+	awaitContent(t, next, "web:1.2")
+	f.Consensus.SetLeader("n2")
+	awaitEnd(t, next)
+}
+
+func awaitEnd(t *testing.T, next func() (string, json.RawMessage)) {
+	t.Helper()
+	for range 5 {
+		if name, _ := next(); name == "" {
+			return
+		}
+	}
+	t.Error("the stream did not end")
+}
+
+func TestUpdatesFollowChangesAndEndWithToken(t *testing.T) {
+	f := populated(t)
+	u := f.user("view", "")
+	next := u.stream(webPage)
+	awaitContent(t, next, "peak 730m")
+	f.run("default", "web", 3, 3)
+	awaitContent(t, next, "3 of 3 Pods ready")
+	if _, err := f.Root.RevokeToken(t.Context(), &skeinv1.RevokeTokenRequest{Id: u.token.GetId()}); err != nil {
+		t.Fatal(err)
+	}
+	awaitEnd(t, next)
+}
+
+func TestLogsArePlainAndBounded(t *testing.T) {
+	next := populated(t).user("view", "").stream("logs?kind=pod&name=web-0")
+	var got []string
+	for name, data := next(); name != "end" && name != ""; name, data = next() {
+		var lines []struct{ Text string }
+		if name == "lines" && json.Unmarshal(data, &lines) == nil {
+			for _, line := range lines {
+				got = append(got, line.Text)
+			}
+		}
+	}
+	want := []string{"red " + markup, strings.Repeat("x", 8<<10) + ` … (truncated; "skein logs" prints the whole line)`, "last"}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("lines (-want +got):\n%s", diff)
+	}
+}

@@ -1,0 +1,110 @@
+package dashboard
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/diagnose"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	overviewEvents = 12
+	// applicationPageSize is the number of applications in the overview. The filter finds the others.
+	applicationPageSize = 200
+)
+
+type overview struct {
+	Status       *diagnose.Overview // nil if the caller may not read it
+	Problems     []*problem
+	Tone         tone // of the problems; calm while Pods are merely starting
+	Nodes        []*node
+	Total        int // number of applications
+	Filter       string
+	Matches      int
+	Applications []*application // the first applications that match Filter
+	Usage        *usageReport
+	Events       *eventList
+}
+
+// A problem is a problem of "skein status" with the problems that it causes.
+type problem struct {
+	diagnose.Problem
+	Link    string
+	Effects []*problem
+}
+
+// status returns the data of "skein status", or nil if the caller may not read it.
+func (s *server) status(ctx context.Context) (*diagnose.Overview, error) {
+	resp, err := s.cluster.Status(ctx, &skeinv1.StatusRequest{Json: true})
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
+		return nil, nil //nolint:nilnil // the rest of the page does not need the status
+	} else if err != nil {
+		return nil, err
+	}
+	status := &diagnose.Overview{}
+	return status, json.Unmarshal(resp.GetJson(), status)
+}
+
+func (s *server) overviewPage(ctx context.Context, v *view) (any, error) {
+	v.Title = "Overview"
+	o := &overview{Filter: v.query.Get("q"), Usage: s.podUsage(ctx, v), Events: s.events(ctx, v, eventQuery{limit: overviewEvents})}
+	var err error
+	if o.Status, err = s.status(ctx); err != nil {
+		return nil, err
+	}
+	if o.Status != nil {
+		o.Problems = groupProblems(o.Status.Problems)
+		if o.Nodes, err = s.nodes(ctx, o.Status); err != nil {
+			return nil, err
+		}
+	}
+	all, err := s.applications(ctx, v.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	o.Tone = busy
+	if len(all) > 0 && all[0].Tone == bad || slices.ContainsFunc(o.Problems, func(p *problem) bool { return !p.Transient }) {
+		o.Tone = bad
+	}
+	for _, a := range all {
+		if a.matches(o.Filter) {
+			a.Usage = o.Usage.sum(a.pods...)
+			o.Applications = append(o.Applications, a)
+		}
+	}
+	o.Total, o.Matches = len(all), len(o.Applications)
+	o.Applications = o.Applications[:min(o.Matches, applicationPageSize)]
+	return o, nil
+}
+
+func (a *application) matches(filter string) bool {
+	words := slices.Concat([]string{a.Namespace + "/" + a.Name, a.Kind, a.State}, a.Images)
+	for _, u := range a.URLs {
+		words = append(words, u.Text)
+	}
+	return strings.Contains(strings.ToLower(strings.Join(words, " ")), strings.ToLower(filter))
+}
+
+// groupProblems returns the problems that no other problem explains, each with its effects.
+func groupProblems(all []diagnose.Problem) (roots []*problem) {
+	problems, causes := make([]*problem, len(all)), map[string]*problem{}
+	for i, p := range all {
+		kind, name, _ := strings.Cut(p.Object, "/")
+		if problems[i] = (&problem{Problem: p, Link: objectLink(kind, p.Namespace, name)}); p.Cause == "" {
+			causes[p.ID] = problems[i]
+		}
+	}
+	for _, p := range problems {
+		if cause := causes[p.Cause]; cause != nil {
+			cause.Effects = append(cause.Effects, p)
+		} else {
+			roots = append(roots, p)
+		}
+	}
+	return roots
+}
