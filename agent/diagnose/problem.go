@@ -7,13 +7,11 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
-	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -120,6 +118,7 @@ func (dg *Diagnoser) healthProblems(obj object.Object, health *kind.Health, pods
 			topic = "rollout"
 		}
 		p := objectProblem(object.KeyOf(obj), topic, text)
+		p.Final = hasRun(obj, pods)
 		switch o := obj.(type) {
 		case *corev1.Node:
 			if topic == core.TopicNodeDown {
@@ -131,13 +130,6 @@ func (dg *Diagnoser) healthProblems(obj object.Object, health *kind.Health, pods
 			if v := dg.VolumeOf(o.Namespace, o.Name); v != nil {
 				p.causes = []string{nodeDownID(storage.VolumeNode(v))}
 			}
-		case *batchv1.Job:
-			if c := batch.FinishedCondition(o); c.Type == batchv1.JobFailed {
-				p.Final, p.Since = true, c.LastTransitionTime.Time
-			}
-		case *batchv1.CronJob:
-			runs := batch.CronRecordOf(o).Runs
-			p.Final = len(runs) > 0 && runs[0].State == string(batchv1.JobFailed)
 		case *appsv1.Deployment:
 			p.Final = topic == "rollout" && apps.Progress(o).Reason == apps.ReasonRolledBack
 		}
@@ -147,6 +139,15 @@ func (dg *Diagnoser) healthProblems(obj object.Object, health *kind.Health, pods
 		out = append(out, p)
 	}
 	return out
+}
+
+// hasRun reports whether an object has run to completion, or is between two scheduled runs.
+func hasRun(obj object.Object, pods func() []*corev1.Pod) bool {
+	k := object.KindOf(obj)
+	if k.Runs != nil {
+		return !slices.ContainsFunc(pods(), func(p *corev1.Pod) bool { return !core.PodFinished(p) })
+	}
+	return k.Ended != nil && k.Ended(obj)
 }
 
 // attribute sets the fields of a workload's problem that depend on its unready Pods.

@@ -4,7 +4,10 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -30,5 +33,26 @@ func TestProblemsPointToRootCause(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("IDs, causes and remedies (-want +got):\n%s", diff)
+	}
+}
+
+func TestHasRun(t *testing.T) {
+	t.Parallel()
+	failed := batchv1.JobStatus{Conditions: []batchv1.JobCondition{{Type: batchv1.JobFailed, Status: corev1.ConditionTrue}}}
+	for _, tt := range []struct {
+		obj   object.Object
+		phase corev1.PodPhase
+		want  bool
+	}{
+		{&batchv1.Job{Status: failed}, corev1.PodFailed, true},
+		{&batchv1.Job{}, corev1.PodFailed, false},
+		{&batchv1.CronJob{}, corev1.PodFailed, true},
+		{&batchv1.CronJob{}, corev1.PodPending, false},
+		{&corev1.Node{}, corev1.PodFailed, false},
+	} {
+		pods := func() []*corev1.Pod { return []*corev1.Pod{{Status: corev1.PodStatus{Phase: tt.phase}}} }
+		if got := hasRun(tt.obj, pods); got != tt.want {
+			t.Errorf("hasRun(%T with a %s Pod) = %t, want %t", tt.obj, tt.phase, got, tt.want)
+		}
 	}
 }
