@@ -3,11 +3,13 @@ package agent
 import (
 	"context"
 	"path/filepath"
-	"strings"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/usagehistory"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/usageseries"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -22,12 +24,7 @@ func (a *Agent) usageHistory() *usagehistory.Recorder {
 		Owners: func() map[string]string {
 			owners := map[string]string{}
 			for _, pod := range a.replica.Store().List(object.KindPod, "", object.NodeIndex(a.cfg.Name)) {
-				owners[pod.UID] = pod.UID
-				for _, index := range pod.Index {
-					if controller, ok := strings.CutPrefix(index, object.OwnerIndex("")); ok {
-						owners[pod.UID] = controller
-					}
-				}
+				owners[pod.UID] = usageOwner(pod)
 			}
 			return owners
 		},
@@ -38,4 +35,20 @@ func (a *Agent) usageHistory() *usagehistory.Recorder {
 			return ""
 		},
 	})
+}
+
+// usageOwner returns the owner under which a Pod's usage is recorded.
+func usageOwner(row *state.Row) string {
+	pod, err := object.Decode[corev1.Pod](row)
+	if err != nil {
+		return ""
+	}
+	switch owner := object.BuiltinController(pod); {
+	case owner == nil:
+		return row.UID
+	case owner.Kind == object.KindRevision:
+		return usageseries.RevisionOwner(row.Key.Namespace, owner.Name)
+	default:
+		return string(owner.UID)
+	}
 }

@@ -21,7 +21,7 @@ type Config struct {
 	Dir     string
 	Samples func(ctx context.Context, pods ...string) ([]*skeinv1.ContainerSample, error)
 	Routes  func(ctx context.Context) (routestats.Stats, error)
-	// Owners returns the UID under which each Pod of the node is recorded, by the Pod's UID.
+	// Owners returns the owner under which each Pod of the node is recorded, by the Pod's UID.
 	Owners func() map[string]string
 	// Service returns the UID of a Service, or "" if it does not exist.
 	Service func(namespace, name string) string

@@ -4,6 +4,7 @@ package usageseries
 import (
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -17,6 +18,19 @@ const (
 
 // Start returns the start of the series whose last step contains now.
 func Start(now time.Time) time.Time { return now.Truncate(Step).Add(-(Steps - 1) * Step) }
+
+// RevisionOwner returns the owner under which the Pods of a Deployment's Revision are recorded. It
+// is the same for all Revisions, so that deleting an old one does not delete its history.
+func RevisionOwner(namespace, revision string) string {
+	return namespace + "/" + revision[:strings.LastIndexByte(revision, '-')+1]
+}
+
+// ClearBefore deletes the data of the steps that ended before t.
+func ClearBefore(s *skeinv1.UsageHistoryResponse, t time.Time) {
+	for i := range min(Steps, int(t.Sub(time.Unix(s.GetStartUnix(), 0))/Step)) {
+		s.CpuMilli[i], s.MemoryBytes[i], s.Requests[i], s.Errors[i] = math.NaN(), math.NaN(), math.NaN(), math.NaN()
+	}
+}
 
 // Empty returns series without data.
 func Empty(start time.Time) *skeinv1.UsageHistoryResponse {

@@ -28,9 +28,10 @@ func TestContainerPeerCallsRequireVoter(t *testing.T) {
 		"PodForward": func() error {
 			return p.PodForward(t.Context(), skeinv1connect.InsidePeerServicePodForwardServerStream{})
 		},
-		"NodeUsage":      func() error { return apitest.ErrorOf(p.NodeUsage(t.Context(), nil)) },
-		"PodSamples":     func() error { return apitest.ErrorOf(p.PodSamples(t.Context(), nil)) },
-		"ServiceTraffic": func() error { return apitest.ErrorOf(p.ServiceTraffic(t.Context(), nil)) },
+		"NodeUsage":        func() error { return apitest.ErrorOf(p.NodeUsage(t.Context(), nil)) },
+		"NodeUsageHistory": func() error { return apitest.ErrorOf(p.NodeUsageHistory(t.Context(), nil)) },
+		"PodSamples":       func() error { return apitest.ErrorOf(p.PodSamples(t.Context(), nil)) },
+		"ServiceTraffic":   func() error { return apitest.ErrorOf(p.ServiceTraffic(t.Context(), nil)) },
 	}
 	methods := skeinv1.File_skein_v1_inside_proto.Services().ByName("InsidePeerService").Methods()
 	for i := range methods.Len() {

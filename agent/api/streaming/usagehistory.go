@@ -21,7 +21,18 @@ import (
 // UsageHistory adds up the nodes' histories of a workload. It asks every node, because any of them
 // may have run its Pods or routed its requests.
 func (c *insideHandler) UsageHistory(ctx context.Context, req *skeinv1.UsageHistoryRequest) (*skeinv1.UsageHistoryResponse, error) {
-	query, err := c.usageQuery(ctx, req.GetObject())
+	row, kind, err := c.Row(req.GetObject())
+	if err != nil {
+		return nil, err
+	}
+	if kind.PodTemplate == nil {
+		return nil, backend.BadRequest("usage is recorded for workloads and Pods, not for %s", kind.Plural)
+	}
+	obj, err := object.DecodeAny(row)
+	if err != nil {
+		return nil, err
+	}
+	query, err := c.usageQuery(ctx, row, kind.PodTemplate(obj).Meta.Labels)
 	if err != nil {
 		return nil, err
 	}
@@ -47,34 +58,28 @@ func (c *insideHandler) UsageHistory(ctx context.Context, req *skeinv1.UsageHist
 		})
 	}
 	wg.Wait()
+	usageseries.ClearBefore(out, obj.GetCreationTimestamp().Time) // an earlier object had the same name
 	slices.Sort(out.Notices)
 	return out, nil
 }
 
 // usageQuery selects the series of a workload: its own, those of its Jobs if it is a CronJob, and
 // those of the Services that select its Pods.
-func (c *insideHandler) usageQuery(ctx context.Context, ref *skeinv1.ObjectRef) (*skeinv1.NodeUsageHistoryRequest, error) {
-	row, kind, err := c.Row(ref)
-	if err != nil {
-		return nil, err
-	}
-	if kind.PodTemplate == nil {
-		return nil, backend.BadRequest("usage is recorded for workloads and Pods, not for %s", kind.Plural)
-	}
+func (c *insideHandler) usageQuery(ctx context.Context, row *state.Row, podLabels labels.Set) (*skeinv1.NodeUsageHistoryRequest, error) {
 	store, namespace := c.Cfg.Consensus.Store(), row.Key.Namespace
 	query := &skeinv1.NodeUsageHistoryRequest{Owners: []string{row.UID}}
 	for _, job := range store.List(object.KindJob, namespace, object.OwnerIndex(row.UID)) {
 		query.Owners = append(query.Owners, job.UID)
 	}
+	if row.Key.Kind == object.KindDeployment {
+		for _, revision := range store.List(object.KindRevision, namespace, object.OwnerIndex(row.UID)) {
+			query.Owners = append(query.Owners, usageseries.RevisionOwner(namespace, revision.Key.Name))
+		}
+	}
 	// As in "top ingress", request counts need permission to list Ingresses.
 	if !c.Allowed(ctx, authz.OnKey("list", state.Key{Kind: object.KindIngress, Namespace: namespace})) {
 		return query, nil
 	}
-	obj, err := object.DecodeAny(row)
-	if err != nil {
-		return nil, err
-	}
-	podLabels := labels.Set(kind.PodTemplate(obj).Meta.Labels)
 	for _, row := range store.List(object.KindService, namespace, "") {
 		service, err := object.Decode[corev1.Service](row)
 		if err != nil {
