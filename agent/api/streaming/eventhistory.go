@@ -76,6 +76,8 @@ func (s *Server) EventsSince(ctx context.Context, namespace string, ageMs int64,
 	defer cancel()
 	now := s.Cfg.Now().UnixMilli()
 	since := time.UnixMilli(now - min(ageMs, now)).Truncate(time.Second) // the resolution of Events
+	// The last Events of a deleted namespace can have the same second as its successor, so that
+	// second is excluded.
 	created := s.historyStart(ctx, namespace, authz.Action("list", "", "events"))
 	set := &eventSet{events: map[string]datedEvent{}}
 	order := newTimeline(false)
@@ -83,7 +85,7 @@ func (s *Server) EventsSince(ctx context.Context, namespace string, ageMs int64,
 	order.close()
 	order.run(ctx, false, func(line *skeinv1.LogsResponse) error {
 		var e corev1.Event
-		if json.Unmarshal(line.GetLine(), &e) != nil || e.CreationTimestamp.Unix() < created || core.LastSeen(&e).Before(since) {
+		if json.Unmarshal(line.GetLine(), &e) != nil || e.CreationTimestamp.Unix() <= created || core.LastSeen(&e).Before(since) {
 			return nil //nolint:nilerr // one damaged Event does not hide the others
 		}
 		row := &state.Row{Key: state.Key{Kind: object.KindEvent, Namespace: e.Namespace, Name: e.Name}, UID: string(e.UID), Body: line.GetLine()}

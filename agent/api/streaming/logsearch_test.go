@@ -143,7 +143,7 @@ func TestHistoryOfRecreatedNamespace(t *testing.T) {
 	for i, e := range []struct {
 		name string
 		age  time.Duration
-	}{{"too-old", 5 * time.Hour}, {"earlier", 2 * time.Hour}, {"repeated", 2 * time.Minute}, {"repeated", time.Minute}} {
+	}{{"too-old", 5 * time.Hour}, {"earlier", time.Since(created)}, {"repeated", 2 * time.Minute}, {"repeated", time.Minute}} {
 		at := metav1.NewTime(time.Now().Add(-e.age))
 		body, err := json.Marshal(&corev1.Event{ObjectMeta: metav1.ObjectMeta{Name: e.name, Namespace: "shop", UID: types.UID(e.name), CreationTimestamp: at}, LastTimestamp: at})
 		if err != nil {
