@@ -24,6 +24,7 @@ func (s *Server) RelayExec(ctx context.Context, pod *corev1.Pod, first *skeinv1.
 	if err != nil {
 		return s.Unreachable(pod.Spec.NodeName, err)
 	}
+	defer closeSendOnDone(ctx, remote)()
 	return notRunning(pod, start.GetContainer(), Splice(s, pod.Spec.NodeName, client, remote, first))
 }
 
@@ -38,6 +39,7 @@ func (s *Server) RelayAttach(ctx context.Context, pod *corev1.Pod, first *skeinv
 	if err != nil {
 		return s.Unreachable(pod.Spec.NodeName, err)
 	}
+	defer closeSendOnDone(ctx, remote)()
 	return notRunning(pod, start.GetContainer(), Splice(s, pod.Spec.NodeName, client, remote, first))
 }
 
@@ -51,6 +53,7 @@ func (s *Server) RelayPort(ctx context.Context, pod *corev1.Pod, first *skeinv1.
 	if err != nil {
 		return s.Unreachable(pod.Spec.NodeName, err)
 	}
+	defer closeSendOnDone(ctx, remote)()
 	return Splice(s, pod.Spec.NodeName, client, remote, first)
 }
 
@@ -77,4 +80,10 @@ func (s *Server) RelayLogs(ctx context.Context, pod *corev1.Pod, req *skeinv1.Po
 			return err
 		}
 	}
+}
+
+// closeSendOnDone ends the requests of a stream when ctx is done. The transport does not notice a
+// cancellation while it waits for the next request, so an idle stream would outlive its token.
+func closeSendOnDone(ctx context.Context, remote interface{ CloseSend() error }) (stop func() bool) {
+	return context.AfterFunc(ctx, func() { _ = remote.CloseSend() }) // the response carries the result
 }
