@@ -30,6 +30,8 @@ linters:
     - wastedassign
 
   settings:
+    misspell:
+      ignore-rules: [creater] # a field of k8s.io/apiserver
     nolintlint:
       require-explanation: true
       require-specific: true
@@ -186,8 +188,11 @@ linters:
       - path-except: consensus/state/
         linters: [forbidigo]
         text: the state machine is replayed
-      # Tests and their fixtures may remove rows directly.
-      - path: _test\.go|agent/(leader/leadertest|api/apitest|agenttest)/
+      - path: consensus/state/.*_test\.go
+        linters: [forbidigo]
+        text: pass random values
+      # Only object.Remove, tests and their fixtures may remove rows directly.
+      - path: agent/object/remove\.go|_test\.go|agent/(leader/leadertest|api/apitest|agenttest)/
         linters: [forbidigo]
         text: it ignores finalizers
       # Tests may ignore errors and leave responses open.

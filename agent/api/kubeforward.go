@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/http/httptrace"
 	"net/http/httputil"
@@ -99,7 +100,7 @@ func (s *Server) kubeForward(w http.ResponseWriter, r *http.Request, node string
 				kube.WriteError(w, connect.CodeDeadlineExceeded, "node "+node+" stopped responding; the request may or may not have been applied", "")
 			}
 		},
-		ErrorLog: s.httpLog(),
+		ErrorLog: slog.NewLogLogger(s.httpLog(), slog.LevelDebug),
 	}
 	proxy.ServeHTTP(w, r.WithContext(ctx))
 	return done

@@ -159,7 +159,7 @@ func TestKubeAbandonsSilentLeader(t *testing.T) {
 func TestKubeForwardedWatchEndsCleanly(t *testing.T) {
 	c := newKubeCluster(t)
 	c.client.Do("POST", kubeConfigMaps, `metadata: {name: a}`).Want(201)
-	events := bufio.NewReader(c.client.Open("GET", kubeConfigMaps+"?watch=true", "").Body) //nolint:bodyclose // Open registers a cleanup
+	events := bufio.NewReader(c.client.Open("GET", kubeConfigMaps+"?watch=true", "").Body)
 	if _, err := events.ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"log"
 	"log/slog"
 	"net"
 	"net/http"
@@ -27,14 +26,12 @@ func (s *Server) httpServer(h http.Handler) *http.Server {
 	return &http.Server{
 		Handler: h, ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 		HTTP2:    &http.HTTP2Config{MaxConcurrentStreams: maxConcurrent, SendPingTimeout: pingTimeout, PingTimeout: pingTimeout},
-		ErrorLog: s.httpLog(),
+		ErrorLog: slog.NewLogLogger(s.httpLog(), slog.LevelDebug),
 	}
 }
 
-// httpLog returns a logger for the errors of net/http, most of which clients cause.
-func (s *Server) httpLog() *log.Logger {
-	return slog.NewLogLogger(s.Cfg.Logger.With("component", "http").Handler(), slog.LevelDebug)
-}
+// httpLog returns the handler for the errors of net/http, most of which clients cause.
+func (s *Server) httpLog() slog.Handler { return s.Cfg.Logger.With("component", "http").Handler() }
 
 // shutdownTimeout is how long in-flight calls may continue when the agent stops.
 const shutdownTimeout = 500 * time.Millisecond

@@ -124,9 +124,9 @@ func checkEscalation(by Writer, key state.Key, override authz.Attributes, rules 
 	if len(missing) == 0 {
 		return nil
 	}
-	list := make([]string, len(missing))
-	for i, a := range missing {
-		list[i] = a.In("", a.Name).String()
+	var list []string
+	for _, a := range missing {
+		list = append(list, a.In("", a.Name).String())
 	}
 	if len(list) == maxListedPermissions {
 		list = append(list, "and possibly more")

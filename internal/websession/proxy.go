@@ -2,8 +2,7 @@ package websession
 
 import (
 	"errors"
-	"io"
-	"log"
+	"log/slog"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
@@ -22,7 +21,7 @@ func (g *Gate) proxy(w http.ResponseWriter, r *http.Request, s *grant, base stri
 	// Cleaning the path keeps the session's credential away from the rest of the API.
 	target := PathDashboard + strings.TrimPrefix(path.Clean("/"+strings.TrimPrefix(r.URL.Path, base)), "/")
 	proxy := httputil.ReverseProxy{
-		Transport: s.transport, FlushInterval: -1, ErrorLog: log.New(io.Discard, "", 0),
+		Transport: s.transport, FlushInterval: -1, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL, p.Out.Host = &url.URL{Path: target, RawQuery: p.Out.URL.RawQuery}, ""
 			for name := range p.Out.Header {

@@ -83,7 +83,7 @@ func TestWatchFormats(t *testing.T) {
 	k.Do("POST", deployments, web).Want(201)
 	for accept, kind := range map[string]string{"application/json": "Deployment", asTable: "Table", asMetadata: "PartialObjectMetadata"} {
 		// Python spells true with a capital letter.
-		resp := k.Open("GET", deployments+"?watch=True&sendInitialEvents=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan", "", "Accept", accept) //nolint:bodyclose // Open registers a cleanup
+		resp := k.Open("GET", deployments+"?watch=True&sendInitialEvents=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan", "", "Accept", accept)
 		events := json.NewDecoder(resp.Body)
 		for _, want := range []string{"ADDED", "BOOKMARK"} {
 			var got struct {

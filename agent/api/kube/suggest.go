@@ -33,7 +33,7 @@ func (s suggestingSerializer) Decode(data []byte, defaults *schema.GroupVersionK
 			continue
 		}
 		if name := similarField(reflect.TypeOf(obj), field.FieldPath()); name != "" {
-			all[i] = fmt.Errorf("%w; did you mean %s?", e, name) //nolint:staticcheck,revive // the message is a question
+			all[i] = fmt.Errorf("%w; did you mean %s?", e, name)
 		}
 	}
 	return obj, kind, runtime.NewStrictDecodingError(all)

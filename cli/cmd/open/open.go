@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"log"
+	"log/slog"
 	"net"
 	"net/http"
 	"strconv"
@@ -132,7 +132,7 @@ func serve(ctx context.Context, s *cmdutil.Session, transport http.RoundTripper,
 	mux.Handle(websession.PathBrowser, gate)
 	mux.Handle("/{$}", http.RedirectHandler(websession.PathBrowser, http.StatusSeeOther))
 	server := &http.Server{
-		Handler: websession.LoopbackOnly(mux), ReadHeaderTimeout: 10 * time.Second, ErrorLog: log.New(io.Discard, "", 0),
+		Handler: websession.LoopbackOnly(mux), ReadHeaderTimeout: 10 * time.Second, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
 		BaseContext: func(net.Listener) context.Context { return ctx },
 	}
 	defer func() { _ = server.Close() }() // the command exits regardless

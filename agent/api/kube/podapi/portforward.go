@@ -99,7 +99,7 @@ func (s *server) relayPort(ctx context.Context, pod *corev1.Pod, port int32, str
 	first := &skeinv1.PortForwardRequest{Port: uint32(port)} //nolint:gosec // the library has checked the range
 	err := s.RelayPort(ctx, pod, first, &portStream{stream: stream})
 	if ctx.Err() != nil {
-		return nil //nolint:nilerr // the client has disconnected
+		return nil // the client has disconnected
 	}
 	return s.ErrorWithHint(ctx, err)
 }

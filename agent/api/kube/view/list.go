@@ -24,7 +24,7 @@ var lists = map[string]func() runtime.Object{
 	"Pod":                     newObject[corev1.PodList],
 	"ReplicationController":   newObject[corev1.ReplicationControllerList],
 	"Service":                 newObject[corev1.ServiceList],
-	"Endpoints":               newObject[corev1.EndpointsList], //nolint:staticcheck // deprecated, but still served
+	"Endpoints":               newObject[corev1.EndpointsList],
 	"ResourceQuota":           newObject[corev1.ResourceQuotaList],
 	"LimitRange":              newObject[corev1.LimitRangeList],
 	"ConfigMap":               newObject[corev1.ConfigMapList],
