@@ -22,6 +22,7 @@ import (
 // pull is one attempt to pull an image. It runs concurrently with the Pod's worker.
 type pull struct {
 	cancel     context.CancelFunc
+	image      string
 	tries      int
 	prevReason *waitingReason // why the previous attempt failed
 	keys       [][]byte       // credentials of this attempt
@@ -38,6 +39,11 @@ type pull struct {
 // the worker is woken when the pull finishes.
 func (w *podWorker) pollImage(ctx context.Context, pod *corev1.Pod, c *corev1.Container) (digest string, again time.Time) {
 	p := w.pulls[c.Name]
+	if p != nil && p.image != c.Image {
+		p.cancel()
+		delete(w.pulls, c.Name)
+		p = nil
+	}
 	if p == nil {
 		return "", w.startPull(ctx, pod, c, 0, nil)
 	}
@@ -90,7 +96,7 @@ func (w *podWorker) startPull(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		w.event(pod, corev1.EventTypeWarning, "FailedToRetrieveImagePullSecret", "pulling the image without the Secrets that cannot be used: "+oneLine(err))
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	p := &pull{cancel: cancel, tries: tries + 1, prevReason: prevReason, keys: keys}
+	p := &pull{cancel: cancel, image: c.Image, tries: tries + 1, prevReason: prevReason, keys: keys}
 	w.pulls[c.Name] = p
 	if w.waitingReasons[c.Name] == nil {
 		w.waitingReasons[c.Name] = &waitingReason{"ContainerCreating", ""}

@@ -60,7 +60,7 @@ func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspe
 	}
 	if len(attempts) > 0 {
 		_, err := w.postStartState(attempts[0].ID)
-		unhealthy = unhealthy || err != nil
+		unhealthy = unhealthy || err != nil || imageChanged(pod, m, attempts[0])
 	}
 	restarts := func(last container.Status) bool {
 		return containerspec.Restarts(pod, m, last) && !containerspec.StaysStopped(pod, m, last)
@@ -74,7 +74,7 @@ func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspe
 		w.waitingReasons[c.Name] = &waitingReason{"CrashLoopBackOff", backoffMessage(attempts[0].FinishedAt, s.streak)}
 		return action{at: s.at}
 	case doRestart:
-		return action{run: func(ctx context.Context) outcome { return w.restart(ctx, pod, c, attempts[0].ID) }}
+		return action{run: func(ctx context.Context) outcome { return w.restart(ctx, pod, m, attempts[0]) }}
 	case doStart:
 	}
 	if at, why := w.node.mayStart(pod, now); !at.IsZero() {
@@ -163,9 +163,20 @@ func (w *podWorker) lastExit(name string, attempts []container.Status) time.Time
 	return end.at
 }
 
-func (w *podWorker) restart(ctx context.Context, pod *corev1.Pod, c *corev1.Container, id container.ID) outcome {
+// imageChanged reports whether an attempt must be stopped because the Pod now names another image.
+// That requires a container that restarts after a clean exit, and an image that is not pinned.
+func imageChanged(pod *corev1.Pod, m containerspec.Member, attempt container.Status) bool {
+	started := attempt.Labels[labelImageName] // empty if an earlier release started the attempt
+	return started != "" && started != m.Image &&
+		containerspec.Restarts(pod, m, container.Status{}) && object.PinnedImage(pod, m.Name) == ""
+}
+
+func (w *podWorker) restart(ctx context.Context, pod *corev1.Pod, m containerspec.Member, attempt container.Status) outcome {
+	c, id := m.Container, attempt.ID
 	grace, why := terminationGrace(pod), "failed its probe"
-	if p := w.probes[c.Name]; p != nil && p.id == id {
+	if imageChanged(pod, m, attempt) {
+		why = "has a new image"
+	} else if p := w.probes[c.Name]; p != nil && p.id == id {
 		grace = p.grace(grace)
 	}
 	if _, err := w.postStartState(id); err != nil {
@@ -270,7 +281,7 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	spec.StopSignal = containerspec.StopSignal(c, img)
 	spec.MessagePath = cmp.Or(c.TerminationMessagePath, corev1.TerminationMessagePathDefault)
 	spec.ID = container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt}
-	spec.Labels[labelStreak] = strconv.Itoa(s.streak)
+	spec.Labels[labelStreak], spec.Labels[labelImageName] = strconv.Itoa(s.streak), c.Image
 	spec.Labels[labelImage], spec.Labels[labelPodVersion] = digest, w.node.podVersion(pod)
 	if err := w.mountVolumes(ctx, pod, c, &spec); err != nil {
 		return reasonConfig, err
@@ -312,3 +323,6 @@ func isPermanent(err error) bool {
 
 // labelImage is the container label that records the digest of its image.
 const labelImage = "image"
+
+// labelImageName is the container label that records the image as the Pod named it at the start.
+const labelImageName = "image-name"

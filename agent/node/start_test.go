@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/imagepull"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 	"github.com/skein-dev/skein/runtime/image"
@@ -151,4 +152,40 @@ func TestFailedStartReleasesItsRootFileSystem(t *testing.T) {
 			t.Errorf("%d root file systems are left after %d starts, want none", roots, starts)
 		}
 	})
+}
+
+func TestImageChange(t *testing.T) {
+	for name, tt := range map[string]struct {
+		first        string
+		policy       corev1.RestartPolicy
+		want         string
+		wantRestarts int32
+	}{
+		"restarts a running container":      {"web", corev1.RestartPolicyAlways, "next", 1},
+		"keeps one that would not restart":  {"web", corev1.RestartPolicyOnFailure, "web", 0},
+		"ends the backoff of a failed pull": {"typo", corev1.RestartPolicyNever, "next", 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
+				w.ensure = func(req imagepull.Request) error {
+					if req.Reference == "typo" {
+						return errors.New("not found")
+					}
+					return nil
+				}
+				defer w.run()()
+				w.putObject(newPod("a", func(p *corev1.Pod) { p.Spec.RestartPolicy, p.Spec.Containers[0].Image = tt.policy, tt.first }))
+				advance(5 * time.Minute)
+				pod := w.get("a")
+				pod.Spec.Containers[0].Image = "next"
+				w.putObject(pod)
+				advance(5 * time.Second)
+				got := w.get("a").Status.ContainerStatuses[0]
+				if got.State.Running == nil || got.Image != tt.want || got.ImageID != "sha256:"+tt.want || got.RestartCount != tt.wantRestarts {
+					t.Errorf("status = %+v, want image %s running after %d restarts", got, tt.want, tt.wantRestarts)
+				}
+			})
+		})
+	}
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -112,6 +113,7 @@ func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 	}
 	if last.State == container.Running {
 		h := v.health[c.Name]
+		s.Image = cmp.Or(last.Labels[labelImageName], c.Image)
 		s.State.Running = &corev1.ContainerStateRunning{StartedAt: metav1.Time{Time: last.StartedAt.Truncate(time.Second)}}
 		s.Started, s.Ready = &h.started, h.ready
 		return s
