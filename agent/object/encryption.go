@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -162,6 +163,7 @@ func OpenRow(row *state.Row, sealer Sealer) (*state.Row, error) {
 		return nil, err
 	}
 	s.ResourceVersion = ""
+	s.Data = core.WithoutNullValues(s.Data) // not in OpenSecret, because that would change ContentHash
 	body, err := json.Marshal(s)
 	if err != nil {
 		return nil, fmt.Errorf("decrypt %s: %w", row.Key, err)

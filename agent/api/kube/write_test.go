@@ -349,3 +349,16 @@ func TestErrorsHideOtherNamespaces(t *testing.T) {
 		t.Errorf("the error names a Service of another namespace: %s", got.Body)
 	}
 }
+
+func TestEmptySecretValue(t *testing.T) {
+	const secret = "/api/v1/namespaces/default/secrets/a"
+	k := apitest.New(t).Kube("")
+	k.Do("POST", "/api/v1/namespaces/default/secrets", `{metadata: {name: a}, data: {k: ""}}`).Want(201, `"k":""`)
+	version := metadata(k.Do("GET", secret, "").Want(200, `"k":""`)).ResourceVersion
+	for _, value := range []string{`""`, "null"} { // a chart renders an unquoted empty value as null
+		got := metadata(k.Do("PUT", secret, `{metadata: {name: a}, data: {k: `+value+`}}`).Want(200, `"k":""`))
+		if got.ResourceVersion != version {
+			t.Errorf("writing %s changed the version from %s to %s", value, version, got.ResourceVersion)
+		}
+	}
+}

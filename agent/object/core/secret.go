@@ -51,6 +51,26 @@ func defaultSecret(s *corev1.Secret) {
 		}
 	}
 	s.StringData = nil
+	s.Data = WithoutNullValues(s.Data)
+}
+
+// WithoutNullValues returns data with empty values in place of nil ones, which JSON would encode as
+// null. It does not modify data.
+func WithoutNullValues(data map[string][]byte) map[string][]byte {
+	var out map[string][]byte
+	for key, value := range data {
+		if value != nil {
+			continue
+		}
+		if out == nil {
+			out = maps.Clone(data)
+		}
+		out[key] = []byte{}
+	}
+	if out == nil {
+		return data
+	}
+	return out
 }
 
 // secretKeys lists the required keys of each Secret type. A Secret needs at least one key from each
