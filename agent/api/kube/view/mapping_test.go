@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"pgregory.net/rapid"
 
+	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -81,7 +82,7 @@ func TestInvariants(t *testing.T) {
 			obj.SetNamespace("default")
 			obj.SetUID("uid")
 			obj.SetResourceVersion("0")
-			*templateSpec(obj) = drawPodSpec(t)
+			*manifest.TemplateSpec(obj) = drawPodSpec(t)
 			return obj
 		}
 		old := draw()

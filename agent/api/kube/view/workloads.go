@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/batch"
@@ -45,7 +46,7 @@ func workload(m mapping) *mapping {
 	out := m
 	out.hidesDefaults = true
 	out.defaults = func(obj object.Object) {
-		spec := templateSpec(obj)
+		spec := manifest.TemplateSpec(obj)
 		given := *spec
 		*spec = corev1.PodSpec{}
 		m.defaults(obj)
@@ -53,22 +54,12 @@ func workload(m mapping) *mapping {
 		defaultTemplate(spec)
 	}
 	out.strip = func(obj object.Object) {
-		stripTemplate(templateSpec(obj))
+		stripTemplate(manifest.TemplateSpec(obj))
 		if m.strip != nil {
 			m.strip(obj)
 		}
 	}
 	return &out
-}
-
-// templateSpec returns a pointer into a workload. For a StatefulSet with claim templates,
-// object.PodTemplateOf returns a copy.
-func templateSpec(obj object.Object) *corev1.PodSpec {
-	if template := apps.RevisedTemplate(obj); template != nil {
-		return &template.Spec
-	}
-	template, _ := object.PodTemplateOf(obj)
-	return template.Spec
 }
 
 // progressReasons maps the reasons of a Deployment's Progressing condition to the ones that kubectl
