@@ -98,7 +98,7 @@ func checkPolicyChange(by Writer, obj object.Object, before *state.Row) error {
 
 // checkPodSecurity rejects Pod privileges that the namespace does not allow. The node checks again
 // before it runs the Pod.
-func (s *Store) checkPodSecurity(obj object.Object, set []manifest.Manifest) error {
+func (s *Store) checkPodSecurity(by Writer, obj object.Object, set []manifest.Manifest) error {
 	privileges := object.PrivilegesOf(obj)
 	if len(privileges) == 0 {
 		return nil
@@ -119,7 +119,7 @@ func (s *Store) checkPodSecurity(obj object.Object, set []manifest.Manifest) err
 	var violations []violation
 	for _, w := range privileges {
 		if !w.AllowedBy(ns) {
-			violations = append(violations, violation{Privilege: w, key: object.KeyOf(obj)})
+			violations = append(violations, violation{Privilege: w, key: object.KeyOf(obj), namespace: ns, kubernetes: by.Kubernetes})
 		}
 	}
 	if len(violations) == 0 {

@@ -117,13 +117,13 @@ func (s *Store) warnRestartNeeded(set *applySet, i int) ([]string, error) {
 	if !set.changedConfig[key] || set.out.Results[i].Action == manifest.Created {
 		return nil, nil
 	}
-	return s.restartWarnings(key, set.out.Objects)
+	return s.restartWarnings(set.by, key, set.out.Objects)
 }
 
 // restartWarnings returns a restart hint for each workload that does not pick up a changed
 // ConfigMap or Secret automatically. Workloads whose template changes in the same request are
 // omitted, because they restart anyway.
-func (s *Store) restartWarnings(key state.Key, changed []object.Object) (out []string, err error) {
+func (s *Store) restartWarnings(by Writer, key state.Key, changed []object.Object) (out []string, err error) {
 	all, err := s.configUsers(key)
 	if err != nil {
 		return nil, err
@@ -135,6 +135,9 @@ func (s *Store) restartWarnings(key state.Key, changed []object.Object) (out []s
 			continue
 		}
 		template, _ := object.PodTemplateOf(obj)
+		if by.Kubernetes && hasChecksum(template.Meta.Annotations) {
+			continue // Helm changes the checksum in a later request
+		}
 		hash := object.TemplateHash(&corev1.PodTemplateSpec{Spec: *template.Spec, ObjectMeta: *template.Meta})
 		replaced := slices.ContainsFunc(changed, func(next object.Object) bool {
 			t, hasTemplate := object.PodTemplateOf(next)
@@ -148,6 +151,17 @@ func (s *Store) restartWarnings(key state.Key, changed []object.Object) (out []s
 		}
 	}
 	return out, nil
+}
+
+// hasChecksum reports whether a Pod template has an annotation such as checksum/config, with which
+// charts replace Pods when their configuration changes.
+func hasChecksum(annotations map[string]string) bool {
+	for key := range annotations {
+		if strings.HasPrefix(key, "checksum/") {
+			return true
+		}
+	}
+	return false
 }
 
 // InUseWarning describes how deleting a ConfigMap or Secret affects the workloads that use it. It

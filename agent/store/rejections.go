@@ -30,7 +30,9 @@ type rejections struct {
 // A violation is a host privilege that an object requests and its namespace does not allow.
 type violation struct {
 	object.Privilege
-	key state.Key
+	key        state.Key
+	namespace  *corev1.Namespace // nil if it does not exist
+	kubernetes bool              // the writer is a client of the Kubernetes API
 }
 
 // A violationError is an Error caused by violations.
@@ -154,18 +156,35 @@ func violationErrors(violations []violation) []*violationError {
 		for _, privilege := range slices.Sorted(maps.Keys(fields)) {
 			parts = append(parts, privilege+" ("+joinAtMost(fields[privilege], maxListedFields)+")")
 		}
-		allowed := withPrivileges(&corev1.Namespace{}, byNamespace[ns])
-		var set []string
-		for _, key := range slices.Sorted(maps.Keys(allowed.Annotations)) {
-			set = append(set, key+"="+allowed.Annotations[key])
-		}
 		out = append(out, &violationError{violations: byNamespace[ns], cause: &Error{
 			Reason: Forbidden, Field: byNamespace[ns][0].Path,
 			Message: fmt.Sprintf("namespace %q does not allow its Pods to use %s%s", ns, strings.Join(parts, ", "), nothingChanged),
-			Hint:    fmt.Sprintf(`ask a user with the admin role to run "skein apply --allow", or to allow this in advance with: skein annotate namespace %s %s`, ns, strings.Join(set, " ")),
+			Hint:    grantHint(ns, byNamespace[ns]),
 		}})
 	}
 	return out
+}
+
+// grantHint returns the command that grants a namespace the missing privileges. The command keeps
+// the capabilities that the namespace already allows.
+func grantHint(name string, violations []violation) string {
+	current := cmp.Or(violations[0].namespace, &corev1.Namespace{})
+	allowed := withPrivileges(current, violations)
+	args, overwrite := "annotate namespace "+name, ""
+	for _, key := range slices.Sorted(maps.Keys(allowed.Annotations)) {
+		old, exists := current.Annotations[key]
+		if old == allowed.Annotations[key] {
+			continue
+		}
+		args += " " + key + "=" + allowed.Annotations[key]
+		if exists {
+			overwrite = " --overwrite"
+		}
+	}
+	if violations[0].kubernetes {
+		return "ask a cluster administrator to allow this with: kubectl " + args + overwrite
+	}
+	return `ask a user with the admin role to run "skein apply --allow", or to allow this in advance with: skein ` + args + overwrite
 }
 
 // maxListedFields limits how many fields are listed for one privilege.

@@ -48,7 +48,7 @@ func TestPrecheckReportsAllViolations(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := `namespace "nowhere" not found
-namespace "default" does not allow its Pods to use hostPath volumes (daemonset/logs: spec.template.spec.volumes[0].hostPath, daemonset/logs: spec.template.spec.volumes[1].hostPath), privileged containers (pod/probe: spec.hostPID), the capability NET_ADMIN (daemonset/logs: spec.template.spec.containers[0].securityContext.capabilities.add[1]), the capability SYS_TIME (daemonset/logs: spec.template.spec.containers[0].securityContext.capabilities.add[0]) (ask a user with the admin role to run "skein apply --allow", or to allow this in advance with: skein annotate namespace default skein.dev/capabilities=NET_ADMIN,SYS_TIME skein.dev/host-path=allow skein.dev/privileged=allow); nothing was changed`
+namespace "default" does not allow its Pods to use hostPath volumes (daemonset/logs: spec.template.spec.volumes[0].hostPath, daemonset/logs: spec.template.spec.volumes[1].hostPath), privileged containers (pod/probe: spec.hostPID), the capability NET_ADMIN (daemonset/logs: spec.template.spec.containers[0].securityContext.capabilities.add[1]), the capability SYS_TIME (daemonset/logs: spec.template.spec.containers[0].securityContext.capabilities.add[0]) (ask a user with the admin role to run "skein apply --allow", or to allow this in advance with: skein annotate namespace default skein.dev/capabilities=NET_ADMIN,SYS_PTRACE,SYS_TIME skein.dev/host-path=allow skein.dev/privileged=allow --overwrite); nothing was changed`
 	if diff := cmp.Diff(want, storeErr.Message); diff != "" {
 		t.Errorf("Precheck() message (-want +got):\n%s", diff)
 	}
