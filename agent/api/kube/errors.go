@@ -12,6 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/store"
@@ -23,6 +24,22 @@ var (
 	errMethod     = newStatus(http.StatusMethodNotAllowed, metav1.StatusReasonMethodNotAllowed, "the server does not allow this method on the requested resource")
 	errTooLarge   = newStatus(http.StatusRequestEntityTooLarge, metav1.StatusReasonRequestEntityTooLarge, "the request body exceeds the limit of "+strconv.Itoa(MaxBody>>20)+" MiB")
 )
+
+// unservedSubresources holds the alternatives to subresources that skein does not have.
+var unservedSubresources = map[string]string{
+	"pods/ephemeralcontainers": `use "kubectl debug --copy-to" or "kubectl exec"`,
+	"pods/resize":              "change the resources in the workload's template, which replaces its Pods",
+	"pods/proxy":               `use "kubectl port-forward"`,
+	"services/proxy":           `use "kubectl port-forward"`,
+}
+
+func errUnknownResource(info *request.RequestInfo) *apierrors.StatusError {
+	name := info.Resource + "/" + info.Subresource
+	if hint, ok := unservedSubresources[name]; ok && info.APIGroup == "" {
+		return newStatus(http.StatusNotFound, metav1.StatusReasonNotFound, withHint(name+" is not supported", hint))
+	}
+	return errNoSuchPath
+}
 
 // errModified has the wording of kube-apiserver, which some controllers match.
 func errModified(res schema.GroupResource, name string) *apierrors.StatusError {

@@ -103,7 +103,7 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route *Route) 
 		}
 		return route.endpoint.serve(w, r, route.info)
 	case route.info.IsResourceRequest:
-		return errNoSuchPath
+		return errUnknownResource(route.info)
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		return errMethod
 	case strings.HasPrefix(r.URL.Path, "/openapi/"):
