@@ -158,7 +158,7 @@ compose-replay: root build ## Run the Compose scenarios matching RUN on a lab an
 
 ##@ Nightly
 
-NIGHTLY := test-long test-race sim sim-bugs lab-test clients-test soak-lab fuzz package-test vm-test vagrant-validate
+NIGHTLY := browser-test test-long test-race sim sim-bugs lab-test clients-test soak-lab fuzz package-test vm-test vagrant-validate
 
 .PHONY: nightly
 nightly: ## Run everything that the gate does not, continuing after failures (several hours)
@@ -204,6 +204,18 @@ $(KUBERNETES)/bin/kube-apiserver:
 kube-test: $(KUBERNETES)/bin/kube-apiserver ## Record the API scenarios on kube-apiserver, then compare skein with them
 	PATH=$(KUBERNETES)/bin:$$PATH $(TEST) -count=1 -parallel 8 ./agent/api/kube/kubetest -run TestRecord -record
 	$(TEST) -count=1 -v ./agent/api/kube/kubetest -run TestReplay
+
+AXE_VERSION := 4.14.1
+AXE := $(CACHE)/axe-$(AXE_VERSION)
+$(AXE)/package/axe.min.js:
+	@command -v npm >/dev/null || { echo 'Install npm: it is needed to get axe-core.' >&2; exit 1; }
+	mkdir -p $(AXE)
+	cd $(AXE) && npm pack --silent axe-core@$(AXE_VERSION) && tar -xzf axe-core-$(AXE_VERSION).tgz package/axe.min.js
+
+.PHONY: browser-test
+browser-test: $(AXE)/package/axe.min.js ## Test the dashboard in Chromium, and measure its first paint
+	@command -v chromium >/dev/null || $(INSTALL) chromium
+	$(TEST) -count=1 -tags browser ./agent/api/dashboard -run '^TestBrowser' -bench FirstPaint -benchtime 15x -axe $(abspath $<)
 
 .PHONY: images
 images: root deps ## Build the nginx, Redis, PostgreSQL, Apache, Python and Patroni images for lab tests

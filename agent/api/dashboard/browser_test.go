@@ -40,7 +40,7 @@ func newBrowser(tb testing.TB, u *user) *browser {
 	tb.Cleanup(cancelAllocator)
 	ctx, cancel := chromedp.NewContext(allocator, chromedp.WithListener(func(event any) {
 		if thrown, ok := event.(*runtime.EventExceptionThrown); ok {
-			tb.Errorf("script error: %v", thrown.ExceptionDetails)
+			tb.Errorf("script error: %s: %+v", thrown.ExceptionDetails.Text, thrown.ExceptionDetails.Exception)
 		}
 	}))
 	tb.Cleanup(cancel)
@@ -54,6 +54,10 @@ func newBrowser(tb testing.TB, u *user) *browser {
 	b.base = eval[string](b, "location.href")
 	return b
 }
+
+// toFilter moves the focus to the filter. Unlike a keyboard, chromedp types the slash even though the
+// page cancels the key.
+const toFilter = "/" + kb.Backspace
 
 const isLive = `document.querySelector("#connection")?.textContent === "Live"`
 
@@ -155,7 +159,7 @@ func TestBrowserAccessibility(t *testing.T) {
 func TestBrowserKeyboard(t *testing.T) {
 	f := populated(t)
 	b := newBrowser(t, f.user("edit", ""))
-	b.run(chromedp.KeyEvent("/web"))
+	b.run(chromedp.KeyEvent(toFilter + "web"))
 	b.await(`document.querySelectorAll("#applications tbody tr").length === 1 && document.activeElement.value === "web"`)
 	b.tabTo("web")
 	f.run("default", "another-web", 1, 1)
@@ -178,7 +182,7 @@ func TestBrowserThousandPods(t *testing.T) {
 	b.awaitText("999/1000")
 	b.open(webPage)
 	b.await(`document.querySelectorAll(".tiles i").length === 1000 && document.querySelector("#pods tbody tr").id.endsWith("web-999")`)
-	b.run(chromedp.KeyEvent("/web-777"))
+	b.run(chromedp.KeyEvent(toFilter + "web-777"))
 	b.await(`document.querySelector("#pods tbody").rows.length === 1 && document.getElementById("pod/default/web-777")`)
 }
 

@@ -74,7 +74,7 @@ func (fakeNode) Samples(context.Context, ...string) ([]*skeinv1.ContainerSample,
 
 func (fakeNode) PodLogs(_ context.Context, _ *skeinv1.PodLogsRequest, send func(*skeinv1.LogsResponse) error) error {
 	for i, line := range []string{"\x1b[31mred\x1b[0m " + markup, strings.Repeat("x", 1<<20), "last"} {
-		if err := send(&skeinv1.LogsResponse{Container: "c", TimeUnixNano: int64(i+1) * 1e9, Line: []byte(line)}); err != nil {
+		if err := send(&skeinv1.LogsResponse{Pod: "web-0", Container: "c", TimeUnixNano: int64(i+1) * 1e9, Line: []byte(line)}); err != nil {
 			return err
 		}
 	}

@@ -124,8 +124,9 @@ func newPodTable(pods []*corev1.Pod, report *usageReport, filter string) *podTab
 			t.Rows = append(t.Rows, row)
 		}
 	}
+	urgency := map[tone]int{bad: 3, busy: 2, good: 1}
 	slices.SortFunc(t.Rows, func(a, b podRow) int {
-		return cmp.Or(cmp.Compare(b.Tone.rank(), a.Tone.rank()), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(urgency[b.Tone], urgency[a.Tone]), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	t.Matches, t.Rows = len(t.Rows), t.Rows[:min(len(t.Rows), podPage)]
 	return t

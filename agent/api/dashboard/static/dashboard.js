@@ -335,7 +335,7 @@ const timeOfDay = new Intl.DateTimeFormat([], { timeStyle: "medium", hourCycle: 
 const dayAndTime = new Intl.DateTimeFormat([], { dateStyle: "short", timeStyle: "medium", hourCycle: "h23" });
 const shellQuote = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 
-function logRow({ time, pod, container, text, stderr, notice }, withContainer) {
+function logRow({ time = 0, pod = "", container, text, stderr, notice }, withContainer) {
   if (notice) return element("div", "notice", text);
   const row = element("div", stderr && "stderr");
   const source = element("span", "source", withContainer ? `${pod}/${container}` : pod);
