@@ -128,6 +128,20 @@ func TestActions(t *testing.T) {
 	}
 }
 
+func TestUncordon(t *testing.T) {
+	f := populated(t)
+	u := f.user("admin", "")
+	cordon := &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "node", Name: "n1"}, MergePatch: []byte(`{"spec":{"unschedulable":true}}`)}
+	if _, err := f.Root.Patch(t.Context(), cordon); err != nil {
+		t.Fatal(err)
+	}
+	_, page := u.get("node?name=n1")
+	wantText(t, page, ">Cordoned<", "skein uncordon n1")
+	u.post("action", url.Values{"do": {"uncordon"}, "name": {"n1"}})
+	_, page = u.get("node?name=n1")
+	wantNoText(t, page, ">Cordoned<", "skein uncordon n1")
+}
+
 func TestApplyRequiresCurrentDiff(t *testing.T) {
 	f := populated(t)
 	u, form := f.user("edit", ""), url.Values{"manifest": {manifest("default", "web", 7)}}

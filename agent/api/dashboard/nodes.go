@@ -15,8 +15,9 @@ import (
 
 type node struct {
 	diagnose.NodeOverview
-	Tone   tone
-	Gauges []gauge
+	Tone     tone
+	Cordoned bool
+	Gauges   []gauge
 }
 
 func (n *node) DiskPercent() int { return int(100*n.Disk + 0.5) }
@@ -67,7 +68,7 @@ func (s *server) nodes(ctx context.Context, status *diagnose.Overview) ([]*node,
 			requests := podspec.Requests(&pod.Spec)
 			cpu, memory = cpu+requests.CPU, memory+requests.Memory
 		}
-		n := &node{NodeOverview: status.Nodes[i], Tone: warning}
+		n := &node{NodeOverview: status.Nodes[i], Tone: warning, Cordoned: obj.Spec.Unschedulable}
 		switch {
 		case n.Status == "Ready":
 			n.Tone = good
