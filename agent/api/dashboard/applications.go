@@ -151,7 +151,7 @@ func (s *server) describeApplications(ctx context.Context, namespace string, obj
 	if err != nil {
 		return nil, err
 	}
-	out := make([]*application, len(objects))
+	out, silent := make([]*application, len(objects)), s.silentNodes()
 	for i, obj := range objects {
 		kind := object.KindOf(obj)
 		a := &application{Key: state.Key{Kind: kind.Name, Namespace: obj.GetNamespace(), Name: obj.GetName()}, Changed: obj.GetCreationTimestamp().Time, obj: obj}
@@ -164,7 +164,7 @@ func (s *server) describeApplications(ctx context.Context, namespace string, obj
 		if rev := revisions[obj.GetUID()]; rev != nil {
 			a.Revision, a.Changed, a.hash = rev.Spec.Number, rev.Applied(), rev.Labels[core.LabelTemplateHash]
 		}
-		a.assess()
+		a.assess(silent)
 		out[i] = a
 	}
 	return out, nil
@@ -184,19 +184,24 @@ func (s *server) newestRevisions(namespace string) (map[types.UID]*object.Revisi
 }
 
 // assess sets the state and the Pod counts. It uses the health checks of "skein status".
-func (a *application) assess() {
+func (a *application) assess(silent map[string]bool) {
 	kind, unhealthy := object.KindOf(a.obj), false
 	if kind.Health != nil {
 		health := kind.Health(a.obj, func() []*corev1.Pod { return a.pods })
 		a.Desired, unhealthy = health.Desired, len(health.Problems) > 0
 	}
+	unknown := false
 	for _, pod := range a.pods {
-		if core.PodReady(pod) && a.Ready < a.Desired {
+		if silent[pod.Spec.NodeName] && !core.PodFinished(pod) {
+			unknown = true
+		} else if core.PodReady(pod) && a.Ready < a.Desired {
 			a.Ready++
 		}
 	}
 	a.State, a.Tone = a.phase()
 	switch {
+	case unknown && a.Tone != bad:
+		a.State, a.Tone = "Unknown", warning
 	case !unhealthy, a.Tone == bad, a.Tone == warning:
 	case a.Desired == 0:
 		a.State, a.Tone = "Failing", bad

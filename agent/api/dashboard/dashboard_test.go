@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/diagnose"
 	"github.com/skein-dev/skein/agent/object"
@@ -180,7 +182,15 @@ func TestPageFromAnotherBuild(t *testing.T) {
 func TestPageWithoutLeaderShowsAge(t *testing.T) {
 	f := populated(t)
 	u := f.user("view", "")
+	f.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2", UID: "n2"}})
+	f.Put(&corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: "remote", Namespace: "default", UID: "remote"},
+		Spec:       corev1.PodSpec{NodeName: "n2", Containers: []corev1.Container{{Name: "c", Image: "i"}}},
+		Status:     corev1.PodStatus{Phase: corev1.PodRunning, Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}},
+	})
 	f.Consensus.SetLeader("")
+	_, remote := u.get("app?kind=pod&name=remote")
+	wantText(t, remote, ">Unknown<")
 	status, page := u.get("")
 	if status != http.StatusOK {
 		t.Errorf("status %d, want 200", status)

@@ -42,7 +42,7 @@ func newFixture(tb testing.TB) *fixture {
 	f.Server.Cfg.Pods, f.Server.Cfg.Containers = node, node
 	f.Server.Cfg.UsageHistory = func(*skeinv1.NodeUsageHistoryRequest) (*skeinv1.UsageHistoryResponse, error) {
 		day := make([]float64, 288)
-		day[100] = 730
+		day[len(day)-1] = 730
 		return &skeinv1.UsageHistoryResponse{CpuMilli: day, MemoryBytes: day, Requests: day, Errors: day}, nil
 	}
 	server := httptest.NewServer(f.Server.ClientHandler())

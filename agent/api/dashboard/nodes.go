@@ -126,3 +126,17 @@ func (s *server) nodePage(ctx context.Context, v *view) (any, error) {
 	out.Pods.Namespaces = true
 	return out, err
 }
+
+// silentNodes returns the nodes that do not respond while there is no leader to declare them lost.
+// The stored status of their Pods may be wrong, so "skein status" does not count those as ready.
+func (s *server) silentNodes() map[string]bool {
+	cfg, silent := &s.Backend.Cfg, map[string]bool{}
+	if cfg.Consensus.Leader() != "" {
+		return silent
+	}
+	health := cfg.Peers.Health()
+	for _, row := range s.store().List(object.KindNode, "", "") {
+		silent[row.Key.Name] = row.Key.Name != cfg.Name && health[row.Key.Name].State != "alive"
+	}
+	return silent
+}
