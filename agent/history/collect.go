@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/skein-dev/skein/agent/history/archive"
 	"github.com/skein-dev/skein/agent/object"
@@ -104,23 +104,43 @@ func (h *History) Finish(id container.ID) {
 // itself, and it may be deleted before its Pod is.
 var scheduledJob = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(.+)-x?\d{8,10}(-\d+)?$`) })
 
+// maxLabelBytes limits the labels in a source, which every segment and replicated block repeats.
+const maxLabelBytes = 8 << 10
+
 func podSource(node string, pod *corev1.Pod, name string) *skeinv1.HistorySource {
 	s := &skeinv1.HistorySource{
 		Node: node, Namespace: pod.Namespace, Pod: pod.Name, PodUid: string(pod.UID), PodCreatedUnix: pod.CreationTimestamp.Unix(),
-		Container: name, Labels: maps.Clone(pod.Labels),
+		Container: name, Labels: map[string]string{}, Owners: ownersOf(pod),
 	}
-	if name := object.DeploymentOf(pod); name != "" {
-		s.Owners = append(s.Owners, object.KindDeployment+"/"+name)
-	}
-	if owner := metav1.GetControllerOfNoCopy(pod); owner != nil {
-		if owner.Kind == object.KindJob {
-			if m := scheduledJob().FindStringSubmatch(owner.Name); m != nil {
-				s.Owners = append(s.Owners, object.KindCronJob+"/"+m[1])
-			}
+	size := 0
+	for _, key := range slices.Sorted(maps.Keys(pod.Labels)) {
+		if size += len(key) + len(pod.Labels[key]); size > maxLabelBytes {
+			break
 		}
-		s.Owners = append(s.Owners, owner.Kind+"/"+owner.Name)
+		s.Labels[key] = pod.Labels[key]
 	}
 	return s
+}
+
+// ownersOf returns the workloads of a Pod as KIND/NAME, outermost first.
+func ownersOf(pod *corev1.Pod) (owners []string) {
+	owner := object.BuiltinController(pod)
+	if owner == nil || len(owner.Name) > validation.DNS1123SubdomainMaxLength { // clients can write any name
+		return nil
+	}
+	if name := object.DeploymentOf(pod); name != "" {
+		owners = append(owners, object.KindDeployment+"/"+name)
+	}
+	if k := object.KindsByName[owner.Kind]; k != nil && k.Ended != nil && k.Name != object.KindPod {
+		if m := scheduledJob().FindStringSubmatch(owner.Name); m != nil {
+			for _, scheduler := range object.KindsByName {
+				if scheduler.Runs != nil {
+					owners = append(owners, scheduler.Name+"/"+m[1])
+				}
+			}
+		}
+	}
+	return append(owners, owner.Kind+"/"+owner.Name)
 }
 
 func (c *collector) track(ids []container.ID, source func(container.ID) *skeinv1.HistorySource) {

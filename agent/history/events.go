@@ -9,6 +9,10 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
+// maxEventBytes keeps a block below the size that an archive accepts. Only clients create Events of
+// this size.
+const maxEventBytes = 256 << 10
+
 // archiveEvents stores each new version of an Event. A restarted agent stores the current Events
 // again, and queries keep only the newest version of each.
 func (h *History) archiveEvents(ctx context.Context) {
@@ -24,6 +28,9 @@ func (h *History) archiveEvents(ctx context.Context) {
 		_, rows := mirror.Update()
 		writers := map[string]*writer{}
 		for _, row := range rows {
+			if len(row.Body) > maxEventBytes {
+				continue
+			}
 			w := writers[row.Key.Namespace]
 			if w == nil {
 				w = &writer{source: &skeinv1.HistorySource{Node: h.cfg.Name, Namespace: row.Key.Namespace, Events: true}, emit: emit}

@@ -7,12 +7,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -25,7 +27,7 @@ import (
 
 var testPod = &corev1.Pod{ObjectMeta: metav1.ObjectMeta{
 	Name: "sync-29000000-x", Namespace: "shop", UID: "u1", Labels: map[string]string{"app": "sync"}, CreationTimestamp: metav1.Unix(100, 0),
-	OwnerReferences: []metav1.OwnerReference{{Kind: "Job", Name: "sync-29000000", Controller: new(true)}},
+	OwnerReferences: []metav1.OwnerReference{{APIVersion: "batch/v1", Kind: "Job", Name: "sync-29000000", Controller: new(true)}},
 }}
 
 func testConfig(t *testing.T) Config {
@@ -196,6 +198,64 @@ func TestReplicatorSkipsHungNeighborAndPrefersQuietStreams(t *testing.T) {
 		}
 		if sent > maxQueued {
 			t.Errorf("%d bytes were queued, want at most %d", sent, maxQueued)
+		}
+	})
+}
+
+func TestPodWithHugeMetadataIsArchivedAndReplicated(t *testing.T) {
+	t.Parallel()
+	pod := testPod.DeepCopy()
+	pod.OwnerReferences[0].Name = strings.Repeat("x", 100<<10)
+	for i := range 10000 {
+		pod.Labels["label"+strconv.Itoa(i)] = strings.Repeat("v", 63)
+	}
+	cfg, neighbor := testConfig(t), start(t, testConfig(t))
+	h, id := start(t, cfg), writeOutput(t, cfg, 0, "a\n")
+	h.Track(pod, id)
+	h.Finish(id)
+	batch := h.replicator.take()
+	if err := neighbor.AppendReplicas(t.Context(), "n2", batch); err != nil {
+		t.Fatal(err)
+	}
+	if got := read(t, h, byName()) + read(t, neighbor, byName()); got != "a\na\n" {
+		t.Errorf("got %q, want the line from both nodes", got)
+	}
+
+	for range 1000 {
+		h.replicator.enqueue(batch[0].GetSource(), batch[0].GetData())
+	}
+	if size := proto.Size(&skeinv1.AppendHistoryRequest{Blocks: h.replicator.take()}); size > 2*maxBatch {
+		t.Errorf("a request has %d bytes, want about %d", size, maxBatch)
+	}
+	batch[0].Source.Namespace = strings.Repeat("x", 100<<10)
+	if err := neighbor.AppendReplicas(t.Context(), "n2", batch); !errors.Is(err, archive.ErrInvalid) {
+		t.Errorf("a replica with a huge name: got %v, want %v", err, archive.ErrInvalid)
+	}
+}
+
+func TestRefusedBatchDoesNotBlockLaterOnes(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig(t)
+	synctest.Test(t, func(t *testing.T) {
+		var stored []string
+		cfg.Send = func(_ context.Context, _ string, req *skeinv1.AppendHistoryRequest) error {
+			pod := req.GetBlocks()[0].GetSource().GetPodUid()
+			if pod == "refused" {
+				return archive.ErrInvalid
+			}
+			stored = append(stored, pod)
+			return nil
+		}
+		r := newReplicator(cfg, cfg.Logger)
+		go r.run(t.Context())
+		for _, pod := range []string{"refused", "later"} {
+			r.enqueue(&skeinv1.HistorySource{PodUid: pod}, archive.NewBlock(0))
+			synctest.Wait()
+		}
+		time.Sleep(retryPeriod + retryDelay)
+		synctest.Wait()
+		if diff := cmp.Diff([]string{"later"}, stored); diff != "" {
+			t.Errorf("stored batches (-want +got):\n%s", diff)
 		}
 	})
 }

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/skein-dev/skein/agent/history/archive"
 	"github.com/skein-dev/skein/internal/notify"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -20,6 +22,9 @@ const (
 	maxBatch    = 1 << 20 // bytes per request
 	sendTimeout = 2 * time.Second
 	retryDelay  = time.Second
+	// retryPeriod is how long a batch is retried. A batch that every neighbor refuses must not block
+	// the later ones, or keep an idle agent busy.
+	retryPeriod = time.Minute
 	// avoidPeriod is how long other nodes are preferred to one that has failed.
 	avoidPeriod = time.Minute
 )
@@ -49,7 +54,9 @@ func newReplicator(cfg Config, log *slog.Logger) *replicator {
 }
 
 // cost estimates the memory of a block and its share of a request.
-func cost(b *skeinv1.HistoryBlock) int { return len(b.GetData()) + 1<<10 }
+func cost(b *skeinv1.HistoryBlock) int {
+	return len(b.GetData()) + max(proto.Size(b.GetSource()), 1<<10)
+}
 
 // enqueue never blocks. If too much is queued, the busiest stream loses its oldest blocks.
 func (r *replicator) enqueue(source *skeinv1.HistorySource, data archive.Block) {
@@ -102,7 +109,7 @@ func (r *replicator) run(ctx context.Context) {
 		case <-r.wake:
 		}
 		for batch := r.take(); len(batch) > 0; batch = r.take() {
-			for !r.send(ctx, batch) {
+			for start := time.Now(); !r.send(ctx, batch) && time.Since(start) < retryPeriod; {
 				if !sleep(ctx, retryDelay) {
 					return
 				}

@@ -65,6 +65,7 @@ type segment struct {
 const (
 	// maxSegments bounds the memory of the index and the number of inodes.
 	maxSegments = 16384
+	maxNames    = 1 << 10 // bytes per stream
 	// segmentSpan bounds how long a line stays on disk after it has expired.
 	segmentSpan = 24 * time.Hour
 	diskBlock   = 4096
@@ -86,6 +87,9 @@ func newStream(s *skeinv1.HistorySource) *stream {
 	}
 	return out
 }
+
+// valid reports whether the names that the index keeps in memory are of a plausible length.
+func (s *stream) valid() bool { return len(s.namespace)+len(s.workload)+len(s.pod) <= maxNames }
 
 func (a *Archive) path(id string, first int64) string {
 	return filepath.Join(a.cfg.Dir, id+"-"+strconv.FormatInt(first, 10))
@@ -208,7 +212,7 @@ func (a *Archive) Append(source *skeinv1.HistorySource, b Block) error {
 		return err
 	}
 	header, err := proto.Marshal(source)
-	if err != nil || len(header) == 0 || len(header) > maxFrame {
+	if err != nil || len(header) == 0 || len(header) > maxFrame || !newStream(source).valid() {
 		return ErrInvalid
 	}
 	if err := a.makeRoomLocked(a.charge(int64(len(header) + len(b) + 2*frameHeader))); err != nil {
