@@ -16,6 +16,7 @@ const (
 	lineOverhead = 200      // approximate memory of a line without its text
 	maxPattern   = 1 << 10  // bytes
 	maxGrepLine  = 1 << 20  // longer lines are searched in parts of this size
+	maxGrepBytes = 16 << 20 // memory for the unfinished lines of all containers
 	maxTailBytes = 64 << 20 // memory for the last lines of all containers
 )
 
@@ -82,6 +83,7 @@ type grep struct {
 	pattern *regexp.Regexp // nil matches everything
 	next    func(*skeinv1.LogsResponse) error
 	open    map[fragmentKey]*skeinv1.LogsResponse
+	size    int // bytes in open
 }
 
 type fragmentKey struct {
@@ -100,12 +102,13 @@ func (g *grep) add(line *skeinv1.LogsResponse) error {
 	key := fragmentKey{keyOf(line), line.GetStderr()}
 	if start := g.open[key]; start != nil {
 		line.Line = append(start.GetLine(), line.GetLine()...)
+		g.size -= len(start.GetLine())
 		delete(g.open, key)
 	} else if line.GetPartial() {
 		line.Line = slices.Clone(line.GetLine())
 	}
-	if line.GetPartial() && len(line.GetLine()) < maxGrepLine {
-		g.open[key] = line
+	if line.GetPartial() && len(line.GetLine()) < maxGrepLine && g.size+len(line.GetLine()) <= maxGrepBytes {
+		g.open[key], g.size = line, g.size+len(line.GetLine())
 		return nil
 	}
 	return g.match(line)
@@ -129,6 +132,7 @@ func (g *grep) flush() error {
 		}
 	}
 	clear(g.open)
+	g.size = 0
 	return nil
 }
 
