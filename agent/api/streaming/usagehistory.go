@@ -68,12 +68,12 @@ func (c *insideHandler) UsageHistory(ctx context.Context, req *skeinv1.UsageHist
 func (c *insideHandler) usageQuery(ctx context.Context, row *state.Row, podLabels labels.Set) (*skeinv1.NodeUsageHistoryRequest, error) {
 	store, namespace := c.Cfg.Consensus.Store(), row.Key.Namespace
 	query := &skeinv1.NodeUsageHistoryRequest{Owners: []string{row.UID}}
-	for _, job := range store.List(object.KindJob, namespace, object.OwnerIndex(row.UID)) {
-		query.Owners = append(query.Owners, job.UID)
-	}
-	if row.Key.Kind == object.KindDeployment {
-		for _, revision := range store.List(object.KindRevision, namespace, object.OwnerIndex(row.UID)) {
-			query.Owners = append(query.Owners, usageseries.RevisionOwner(namespace, revision.Key.Name))
+	for _, owned := range store.List(state.AllKinds, namespace, object.OwnerIndex(row.UID)) {
+		switch k := object.KindsByName[owned.Key.Kind]; {
+		case owned.Key.Kind == object.KindRevision && row.Key.Kind == object.KindDeployment:
+			query.Owners = append(query.Owners, usageseries.RevisionOwner(namespace, owned.Key.Name))
+		case k != nil && k.Ended != nil && k.Name != object.KindPod:
+			query.Owners = append(query.Owners, owned.UID)
 		}
 	}
 	// As in "top ingress", request counts need permission to list Ingresses.
