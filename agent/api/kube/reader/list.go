@@ -29,7 +29,13 @@ func (r *Reader) List(ctx context.Context, res *resource.Resource, namespace str
 		return nil, err
 	}
 	q := newQuery(res, namespace, opts)
-	rows, err := q.rowsAt(r.cfg.Store, index, start)
+	var rows []*state.Row
+	if opts.Continue != "" {
+		rows = r.remainders.take(q.pageKey(opts.Continue))
+	}
+	if rows == nil {
+		rows, err = q.rowsAt(r.cfg.Store, index, start)
+	}
 	if errors.Is(err, state.ErrCompacted) {
 		return nil, expiredList(start)
 	}
@@ -70,6 +76,7 @@ func (r *Reader) List(ctx context.Context, res *resource.Resource, namespace str
 		return nil, err
 	}
 	m.SetContinue(token)
+	r.remainders.put(q.pageKey(token), rows)
 	if q.labels.Empty() && q.fields.Empty() {
 		// This is an upper bound if some rows have no view. Kubernetes defines it as an estimate.
 		m.SetRemainingItemCount(new(int64(len(rows))))

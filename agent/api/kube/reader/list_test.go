@@ -139,3 +139,39 @@ func TestStoredRowHidesBuiltinRow(t *testing.T) {
 		wantEvents(t, w, "ADDED x@1", "MODIFIED x@2", "MODIFIED x@3")
 	})
 }
+
+func TestPagesSelectRowsOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f, selections := newFixture(t), 0
+		f.pods.Stored.Sources[0].Builtin = func() []*state.Row {
+			selections++
+			return nil
+		}
+		other := pod("s")
+		other.Namespace = "b"
+		f.commit(pod("p"), pod("q"), pod("r"), other)
+		token := ""
+		for _, step := range []struct {
+			wait                   time.Duration
+			namespace, query, want string
+			selections             int
+		}{
+			{0, "", "", "2: p@2 +3", 1},
+			{0, "b", "", "2: s@2", 2}, // the token does not carry rows to another query
+			{0, "", "&labelSelector=app=web", "2:", 3},
+			{0, "", "", "2: q@2 +2", 3},
+			{0, "", "", "2: r@2 +1", 3},
+			{2 * remainderLifetime, "", "", "2: s@2", 4},
+		} {
+			time.Sleep(step.wait)
+			got, next := f.list(step.namespace, "limit=1&continue="+token+step.query)
+			if got != step.want || selections != step.selections {
+				t.Errorf("page = %q after %d selections, want %q after %d", got, selections, step.want, step.selections)
+			}
+			if next != "" {
+				token = next
+			}
+		}
+	})
+}

@@ -35,8 +35,9 @@ type Config struct {
 
 // A Reader serves reads of stored resources. It is safe for concurrent use.
 type Reader struct {
-	cfg    Config
-	recent viewCache
+	cfg        Config
+	recent     viewCache
+	remainders remainders
 }
 
 // New returns a Reader.
