@@ -157,13 +157,18 @@ func (e executor) serveV5(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// maxSizeBytes limits the JSON of one terminal size, which the decoder buffers.
+const maxSizeBytes = 4 << 10
+
 // decodeSizes returns the terminal sizes in a stream of JSON objects.
 func decodeSizes(ctx context.Context, r io.Reader) <-chan remotecommand.TerminalSize {
 	sizes := make(chan remotecommand.TerminalSize)
 	go func() {
 		defer func() { _, _ = io.Copy(io.Discard, r) }() // an unread channel would block all others
 		defer close(sizes)
-		for decoder := json.NewDecoder(r); ; {
+		limited := &io.LimitedReader{R: r}
+		for decoder := json.NewDecoder(limited); ; {
+			limited.N = maxSizeBytes
 			var size remotecommand.TerminalSize
 			if decoder.Decode(&size) != nil {
 				return

@@ -2,11 +2,13 @@ package podapi
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"golang.org/x/net/websocket"
 	corev1 "k8s.io/api/core/v1"
@@ -21,6 +23,9 @@ import (
 
 // maxPorts limits the ports of a WebSocket. Each takes two of its 255 channels.
 const maxPorts = 127
+
+// maxConnections limits the open connections of one request, which counts as a single call.
+const maxConnections = 1024
 
 // portForward serves three protocols: SPDY, SPDY inside a WebSocket, and a WebSocket with one
 // connection for each port that the query names.
@@ -41,7 +46,7 @@ func (s *server) portForward(w http.ResponseWriter, r *http.Request, req resourc
 	}
 	serve := func(w http.ResponseWriter, r *http.Request) {
 		forward := forwarder(func(port int32, stream io.ReadWriteCloser) error { return s.relayPort(r.Context(), pod, port, stream) })
-		portforward.ServePortForward(w, r, forward, pod.Name, string(pod.UID), &opts, idleTimeout, streamCreationTimeout, portforward.SupportedProtocols)
+		portforward.ServePortForward(w, r, forward.limited(maxConnections), pod.Name, string(pod.UID), &opts, idleTimeout, streamCreationTimeout, portforward.SupportedProtocols)
 	}
 	upgraded(w, r, func(w http.ResponseWriter, r *http.Request) {
 		if tunneled {
@@ -91,6 +96,18 @@ type forwarder func(port int32, stream io.ReadWriteCloser) error
 // PortForward implements portforward.PortForwarder. The library's context is never canceled.
 func (f forwarder) PortForward(_ context.Context, _, _ string, port int32, stream io.ReadWriteCloser) error {
 	return f(port, stream)
+}
+
+// limited returns a forwarder that refuses a connection while limit others are open.
+func (f forwarder) limited(limit int32) forwarder {
+	var open atomic.Int32
+	return func(port int32, stream io.ReadWriteCloser) error {
+		defer open.Add(-1)
+		if open.Add(1) > limit {
+			return fmt.Errorf("too many concurrent connections: the limit is %d", limit)
+		}
+		return f(port, stream)
+	}
 }
 
 func (s *server) relayPort(ctx context.Context, pod *corev1.Pod, port int32, stream io.ReadWriteCloser) error {
