@@ -3,22 +3,20 @@ package workload
 import (
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
-	corev1 "k8s.io/api/core/v1"
-
-	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
+// A PodCounter counts the Pods of a workload that are active, ready, and ready for long enough.
+type PodCounter func(minReadySeconds int32) (active, ready, available int32)
+
 // planDeleted proposes new Pod counts for a deleted workload that waits for finalizers. Such a
 // workload neither creates nor deletes Pods.
-func planDeleted(obj object.Object, row *state.Row, pods cache.Pods) (*Proposal, error) {
+func (d *Driver) planDeleted(obj object.Object, row *state.Row) (*Proposal, error) {
 	out := &Proposal{About: controller.AboutObject(obj)}
 	count := func(minReadySeconds int32) (active, ready, available int32) {
-		for _, p := range pods {
+		for _, p := range d.Cache.ByOwner[row.UID] {
 			if !p.Active() {
 				continue
 			}
@@ -34,27 +32,6 @@ func planDeleted(obj object.Object, row *state.Row, pods cache.Pods) (*Proposal,
 		}
 		return active, ready, available
 	}
-	switch w := obj.(type) {
-	case *appsv1.StatefulSet:
-		s := &w.Status
-		s.Replicas, s.ReadyReplicas, s.AvailableReplicas = count(w.Spec.MinReadySeconds)
-		s.CurrentReplicas, s.UpdatedReplicas = min(s.CurrentReplicas, s.Replicas), min(s.UpdatedReplicas, s.Replicas)
-	case *appsv1.DaemonSet:
-		s := &w.Status
-		s.CurrentNumberScheduled, s.NumberReady, s.NumberAvailable = count(w.Spec.MinReadySeconds)
-		s.UpdatedNumberScheduled = min(s.UpdatedNumberScheduled, s.CurrentNumberScheduled)
-		s.NumberUnavailable = max(0, s.DesiredNumberScheduled-s.NumberAvailable)
-	case *appsv1.ReplicaSet:
-		s := &w.Status
-		s.Replicas, s.ReadyReplicas, s.AvailableReplicas = count(w.Spec.MinReadySeconds)
-		s.FullyLabeledReplicas = min(s.FullyLabeledReplicas, s.Replicas)
-	case *corev1.ReplicationController:
-		s := &w.Status
-		s.Replicas, s.ReadyReplicas, s.AvailableReplicas = count(w.Spec.MinReadySeconds)
-		s.FullyLabeledReplicas = min(s.FullyLabeledReplicas, s.Replicas)
-	case *batchv1.Job:
-		active, ready, _ := count(0)
-		w.Status.Active, w.Status.Ready = active, &ready
-	}
+	d.cfg.Recount(obj, count)
 	return out, out.Finish(obj, row)
 }

@@ -31,6 +31,8 @@ type DriverConfig struct {
 	// Propose plans the next step of a workload; see [Planner]. It is called with the cache locked
 	// and returns nil if the workload is not known yet.
 	Propose func(obj object.Object, row *state.Row, gone map[state.Key]bool, now time.Time) (*Proposal, error)
+	// Recount updates the Pod counts in the status of a deleted workload that waits for finalizers.
+	Recount func(obj object.Object, count PodCounter)
 	// Reclaims makes the workload adopt a Pod that it released earlier if the Pod's labels match
 	// the selector again.
 	Reclaims bool
@@ -183,7 +185,7 @@ func (d *Driver) Plan(key state.Key, gone map[state.Key]bool, now time.Time) (*P
 		return nil, nil // its Pods are deleted with the namespace
 	}
 	if obj.GetDeletionTimestamp() != nil {
-		return planDeleted(obj, row, d.Cache.ByOwner[row.UID])
+		return d.planDeleted(obj, row)
 	}
 	if gone == nil {
 		out := &Proposal{About: controller.AboutObject(obj)}

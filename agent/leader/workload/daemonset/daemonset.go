@@ -38,7 +38,7 @@ type slot struct {
 func New(t *controller.Term, budgets *disruption.Controller) *Controller {
 	c := &Controller{budgets: budgets}
 	c.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindDaemonSet}, Budgets: budgets, Revisions: true, Propose: c.propose, Clear: c.clear, Forget: c.forget, Reclaims: true,
+		Kinds: []string{object.KindDaemonSet}, Budgets: budgets, Revisions: true, Propose: c.propose, Recount: recount, Clear: c.clear, Forget: c.forget, Reclaims: true,
 	})
 	return c
 }
@@ -94,3 +94,12 @@ func (c *Controller) Leaves(_ *cache.Pod, why workload.Cause) bool {
 
 // Images lists no images, because the images of Pods and Revisions are reported elsewhere.
 func (c *Controller) Images(func(names []string)) {}
+
+func recount(obj object.Object, count workload.PodCounter) {
+	if w, ok := obj.(*appsv1.DaemonSet); ok {
+		s := &w.Status
+		s.CurrentNumberScheduled, s.NumberReady, s.NumberAvailable = count(w.Spec.MinReadySeconds)
+		s.UpdatedNumberScheduled = min(s.UpdatedNumberScheduled, s.CurrentNumberScheduled)
+		s.NumberUnavailable = max(0, s.DesiredNumberScheduled-s.NumberAvailable)
+	}
+}

@@ -57,7 +57,7 @@ type stamp struct{ written, at time.Time }
 func New(t *controller.Term, budgets *disruption.Controller) *Controller {
 	c := &Controller{budgets: budgets}
 	c.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindJob}, Budgets: budgets, Propose: c.propose, Clear: c.clear, Forget: c.forget, Observe: c.observe,
+		Kinds: []string{object.KindJob}, Budgets: budgets, Propose: c.propose, Recount: recount, Clear: c.clear, Forget: c.forget, Observe: c.observe,
 	})
 	return c
 }
@@ -246,5 +246,12 @@ func (c *Controller) release(out *workload.Proposal) {
 	defer c.Cache.Unlock()
 	for _, p := range out.Scheduled {
 		c.Cache.View.RemovePod(p.Key)
+	}
+}
+
+func recount(obj object.Object, count workload.PodCounter) {
+	if w, ok := obj.(*batchv1.Job); ok {
+		active, ready, _ := count(0)
+		w.Status.Active, w.Status.Ready = active, &ready
 	}
 }

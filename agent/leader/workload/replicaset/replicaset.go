@@ -7,6 +7,9 @@ package replicaset
 import (
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/disruption"
@@ -29,7 +32,7 @@ type Controller struct {
 func New(t *controller.Term, budgets *disruption.Controller) *Controller {
 	c := &Controller{budgets: budgets}
 	c.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindReplicaSet, object.KindReplicationController}, Budgets: budgets, Propose: c.propose, Clear: c.clear, Forget: c.forget, Reclaims: true,
+		Kinds: []string{object.KindReplicaSet, object.KindReplicationController}, Budgets: budgets, Propose: c.propose, Recount: recount, Clear: c.clear, Forget: c.forget, Reclaims: true,
 	})
 	return c
 }
@@ -84,5 +87,18 @@ func (c *Controller) Images(each func(names []string)) {
 		if obj := c.Read(key); obj != nil {
 			each(cache.ShapeOf(&apps.ReplicasOf(obj).Template.Spec).Images)
 		}
+	}
+}
+
+func recount(obj object.Object, count workload.PodCounter) {
+	switch w := obj.(type) {
+	case *appsv1.ReplicaSet:
+		s := &w.Status
+		s.Replicas, s.ReadyReplicas, s.AvailableReplicas = count(w.Spec.MinReadySeconds)
+		s.FullyLabeledReplicas = min(s.FullyLabeledReplicas, s.Replicas)
+	case *corev1.ReplicationController:
+		s := &w.Status
+		s.Replicas, s.ReadyReplicas, s.AvailableReplicas = count(w.Spec.MinReadySeconds)
+		s.FullyLabeledReplicas = min(s.FullyLabeledReplicas, s.Replicas)
 	}
 }

@@ -30,7 +30,7 @@ type Controller struct {
 func New(t *controller.Term, budgets *disruption.Controller) *Controller {
 	s := &Controller{budgets: budgets}
 	s.Driver = workload.NewDriver(t, workload.DriverConfig{
-		Kinds: []string{object.KindStatefulSet}, Budgets: budgets, Revisions: true, Propose: s.propose, Clear: s.clear, Forget: s.forget,
+		Kinds: []string{object.KindStatefulSet}, Budgets: budgets, Revisions: true, Propose: s.propose, Recount: recount, Clear: s.clear, Forget: s.forget,
 	})
 	return s
 }
@@ -81,4 +81,12 @@ func (u *update) backoff() map[int]time.Duration {
 		}
 	}
 	return out
+}
+
+func recount(obj object.Object, count workload.PodCounter) {
+	if w, ok := obj.(*appsv1.StatefulSet); ok {
+		s := &w.Status
+		s.Replicas, s.ReadyReplicas, s.AvailableReplicas = count(w.Spec.MinReadySeconds)
+		s.CurrentReplicas, s.UpdatedReplicas = min(s.CurrentReplicas, s.Replicas), min(s.UpdatedReplicas, s.Replicas)
+	}
 }
