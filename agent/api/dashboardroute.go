@@ -60,32 +60,36 @@ func (s *Server) registerSessions(mux *http.ServeMux, api http.Handler) {
 	transport := func(r *http.Request) http.RoundTripper { return inProcess{api, r.Header.Get("Authorization")} }
 	mux.HandleFunc("GET "+websession.PathSession, func(w http.ResponseWriter, r *http.Request) { verifyCaller(w, r, transport(r)) })
 	mux.HandleFunc("POST "+websession.PathSession, func(w http.ResponseWriter, r *http.Request) {
-		if verifyCaller(w, r, transport(r)) {
+		if r.Header.Get("Impersonate-User") != "" { // the session would have the impersonator's permissions
+			http.Error(w, "a session cannot impersonate a user", http.StatusBadRequest)
+			return
+		}
+		if name, ok := verifyCaller(w, r, transport(r)); ok {
 			w.Header().Set("Content-Type", "application/json")
 			w.Header().Set("Cache-Control", "no-store")
-			path := s.browsers.NewLink(backend.CallerFrom(r.Context()).Name, transport(r))
+			path := s.browsers.NewLink(name, transport(r))
 			_ = json.NewEncoder(w).Encode(websession.Link{Address: s.Cfg.Cluster.Advertise().String(), Path: path}) //nolint:errchkjson // the client may have disconnected
 		}
 	})
 }
 
-// verifyCaller reports whether the caller's token is valid, and otherwise responds with an error.
-// If this agent cannot verify the token, it makes a call that every user may make.
-func verifyCaller(w http.ResponseWriter, r *http.Request, transport http.RoundTripper) bool {
-	if !backend.CallerFrom(r.Context()).Unverified {
-		return true
+// verifyCaller returns the caller's verified name, or responds with an error. If this agent cannot
+// verify the token, it makes a call that every user may make.
+func verifyCaller(w http.ResponseWriter, r *http.Request, transport http.RoundTripper) (name string, ok bool) {
+	if c := backend.CallerFrom(r.Context()); !c.Unverified {
+		return c.Name, true
 	}
 	client := connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport}, "http://localhost"))
-	_, err := skeinv1connect.NewClusterServiceClient(client).ReviewAccess(r.Context(), &skeinv1.ReviewAccessRequest{})
+	resp, err := skeinv1connect.NewClusterServiceClient(client).ReviewAccess(r.Context(), &skeinv1.ReviewAccessRequest{})
 	switch {
 	case err == nil:
-		return true
+		return resp.GetName(), true
 	case connect.CodeOf(err) == connect.CodeUnauthenticated:
 		http.Error(w, "unknown, expired or revoked token", http.StatusUnauthorized)
 	default:
 		http.Error(w, "cannot verify the token: no voter is reachable", http.StatusServiceUnavailable)
 	}
-	return false
+	return "", false
 }
 
 // withBrowsers serves the requests of browsers, which have a session instead of a token, and passes

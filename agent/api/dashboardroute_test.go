@@ -134,3 +134,13 @@ func TestBrowserSessionHasCallersPermissions(t *testing.T) {
 	signInBrowser(t, w, w.Server.ClientHandler(), createToken(w, "view").GetToken()).shell()("permission_denied")
 	signInBrowser(t, w, w.Server.SocketHandler(), "").shell()(`"eA=="`)
 }
+
+func TestLinkCannotImpersonate(t *testing.T) {
+	w := apitest.New(t)
+	r, response := httptest.NewRequestWithContext(t.Context(), http.MethodPost, websession.PathSession, http.NoBody), httptest.NewRecorder()
+	r.Header.Set("Authorization", "Bearer "+createToken(w, "admin").GetToken())
+	r.Header.Set("Impersonate-User", "guest")
+	if w.Server.ClientHandler().ServeHTTP(response, r); response.Code != http.StatusBadRequest {
+		t.Errorf("status %d, want %d", response.Code, http.StatusBadRequest)
+	}
+}
