@@ -56,7 +56,11 @@ var messageSearches = map[string]string{
 	"cli/internal/wait.verdict":                   "adds the object's name unless an older node has already included it",
 	"cli/cmd/run.removedJobError":                 "strips the note that the Job is kept, which nodes add for every awaited object",
 	"(*cli/internal/output.Progress).print":       "adds the object's name unless the line names another object",
+	"agent/api/kube.invalidField":                 "adds the words that Kubernetes uses for an immutable field",
 	"(*agent/object/kind.Run).How":                "shortens the message to one line",
+
+	// The user supplies the text to search for.
+	"(agent/api/dashboard.eventQuery).matches": "the filter of the Events page",
 
 	// Builds with stored format 4 store this value as text.
 	"agent/object/core.blockInText": "the reason that an eviction is blocked",
