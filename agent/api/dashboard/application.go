@@ -144,7 +144,7 @@ func (s *server) addSummary(ctx context.Context, v *view, d *applicationDetails)
 }
 
 func hasRevisions(kindName string) bool {
-	return kindName == object.KindDeployment || kindName == object.KindStatefulSet || kindName == object.KindDaemonSet
+	return object.KindsByName[kindName].Pods.RollOut == kind.Yes
 }
 
 // concerns reports whether an event's object, such as "pod/web-1", is a or one of its Pods.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -21,10 +20,14 @@ import (
 
 // applicationKinds lists the kinds that run containers. An application is an object of one of these
 // kinds that no other such object controls.
-var applicationKinds = []string{
-	object.KindDeployment, object.KindStatefulSet, object.KindDaemonSet, object.KindReplicaSet,
-	object.KindReplicationController, object.KindCronJob, object.KindJob, object.KindPod,
-}
+var applicationKinds = func() (names []string) {
+	for name, k := range object.KindsByName {
+		if k.PodTemplate != nil && name != object.KindRevision {
+			names = append(names, name)
+		}
+	}
+	return names
+}()
 
 // An application is a workload with its Pods.
 type application struct {
@@ -39,9 +42,10 @@ type application struct {
 	URLs     []address
 	Usage    *usage // nil if unknown
 
-	obj  object.Object
-	pods []*corev1.Pod
-	hash string // the template hash of the newest revision
+	obj          object.Object
+	pods         []*corev1.Pod
+	hash         string // the template hash of the newest revision
+	revisionName string // of the newest revision
 }
 
 // objectLink returns the URL of an object's page, or "" if its kind has none. The kind may have any
@@ -97,13 +101,21 @@ func (s *server) podsByWorkload(ctx context.Context, namespace string) (map[stat
 			out[key] = append(out[key], pod)
 		}
 	}
-	jobs, err := decodeAll[*batchv1.Job](s.rows(ctx, object.KindJob, namespace))
-	for _, job := range jobs {
-		if owner, ok := controllerOf(job); ok {
-			out[owner] = append(out[owner], out[state.Key{Kind: object.KindJob, Namespace: job.Namespace, Name: job.Name}]...)
+	for _, name := range applicationKinds {
+		if object.KindsByName[name].Ended == nil || name == object.KindPod {
+			continue
+		}
+		runs, err := decodeAll[object.Object](s.rows(ctx, name, namespace))
+		if err != nil {
+			return nil, err
+		}
+		for _, run := range runs {
+			if owner, ok := controllerOf(run); ok {
+				out[owner] = append(out[owner], out[object.KeyOf(run)]...)
+			}
 		}
 	}
-	return out, err
+	return out, nil
 }
 
 // controllerOf returns the workload that controls obj, if there is one.
@@ -163,6 +175,7 @@ func (s *server) describeApplications(ctx context.Context, namespace string, obj
 		a.URLs = routes.to(a.Namespace, template.Meta.Labels)
 		if rev := revisions[obj.GetUID()]; rev != nil {
 			a.Revision, a.Changed, a.hash = rev.Spec.Number, rev.Applied(), rev.Labels[core.LabelTemplateHash]
+			a.revisionName = rev.Name
 		}
 		a.assess(silent)
 		out[i] = a
@@ -226,18 +239,6 @@ func (a *application) phase() (string, tone) {
 	switch obj := a.obj.(type) {
 	case *corev1.Pod:
 		return core.PodStatus(obj), podTone(obj)
-	case *batchv1.CronJob:
-		if obj.Spec.Suspend != nil && *obj.Spec.Suspend {
-			return "Suspended", neutral
-		}
-		return "Scheduled", good
-	case *batchv1.Job:
-		for _, c := range obj.Status.Conditions {
-			if t, final := map[batchv1.JobConditionType]tone{batchv1.JobComplete: neutral, batchv1.JobSuspended: neutral, batchv1.JobFailed: bad}[c.Type]; final && c.Status == corev1.ConditionTrue {
-				return string(c.Type), t
-			}
-		}
-		return "Running", busy
 	case *appsv1.Deployment:
 		// A Deployment is also "Updating" while it replaces a lost Pod, which is not a rollout.
 		current := obj.Status.ObservedGeneration >= obj.Generation && obj.Status.UpdatedReplicas == obj.Status.Replicas
@@ -248,16 +249,30 @@ func (a *application) phase() (string, tone) {
 		if obj.Status.UpdatedReplicas < obj.Status.Replicas {
 			return "Updating", busy
 		}
-	case *appsv1.DaemonSet:
-		if obj.Status.UpdatedNumberScheduled < obj.Status.CurrentNumberScheduled {
-			return "Updating", busy
-		}
 	}
-	switch {
+	switch k := object.KindOf(a.obj); {
+	case k.Ended != nil && k.Ended(a.obj) && k.Progress(a.obj, a.pods).Done:
+		return "Complete", neutral
+	case k.Ended != nil && k.Ended(a.obj):
+		return "Failed", bad
+	case k.Suspend != nil && *k.Suspend(a.obj) != nil && **k.Suspend(a.obj):
+		return "Suspended", neutral
+	case k.Ended != nil:
+		return "Running", busy
+	case k.Runs != nil:
+		return "Scheduled", good
+	case k.Progress != nil && slices.ContainsFunc(a.pods, a.hasOldRevision) && !k.Progress(a.obj, a.pods).Done:
+		return "Updating", busy
 	case a.Desired == 0:
 		return "Stopped", neutral
 	case a.Ready < a.Desired:
 		return "Starting", neutral
 	}
 	return "Healthy", good
+}
+
+// hasOldRevision reports whether a Pod names a revision other than the newest.
+func (a *application) hasOldRevision(pod *corev1.Pod) bool {
+	name := pod.Labels[appsv1.ControllerRevisionHashLabelKey]
+	return name != "" && a.revisionName != "" && name != a.revisionName
 }
