@@ -34,7 +34,6 @@ var mayNameKinds = map[string]string{
 	"metrics":                            "kube-state-metrics has names for each kind",
 	"manifest/oldversions.go":            "lists the API versions that Kubernetes has removed",
 	"api/apitest":                        "test fixture",
-	"api/streaming/usagehistory.go":      "Deployments and CronJobs own their Pods through other objects",
 	"leader/volume/restore/namespace.go": "a completed Job has a template but starts no more Pods",
 	"api/kube/view":                      "Kubernetes has its own defaults and columns for each kind",
 	"leader/leadertest":                  "test fixture",
