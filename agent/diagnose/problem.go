@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -162,6 +163,10 @@ func (dg *Diagnoser) attribute(p *Problem, pods []*corev1.Pod) {
 		severity, changed := core.ProblemOf(pod).Severity, pod.CreationTimestamp.Time
 		if pod.DeletionTimestamp != nil {
 			changed = pod.DeletionTimestamp.Time
+		}
+		since := cmp.Or(core.PodCondition(pod, corev1.PodReady).LastTransitionTime.Time, changed)
+		if pod.DeletionTimestamp == nil && !core.PodFinished(pod) && (p.Since.IsZero() || since.Before(p.Since)) {
+			p.Since = since
 		}
 		restarted := slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return s.RestartCount > 0 })
 		switch node, scheduled := dg.Node(pod.Spec.NodeName); {

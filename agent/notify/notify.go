@@ -80,6 +80,8 @@ func (n *Notifier) Lead(ctx context.Context, _ uint64) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	senders := map[string]*sender{} // by UID
+	var jobs deletedJobs
+	defer jobs.close()
 	var next <-chan time.Time
 	for {
 		current, sampled := map[string]*sender{}, false
@@ -96,9 +98,10 @@ func (n *Notifier) Lead(ctx context.Context, _ uint64) error {
 		}
 		if senders = current; !sampled {
 			next = nil
+			jobs.close()
 		} else if next == nil {
 			start := time.Now()
-			n.sample(ctx, senders)
+			n.sample(ctx, senders, &jobs)
 			next = time.After(min(max(sampleInterval, sampleDuty*time.Since(start)), settleTime/2))
 		}
 		select {
@@ -111,7 +114,7 @@ func (n *Notifier) Lead(ctx context.Context, _ uint64) error {
 	}
 }
 
-func (n *Notifier) sample(ctx context.Context, senders map[string]*sender) {
+func (n *Notifier) sample(ctx context.Context, senders map[string]*sender, jobs *deletedJobs) {
 	problems, err := n.cfg.Problems(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
@@ -119,6 +122,7 @@ func (n *Notifier) sample(ctx context.Context, senders map[string]*sender) {
 		}
 		return
 	}
+	problems = jobs.addTo(problems, n.cfg.Consensus.Store(), n.cfg.Now())
 	// With one time for all senders, an incident has the same ID at targets with the same delay.
 	current := sample{problems: problems, silences: n.silences(), now: time.Now(), wall: n.cfg.Now()}
 	for _, s := range senders {

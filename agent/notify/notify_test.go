@@ -13,10 +13,12 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/delivery"
@@ -302,5 +304,42 @@ func TestOneVoterReportsLostQuorum(t *testing.T) {
 		if last := w.want("resolved " + quorumProblem)[0]; last.ID != first.ID {
 			t.Errorf("the resolution has ID %s, want %s", last.ID, first.ID)
 		}
+	})
+}
+
+func TestNewLeaderResumesWaitingPeriod(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addTarget("ok", delivery.Webhook)
+		down := nodeDown
+		down.Since = time.Now()
+		stop := w.start("n1", lead)
+		w.pass(45*time.Second, down)
+		stop()
+		w.start("n2", lead)
+		w.pass(confirmTime-time.Second, down)
+		w.want()
+		w.pass(2*time.Second, down)
+		w.want("firing n3")
+	})
+}
+
+func TestDeletedJob(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addTarget("ok", delivery.Webhook)
+		expire := func(event, job, eventType string) {
+			w.put(&corev1.Event{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: event}, InvolvedObject: corev1.ObjectReference{Name: job},
+				Type: eventType, Reason: batch.ReasonExpired, LastTimestamp: metav1.Now(),
+			})
+		}
+		expire("a", "old", corev1.EventTypeWarning)
+		w.pass(time.Hour)
+		expire("b", "failed", corev1.EventTypeWarning)
+		expire("c", "complete", corev1.EventTypeNormal)
+		expire("d", "x; reboot", corev1.EventTypeWarning)
+		w.pass(30 * time.Second) // an election
+		w.start("n1", lead)
+		w.pass(time.Hour)
+		w.want("firing shop/job/failed:health", "resolved shop/job/failed:health")
 	})
 }

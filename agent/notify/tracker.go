@@ -15,6 +15,9 @@ import (
 const (
 	// settleTime is how long a problem must be absent before it counts as ended.
 	settleTime = time.Minute
+	// confirmTime is how long a new leader must see a problem itself, however old the problem is.
+	// Nodes and Pods may still be recovering from the failure that caused the election.
+	confirmTime = 2 * sampleInterval
 	// flapWindow is the longest absence after which a returning problem counts as flapping.
 	flapWindow = 10 * time.Minute
 	// maxQueued is how long the messages of an ended incident are retried.
@@ -37,7 +40,7 @@ type tracker struct {
 }
 
 // history is what a tracker remembers about a problem. It does not survive a change of leader,
-// which therefore delays messages but causes none.
+// which resumes the waiting period only of a problem whose start is known.
 type history struct {
 	since    time.Time     // wall clock
 	ended    time.Time     // wall clock; zero while the problem is present
@@ -109,6 +112,9 @@ func (t *tracker) see(p *Problem, s sample) *history {
 	if h == nil {
 		h = &history{since: s.wall, settle: settleTime}
 		t.history[p.ID] = h
+		if t.sampled.IsZero() && !p.Since.IsZero() && p.Cause == "" && !p.Transient {
+			h.lasted = max(0, min(s.wall.Sub(p.Since), t.after-confirmTime))
+		}
 	} else if !h.ended.IsZero() {
 		gap := s.now.Sub(h.lastSeen)
 		if gap >= h.settle {

@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -134,8 +135,13 @@ func (u *update) load() error {
 func (u *update) remove() error {
 	c := batch.FinishedCondition(u.job)
 	u.out.Ops = []*logv1.Op{object.Remove(u.row, u.now)}
-	u.out.AddEvent(u.out.About, corev1.EventTypeNormal, batch.ReasonExpired, "finished at %s (%s) and was deleted because ttlSecondsAfterFinished is %d",
-		c.LastTransitionTime.UTC().Format("15:04:05"), c.Type, *u.job.Spec.TTLSecondsAfterFinished)
+	eventType, cause := corev1.EventTypeNormal, ""
+	// The warning triggers a notification. A CronJob reports its failed runs itself.
+	if c.Type == batchv1.JobFailed && kind.BuiltinController(u.job) == nil {
+		eventType, cause = corev1.EventTypeWarning, ": "+kind.OneLine(c.Message)
+	}
+	u.out.AddEvent(u.out.About, eventType, batch.ReasonExpired, "finished at %s (%s) and was deleted because ttlSecondsAfterFinished is %d%s",
+		c.LastTransitionTime.UTC().Format("15:04:05"), c.Type, *u.job.Spec.TTLSecondsAfterFinished, cause)
 	return nil
 }
 
