@@ -16,7 +16,8 @@ func NewEventsCommand(s *cmdutil.Session) *cli.Command {
 	flags := append(cmdutil.OutputFlags(),
 		&cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces"},
 		&cli.StringFlag{Name: "for", Usage: "show only events for `KIND/NAME`"},
-		&cli.StringFlag{Name: "since", Usage: "show the events of the last `DURATION`, including archived ones"},
+		&cli.StringFlag{Name: "since", Usage: "show events newer than `AGE`, which is a duration or a time, including archived ones"},
+		&cli.StringFlag{Name: "since-time", Usage: "like --since, with a `TIME` such as 2026-01-02T15:04:05Z"},
 		&cli.StringFlag{Name: "types", Usage: "show only events of these comma-separated `TYPES`: Normal, Warning"},
 		&cli.BoolFlag{Name: "watch", Aliases: []string{"w"}, Usage: "watch for new events until Ctrl-C"},
 	)
@@ -37,7 +38,7 @@ func runEvents(s *cmdutil.Session, c *cli.Context) error {
 	if c.Args().Present() {
 		return clierr.UnexpectedArg(c, c.Args().First())
 	}
-	since, err := cmdutil.ParseDuration("--since", c.String("since"))
+	since, err := cmdutil.Since(c, s.Now())
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ skein logs -f                      the Compose project in this directory`,
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "stream new output"},
 			&cli.BoolFlag{Name: "previous", Aliases: []string{"p"}, Usage: "show the logs from the previous container instance"},
 			&cli.BoolFlag{Name: "all-containers", Usage: "show all containers (the default without -c)"},
-			&cli.StringFlag{Name: "since", Usage: "show only lines newer than `DURATION`"},
+			&cli.StringFlag{Name: "since", Usage: "show only lines newer than `AGE`, which is a duration or a time"},
 			&cli.StringFlag{Name: "since-time", Usage: "show only lines written since `TIME`, such as 2026-01-02T15:04:05Z"},
 			&cli.StringFlag{Name: "until", Usage: "show only lines older than `AGE`, which is a duration or a time"},
 			&cli.StringFlag{Name: "grep", Usage: "show only lines that match `REGEXP`; start it with (?i) to ignore case"},
@@ -67,7 +67,7 @@ func runLogs(s *cmdutil.Session, c *cli.Context) error {
 	if c.Args().Present() && c.String("selector") != "" {
 		return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector cannot be combined with names")
 	}
-	since, err := since(s, c)
+	since, err := cmdutil.Since(c, s.Now())
 	if err != nil {
 		return err
 	}
@@ -123,32 +123,12 @@ func until(s *cmdutil.Session, c *cli.Context, since time.Duration) (time.Durati
 	if c.Bool("follow") {
 		return 0, clierr.Usage("", "--until and --follow cannot be used together")
 	}
-	age, err := cmdutil.ParseDuration("--until", text)
+	age, err := cmdutil.ParseAge("--until", text, s.Now())
 	if err != nil {
-		at, err := time.Parse(time.RFC3339Nano, text)
-		if err != nil {
-			return 0, clierr.Usage("", "--until %q: expected a duration such as 2h, or a time such as 2026-01-02T15:04:05Z", text)
-		}
-		age = s.Now().Sub(at)
+		return 0, err
 	}
 	if since > 0 && age >= since {
 		return 0, clierr.Usage("for the period from 3 to 2 hours ago, use --since 3h --until 2h", "--until must be later than --since")
 	}
 	return max(time.Millisecond, age), nil
-}
-
-// since returns how far back the logs should start, or 0 for all retained lines.
-func since(s *cmdutil.Session, c *cli.Context) (time.Duration, error) {
-	text := c.String("since-time")
-	if text == "" {
-		return cmdutil.ParseDuration("--since", c.String("since"))
-	}
-	if c.String("since") != "" {
-		return 0, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "--since and --since-time cannot be used together")
-	}
-	at, err := time.Parse(time.RFC3339Nano, text)
-	if err != nil {
-		return 0, clierr.Usage("", "--since-time %q: expected a time such as 2026-01-02T15:04:05Z", text)
-	}
-	return max(time.Millisecond, s.Now().Sub(at)), nil
 }
