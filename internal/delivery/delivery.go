@@ -56,7 +56,7 @@ type Target struct {
 // Validate checks the settings without connecting.
 func (t *Target) Validate() error {
 	if !slices.Contains(Types, t.Type) {
-		return fmt.Errorf("unknown type %.40q; the types are %s", t.Type, strings.Join(Types, ", "))
+		return fmt.Errorf("unknown type %.40q; the types are %s (use slack for Discord and Mattermost)", t.Type, strings.Join(Types, ", "))
 	}
 	if len(t.URL) > maxSetting || len(t.Password) > maxSetting || len(t.CA) > maxCA {
 		return fmt.Errorf("the URL and the password are limited to %d bytes, and the CA file to %d", maxSetting, maxCA)
@@ -65,6 +65,10 @@ func (t *Target) Validate() error {
 		return errors.New("the password must be a single line")
 	}
 	u, err := url.Parse(t.URL)
+	// An unescaped /, ? or # ends the host early, so that a part of the password would be dialed.
+	if strings.Contains(t.URL, "@") && (err != nil || t.Type == Email && strings.Contains(u.Path+u.RawQuery+u.Fragment, "@")) {
+		return errors.New("the URL is invalid; if its password has special characters, remove the password from the URL and use --password-file")
+	}
 	if err != nil || u.Hostname() == "" {
 		return errors.New("the URL is invalid; it must have the form SCHEME://HOST/PATH")
 	}
@@ -88,6 +92,10 @@ func (t *Target) validateMail(u *url.URL) error {
 	switch password := t.password(u); {
 	case smtpPorts[u.Scheme] == "":
 		return errors.New("the URL must start with smtp:// (STARTTLS), smtps:// (TLS) or smtp+insecure:// (no encryption)")
+	case u.Scheme == schemeStartTLS && u.Port() == smtpPorts[schemeTLS]:
+		return errors.New("port 465 expects TLS from the start; use smtps://")
+	case u.Scheme == schemeTLS && u.Port() == smtpPorts[schemeStartTLS]:
+		return errors.New("port 587 expects STARTTLS; use smtp://")
 	case t.From == "" || len(t.To) == 0 || len(t.To) > maxRecipients:
 		return fmt.Errorf("an email target needs a sender (--from) and 1 to %d recipients (--to)", maxRecipients)
 	case (password == "") != (u.User.Username() == ""):

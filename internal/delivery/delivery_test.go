@@ -30,7 +30,7 @@ func TestHTTP(t *testing.T) {
 	for kind, want := range map[string][]string{
 		Webhook:   {"POST", "Idempotency-Key: a1-firing", `"id":"a1","status":"firing"`, `"remedy":"skein explain deployment/web"`},
 		Slack:     {"POST", `{"text":"*web is down \u0026lt;!channel\u0026gt;`},
-		Ntfy:      {"POST", "Title: web is down <!channel>  Bcc", "Priority: high", "Run: skein explain"},
+		Ntfy:      {"POST", "Title: web is down <!channel> Bcc", "Priority: high", "Run: skein explain"},
 		Heartbeat: {"GET"},
 	} {
 		requests := make(chan string, 1)
@@ -184,10 +184,32 @@ func TestValidate(t *testing.T) {
 		"no PEM":               {Type: Webhook, URL: "https://h.test", CA: "x"},
 		"needs a sender":       {Type: Email, URL: "smtp://h.test", To: to},
 		"not an email address": {Type: Email, URL: "smtp://h.test", From: "a@b.test\r\nBcc: x@b.test", To: to},
+		"special characters":   {Type: Email, URL: "smtp://me:12#secret@h.test", From: "a@b.test", To: to},
+		"use --password-file":  {Type: Email, URL: "smtp://me:secret%/@h.test", From: "a@b.test", To: to},
+		"use smtps://":         {Type: Email, URL: "smtp://h.test:465", From: "a@b.test", To: to},
+		"expects STARTTLS":     {Type: Email, URL: "smtps://h.test:587", From: "a@b.test", To: to},
 		"requires encryption":  {Type: Email, URL: "smtp+insecure://me:secret@h.test", From: "a@b.test", To: to},
 	} {
 		if err := target.Validate(); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("Validate() = %v, want an error with %q and without credentials", err, want)
+		}
+	}
+}
+
+func TestDiscordGetsSlackFormat(t *testing.T) {
+	t.Parallel()
+	const hook = "https://discord.com/api/webhooks/12/a-B_c"
+	for address, want := range map[string]string{
+		hook:                  hook + "/slack",
+		hook + "/slack":       hook + "/slack",
+		hook + "?thread_id=3": hook + "/slack?thread_id=3",
+	} {
+		req, err := (&Target{Type: Slack, URL: address}).request(t.Context(), &Message{Summary: strings.Repeat("x", 5000)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if req.URL.String() != want || req.ContentLength > 2000 {
+			t.Errorf("%s: the request has %d bytes for %s, want at most 2000 for %s", address, req.ContentLength, req.URL, want)
 		}
 	}
 }

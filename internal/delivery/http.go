@@ -10,12 +10,23 @@ import (
 	"mime"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
+	"sync"
 )
 
 // maxChatText keeps a message below the size at which ntfy turns it into an attachment and Slack
-// splits it.
-const maxChatText = 3800
+// splits it. Discord rejects messages of more than 2,000 characters, including the title.
+const (
+	maxChatText    = 3800
+	maxDiscordText = 1700
+)
+
+// discordHook matches the URL of a Discord webhook. Discord accepts Slack's format only if the path
+// ends with /slack.
+var discordHook = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(https://(?:\w+\.)?discord(?:app)?\.com/api/(?:v\d+/)?webhooks/\d+/[\w-]+)(?:/slack)?/?(\?.*)?$`)
+})
 
 // slackEscaper keeps text from forming links and mentions, or from ending its code block.
 var slackEscaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "`", "'")
@@ -53,6 +64,7 @@ func (t *Target) sendHTTP(ctx context.Context, dial DialFunc, u *url.URL, config
 
 func (t *Target) request(ctx context.Context, m *Message) (*http.Request, error) {
 	method, header := http.MethodPost, http.Header{"Content-Type": {"application/json"}}
+	address := t.URL
 	var body []byte
 	var err error
 	switch t.Type {
@@ -66,9 +78,13 @@ func (t *Target) request(ctx context.Context, m *Message) (*http.Request, error)
 			header.Set("Priority", "high")
 		}
 	case Slack:
+		limit := maxChatText
+		if parts := discordHook().FindStringSubmatch(address); parts != nil {
+			address, limit = parts[1]+"/slack"+parts[2], maxDiscordText
+		}
 		// Some servers expand a bare @channel outside of code.
 		title := strings.ReplaceAll(slackEscaper.Replace(m.Title()), "@", "@\u200b")
-		body, err = json.Marshal(map[string]string{"text": "*" + title + "*\n```\n" + slackEscaper.Replace(truncate(m.Text(), maxChatText)) + "```"})
+		body, err = json.Marshal(map[string]string{"text": "*" + title + "*\n```\n" + truncate(slackEscaper.Replace(m.Text()), limit) + "```"})
 	default:
 		header.Set("Idempotency-Key", m.ID+"-"+m.Status)
 		body, err = json.Marshal(struct {
@@ -80,7 +96,7 @@ func (t *Target) request(ctx context.Context, m *Message) (*http.Request, error)
 	if err != nil {
 		return nil, err
 	}
-	req, err := http.NewRequestWithContext(ctx, method, t.URL, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(body))
 	if err != nil {
 		return nil, errors.New("the URL is invalid")
 	}

@@ -45,7 +45,7 @@ func (m *Message) Title() string {
 	if m.Status == Resolved {
 		prefix += "Resolved: "
 	}
-	return Line(prefix+m.headline(), maxTitle)
+	return Line(prefix+strings.Join(strings.Fields(m.headline()), " "), maxTitle)
 }
 
 // headline returns the first clause of the summary, which omits details and advice.
