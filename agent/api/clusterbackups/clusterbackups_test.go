@@ -525,3 +525,13 @@ func TestLostDataIsRestoredWithoutReplace(t *testing.T) {
 		t.Errorf("the plan restores %v, want data", groups)
 	}
 }
+
+func TestBackupNamesOmittedNotificationTargets(t *testing.T) {
+	w := startShop(t)
+	w.Put(&cluster.NotificationTarget{ObjectMeta: metav1.ObjectMeta{Name: "ops", UID: "ops"}})
+	for namespace, want := range map[string]bool{"": true, "shop": false} {
+		if got := w.mustExport(namespace).warnings; strings.Contains(got, "notification targets are not in the backup (ops)") != want {
+			t.Errorf("namespace %q: warnings = %q, want the target named: %t", namespace, got, want)
+		}
+	}
+}

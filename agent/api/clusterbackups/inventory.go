@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
@@ -61,6 +62,9 @@ func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventor
 	}
 	s.addClaims(inv, scope, all[*corev1.PersistentVolume](everything))
 	inv.warnDeletedClaims(all[*corev1.PersistentVolume](everything), namespace)
+	if namespace == "" {
+		s.warnNotificationTargets(inv)
+	}
 	s.addImages(ctx, inv, all[*corev1.Pod](scope))
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -127,6 +131,19 @@ func (inv *inventory) warnHostVolumes(obj object.Object) {
 		case v.NFS != nil:
 			inv.warn("the nfs volume %s:%s of %s is not in the backup", v.NFS.Server, v.NFS.Path, describe(obj))
 		}
+	}
+}
+
+// warnNotificationTargets names the targets. A restore prints the warnings of its backup again. The
+// targets are omitted because a rehearsed restore would otherwise send the original cluster's
+// heartbeats, and thereby hide its loss.
+func (s *Server) warnNotificationTargets(inv *inventory) {
+	var names []string
+	for _, row := range s.Cfg.Consensus.Store().List(cluster.KindNotificationTarget, "", "") {
+		names = append(names, row.Key.Name)
+	}
+	if slices.Sort(names); len(names) > 0 {
+		inv.warn(`notification targets are not in the backup (%s); a new cluster reports no problems until you add them with "skein notify add"`, strings.Join(names, ", "))
 	}
 }
 
