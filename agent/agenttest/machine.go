@@ -176,7 +176,7 @@ func (m *Machine) agentHost(proc *process) agent.Host {
 		BackupVolumes: func(pods func() freeze.Pods) backup.Volumes {
 			return &backupVolumes{disk: &volumetest.Replicator{Store: m.volumes, Alive: proc.enter}, pods: pods, ledger: m.cluster.data, scratch: scratch}
 		},
-		DialOutward: m.cluster.webhook.dialer(proc.enter),
+		DialOutward: m.cluster.webhook.dialer(proc),
 		Buckets:     bucketClient{m.cluster.bucket, proc.enter},
 		Images:      func(agent.Config) (imagestore.Store, error) { return images{}, nil },
 		Machine: func(agent.Config) (containerspec.Machine, error) {

@@ -83,6 +83,7 @@ func simulate(t *testing.T, s scenario) ([]failure, *trace) {
 		running.Store(c.trace)
 		if len(c.failed()) == 0 {
 			c.autoFailover, c.dst = seed%4 == 0, dst
+			c.addWebhook(time.Second)
 			work = c.startUsers(seed)
 			c.runScenario(s, random, work)
 			if !c.violated() {
@@ -91,6 +92,7 @@ func simulate(t *testing.T, s scenario) ([]failure, *trace) {
 			work.end()
 		}
 		t.Logf("%d nodes, %s of virtual time", size, time.Since(c.trace.start).Round(time.Second))
+		t.Logf("%d notifications", len(c.webhook.received()))
 		c.trace.add("CHECK", "peak write rate: %.0f entries per second", c.peakWriteRate)
 		c.Stop()
 	})
@@ -217,7 +219,7 @@ func (c *Cluster) isVoter(m *Machine) bool {
 // violation.
 func (c *Cluster) advance(d time.Duration, more ...check) {
 	if c.statefulChecks == nil {
-		c.statefulChecks = []check{budgetRespected(guarded, guardedMinAvailable), budgetRespected(crowded, crowdedMinAvailable), scalesByLoad(), podsKeepVolumes(), writeRateBounded(), firesOnce(), withinQuota(), nominatedPodsAreBound()}
+		c.statefulChecks = []check{budgetRespected(guarded, guardedMinAvailable), budgetRespected(crowded, crowdedMinAvailable), scalesByLoad(), podsKeepVolumes(), writeRateBounded(), firesOnce(), withinQuota(), nominatedPodsAreBound(), notifiesOnce()}
 	}
 	more = append(more, c.statefulChecks...)
 	for end := time.Now().Add(d); time.Now().Before(end) && !c.violated(); {
@@ -248,6 +250,7 @@ func (c *Cluster) checkRecovery(work *users) {
 	c.converges("the watcher has every change", func() string { return c.watchSettled(work.watched) })
 	c.converges("the voters' stores are equal", c.storesAgree)
 	c.converges("the backups can be restored", c.backupsAreTruthful)
+	c.converges("each open incident is recorded", c.incidentsAreRecorded)
 	c.checkScalingStable()
 	c.excludeNode()
 }

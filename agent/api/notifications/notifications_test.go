@@ -5,14 +5,19 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
 	"connectrpc.com/connect/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/diagnose"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -96,6 +101,28 @@ func TestSilences(t *testing.T) {
 		list, _ := client.ListNotifications(t.Context(), &skeinv1.ListNotificationsRequest{})
 		if got != tt.scope || len(list.GetSilences()) != tt.active {
 			t.Errorf("%+v: got scope %q (%v) and %d silences", tt, got, err, len(list.GetSilences()))
+		}
+	}
+}
+
+// The notifier reports a problem only if it is a root cause and is not transient.
+func TestFailedScheduleAndCertificateAreRootCauses(t *testing.T) {
+	w := apitest.New(t)
+	schedule := &cluster.BackupSchedule{ObjectMeta: metav1.ObjectMeta{Name: "daily", UID: "a"}}
+	schedule.Spec.Schedule, schedule.Status.Error = "@daily", "the bucket is full"
+	certificate := &ingress.TLSCertificate{ObjectMeta: metav1.ObjectMeta{Name: "site.test", UID: "b"}}
+	certificate.Spec.Host, certificate.Status.Error = "site.test", "the challenge failed"
+	w.Put(schedule)
+	w.Put(certificate)
+	o, err := w.Server.Diagnoser.Overview(backend.WithCaller(t.Context(), backend.RootCaller("n1", backend.RoleAdmin)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, text := range []string{schedule.Status.Error, certificate.Status.Error} {
+		if !slices.ContainsFunc(o.Problems, func(p diagnose.Problem) bool {
+			return strings.Contains(p.Summary, text) && p.Cause == "" && !p.Transient && p.Remedy != ""
+		}) {
+			t.Errorf("no root cause with a remedy reports %q: %+v", text, o.Problems)
 		}
 	}
 }
