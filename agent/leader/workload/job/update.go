@@ -49,7 +49,10 @@ func (u *update) write() error {
 	}
 	u.build()
 	if u.expired {
-		return u.remove()
+		if !u.awaitsCronJob() {
+			return u.remove()
+		}
+		u.requeueIn(time.Second)
 	}
 	if limit := u.PodsAtOnce(u.row); len(u.create) > limit || len(u.stop) > limit {
 		u.requeueIn(0)
@@ -129,6 +132,21 @@ func (u *update) load() error {
 	}
 	slices.SortStableFunc(u.workers, func(a, b *worker) int { return a.CreatedAt.Compare(b.CreatedAt) })
 	return nil
+}
+
+// awaitsCronJob reports whether the finished Job's CronJob has yet to record the result, which
+// would be lost with the Job. The wait is limited, because the CronJob's updates may be failing.
+func (u *update) awaitsCronJob() bool {
+	owner := kind.BuiltinController(u.job)
+	if owner == nil || u.since("ended", batch.FinishedCondition(u.job).LastTransitionTime.Time) > time.Minute {
+		return false
+	}
+	row, ok := u.Store.Get(state.Key{Kind: object.KindCronJob, Namespace: u.job.Namespace, Name: owner.Name})
+	if !ok {
+		return false
+	}
+	cron, err := object.Decode[batchv1.CronJob](row)
+	return err == nil && slices.ContainsFunc(cron.Status.Active, func(ref corev1.ObjectReference) bool { return ref.UID == u.job.UID })
 }
 
 // remove proposes deleting a Job whose TTL has expired. Its Pods are garbage collected.
