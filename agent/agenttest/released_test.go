@@ -240,6 +240,11 @@ func desiredState(d document) document {
 			out[field] = value
 		}
 	}
+	if spec, ok := d["spec"].(document); ok && d["kind"] == "Revision" {
+		spec = maps.Clone(spec)
+		delete(spec, "deployment") // added after the upgrade, for the Revision's ReplicaSet view
+		out["spec"] = spec
+	}
 	meta, _ := d["metadata"].(document)
 	for _, field := range []string{"uid", "generation", "creationTimestamp", "deletionTimestamp", "ownerReferences"} {
 		out["metadata."+field] = meta[field]
