@@ -125,6 +125,21 @@ func TestRestoreReportsOnlyChanges(t *testing.T) {
 	}
 }
 
+func TestRestoreIgnoresBuiltinObjects(t *testing.T) {
+	w := apitest.New(t)
+	file := w.SaveSnapshot()
+	account := &corev1.ServiceAccount{}
+	account.Namespace, account.Name, account.UID = "default", "default", "account"
+	account.Annotations = map[string]string{object.AnnotationBuiltin: "true"}
+	w.Put(account)
+	for _, prune := range []bool{false, true} {
+		out, err := w.RestoreSnapshot(file, &skeinv1.RestoreSnapshotRequest{Prune: prune})
+		if _, exists := w.Consensus.Store().Get(object.KeyOf(account)); err != nil || len(out.GetKept()) > 0 || !exists {
+			t.Errorf("restore with prune=%t: error %v, kept %v, account exists: %t; want it unreported and intact", prune, err, out.GetKept(), exists)
+		}
+	}
+}
+
 func getPod(w *apitest.World, name string) *corev1.Pod {
 	w.T.Helper()
 	row, ok := w.Consensus.Store().Get(state.Key{Kind: object.KindPod, Namespace: "default", Name: name})

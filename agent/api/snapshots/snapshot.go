@@ -294,7 +294,7 @@ func (s *Server) pruneOthers(ctx context.Context, content *snapshotContent, prun
 			if err != nil {
 				return err
 			}
-			if content.named[row.Key] || manifest.SkipRestore(obj) ||
+			if content.named[row.Key] || manifest.SkipRestore(obj) || object.IsBuiltin(row) ||
 				kind.Name == object.KindNamespace && row.Key.Name == backend.DefaultNamespace {
 				continue
 			}
