@@ -224,6 +224,7 @@ images: root deps ## Build the nginx, Redis, PostgreSQL, Apache, Python and Patr
 
 .PHONY: lab-test
 lab-test: root build images ## Run all lab tests against bin/, including upgrades from each release
+	@$(INSTALL) busybox-static chromium
 	$(TEST) -count=1 -timeout 2h -tags lab ./agent/lab/...
 	$(TEST) -count=1 -tags lab ./agent/lab/labtest -run '^TestNoIngressRequestsFailDuringRollouts$$' -ingress-rounds 30
 
