@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -56,6 +57,31 @@ func TestForwardedStreamReturnsError(t *testing.T) {
 	defer cancel()
 	_, err := follower.Exec(ctx, follower.Root, "nobody").Receive()
 	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
+}
+
+// electionSpy records whether a call has waited for a new leader.
+type electionSpy struct {
+	backend.Consensus
+	awaited atomic.Bool
+}
+
+func (e *electionSpy) LeaderChanged() <-chan struct{} {
+	e.awaited.Store(true)
+	return e.Consensus.LeaderChanged()
+}
+
+// Health checks call Version, and their timeout may be shorter than an election.
+func TestVersionDoesNotAwaitLeader(t *testing.T) {
+	w := apitest.New(t)
+	w.Consensus.SetLeader("")
+	spy := &electionSpy{Consensus: w.Consensus}
+	w.Server.Cfg.Consensus = spy
+	if _, err := w.Root.Version(t.Context(), &skeinv1.VersionRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	if spy.awaited.Load() {
+		t.Error("Version waited for an election")
+	}
 }
 
 // A follower serves exec itself. It only asks the leader for the commit index, and exec succeeds

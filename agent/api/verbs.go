@@ -37,7 +37,7 @@ var connectCalls = map[string]call{
 	skeinv1connect.ClusterServiceGetProcedure:            {verb: read},
 	skeinv1connect.ClusterServiceDescribeProcedure:       {verb: read},
 	skeinv1connect.ClusterServiceStatusProcedure:         {verb: read},
-	skeinv1connect.ClusterServiceVersionProcedure:        {verb: read},
+	skeinv1connect.ClusterServiceVersionProcedure:        {verb: read, immediate: true}, // used as a health check
 	skeinv1connect.ClusterServiceListTokensProcedure:     {verb: read},
 	skeinv1connect.ClusterServiceAuditLogProcedure:       {verb: read},
 	skeinv1connect.ClusterServiceReviewAccessProcedure:   {verb: read},
