@@ -121,7 +121,7 @@ func (s *Server) root(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	_, _ = io.WriteString(w, "skein "+s.Cfg.Version+", node "+s.Cfg.Name+". Use the skein CLI to connect.\n") // the client may have disconnected
+	_, _ = io.WriteString(w, "skein "+s.Cfg.Versions.GetVersion()+", node "+s.Cfg.Name+". Use the skein CLI to connect.\n") // the client may have disconnected
 }
 
 // NodeHandler returns the handler for the peer port. Agents authenticate with their certificates.

@@ -112,3 +112,11 @@ func TestNonVoterLooksUpTokenRole(t *testing.T) {
 	now = now.Add(2 * time.Second)
 	check("cache expired", "/metrics", other, 503, "no voter")
 }
+
+func TestRootShowsVersion(t *testing.T) {
+	w := apitest.New(t)
+	w.Server.Cfg.Versions = &skeinv1.VersionResponse{Version: "v1.2.3"}
+	if _, text := readPage(t, w.Server.SocketHandler(), "/", ""); !strings.HasPrefix(text, "skein v1.2.3, node n1.") {
+		t.Errorf("GET / = %q, want the version and the node", text)
+	}
+}

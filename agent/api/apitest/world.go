@@ -61,7 +61,7 @@ func Start(t testing.TB) *World {
 	}
 	w := &World{T: t, CA: ca, Duties: &Duties{}, Images: &Images{}, Consensus: NewConsensus()}
 	w.Server = api.New(backend.Config{
-		Name: "n1", Version: "test", Versions: &skeinv1.VersionResponse{Version: "test"},
+		Name: "n1", Versions: &skeinv1.VersionResponse{Version: "test"},
 		Consensus: w.Consensus, Duties: w.Duties, Peers: NoPeers{}, ImageManager: w.Images, Voting: Vault{ca: ca}, Sealer: Vault{},
 		UID: uuid.NewString, Random: rand.Reader, Logger: slog.New(slog.DiscardHandler),
 		Evict: func(_ context.Context, _ state.Key, remove func() (uint64, error)) ([]string, error) {

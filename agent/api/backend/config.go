@@ -130,7 +130,6 @@ type Voting interface {
 // Config holds the dependencies of a Server.
 type Config struct {
 	Name         string
-	Version      string
 	Versions     *skeinv1.VersionResponse
 	Consensus    Consensus
 	Duties       Duties
