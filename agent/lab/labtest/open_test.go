@@ -70,17 +70,21 @@ func (b tab) awaitText(want string) {
 	b.await("document.body.innerText", want)
 }
 
+// click waits until the page is live and has a matching element, and clicks that element.
+func (b tab) click(selector string) {
+	b.Helper()
+	b.await(fmt.Sprintf(`Boolean(document.querySelector("#connection.good") && document.querySelector(%q))`, selector), "true")
+	b.await(fmt.Sprintf(`document.querySelector(%q)?.click()`, selector), "undefined")
+}
+
 // signIn opens a link, and then a shell in Pod tools.
 func (b tab) signIn(link string) {
 	b.Helper()
 	b.do(chromedp.Navigate(link))
 	b.await(`/^\/ui\/\w+\/$/.test(location.pathname) && document.readyState`, "complete")
-	b.await(`import(new URL("terminal.js", location.href)).then(() => {
-		const terminal = document.createElement("skein-terminal");
-		terminal.setAttribute("pod", "tools");
-		document.body.innerHTML = '<link rel="stylesheet" href="terminal.css">';
-		document.body.append(terminal);
-	})`, "Promise")
+	b.click(`#applications a[href*="name=tools"]`)
+	b.click(`#tabs a[href$="tab=shell"]`)
+	b.click("#shell-form button")
 	b.awaitText("Connected to tools")
 	b.run("echo $((6*7))", "42")
 }
@@ -182,7 +186,9 @@ func TestOpenInBrowser(t *testing.T) {
 	b.signIn(l.startProxy())
 	b.checkScreen()
 	b.run(`echo "<img src=$((1+1))>"`, "<img src=2>")
-	b.await(`document.images.length`, "0")
+	b.await(`document.querySelector("main img")`, "null")
+	b.run(`printf '\033[30mblack%s\033[0m\n' 1`, "black1")
+	b.await(`[...document.querySelectorAll("skein-terminal span")].find((s) => s.textContent === "black1").style.color`, "rgb(139, 148, 158)")
 	b.run("top; echo quit$((1+1))", "Load average")
 	b.do(chromedp.KeyEvent("q"))
 	b.awaitText("quit2")
@@ -202,8 +208,6 @@ func TestOpenInBrowser(t *testing.T) {
 	link := regexp.MustCompile(`https://\S+`).FindString(l.skein("open", "--print", "--token", token.Token))
 	b.signIn(link)
 	l.skein("token", "revoke", token.ID)
-	b.awaitText("revoked")
-	b.await("location.reload()", "")
 	b.awaitText("Your session has ended")
 	b.do(chromedp.Navigate(link))
 	b.awaitText("already used")

@@ -1,6 +1,6 @@
 // <skein-terminal namespace="…" pod="…" container="…"> runs a shell in a Pod while it is in the
 // document. Output only ever becomes text nodes.
-import { MAX_SCROLLBACK, Screen } from "./terminal-screen.js";
+import { COLORS, MAX_SCROLLBACK, Screen } from "./terminal-screen.js";
 
 const SHELL = ["sh", "-c", "export TERM=xterm-256color; command -v bash >/dev/null && exec bash; exec sh"];
 const CHUNK = 16384; // bytes of input per message
@@ -39,7 +39,8 @@ function drawLine(cells, cursor = -1) {
     const span = element("span", "", { textContent: text });
     for (const [name, on] of Object.entries({ ...style, wide, cursor: start === cursor })) if (on === true) span.classList.add("term-" + name);
     const [color, background] = style.inverse ? [style.background, style.color] : [style.color, style.background];
-    if (color) span.style.color = color;
+    // Black would be unreadable on the terminal's own background.
+    if (color) span.style.color = color === COLORS[0] && !background && !style.inverse ? COLORS[8] : color;
     if (background) span.style.backgroundColor = background;
     line.append(span);
   }
