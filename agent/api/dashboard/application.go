@@ -84,7 +84,8 @@ func (s *server) applicationPage(ctx context.Context, v *view) (any, error) {
 	report := s.podUsage(ctx, v)
 	d.Usage, d.Notices = report.sum(d.pods...), report.Notices()
 	if d.Tab == "summary" {
-		d.Pods = newPodTable(d.pods, report, v.query.Get("q"))
+		d.Pods = s.podTable(d.pods, report, v.query.Get("q"))
+		d.Pods.NodeLinks = s.Backend.Allowed(ctx, authz.Action("get", "", "nodes"))
 		s.addSummary(ctx, v, d)
 		return d, nil
 	}

@@ -74,6 +74,11 @@ func (a *application) Ref() string {
 // namespaceFlag also names the default namespace, because the user's context may select another.
 func namespaceFlag(namespace string) string { return " -n " + namespace }
 
+// HelmRelease returns the name of the Helm release that the application belongs to, if any.
+func (a *application) HelmRelease() string {
+	return a.obj.GetAnnotations()["meta.helm.sh/release-name"]
+}
+
 // Version returns the name and tag of the first image.
 func (a *application) Version() string {
 	if len(a.Images) == 0 {
@@ -170,7 +175,9 @@ func (s *server) describeApplications(ctx context.Context, namespace string, obj
 		a.pods = pods[a.Key]
 		template := kind.PodTemplate(obj)
 		for _, c := range template.Spec.Containers {
-			a.Images = append(a.Images, c.Image)
+			if !slices.Contains(a.Images, c.Image) {
+				a.Images = append(a.Images, c.Image)
+			}
 		}
 		a.URLs = routes.to(a.Namespace, template.Meta.Labels)
 		if rev := revisions[obj.GetUID()]; rev != nil {

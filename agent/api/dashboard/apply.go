@@ -12,7 +12,15 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
+func (s *server) mayApply(c backend.Caller) bool {
+	z := s.Backend.Store.Authorizer()
+	return z.MayUseVerb(c.User, "create") || z.MayUseVerb(c.User, "patch")
+}
+
 func applyPage(_ context.Context, v *view) (any, error) {
+	if !v.MayApply {
+		return nil, &failure{Message: "Your token does not allow changes", status: http.StatusForbidden}
+	}
 	v.Title = "Apply"
 	if v.Namespace == "" && len(v.Visible) == 1 {
 		return v.Visible[0], nil

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -172,6 +173,22 @@ func TestBrowserKeyboard(t *testing.T) {
 	b.run(chromedp.KeyEvent(kb.Enter))
 	b.awaitText("2 of 5 Pods ready")
 	b.await(`document.activeElement.id === "action-scale"`)
+}
+
+func TestBrowserSelectsInvalidLine(t *testing.T) {
+	b := newBrowser(t, populated(t).user("edit", ""))
+	b.open("apply")
+	typo := strings.Replace(manifest("default", "web", 7), "replicas", "replcas", 1)
+	eval[chromedp.Void](b, fmt.Sprintf(`manifest.value = %q; document.querySelector("#show-diff").click();0`, typo))
+	b.await(`manifest.value.slice(manifest.selectionStart, manifest.selectionEnd) === "  replcas: 7"`)
+}
+
+func TestBrowserShowsTitleOfErrorPage(t *testing.T) {
+	b := newBrowser(t, populated(t).user("edit", ""))
+	b.open(webPage)
+	eval[chromedp.Void](b, `fetch = async () => new Response("<!doctype html><h1>No node</h1>", {status: 502, headers: {"Content-Type": "text/html"}});
+		document.querySelector("#action-restart").click(); document.querySelector("#confirm-submit").click();0`)
+	b.await(`document.querySelector("#confirm-failure").textContent === "No node"`)
 }
 
 func TestBrowserThousandPods(t *testing.T) {

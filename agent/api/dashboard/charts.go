@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,9 +22,10 @@ type charts struct {
 	Failure *failure
 	// The points are Step milliseconds apart, from the Unix time Start in milliseconds.
 	Start, Step int64
+	Hours       int // the period that the charts cover
 }
 
-// A chart plots one series of a day.
+// A chart plots one series.
 type chart struct {
 	Name         string
 	Tone         tone
@@ -42,13 +44,34 @@ func (s *server) charts(ctx context.Context, v *view, key state.Key) *charts {
 		}
 		cpu := func(v float64) string { return formatCPU(int64(v + 0.5)) }
 		memory := func(v float64) string { return formatBytes(int64(v)) }
-		out := &charts{Notices: day.GetNotices(), Start: 1000 * day.GetStartUnix(), Step: 1000 * day.GetStepSeconds()}
+		hours, skip := chartPeriod(day.GetStepSeconds(), day.GetCpuMilli(), day.GetMemoryBytes(), day.GetRequests(), day.GetErrors())
+		out := &charts{Notices: day.GetNotices(), Step: 1000 * day.GetStepSeconds(), Hours: hours}
+		out.Start = 1000*day.GetStartUnix() + int64(skip)*out.Step
+		recent := func(points []float64) []float64 { return points[min(skip, len(points)):] }
 		out.Charts = []chart{
-			newChart("CPU", busy, day.GetCpuMilli(), cpu), newChart("Memory", busy, day.GetMemoryBytes(), memory),
-			newChart("Requests", good, day.GetRequests(), formatRate), newChart("Errors", bad, day.GetErrors(), formatRate),
+			newChart("CPU", busy, recent(day.GetCpuMilli()), cpu), newChart("Memory", busy, recent(day.GetMemoryBytes()), memory),
+			newChart("Requests", good, recent(day.GetRequests()), formatRate), newChart("Errors", bad, recent(day.GetErrors()), formatRate),
 		}
 		return out
 	})
+}
+
+// chartPeriod returns the shortest of 1, 6 and 24 hours that includes all usage, and the number of
+// points before that period. On the scale of a day, a new application would be a single dot.
+func chartPeriod(stepSeconds int64, series ...[]float64) (hours, skip int) {
+	length, first := 0, math.MaxInt
+	for _, points := range series {
+		length = max(length, len(points))
+		if i := slices.IndexFunc(points, func(p float64) bool { return p > 0 }); i >= 0 {
+			first = min(first, i)
+		}
+	}
+	for _, hours := range []int{1, 6} {
+		if skip := length - hours*3600/int(max(stepSeconds, 1)); skip >= 0 && skip <= first && first < length {
+			return hours, skip
+		}
+	}
+	return 24, 0
 }
 
 // formatRate formats a rate per second. A low rate is given per minute, so that a single error does

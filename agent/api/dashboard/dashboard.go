@@ -118,6 +118,7 @@ type view struct {
 	Version   string
 	Caller    backend.Caller
 	Visible   []string // the namespaces that the caller can see
+	MayApply  bool     // the caller may create or change some object
 	Stale     string   // why the data may be out of date; empty if it is current
 	Failure   *failure // why the page has no data
 	Data      any
@@ -159,6 +160,7 @@ func (s *server) page(name string, load loader) http.HandlerFunc {
 // load fills in v and returns the HTTP status code of the page.
 func (s *server) load(ctx context.Context, v *view, load loader) int {
 	v.Visible, v.Stale, v.Failure = s.visibleNamespaces(ctx), s.staleness(ctx), nil
+	v.MayApply = s.mayApply(v.Caller)
 	var err error
 	if v.Data, err = load(ctx, v); err != nil {
 		v.Failure = s.failure(ctx, err)

@@ -93,12 +93,42 @@ func TestNamespaceUserSeesOnlyItsNamespace(t *testing.T) {
 	}
 }
 
+func TestLinksFollowPermissions(t *testing.T) {
+	f := populated(t)
+	_, page := f.user("edit", "").get(webPage)
+	wantText(t, page, `href="node?`, `href="apply`)
+	_, page = f.user("edit", "default").get(webPage)
+	wantText(t, page, ">n1<", `href="apply`)
+	wantNoText(t, page, `href="node?`)
+}
+
+func TestApplicationFacts(t *testing.T) {
+	f := populated(t)
+	f.MustApply(`apiVersion: apps/v1
+kind: Deployment
+metadata: {name: wiki, annotations: {meta.helm.sh/release-name: docs}}
+spec:
+  selector: {matchLabels: {app: wiki}}
+  template:
+    metadata: {labels: {app: wiki}}
+    spec: {containers: [{name: a, image: "example.com/wiki:1"}, {name: b, image: "example.com/wiki:1"}]}
+`)
+	_, page := f.user("view", "").get("app?kind=deploy&name=wiki&tab=logs")
+	wantText(t, page, "Helm release docs")
+	if n := strings.Count(page, "example.com/wiki:1"); n != 1 {
+		t.Errorf("the page names the image %d times, want once", n)
+	}
+}
+
 func TestViewerCannotChangeAnything(t *testing.T) {
 	f := populated(t)
 	u, before := f.user("view", ""), f.statefulSet("default", "web")
 	for _, path := range []string{webPage, webPage + "&tab=shell", "node?name=n1"} {
 		_, page := u.get(path)
-		wantNoText(t, page, "data-action", `id="shell"`, `id="failure"`)
+		wantNoText(t, page, "data-action", `id="shell"`, `id="failure"`, `href="apply`)
+	}
+	if status, page := u.get("apply"); status != http.StatusForbidden {
+		t.Errorf("GET apply: status %d, want 403:\n%s", status, page)
 	}
 	for _, do := range []string{"restart", "scale", "undo", "drain", "uncordon"} {
 		_, body := u.post("action", url.Values{"do": {do}, "kind": {"sts"}, "name": {"web"}, "replicas": {"5"}})
@@ -190,7 +220,9 @@ func TestPageWithoutLeaderShowsAge(t *testing.T) {
 	})
 	f.Consensus.SetLeader("")
 	_, remote := u.get("app?kind=pod&name=remote")
-	wantText(t, remote, ">Unknown<")
+	if n := strings.Count(remote, ">Unknown<"); n != 2 {
+		t.Errorf("the state Unknown appears %d times, want it in the title and in the Pod's row", n)
+	}
 	status, page := u.get("")
 	if status != http.StatusOK {
 		t.Errorf("status %d, want 200", status)

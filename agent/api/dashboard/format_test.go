@@ -91,3 +91,19 @@ func TestGroupProblems(t *testing.T) {
 		t.Errorf("got %+v, want n2 with one effect, and db", roots)
 	}
 }
+
+func TestChartPeriod(t *testing.T) {
+	const length = 288
+	for _, tt := range []struct{ first, hours, skip int }{
+		{0, 24, 0}, {215, 24, 0}, {216, 6, 216}, {275, 6, 216}, {276, 1, 276}, {287, 1, 276}, {length, 24, 0},
+	} {
+		points := make([]float64, length)
+		points[0] = math.NaN()
+		for i := tt.first; i < length; i++ {
+			points[i] = 1
+		}
+		if hours, skip := chartPeriod(300, nil, points); hours != tt.hours || skip != tt.skip {
+			t.Errorf("usage from point %d: got %d hours from point %d, want %d from %d", tt.first, hours, skip, tt.hours, tt.skip)
+		}
+	}
+}

@@ -122,7 +122,7 @@ func (s *server) nodePage(ctx context.Context, v *view) (any, error) {
 	}
 	pods, err := s.podsOn(key.Name)
 	pods = slices.DeleteFunc(pods, func(pod *corev1.Pod) bool { return !slices.Contains(v.Visible, pod.Namespace) })
-	out.Pods = newPodTable(pods, s.podUsage(ctx, v), v.query.Get("q"))
+	out.Pods = s.podTable(pods, s.podUsage(ctx, v), v.query.Get("q"))
 	out.Pods.Namespaces = true
 	return out, err
 }

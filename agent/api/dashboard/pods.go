@@ -104,17 +104,20 @@ type podTable struct {
 	Matches    int
 	Filter     string
 	Namespaces bool // the Pods may be in different namespaces
+	NodeLinks  bool // the caller may open the pages of nodes
 }
 
-func newPodTable(pods []*corev1.Pod, report *usageReport, filter string) *podTable {
-	t := &podTable{Filter: filter}
+func (s *server) podTable(pods []*corev1.Pod, report *usageReport, filter string) *podTable {
+	t, silent := &podTable{Filter: filter}, s.silentNodes()
 	for _, pod := range pods {
 		summary := core.Summarize(pod)
 		row := podRow{
 			Namespace: pod.Namespace, Name: pod.Name, Link: objectLink(object.KindPod, pod.Namespace, pod.Name), Node: pod.Spec.NodeName,
 			Status: summary.Status, Tone: podTone(pod), Restarts: summary.Restarts, Created: pod.CreationTimestamp.Time, Usage: report.sum(pod),
 		}
-		if row.Tone == bad {
+		if silent[row.Node] && !core.PodFinished(pod) {
+			row.Status, row.Tone = "Unknown", warning
+		} else if row.Tone == bad {
 			row.Why = core.ProblemOf(pod).Message
 		}
 		t.All = append(t.All, row)
@@ -124,7 +127,7 @@ func newPodTable(pods []*corev1.Pod, report *usageReport, filter string) *podTab
 			t.Rows = append(t.Rows, row)
 		}
 	}
-	urgency := map[tone]int{bad: 3, busy: 2, good: 1}
+	urgency := map[tone]int{bad: 4, warning: 3, busy: 2, good: 1}
 	slices.SortFunc(t.Rows, func(a, b podRow) int {
 		return cmp.Or(cmp.Compare(urgency[b.Tone], urgency[a.Tone]), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})

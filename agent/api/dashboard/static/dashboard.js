@@ -26,13 +26,20 @@ function urlWith(base, params = {}) {
   return url;
 }
 
+// errorMessage extracts the message of a failed response. A node that cannot reach the leader
+// responds with the JSON of an RPC error, and a proxy that cannot reach the node with a page.
+async function errorMessage(response) {
+  const type = response.headers.get("Content-Type") ?? "", text = await response.text();
+  if (type.startsWith("application/json")) return JSON.parse(text).message;
+  if (!type.startsWith("text/html")) return text;
+  return $("h1", new DOMParser().parseFromString(text, "text/html"))?.textContent ?? `HTTP status ${response.status}`;
+}
+
 function post(url, params, signal) {
   return fetch(urlWith(url), { method: "POST", body: new URLSearchParams(params), signal }).then(async (response) => {
     if (response.status === 401) throw new Error('The session has ended. Run "skein open" to sign in again.');
     if (response.ok) return response;
-    // A node that cannot reach the leader responds with the JSON of an RPC error.
-    const isJSON = response.headers.get("Content-Type")?.startsWith("application/json");
-    throw new Error(isJSON ? (await response.json()).message : await response.text());
+    throw new Error(await errorMessage(response));
   });
 }
 
@@ -301,6 +308,17 @@ async function submitManifest(form, button) {
   }
   form.ariaBusy = null;
   result.focus();
+  const line = /^manifest:(\d+):/.exec($(".failure", result)?.textContent)?.[1];
+  if (line) selectLine(form.manifest, Number(line));
+}
+
+// selectLine shows where an error is, because a textarea has no line numbers.
+function selectLine(textarea, number) {
+  const lines = textarea.value.split("\n");
+  const start = lines.slice(0, number - 1).reduce((sum, line) => sum + line.length + 1, 0);
+  textarea.focus();
+  textarea.setSelectionRange(start, start + (lines[number - 1]?.length ?? 0));
+  textarea.scrollTop = textarea.scrollHeight * (number - 1) / lines.length - textarea.clientHeight / 2;
 }
 
 $("#apply")?.addEventListener("input", () => {
