@@ -220,7 +220,7 @@ func (u *user) post(page string, form url.Values) (int, string) {
 // returns the next event, or an empty name at the end of the stream.
 func (u *user) stream(page string) (next func() (name string, data json.RawMessage)) {
 	u.T.Helper()
-	resp := u.do(http.MethodGet, websession.PathDashboard+page+"&build="+u.build, "text/event-stream", "") //nolint:bodyclose // closed by Cleanup
+	resp := u.do(http.MethodGet, websession.PathDashboard+page+"&build="+u.build, "text/event-stream", "")
 	u.T.Cleanup(func() { _ = resp.Body.Close() })
 	lines := bufio.NewReader(resp.Body)
 	return func() (name string, data json.RawMessage) {
