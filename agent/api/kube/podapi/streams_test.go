@@ -136,19 +136,19 @@ func TestPortForward(t *testing.T) {
 			t.Fatalf("%s: %v", protocol, err)
 		}
 		for port, want := range map[int]string{80: "hello ping", 81: "nothing is listening on port 81"} {
-			open := func(kind string) httpstream.Stream {
+			open := func(kind string) (httpstream.Stream, error) {
 				header := http.Header{}
 				header.Set(corev1.StreamType, kind)
 				header.Set(corev1.PortHeader, fmt.Sprint(port))
 				header.Set(corev1.PortForwardRequestIDHeader, fmt.Sprint(port))
-				return must(conn.CreateStream(header))
+				return conn.CreateStream(header)
 			}
-			failure, data := open(corev1.StreamTypeError), open(corev1.StreamTypeData)
-			_, _ = io.WriteString(data, "ping") // fails if the port is closed
-			_ = data.Close()
-			source := data
-			if port != 80 {
-				source = failure
+			source := must(open(corev1.StreamTypeError))
+			// The server resets the data stream of a closed port, possibly before open returns.
+			if data, err := open(corev1.StreamTypeData); port == 80 {
+				source = must(data, err)
+				must(io.WriteString(source, "ping"))
+				_ = source.Close()
 			}
 			if got, _ := io.ReadAll(source); !strings.Contains(string(got), want) {
 				t.Errorf("%s, port %d: read %q, want %q", protocol, port, got, want)
