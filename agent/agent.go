@@ -220,6 +220,7 @@ func (a *Agent) openConsensus() error {
 			{Kind: object.KindRouter},
 			{Kind: object.KindSite},
 			{Kind: object.KindTLSCertificate},
+			{Kind: object.KindGatewayAddress},
 			{Kind: object.KindPod, Index: object.NodeIndex(a.cfg.Name)},
 			{Kind: object.KindVolumeAssignment, Index: object.NodeIndex(a.cfg.Name)},
 		},

@@ -118,7 +118,7 @@ func (r remote) Follow(ctx context.Context, since uint64, epoch string, sels []s
 var networkKinds = []string{object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy}
 
 // routerKinds configure the HTTP router.
-var routerKinds = []string{object.KindRouter, object.KindSite, object.KindTLSCertificate}
+var routerKinds = []string{object.KindRouter, object.KindSite, object.KindTLSCertificate, object.KindGatewayAddress}
 
 // newerKinds lists groups of kinds that older builds do not support, newest first. Follow drops one
 // group after another from its request until the other agent accepts the request.

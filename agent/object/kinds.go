@@ -59,6 +59,7 @@ const (
 	KindRouter         = "Router"
 	KindSite           = "Site" // internal
 	KindTLSCertificate = "TLSCertificate"
+	KindGatewayAddress = "GatewayAddress" // internal
 
 	KindResourceQuota = "ResourceQuota"
 	KindLimitRange    = "LimitRange"
@@ -105,14 +106,14 @@ const (
 //	   Services that forward all ports; Compose networks, links and Pod host names;
 //	   Lease; finalizers; the annotation api-token; kubectl's encrypted copy of a Secret;
 //	   ServiceEndpoints; the Deployment's settings in Revisions;
-//	   Ingress, IngressClass, Router, Site and TLSCertificate;
+//	   Ingress, IngressClass, Router, Site, TLSCertificate and GatewayAddress;
 //	   HorizontalPodAutoscalers with minReplicas 0 or the metric requests_per_second
 const FormatNewest = 12
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.
 var kinds = slices.Concat(workloads, []*Kind{
 	networking.ServiceKind(), networking.EndpointsKind(), networking.EndpointSliceKind(), networking.NetworkPolicyKind(), networking.AddressPoolKind(), policy.PodDisruptionBudgetKind(),
-	ingress.IngressKind(), ingress.IngressClassKind(), ingress.RouterKind(), ingress.TLSCertificateKind(), ingress.SiteKind(),
+	ingress.IngressKind(), ingress.IngressClassKind(), ingress.RouterKind(), ingress.TLSCertificateKind(), ingress.SiteKind(), ingress.GatewayAddressKind(),
 	autoscaling.HorizontalPodAutoscalerKind(workloads...), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
 	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), coordination.LeaseKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
 	networking.ResolvedNetworkPolicyKind(), networking.ServiceEndpointsKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),

@@ -1,7 +1,7 @@
 package route
 
 import (
-	"cmp"
+	"iter"
 	"path"
 	"regexp"
 	"regexp/syntax"
@@ -9,23 +9,33 @@ import (
 	"strings"
 )
 
-// A Matcher selects the rule of one host for a request path. It is safe for concurrent use.
+// A Matcher selects the rule of one host for a request. It is safe for concurrent use.
 type Matcher struct {
-	exact    map[string]int
-	prefixes map[string]int // keyed without a trailing slash, so "/" is ""
-	longest  int            // length of the longest key of prefixes
-	patterns []pattern      // longest first
-	fallback int
+	tiers []*tier // lowest first
+}
+
+// A tier indexes the rules with the same Match.Tier. Each list is in order of precedence.
+type tier struct {
+	exact    map[string][]candidate
+	prefixes map[string][]candidate // keyed without a trailing slash, so "/" is ""
+	longest  int                    // length of the longest key of prefixes
+	patterns []pattern              // longest first
+	fallback []candidate
 }
 
 type pattern struct {
+	candidate
 	re     *regexp.Regexp
 	length int
-	rule   int
 }
 
 // Compile compiles the path of a Regexp rule.
-func Compile(expr string) (*regexp.Regexp, error) {
+func Compile(expr string) (*regexp.Regexp, error) { return compile("(?is)^(?:", expr, ")") }
+
+// CompileFull compiles the path of a FullRegexp rule, or the expression of a ValueMatch.
+func CompileFull(expr string) (*regexp.Regexp, error) { return compile("(?s)^(?:", expr, ")$") }
+
+func compile(before, expr, after string) (*regexp.Regexp, error) {
 	// Compile the expression by itself first. Otherwise "a)|(b" would close the group early and
 	// escape the anchor.
 	parsed, err := syntax.Parse(expr, syntax.Perl)
@@ -35,7 +45,7 @@ func Compile(expr string) (*regexp.Regexp, error) {
 	if expandedSize(parsed) > maxExpandedSize {
 		return nil, &syntax.Error{Code: syntax.ErrLarge, Expr: expr}
 	}
-	return regexp.Compile("(?is)^(?:" + expr + ")")
+	return regexp.Compile(before + expr + after)
 }
 
 // maxExpandedSize limits the memory and the time that an expression costs every router. Counted
@@ -58,57 +68,109 @@ func expandedSize(re *syntax.Regexp) int {
 	}
 }
 
-// NewMatcher returns a Matcher for rules. Of two rules with the same type and path, the first one
-// is used. A rule with an unknown type or an invalid expression never matches.
+// NewMatcher returns a Matcher for rules. A rule with an unknown type or an invalid expression never
+// matches.
 func NewMatcher(rules []Rule) *Matcher {
-	m := &Matcher{exact: map[string]int{}, prefixes: map[string]int{}, fallback: -1}
-	for i := range slices.Backward(rules) {
-		switch r := &rules[i]; r.Type {
-		case Exact:
-			m.exact[Clean(r.Path)] = i
-		case Prefix:
-			key := strings.TrimSuffix(Clean(r.Path), "/")
-			m.prefixes[key] = i
-			m.longest = max(m.longest, len(key))
-		case Regexp:
-			if re, err := Compile(r.Path); err == nil {
-				m.patterns = append(m.patterns, pattern{re, len(r.Path), i})
-			}
-		case Default:
-			m.fallback = i
+	order := make([]int, len(rules))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortStableFunc(order, func(i, j int) int { return compareConditions(&rules[i], &rules[j]) })
+	m := &Matcher{}
+	for n, i := range order {
+		if n == 0 || rules[i].Match.Tier != rules[order[n-1]].Match.Tier {
+			m.tiers = append(m.tiers, &tier{exact: map[string][]candidate{}, prefixes: map[string][]candidate{}})
+		}
+		if c, err := newCandidate(&rules[i], i); err == nil {
+			m.tiers[len(m.tiers)-1].add(&rules[i], c)
 		}
 	}
-	slices.SortFunc(m.patterns, func(a, b pattern) int { return cmp.Or(b.length-a.length, a.rule-b.rule) })
+	for _, t := range m.tiers {
+		slices.SortStableFunc(t.patterns, func(a, b pattern) int { return b.length - a.length })
+	}
 	return m
 }
 
-// Match cleans a percent-decoded path and returns the index of the matching rule, or -1. An Exact
-// rule takes precedence, then the Prefix or Regexp rule with the longest path, and then the Default
-// rule.
+func (t *tier) add(r *Rule, c candidate) {
+	addPattern := func(compile func(string) (*regexp.Regexp, error), expr string, length int) {
+		if re, err := compile(expr); err == nil {
+			t.patterns = append(t.patterns, pattern{c, re, length})
+		}
+	}
+	switch r.Type {
+	case Exact:
+		key := Clean(r.Path)
+		t.exact[key] = append(t.exact[key], c)
+	case Prefix:
+		key := strings.TrimSuffix(Clean(r.Path), "/")
+		t.prefixes[key] = append(t.prefixes[key], c)
+		t.longest = max(t.longest, len(key))
+	case Regexp:
+		addPattern(Compile, r.Path, len(r.Path))
+	case FullRegexp:
+		addPattern(CompileFull, r.Path, len(r.Path))
+	case GRPCMethod:
+		addPattern(CompileFull, "/[^/]+/"+regexp.QuoteMeta(r.Path), 1)
+	case Default:
+		t.fallback = append(t.fallback, c)
+	}
+}
+
+// Match is like MatchRequest, for a GET request without headers.
 func (m *Matcher) Match(decodedPath string) int {
-	p := Clean(decodedPath)
-	if i, ok := m.exact[p]; ok {
+	return m.MatchRequest(&Request{Path: decodedPath, Method: "GET"})
+}
+
+// MatchRequest returns the index of the rule that matches a request, or -1. The lowest tier takes
+// precedence. Within a tier, an Exact rule comes first, then the Prefix or regular expression with
+// the longest path, and then the Default rule. Rules with the same path are ordered as in Gateway
+// API: by whether they match a method, by their numbers of headers and of query parameters, and
+// finally by their index.
+func (m *Matcher) MatchRequest(r *Request) int {
+	p := Clean(r.Path)
+	for _, t := range m.tiers {
+		if i := t.match(p, r); i >= 0 {
+			return i
+		}
+	}
+	return -1
+}
+
+func (t *tier) match(p string, r *Request) int {
+	if i := first(t.exact[p], r); i >= 0 {
 		return i
 	}
-	rule, length := m.fallback, -1
-	for end := min(len(p), m.longest); end >= 0; end-- {
+	rule, length := -1, -1
+	for end := min(len(p), t.longest); end >= 0; end-- {
 		if end < len(p) && p[end] != '/' {
 			continue
 		}
-		if i, ok := m.prefixes[p[:end]]; ok {
+		if i := first(t.prefixes[p[:end]], r); i >= 0 {
 			rule, length = i, end
 			break
 		}
 	}
-	for _, pt := range m.patterns {
+	for _, pt := range t.patterns {
 		if pt.length <= length {
 			break
 		}
-		if pt.re.MatchString(p) {
+		if pt.accepts(r) && pt.re.MatchString(p) {
 			return pt.rule
 		}
 	}
+	if rule < 0 {
+		return first(t.fallback, r)
+	}
 	return rule
+}
+
+func first(list []candidate, r *Request) int {
+	for _, c := range list {
+		if c.accepts(r) {
+			return c.rule
+		}
+	}
+	return -1
 }
 
 // Clean returns the absolute form of p without repeated slashes and dot segments. Unlike
@@ -148,4 +210,28 @@ func Lookup[T any](hosts map[string]T, name string) (T, bool) {
 	}
 	v, ok := hosts[AnyHost]
 	return v, ok
+}
+
+// maxHostLength is the length of the longest valid host name.
+const maxHostLength = 253
+
+// Hosts returns the hosts that may serve a name as returned by HostName, most specific first: the
+// name itself, its wildcards and AnyHost. The second value is true for a wildcard that replaces more
+// than one label, which applies only to Gateway API.
+func Hosts(name string) iter.Seq2[string, bool] {
+	return func(yield func(string, bool) bool) {
+		if name != AnyHost && !yield(name, false) {
+			return
+		}
+		for i, deep := 1, false; i < len(name); i++ {
+			if name[i] != '.' {
+				continue
+			}
+			if len(name)-i < maxHostLength && !yield("*"+name[i:], deep) {
+				return
+			}
+			deep = true
+		}
+		yield(AnyHost, false)
+	}
 }

@@ -1,5 +1,6 @@
 // Package route defines HTTP routing rules and selects the rule for a request. The leader derives
-// the rules from Ingresses, the router applies them, and "skein explain" evaluates them.
+// the rules from Ingresses and Gateway API routes, the router applies them, and "skein explain"
+// evaluates them.
 //
 // Rules are stored in the Raft log and sent to router processes of other releases, so their JSON
 // names must not change.
@@ -21,6 +22,11 @@ const (
 	Exact  PathType = "Exact"
 	Prefix PathType = "Prefix" // compares whole path segments
 	Regexp PathType = "Regexp" // RE2, case-insensitive and anchored at the start
+	// FullRegexp is RE2, case-sensitive, and must match the whole path.
+	FullRegexp PathType = "FullRegexp"
+	// GRPCMethod matches a gRPC method of any service. Its path is the method's name. It takes
+	// precedence only over the Prefix "/".
+	GRPCMethod PathType = "GRPCMethod"
 	// Default matches requests that no other rule of the host matches. Its path is empty.
 	Default PathType = "Default"
 )
@@ -29,16 +35,26 @@ const (
 type Rule struct {
 	Path string   `json:"path,omitempty"`
 	Type PathType `json:"type"`
-	// Namespace and Ingress identify the Ingress that defines the rule.
+	// Kind, Namespace and Ingress identify the object that defines the rule. Ingress is the name of
+	// that object, whatever its kind.
+	Kind      string `json:"kind,omitempty"`
 	Namespace string `json:"namespace"`
 	Ingress   string `json:"ingress"`
-	// Service is in the rule's namespace. Port is the name or number of one of its ports.
+	// Service is the backend of an Ingress, in the rule's namespace. Port is the name or number of
+	// one of its ports.
 	Service string `json:"service,omitempty"`
 	Port    string `json:"port,omitempty"`
-	// Problem explains why the rule is unusable. If it is set, matching requests get status 503.
-	// The text is never sent to clients.
+	// Problem explains why the rule is unusable. If it is set, matching requests get status 503,
+	// or 500 for an HTTPRoute. The text is never sent to clients.
 	Problem string  `json:"problem,omitempty"`
 	Options Options `json:"options,omitzero"`
+
+	// The remaining fields are set only for Gateway API routes.
+	Match Match `json:"match,omitzero"`
+	// Shares lists the backends. If their weights add up to zero, requests get status 500.
+	Shares   []Share   `json:"shares,omitempty"`
+	Filters  Filters   `json:"filters,omitzero"`
+	Timeouts *Timeouts `json:"timeouts,omitempty"`
 }
 
 // Backend returns the key of the rule's backend, in the form "namespace/service:port".

@@ -80,7 +80,7 @@ func (p *peerHandler) batchDelay() <-chan time.Time {
 func MayFollow(node string, sel *skeinv1.Selector) error {
 	switch sel.GetKind() {
 	case object.KindNode, object.KindImage, object.KindKeyring, object.KindService, object.KindEndpointSlice, object.KindResolvedNetworkPolicy, object.KindAddressPool,
-		object.KindRouter, object.KindSite, object.KindTLSCertificate:
+		object.KindRouter, object.KindSite, object.KindTLSCertificate, object.KindGatewayAddress:
 		return nil
 	case object.KindPod, object.KindVolumeAssignment:
 		if sel.GetIndex() == object.NodeIndex(node) {

@@ -3,10 +3,14 @@
 //
 // Users write Ingresses, IngressClasses and the Router. The leader resolves them into one Site per
 // host name and obtains a TLSCertificate for each Site that needs one. Nodes read only the Router,
-// the Sites and the TLSCertificates.
+// the Sites, the TLSCertificates and the GatewayAddresses.
 package ingress
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
+	"strings"
+
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/internal/route"
@@ -65,7 +69,7 @@ type ACME struct {
 }
 
 // A Site is the resolved configuration for one host name. The leader writes Sites. A Site exists as
-// long as an Ingress has a rule for its host.
+// long as an Ingress has a rule for its host, or a Gateway has a listener or a route for it.
 type Site struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -76,6 +80,12 @@ type Site struct {
 type SiteSpec struct {
 	// Host is a lowercase name, a wildcard such as "*.example.com", or route.AnyHost.
 	Host string `json:"host"`
+	// Scope is the route.Scope of a port in a GatewayAddress. It is empty for the router's ports 80
+	// and 443.
+	Scope string `json:"scope,omitempty"`
+	// AnyDepth makes a wildcard match any number of labels, as in Gateway API. The rules of
+	// Ingresses still match only one label.
+	AnyDepth bool `json:"anyDepth,omitempty"`
 	// Owner is the namespace that claimed the host first.
 	Owner string       `json:"owner"`
 	Rules []route.Rule `json:"rules"`
@@ -94,6 +104,28 @@ const (
 	IssuerACME  Issuer = "acme"
 	IssuerLocal Issuer = "local" // the cluster's own CA
 )
+
+// Name returns the name of the Site.
+func (s *SiteSpec) Name() string { return ScopedSiteName(s.Scope, s.Host) }
+
+// ScopedSiteName returns the name of the Site for a host in a scope.
+func ScopedSiteName(scope, host string) string {
+	if scope == "" {
+		return SiteName(host)
+	}
+	return scopedPrefix + digest(route.HostKey(scope, host))
+}
+
+// scopedPrefix starts the names of Sites that have a scope. SiteName never returns such a name.
+const scopedPrefix = "_gateway-"
+
+// IsScoped reports whether the Site with the given name has a scope.
+func IsScoped(siteName string) bool { return strings.HasPrefix(siteName, scopedPrefix) }
+
+func digest(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return hex.EncodeToString(sum[:16])
+}
 
 // SiteName returns the name of the Site and of the TLSCertificate for a host. An underscore stands
 // for the wildcard and for route.AnyHost, because no host name contains one.
