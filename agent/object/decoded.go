@@ -44,7 +44,7 @@ func (c *decodeCache) entry(row *state.Row) *decoded {
 
 // decodeInto decodes row into obj, which must be an empty object of the row's kind.
 func decodeInto(k *Kind, row *state.Row, obj Object) error {
-	if k.DeepCopy == nil {
+	if k.DeepCopy == nil || k.Name == KindCustomResourceDefinition { // a decoded schema can take megabytes
 		return unmarshal(row, obj)
 	}
 	d := recent.entry(row)

@@ -109,8 +109,11 @@ func indexOf(obj Object) []string {
 	if pod, ok := obj.(*corev1.Pod); ok && core.PodStopped(pod) { // its node must see it as removed
 		out = slices.DeleteFunc(out, func(s string) bool { return s == NodeIndex(pod.Spec.NodeName) })
 	}
+	if c, ok := obj.(*Custom); ok && c.SchemaID != "" {
+		out = append(out, indexSchema+c.SchemaID)
+	}
 	out = append(out, hintsOf(obj)...)
-	if a := obj.GetAnnotations(); a[autoscaling.AnnotationAsleep] != "" || a[autoscaling.AnnotationOnDemand] != "" {
+	if a := obj.GetAnnotations(); !IsCustom(k.Name) && (a[autoscaling.AnnotationAsleep] != "" || a[autoscaling.AnnotationOnDemand] != "") {
 		out = append(out, IndexOnDemand)
 	}
 	out = append(out, lifecycleIndexes(obj)...)

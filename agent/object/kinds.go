@@ -8,12 +8,15 @@ import (
 	"strings"
 	"sync"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/coordination"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/extension"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/networking"
@@ -78,6 +81,8 @@ const (
 	KindRoleBinding        = "RoleBinding"
 	KindClusterRoleBinding = "ClusterRoleBinding"
 
+	KindCustomResourceDefinition = "CustomResourceDefinition"
+
 	KindToken     = "Token"     // internal
 	KindKeyring   = "Keyring"   // internal
 	KindAuthority = "Authority" // internal
@@ -106,6 +111,7 @@ const (
 //	   Services that forward all ports; Compose networks, links and Pod host names;
 //	   Lease; finalizers; the annotation api-token; kubectl's encrypted copy of a Secret;
 //	   ServiceEndpoints; the Deployment's settings in Revisions;
+//	   CustomResourceDefinition and custom objects;
 //	   Ingress, IngressClass, Router, Site, TLSCertificate and GatewayAddress;
 //	   HorizontalPodAutoscalers with minReplicas 0 or the metric requests_per_second
 const FormatNewest = 12
@@ -115,7 +121,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	networking.ServiceKind(), networking.EndpointsKind(), networking.EndpointSliceKind(), networking.NetworkPolicyKind(), networking.AddressPoolKind(), policy.PodDisruptionBudgetKind(),
 	ingress.IngressKind(), ingress.IngressClassKind(), ingress.RouterKind(), ingress.TLSCertificateKind(), ingress.SiteKind(), ingress.GatewayAddressKind(),
 	autoscaling.HorizontalPodAutoscalerKind(workloads...), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
-	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), coordination.LeaseKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
+	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), coordination.LeaseKind(), extension.CustomResourceDefinitionKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
 	networking.ResolvedNetworkPolicyKind(), networking.ServiceEndpointsKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
 })
@@ -140,6 +146,11 @@ func indexKinds[K comparable](key func(*Kind) K) map[K]*Kind {
 
 // KindOf returns the kind of an object, or nil if it is not of a stored kind.
 func KindOf(obj Object) *kind.Kind {
+	if c, ok := obj.(*Custom); ok && IsCustom(c.Definition) {
+		k := CustomKind(c.Definition, c.TypeMeta)
+		k.Namespaced = c.Namespace != ""
+		return k
+	}
 	t := reflect.TypeOf(obj)
 	if t == nil || t.Kind() != reflect.Pointer {
 		return nil
@@ -160,8 +171,13 @@ var visibleKinds = sync.OnceValue(func() []Kind {
 	return slices.Clip(out)
 })
 
-// KindNamed returns the kind with this exact name, internal or not.
+// KindNamed returns the kind with this exact name, internal or not. For a custom kind, it returns
+// only what follows from the name, and does not check that the kind exists. Package crd has the rest,
+// including the scope.
 func KindNamed(name string) (Kind, bool) {
+	if IsCustom(name) {
+		return *CustomKind(name, metav1.TypeMeta{}), true
+	}
 	k, ok := KindsByName[name]
 	if !ok {
 		return Kind{}, false
@@ -175,7 +191,7 @@ func KindNamed(name string) (Kind, bool) {
 func Lookup(word string) (Kind, bool) {
 	word, group, _ := strings.Cut(strings.ToLower(word), ".")
 	for _, k := range kinds {
-		if word != "" && !k.Internal && (word == k.Singular || word == k.Plural || word == k.Short) && inGroup(k, group) {
+		if word != "" && !k.Internal && (word == k.Singular || word == k.Plural || word == k.Short || word == "crds" && k.Name == KindCustomResourceDefinition) && inGroup(k, group) {
 			return *k, true
 		}
 	}
@@ -213,7 +229,6 @@ func Nearest(word string) string {
 // for.
 var unsupportedAliases = map[string]string{
 	"gtw": "Gateway", "gc": "GatewayClass", "csr": "CertificateSigningRequest",
-	"crd": "CustomResourceDefinition",
 }
 
 // Unsupported returns an error message and a hint if word names a Kubernetes kind that skein does
@@ -266,7 +281,6 @@ var LaterKinds = map[string]string{
 
 // NeverKinds maps the Kubernetes kinds that are not planned to a suggested alternative.
 var NeverKinds = map[string]string{
-	"CustomResourceDefinition":       "use Deployments instead",
 	"MutatingWebhookConfiguration":   "validate manifests before you apply them",
 	"ValidatingWebhookConfiguration": "validate manifests before you apply them",
 	"VolumeAttachment":               "remove it; volumes do not need a driver",

@@ -181,7 +181,7 @@ func ControllerRef(owner Object) metav1.OwnerReference {
 	k := KindOf(owner)
 	isTrue := true
 	return metav1.OwnerReference{
-		APIVersion: k.APIVersion, Kind: k.Name, Name: owner.GetName(), UID: owner.GetUID(),
+		APIVersion: k.APIVersion, Kind: k.TypeName, Name: owner.GetName(), UID: owner.GetUID(),
 		Controller: &isTrue, BlockOwnerDeletion: &isTrue,
 	}
 }

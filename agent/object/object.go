@@ -53,6 +53,9 @@ const AnyVersion = math.MaxUint64
 // the row's version. The caller may modify the result.
 func Decode[T any](row *state.Row) (*T, error) {
 	out := new(T)
+	if c, ok := any(out).(*Custom); ok {
+		c.Definition = row.Key.Kind
+	}
 	obj, ok := any(out).(Object)
 	if !ok {
 		return nil, fmt.Errorf("cannot decode %s into %T: not an object type", row.Key, out)
@@ -69,6 +72,10 @@ func Decode[T any](row *state.Row) (*T, error) {
 
 // DecodeAny returns the object in a row of any kind.
 func DecodeAny(row *state.Row) (Object, error) {
+	if IsCustom(row.Key.Kind) {
+		obj := new(Custom)
+		return obj, decodeInto(customTemplate, row, obj)
+	}
 	kind, ok := KindsByName[row.Key.Kind]
 	if !ok {
 		return nil, fmt.Errorf("%s has an unknown kind; upgrade this agent", row.Key)
@@ -92,6 +99,9 @@ func PodSpec(row *state.Row) (*corev1.PodSpec, error) {
 func unmarshal(row *state.Row, obj Object) error {
 	if err := json.Unmarshal(row.Body, obj); err != nil {
 		return fmt.Errorf("decode %s: %w", row.Key, err)
+	}
+	if c, ok := obj.(*Custom); ok {
+		c.Definition, c.SchemaID = row.Key.Kind, SchemaID(row)
 	}
 	obj.SetResourceVersion(strconv.FormatUint(row.Version, 10))
 	return nil
@@ -120,9 +130,12 @@ func EncodePlaintext(obj Object) (*logv1.Object, error) {
 	if obj.GetUID() == "" {
 		return nil, fmt.Errorf("%s has no uid", key)
 	}
+	if kind.TypeName == "" {
+		return nil, fmt.Errorf("%s has no kind", key)
+	}
 	out := kind.Shallow(obj)
 	out.SetResourceVersion("")
-	out.GetObjectKind().SetGroupVersionKind(schema.FromAPIVersionAndKind(kind.APIVersion, kind.Name))
+	out.GetObjectKind().SetGroupVersionKind(schema.FromAPIVersionAndKind(kind.APIVersion, kind.TypeName))
 	body, err := json.Marshal(out)
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", key, err)

@@ -99,7 +99,7 @@ func lifecycleIndexes(meta metav1.Object) []string {
 }
 
 // Meta returns the metadata in a row of any kind, including a kind that this build does not know.
-// For a known kind, the result is the whole object.
+// For a built-in kind, the result is the whole object.
 func Meta(row *state.Row) (metav1.Object, error) {
 	if _, known := KindsByName[row.Key.Kind]; known {
 		return DecodeAny(row)

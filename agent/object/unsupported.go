@@ -77,5 +77,5 @@ func CustomResourceHint(kind, version string) string {
 		group == "route.openshift.io":
 		return "use an Ingress for HTTP, or a Service of type LoadBalancer for other protocols"
 	}
-	return NeverKinds["CustomResourceDefinition"]
+	return "install its CustomResourceDefinition first"
 }

@@ -8,7 +8,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/validate/content"
+	apivalidation "k8s.io/apimachinery/pkg/api/validation"
 	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
@@ -32,8 +34,12 @@ const (
 
 // Validate adds an object's validation errors to p. The object must already be defaulted.
 func Validate(obj Object, p *schema.Problems) {
-	validateMetadata(p, obj)
 	k := KindOf(obj)
+	if IsCustom(k.Name) || k.Name == KindCustomResourceDefinition {
+		validateExtensionMetadata(p, obj)
+		return
+	}
+	validateMetadata(p, obj)
 	if k.Validate != nil {
 		k.Validate(obj, p)
 	}
@@ -69,6 +75,14 @@ func validateTemplate(p *schema.Problems, obj Object, t PodTemplate) {
 	podspec.ValidateComposeNetwork(p, t.Meta.Annotations, annotations)
 	podspec.ValidateUsers(p, t.Meta.Annotations, t.Spec, annotations)
 	podspec.Validate(p, t.Spec, PodName(RevisionName(obj.GetName(), "0123456789"), 0), obj.GetNamespace(), t.Path+".spec")
+}
+
+// validateExtensionMetadata applies only Kubernetes' generic rules. Operators use finalizers without
+// a domain, and copy annotations from their objects to Pods and claims.
+func validateExtensionMetadata(p *schema.Problems, obj Object) {
+	for _, err := range apivalidation.ValidateObjectMetaAccessor(obj, KindOf(obj).Namespaced, apivalidation.NameIsDNSSubdomain, field.NewPath("metadata")) {
+		p.Add(err.Field, "%s", err.ErrorBody())
+	}
 }
 
 func validateMetadata(p *schema.Problems, obj Object) {

@@ -3,6 +3,8 @@ package store
 import (
 	"fmt"
 
+	"k8s.io/apimachinery/pkg/util/validation/field"
+
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -34,6 +36,8 @@ type Error struct {
 	Hint    string // suggested fix; may be empty
 	Message string
 	Why     string // the cause only, without a suffix such as "nothing was changed"; may be empty
+	// Causes lists the invalid fields, if the object was checked by Kubernetes' own validation.
+	Causes field.ErrorList
 }
 
 func (e *Error) Error() string { return e.Message }

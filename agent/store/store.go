@@ -8,10 +8,12 @@ package store
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/crd"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -36,17 +38,19 @@ type Config struct {
 
 // A Store implements the operations on objects. Writes succeed only on the leader.
 type Store struct {
-	cfg        Config
-	authorizer *authz.Authorizer
-	serviceIPs serviceIPs
-	eventRates eventRates
-	quotaMu    sync.Mutex // serializes writes that increase quota usage
+	cfg         Config
+	authorizer  *authz.Authorizer
+	definitions *crd.Registry
+	serviceIPs  serviceIPs
+	eventRates  eventRates
+	quotaMu     sync.Mutex // serializes writes that increase quota usage
 }
 
 // New returns a Store.
 func New(cfg Config) *Store {
 	s := &Store{cfg: cfg}
 	s.authorizer = authz.New(s.state)
+	s.definitions = crd.NewRegistry(s.state)
 	return s
 }
 
@@ -109,6 +113,10 @@ func (s *Store) Commit(ctx context.Context, plan func() (*logv1.Txn, error)) (ui
 			replanned = true
 			continue
 		}
+		definitions, err := s.guardDefinitions(txn.GetOps())
+		if err != nil {
+			return 0, err
+		}
 		guards, err := CheckCounts(s.state(), txn.GetOps())
 		if err != nil {
 			return 0, err
@@ -119,7 +127,7 @@ func (s *Store) Commit(ctx context.Context, plan func() (*logv1.Txn, error)) (ui
 			locked = true
 			continue
 		}
-		txn.Ops = append(append(txn.Ops, guards...), namespaces...)
+		txn.Ops = slices.Concat(txn.GetOps(), guards, namespaces, definitions)
 		if len(txn.GetOps()) == 0 {
 			return s.state().Index(), nil
 		}

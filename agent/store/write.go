@@ -29,8 +29,13 @@ type WriteRequest struct {
 // Write creates or replaces one object. It ignores the fields that the cluster sets, and the status
 // unless the request is for that subresource. A write that changes nothing keeps the object's
 // version. If the object's version is not req.Expect, the error is a [*state.ConflictError].
+//
+// A custom object must come from [crd.Registry.Prepare], which determines its status and generation.
 func (s *Store) Write(ctx context.Context, by Writer, req WriteRequest) (Result, error) {
 	kind := object.KindOf(req.Object)
+	if kind != nil && isExtension(kind) {
+		return s.writeExtension(ctx, by, req)
+	}
 	if kind == nil || kind.Fields == nil && kind.Name != object.KindEvent {
 		return Result{}, errorf(MethodNotAllowed, "", "only the cluster writes objects of this kind")
 	}

@@ -43,7 +43,8 @@ type Object interface {
 // A Kind describes one kind of object. A test requires every field to be either set or listed in
 // Without, so that a new kind never gets an unsuitable default by accident.
 type Kind struct {
-	Name       string // "Deployment"
+	Name       string // kind of the rows: "Deployment", or the name of a CustomResourceDefinition
+	TypeName   string // kind in JSON; it differs from Name only for custom kinds
 	APIVersion string // "apps/v1"
 	Singular   string // "deployment", as printed
 	Plural     string // "deployments"
@@ -285,7 +286,7 @@ func New[T any, P interface {
 	*T
 	Object
 }](k Kind, p Parts[T]) *Kind {
-	k.Singular = strings.ToLower(k.Name)
+	k.TypeName, k.Singular = k.Name, strings.ToLower(k.Name)
 	if k.Plural == "" {
 		k.Plural = k.Singular + "s"
 	}

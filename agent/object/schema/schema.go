@@ -26,6 +26,7 @@ type Rule struct {
 	hint    string
 	paths   []string // without list indexes: "containers.ports.hostPort"
 
+	open        bool
 	dispensable bool
 	ignorable   []string
 }
@@ -47,6 +48,9 @@ func Ignorable(r Rule, values ...string) Rule {
 
 // Accept returns the rule for fields that behave as in Kubernetes.
 func Accept(paths ...string) Rule { return Rule{verdict: Accepted, paths: paths} }
+
+// AcceptAll is like Accept, and also accepts all subfields.
+func AcceptAll(paths ...string) Rule { return Rule{verdict: Accepted, paths: paths, open: true} }
 
 // ClusterSets returns the rule for fields that the cluster sets. They are ignored in manifests.
 func ClusterSets(paths ...string) Rule { return Rule{verdict: ClusterSet, paths: paths} }
@@ -78,6 +82,7 @@ type Field struct {
 	Verdict     Verdict
 	Values      []string
 	Hint        string
+	Open        bool     // see the function AcceptAll
 	Dispensable bool     // see the function Dispensable
 	Ignorable   []string // see the function Ignorable
 
@@ -89,7 +94,7 @@ func (f *Field) Child(name string) *Field {
 	if c, ok := f.Children[name]; ok {
 		return c
 	}
-	if f.Verdict == Unserved {
+	if f.Verdict == Unserved || f.Open {
 		return f
 	}
 	return f.Children["*"]
@@ -130,6 +135,7 @@ func NewField(rules ...[]Rule) *Field {
 		for _, path := range r.paths {
 			f := root.grow(path)
 			f.Verdict, f.Values, f.Hint, f.Dispensable, f.Ignorable = r.verdict, r.values, r.hint, r.dispensable, r.ignorable
+			f.Open = r.open
 		}
 	}
 	return root

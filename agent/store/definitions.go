@@ -1,0 +1,49 @@
+package store
+
+import (
+	"context"
+
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+
+	"github.com/skein-dev/skein/agent/crd"
+	"github.com/skein-dev/skein/agent/object"
+)
+
+// mergeDefinition returns the definition that results from a write of given to a subresource, which
+// may be empty. old is nil for a new definition.
+func mergeDefinition(given, old *apiextensionsv1.CustomResourceDefinition, subresource string) *apiextensionsv1.CustomResourceDefinition {
+	if old != nil && subresource == SubresourceStatus {
+		next := *old
+		next.Status, next.ManagedFields = *given.Status.DeepCopy(), given.ManagedFields
+		return &next
+	}
+	next := given.DeepCopy()
+	next.Status = apiextensionsv1.CustomResourceDefinitionStatus{}
+	if old != nil {
+		next.Status, next.Generation = *old.Status.DeepCopy(), old.Generation
+	}
+	object.Default(next)
+	if old != nil && !equality.Semantic.DeepEqual(&next.Spec, &old.Spec) {
+		next.Generation++
+	}
+	return next
+}
+
+// admitDefinition validates a CustomResourceDefinition and sets its status, so that it is
+// established by the transaction that creates it.
+func (s *Store) admitDefinition(w *write) (err error) {
+	next := w.next.(*apiextensionsv1.CustomResourceDefinition)
+	old, _ := w.old.(*apiextensionsv1.CustomResourceDefinition)
+	if old == nil && w.before != nil {
+		if old, err = object.Decode[apiextensionsv1.CustomResourceDefinition](w.before); err != nil {
+			return err
+		}
+	}
+	crd.RecordStorageVersion(next)
+	if causes := s.definitions.Validate(context.Background(), next, old); len(causes) > 0 {
+		return invalidError(object.KeyOf(next), causes)
+	}
+	crd.SetStatus(next, s.definitions.Current(), s.cfg.Now())
+	return nil
+}
