@@ -129,7 +129,7 @@ func quotasCounting(store *state.Store, namespace string, kinds map[string]bool)
 func checkCounts(store *state.Store, q *corev1.ResourceQuota, ops []*logv1.Op, kinds map[string]bool) (grows bool, err error) {
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
 		count, ok := quota.CountOf(name)
-		if !ok || !slices.ContainsFunc(slices.Collect(maps.Keys(kinds)), func(k string) bool { return count.Counts(object.KindsByName[k]) }) {
+		if !ok || !slices.ContainsFunc(slices.Collect(maps.Keys(kinds)), func(k string) bool { return !object.IsCustom(k) && count.Counts(object.KindsByName[k]) }) {
 			continue
 		}
 		rows := countedRows(store, count, q.Namespace)
