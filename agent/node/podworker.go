@@ -66,7 +66,7 @@ type podWorker struct {
 	measuredAt    time.Time         // when disk usage was last measured
 	evicted       string            // eviction message, once a limit is exceeded
 
-	expires        time.Time // the Pod's active deadline, once known
+	activeSince time.Time // start of the Pod's active deadline, once known
 	leaseWaitStart time.Time // when the wait for a lease began; zero if not waiting
 
 	frozenUntil       atomic.Pointer[time.Time] // end of the current or last freeze
@@ -368,10 +368,11 @@ func (w *podWorker) expiry(pod *corev1.Pod) (at time.Time, expired bool) {
 	if pod.Spec.ActiveDeadlineSeconds == nil || pod.Status.StartTime == nil {
 		return time.Time{}, false
 	}
-	if w.expires.IsZero() {
-		w.expires = w.node.monotonic(pod.Status.StartTime.Time).Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second)
+	if w.activeSince.IsZero() {
+		w.activeSince = w.node.monotonic(pod.Status.StartTime.Time)
 	}
-	return w.expires, !time.Now().Before(w.expires)
+	at = w.activeSince.Add(time.Duration(*pod.Spec.ActiveDeadlineSeconds) * time.Second)
+	return at, !time.Now().Before(at)
 }
 
 // isUp returns a function that reports whether a sidecar is up, so that later containers may start.

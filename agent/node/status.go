@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/runtime/container"
 )
 
@@ -204,6 +205,9 @@ func setConditions(out *corev1.PodStatus, v view) {
 		}
 		if t == corev1.PodReady {
 			v.explainCompose(&c, unready)
+			if why := podspec.ClosedReadinessGate(v.pod); why != "" && c.Status == corev1.ConditionTrue {
+				c = corev1.PodCondition{Status: corev1.ConditionFalse, Reason: "ReadinessGatesNotReady", Message: why}
+			}
 		}
 		if t == corev1.PodInitialized {
 			c = corev1.PodCondition{Status: corev1.ConditionTrue}

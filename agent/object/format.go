@@ -36,6 +36,8 @@ var newPodFields = map[string]uint32{
 	"priorityClassName":                             scheduling.Format,
 	"topologySpreadConstraints":                     scheduling.Format,
 	"affinity.nodeAffinity":                         scheduling.Format,
+	"readinessGates": podspec.FormatGates,
+	"schedulingGates": podspec.FormatGates,
 	"tolerations":                                   scheduling.Format,
 }
 
@@ -115,6 +117,12 @@ func newMetadata(obj Object) string {
 		return "metadata.generateName"
 	case annotations[core.AnnotationAPIToken] != "":
 		return "the annotation " + core.AnnotationAPIToken
+	case annotations[AnnotationRollback] == apps.RollbackAuto:
+		return "the annotation " + AnnotationRollback + "=" + apps.RollbackAuto
+	case annotations[apps.AnnotationOperated] != "":
+		return "the annotation " + apps.AnnotationOperated
+	case annotations[networking.AnnotationUserDefined] != "":
+		return "a Service as the controller of user-defined endpoints"
 	case annotations[AnnotationConfig] == apps.ConfigRollout:
 		return "the annotation " + AnnotationConfig + "=" + apps.ConfigRollout
 	}

@@ -10,6 +10,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/object/admissionpolicy"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/batch"
@@ -110,6 +111,8 @@ const (
 //	   the compose.skein.dev/* Pod annotations, which older nodes ignore;
 //	   Services that forward all ports; Compose networks, links and Pod host names;
 //	   Lease; finalizers; the annotation api-token; kubectl's encrypted copy of a Secret;
+//	   readiness and scheduling gates; owners and finalizers in claim templates; admission policies;
+//	   the annotations operated, user-defined and rollback=auto;
 //	   ServiceEndpoints; the Deployment's settings in Revisions;
 //	   CustomResourceDefinition and custom objects;
 //	   Ingress, IngressClass, Router, Site, TLSCertificate and GatewayAddress;
@@ -122,6 +125,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	ingress.IngressKind(), ingress.IngressClassKind(), ingress.RouterKind(), ingress.TLSCertificateKind(), ingress.SiteKind(), ingress.GatewayAddressKind(),
 	autoscaling.HorizontalPodAutoscalerKind(workloads...), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
 	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), coordination.LeaseKind(), extension.CustomResourceDefinitionKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
+	admissionpolicy.PolicyKind(), admissionpolicy.BindingKind(),
 	networking.ResolvedNetworkPolicyKind(), networking.ServiceEndpointsKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
 })
@@ -307,9 +311,6 @@ var NeverKinds = map[string]string{
 	"IPAddress":                      "Service addresses are always allocated from 10.96.0.0/16",
 	"MutatingAdmissionPolicy":        "validate manifests before you apply them",
 	"MutatingAdmissionPolicyBinding": "validate manifests before you apply them",
-
-	"ValidatingAdmissionPolicy":        "validate manifests before you apply them",
-	"ValidatingAdmissionPolicyBinding": "validate manifests before you apply them",
 }
 
 // KnownKind reports whether name is a kind of skein, Kubernetes or a related project.

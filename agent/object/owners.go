@@ -7,6 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -100,7 +101,7 @@ func Generated(obj Object) bool {
 	case KindConfigMap, KindSecret:
 		return owner.Kind == KindRevision
 	case KindEndpoints, KindEndpointSlice:
-		return owner.Kind == KindService || owner.Kind == KindEndpoints
+		return (owner.Kind == KindService || owner.Kind == KindEndpoints) && obj.GetAnnotations()[networking.AnnotationUserDefined] == ""
 	case KindPersistentVolumeClaim:
 		return owner.Kind == KindPod
 	}

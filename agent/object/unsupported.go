@@ -10,7 +10,6 @@ import (
 var guardKinds = map[string]bool{
 	"MutatingWebhookConfiguration": true, "ValidatingWebhookConfiguration": true,
 	"MutatingAdmissionPolicy": true, "MutatingAdmissionPolicyBinding": true,
-	"ValidatingAdmissionPolicy": true, "ValidatingAdmissionPolicyBinding": true,
 }
 
 // skippableKinds maps each kind that is safe to skip to the reason why it is safe.

@@ -109,8 +109,7 @@ func validateMetadata(p *schema.Problems, obj Object) {
 	}
 	p.Labels(obj.GetLabels(), "metadata.labels")
 	validateAnnotations(p, obj.GetAnnotations(), "metadata.annotations")
-	validateFinalizers(p, obj.GetFinalizers())
-	validateOwners(p, obj.GetOwnerReferences())
+	validateLifecycle(p, obj)
 	if v, ok := obj.GetAnnotations()[core.AnnotationAPIToken]; ok && (k.PodTemplate == nil || v != core.APITokenMount) {
 		p.Hint(schema.Keyed("metadata.annotations", core.AnnotationAPIToken), "to mount no token, set automountServiceAccountToken: false",
 			"%q: must be %q, and is only valid on Pods and workloads", schema.Clip(v), core.APITokenMount)
@@ -159,6 +158,7 @@ var knownAnnotations = append([]string{
 	AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS,
 	AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames,
 	networking.AnnotationAllPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,
+	apps.AnnotationOperated, networking.AnnotationUserDefined,
 	core.AnnotationAPIToken, core.AnnotationUnused, rbac.AnnotationActive, AnnotationBuiltin, podspec.AnnotationTokenMounted,
 	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits,
 	networking.AnnotationPodAddresses, networking.AnnotationProbe, ingress.AnnotationTLS, ingress.AnnotationClaims, ingress.AnnotationRenew,
@@ -225,8 +225,8 @@ func validateAnnotations(p *schema.Problems, set map[string]string, path string)
 func validateRollout(p *schema.Problems, key, value, keyPath string) bool {
 	switch key {
 	case AnnotationRollback:
-		if value != RollbackManual {
-			p.Hint(keyPath, "remove it to roll back failed revisions automatically", "%q: must be %q", schema.Clip(value), RollbackManual)
+		if value != RollbackManual && value != apps.RollbackAuto {
+			p.Hint(keyPath, "remove it to roll back failed revisions automatically", "%q: must be %q or %q", schema.Clip(value), RollbackManual, apps.RollbackAuto)
 		}
 	case AnnotationCanary:
 		if n, err := strconv.Atoi(value); err != nil || n < 1 || strings.HasPrefix(value, "+") {

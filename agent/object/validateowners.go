@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gvk "k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -14,9 +15,22 @@ import (
 // standardFinalizers are the finalizers that need no domain.
 var standardFinalizers = []string{"kubernetes", metav1.FinalizerOrphanDependents, metav1.FinalizerDeleteDependents}
 
-func validateFinalizers(p *schema.Problems, finalizers []string) {
+// validateLifecycle validates the finalizers and owners of an object and of its claim templates.
+func validateLifecycle(p *schema.Problems, obj Object) {
+	validateFinalizers(p, obj.GetFinalizers(), "metadata.finalizers")
+	validateOwners(p, obj.GetOwnerReferences(), "metadata.ownerReferences")
+	if set, ok := obj.(*appsv1.StatefulSet); ok {
+		for i := range set.Spec.VolumeClaimTemplates {
+			claim, path := &set.Spec.VolumeClaimTemplates[i], schema.Indexed("spec.volumeClaimTemplates", i)
+			validateFinalizers(p, claim.Finalizers, path+".metadata.finalizers")
+			validateOwners(p, claim.OwnerReferences, path+".metadata.ownerReferences")
+		}
+	}
+}
+
+func validateFinalizers(p *schema.Problems, finalizers []string, at string) {
 	for i, name := range finalizers {
-		path := schema.Indexed("metadata.finalizers", i)
+		path := schema.Indexed(at, i)
 		problems := validation.IsQualifiedName(name)
 		p.Each(path, name, problems)
 		if len(problems) == 0 && !strings.Contains(name, "/") && !slices.Contains(standardFinalizers, name) {
@@ -24,7 +38,7 @@ func validateFinalizers(p *schema.Problems, finalizers []string) {
 		}
 	}
 	if slices.Contains(finalizers, metav1.FinalizerOrphanDependents) && slices.Contains(finalizers, metav1.FinalizerDeleteDependents) {
-		p.Add("metadata.finalizers", "%s and %s cannot both be set", metav1.FinalizerOrphanDependents, metav1.FinalizerDeleteDependents)
+		p.Add(at, "%s and %s cannot both be set", metav1.FinalizerOrphanDependents, metav1.FinalizerDeleteDependents)
 	}
 }
 
@@ -43,10 +57,10 @@ func validateNoNewFinalizers(p *schema.Problems, next, old Object) {
 	}
 }
 
-func validateOwners(p *schema.Problems, owners []metav1.OwnerReference) {
+func validateOwners(p *schema.Problems, owners []metav1.OwnerReference, at string) {
 	controlled := false
 	for i, ref := range owners {
-		path := schema.Indexed("metadata.ownerReferences", i)
+		path := schema.Indexed(at, i)
 		if version, err := gvk.ParseGroupVersion(ref.APIVersion); err != nil || version.Version == "" {
 			p.Add(path+".apiVersion", "%q: must be VERSION or GROUP/VERSION", schema.Clip(ref.APIVersion))
 		}

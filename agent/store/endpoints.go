@@ -2,12 +2,14 @@ package store
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
@@ -24,7 +26,7 @@ func (s *Store) checkManualEndpoints(obj object.Object, before *state.Row) error
 			return err
 		}
 	}
-	// Nodes trust the addresses in a generated slice, which they recognize by its controller.
+	markUserDefined(obj)
 	if slice, ok := obj.(*discoveryv1.EndpointSlice); ok && !networking.UserDefined(slice) {
 		return withField("metadata.ownerReferences", errorf(Refused, "remove controller: true from the owner reference",
 			"endpointslice/%s: only the cluster creates slices whose controller is a %s%s", slice.Name, object.BuiltinController(slice).Kind, nothingChanged))
@@ -34,6 +36,7 @@ func (s *Store) checkManualEndpoints(obj object.Object, before *state.Row) error
 		return nil
 	}
 	key := object.KeyOf(obj)
+	headless := false
 	if row, exists := s.state().Get(state.Key{Kind: object.KindService, Namespace: key.Namespace, Name: service}); exists {
 		svc, err := object.Decode[corev1.Service](row)
 		if err != nil {
@@ -43,10 +46,18 @@ func (s *Store) checkManualEndpoints(obj object.Object, before *state.Row) error
 			return errorf(Refused, "omit this object, or remove the Service's selector",
 				"%s/%s: service %q has a selector, so the cluster manages its endpoints%s", singular(key), key.Name, service, nothingChanged)
 		}
+		headless = svc.Spec.ClusterIP == corev1.ClusterIPNone
 	}
-	owners, err := s.addressOwners()
+	owners, primary, err := s.addressOwners()
 	if err != nil {
 		return err
+	}
+	// Operators list the nodes in a headless Service so that Prometheus can discover them. No
+	// traffic is forwarded to a node's primary address, because each node drops such endpoints.
+	if headless {
+		for _, a := range primary {
+			delete(owners, a)
+		}
 	}
 	pods, err := s.podAddresses(key.Namespace, addrs)
 	if err != nil {
@@ -70,6 +81,15 @@ func (s *Store) checkManualEndpoints(obj object.Object, before *state.Row) error
 		"%s/%s cannot use these addresses: %s%s", singular(key), key.Name, joinFew(problems), nothingChanged)
 }
 
+// markUserDefined annotates a client's EndpointSlice if its controller is a Service.
+func markUserDefined(obj object.Object) {
+	slice, ok := obj.(*discoveryv1.EndpointSlice)
+	if ok && networking.Selected(slice) {
+		slice.Annotations = maps.Clone(slice.Annotations)
+		metav1.SetMetaDataAnnotation(&slice.ObjectMeta, networking.AnnotationUserDefined, "true")
+	}
+}
+
 // warnUnusedEndpoints warns about user-written endpoints whose Service does not exist.
 func (s *Store) warnUnusedEndpoints(set *applySet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
@@ -90,20 +110,21 @@ func (s *Store) checkNotGenerated(row *state.Row) error {
 	if err != nil {
 		return err
 	}
-	owner := object.BuiltinController(slice)
-	if owner == nil {
+	if networking.UserDefined(slice) {
 		return nil
 	}
+	owner := object.BuiltinController(slice)
 	return errorf(MethodNotAllowed, "change "+strings.ToLower(owner.Kind)+"/"+owner.Name+" instead", "endpointslice %q is generated from %s/%s%s", slice.Name, strings.ToLower(owner.Kind), owner.Name, nothingChanged)
 }
 
-// addressOwners maps the addresses of nodes and AddressPools to a description of their owner.
-func (s *Store) addressOwners() (map[netip.Addr]string, error) {
-	out := map[netip.Addr]string{}
+// addressOwners maps the addresses of nodes and AddressPools to a description of their owner. It
+// also returns the primary address of each node.
+func (s *Store) addressOwners() (out map[netip.Addr]string, primary []netip.Addr, err error) {
+	out = map[netip.Addr]string{}
 	for _, row := range s.state().List(object.KindAddressPool, "", "") {
 		pool, err := object.Decode[object.AddressPool](row)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		for _, a := range networking.PoolAddresses(pool) {
 			out[a] = "addresspool/" + pool.Name
@@ -112,8 +133,9 @@ func (s *Store) addressOwners() (map[netip.Addr]string, error) {
 	for _, row := range s.state().List(object.KindNode, "", "") {
 		node, err := object.Decode[corev1.Node](row)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
+		primary = append(primary, networking.NodeIP(node))
 		out[networking.NodeIP(node)] = "node " + node.Name
 		for _, item := range node.Status.Addresses {
 			if a, err := netip.ParseAddr(item.Address); err == nil && item.Type != networking.AddressReturn {
@@ -121,7 +143,7 @@ func (s *Store) addressOwners() (map[netip.Addr]string, error) {
 			}
 		}
 	}
-	return out, nil
+	return out, primary, nil
 }
 
 // podAddresses returns the addresses in candidates that Pods in the namespace use.
@@ -149,6 +171,7 @@ func (s *Store) podAddresses(namespace string, candidates []string) ([]string, e
 // notePodAddresses annotates user-written endpoints with those of their addresses that belong to
 // Pods in the same namespace. The leader removes entries that become stale.
 func (s *Store) notePodAddresses(obj object.Object) error {
+	markUserDefined(obj) // a restore skips checkManualEndpoints
 	service, addrs := networking.UserDefinedAddresses(obj)
 	if service == "" {
 		return nil

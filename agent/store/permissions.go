@@ -50,9 +50,14 @@ func checkCompare(by Writer, key state.Key, exists bool) error {
 }
 
 // checkNewOwners requires permission to delete an existing object in order to give it an owner,
-// because the garbage collector deletes an object whose owners are gone.
+// because the garbage collector deletes an object whose owners are gone. Kubernetes does not, and
+// operators' roles rely on that, so a ServiceAccount may adopt objects whose deletion loses no more
+// than an update could.
 func checkNewOwners(by Writer, obj object.Object, before *state.Row) error {
 	if before == nil || len(obj.GetOwnerReferences()) == 0 {
+		return nil
+	}
+	if by.Account && before.Key.Namespace != "" && before.Key.Kind != object.KindPersistentVolumeClaim {
 		return nil
 	}
 	old, err := object.Meta(before)

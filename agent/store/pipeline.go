@@ -76,6 +76,7 @@ func unlessFinalizing(run func(*Store, *write) error) func(*Store, *write) error
 // skips them.
 var mutations = []step{
 	{withPods, (*Store).markKubernetesDefaults},
+	{withPods, (*Store).markOperated},
 	{kinds(object.KindPod), func(s *Store, w *write) error {
 		if w.before != nil {
 			return nil

@@ -62,6 +62,7 @@ type Writer struct {
 	// Kubernetes is set for clients of the Kubernetes API. Their workloads get Kubernetes' behavior
 	// where skein's default differs.
 	Kubernetes bool
+	Account    bool // the writer is a ServiceAccount, as operators are
 
 	restoring bool // set during a restore, where an object may predate the LimitRanges of its namespace
 }

@@ -2,6 +2,7 @@ package store
 
 import (
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/admissionpolicy"
 )
 
 // A warner returns the warnings for the object at index i of a set.
@@ -46,6 +47,7 @@ var warners = []warner{
 	{kinds(object.KindEndpoints, object.KindEndpointSlice), onDeclare, (*Store).warnUnusedEndpoints},
 	{kinds(object.KindRoleBinding, object.KindClusterRoleBinding), onDeclare, (*Store).warnInactiveBinding},
 	{kinds(object.KindConfigMap, object.KindSecret), always, (*Store).warnRestartNeeded},
+	{kinds(admissionpolicy.KindPolicy, admissionpolicy.KindBinding), onDeclare, (*Store).warnNotEnforced},
 	{kinds(object.KindPriorityClass), always, (*Store).warnDefaultClass},
 	{kinds(object.KindDeployment, object.KindPersistentVolumeClaim), always, (*Store).warnTwoWriters},
 	{kinds(object.KindPersistentVolumeClaim), always, (*Store).warnChanged},

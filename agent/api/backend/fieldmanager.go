@@ -39,7 +39,7 @@ func (s *Server) Writer(ctx context.Context) store.Writer {
 			name += " (" + verb + ")"
 		}
 	}
-	return store.Writer{Name: name, Can: func(a authz.Attributes) error {
+	return store.Writer{Name: name, Account: strings.HasPrefix(c.User.Name, "system:serviceaccount:"), Can: func(a authz.Attributes) error {
 		if s.Allowed(ctx, a) {
 			return nil
 		}

@@ -202,12 +202,9 @@ func (s *Server) podReport(node string, report *skeinv1.PodStatus) (*logv1.Op, e
 	if err := s.checkPodAddress(node, pod, &status); err != nil {
 		return nil, err
 	}
-	for _, conditionType := range []corev1.PodConditionType{corev1.PodScheduled, corev1.DisruptionTarget, core.EvictionBlocked} { // owned by the leader
-		status.Conditions = without(status.Conditions, conditionType)
-		if c := core.PodCondition(pod, conditionType); c.Type != "" {
-			status.Conditions = append(status.Conditions, c)
-		}
-	}
+	// The node's copy of the conditions that the leader and clients set may be out of date.
+	status.Conditions = slices.DeleteFunc(status.Conditions, func(c corev1.PodCondition) bool { return !setByNode(c.Type) })
+	status.Conditions = append(status.Conditions, slices.DeleteFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool { return setByNode(c.Type) })...)
 	pod.Status = status
 	core.ExcuseExits(pod)
 	return backend.PutIfChanged(pod, row)
@@ -247,14 +244,8 @@ func (s *Server) checkPodAddress(node string, pod *corev1.Pod, status *corev1.Po
 	return nil
 }
 
-func without(list []corev1.PodCondition, t corev1.PodConditionType) []corev1.PodCondition {
-	var out []corev1.PodCondition
-	for _, c := range list {
-		if c.Type != t {
-			out = append(out, c)
-		}
-	}
-	return out
+func setByNode(t corev1.PodConditionType) bool {
+	return t == corev1.PodInitialized || t == corev1.ContainersReady || t == corev1.PodReady
 }
 
 // nodeReport returns the operation that applies a report to the Node, or nil if nothing changes.

@@ -27,8 +27,10 @@ type Pod struct {
 	Size        int    // row size in bytes
 	Owner       string // controller UID, empty for a bare Pod
 	OwnerKind   string // kind of the controller; followed by its API version unless it is built in
+	Operated bool // the controller is not built in
 	Node        string
 	Shape       *scheduling.Shape
+	ownShape bool // Shape may differ from that of the other Pods of its Revision
 	Ephemeral   bool     // has ephemeral claims
 	Replica     int      // index of its per-replica claims
 	lasting     []string // non-ephemeral claims; set only if Ephemeral is true
@@ -73,6 +75,14 @@ func (p *Pod) Finished() bool { return p.Phase == corev1.PodSucceeded || p.Phase
 // Active reports whether the Pod counts towards its owner's replicas.
 func (p *Pod) Active() bool { return !p.Deleting && !p.Finished() }
 
+// Fate describes what follows the end of a Pod that no built-in controller recreates.
+func (p *Pod) Fate() string {
+	if p.Operated {
+		return "its operator is responsible for replacing it"
+	}
+	return "the Pod has no owner and will not be recreated"
+}
+
 // Waiting reports whether the Pod needs a node.
 func (p *Pod) Waiting() bool { return p.Node == "" && p.Active() }
 
@@ -113,18 +123,20 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		out.Owner, out.OwnerKind = string(owner.UID), owner.Kind
 		if object.BuiltinController(p) == nil {
 			out.OwnerKind += "." + owner.APIVersion
+			out.Operated = true
 		}
 	}
 	out.stopped = core.PodStopped(p)
-	if out.OwnerKind == object.KindRevision { // a Revision's template is immutable, but LimitRanges can change
+	out.Account = core.AwaitedAccount(p)
+	out.ownShape = awaited(p) != "" || p.Generation > 1
+	if out.OwnerKind == object.KindRevision && !out.ownShape { // a Revision's template is immutable, but LimitRanges can change
 		out.Shape = shape(out.Owner, quota.PodUsage(&p.Spec))
 	}
 	if out.Shape == nil {
 		out.Shape = ShapeOf(&p.Spec)
 	}
-	if out.Account = core.AwaitedAccount(p); out.Account != "" {
-		out.Shape = ShapeOf(&p.Spec) // not shared with its siblings
-		out.Shape.Absent, out.Shape.Awaits = core.MissingAccountText(out.Account), true
+	if why := awaited(p); why != "" {
+		out.Shape.Absent, out.Shape.Awaits = why, true
 	}
 	out.addClaims(p)
 	out.Probed = podspec.Probed(&p.Spec)
@@ -163,6 +175,14 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		}
 	}
 	return out, nil
+}
+
+// awaited returns what must happen before a Pod can be scheduled on any node, or "".
+func awaited(p *corev1.Pod) string {
+	if account := core.AwaitedAccount(p); account != "" {
+		return core.MissingAccountText(account)
+	}
+	return podspec.GatedText(&p.Spec)
 }
 
 // restartCounts returns the highest exit count among a Pod's containers, and among its init

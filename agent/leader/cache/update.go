@@ -240,7 +240,7 @@ func (c *Cache) ageNode(n *Node) {
 // siblingShape returns the shape of one of the owner's Pods with the same resource usage, or nil.
 func (c *Cache) siblingShape(owner string, takes *usage.Pod) *scheduling.Shape {
 	for _, sibling := range c.ByOwner[owner] {
-		if sibling.Account == "" && sibling.Shape.Takes.Equal(takes) {
+		if !sibling.ownShape && sibling.Shape.Takes.Equal(takes) {
 			return sibling.Shape
 		}
 	}

@@ -67,8 +67,8 @@ func ShapeIn(namespace string, spec *corev1.PodSpec) *scheduling.Shape {
 // ShapeFor returns the node requirements of a Pod, including the Pod's ephemeral claims.
 func ShapeFor(p *corev1.Pod) *scheduling.Shape {
 	s := ShapeOf(&p.Spec)
-	if account := core.AwaitedAccount(p); account != "" {
-		s.Absent, s.Awaits = core.MissingAccountText(account), true
+	if why := awaited(p); why != "" {
+		s.Absent, s.Awaits = why, true
 	}
 	s.Claims = ClaimsOf(p.Namespace, &p.Spec)
 	for i := range p.Spec.Volumes {

@@ -23,6 +23,9 @@ func SetScheduled(p *corev1.Pod, c scheduling.Choice, now time.Time) bool {
 	if c.Refused != nil {
 		cond.Status, cond.Reason, cond.Message = corev1.ConditionFalse, corev1.PodReasonUnschedulable, c.Refused.String()
 		cond.LastProbeTime = Stamp(now)
+		if len(p.Spec.SchedulingGates) > 0 {
+			cond.Reason = corev1.PodReasonSchedulingGated // autoscalers act on unschedulable Pods
+		}
 	}
 	if p.Spec.NodeName = c.Node; c.Node != "" {
 		p.Status.NominatedNodeName = "" // release the reservation

@@ -222,6 +222,9 @@ func (a *Allowance) BlockedBy(p *cache.Pod) []string {
 
 // NeverAllows reports whether a budget would block the eviction of p even if all Pods were healthy.
 func (a *Allowance) NeverAllows(p *cache.Pod) bool {
+	if p.Operated {
+		return false // an operator may react to a drain, for example by promoting another Pod
+	}
 	for _, b := range a.budgets {
 		if s := a.status(b); b.matches(p) && s.desired >= s.expected {
 			return true

@@ -97,7 +97,7 @@ func (d *Controller) markEvictions(ctx context.Context) (requeueAfter time.Durat
 	set, unset := d.evictionChanges(marks, intolerant)
 	var unowned []*cache.Pod
 	for _, p := range d.evicted.Sorted() {
-		if !d.owners.Owns(p) && p.Active() && (d.isForced(p) && marks[p.Node].reason != "" || intolerant[p.Key].reason != "") && !slices.Contains(unset, p) {
+		if !d.owners.Owns(p) && p.Active() && (d.mayEvict(p) && marks[p.Node].reason != "" || intolerant[p.Key].reason != "") && !slices.Contains(unset, p) {
 			unowned = append(unowned, p)
 		}
 	}
@@ -226,17 +226,17 @@ func drainText(reason string) string {
 // hasOwnedPods reports whether a node has Pods that would be recreated elsewhere.
 func (d *Controller) hasOwnedPods(node string) bool {
 	for _, p := range d.Cache.ByNode[node] {
-		if d.owners.Leaves(p, workload.NodeDrained) && !p.Finished() && !d.Cache.Anchored(p) {
+		if (p.Operated || d.owners.Leaves(p, workload.NodeDrained)) && !p.Finished() && !d.Cache.Anchored(p) {
 			return true
 		}
 	}
 	return false
 }
 
-// isForced reports whether a Pod without an owner may be evicted.
-func (d *Controller) isForced(p *cache.Pod) bool {
+// mayEvict reports whether a drain may evict a Pod that no built-in controller recreates.
+func (d *Controller) mayEvict(p *cache.Pod) bool {
 	drain := d.drains[p.Node]
-	return drain.Leaving != nil && drain.Leaving.Force
+	return p.Operated || drain.Leaving != nil && drain.Leaving.Force
 }
 
 // evictionChanges returns the Pods to mark and to unmark. A Pod with data on its node is not
@@ -250,7 +250,7 @@ func (d *Controller) evictionChanges(marks map[string]evictionReason, intolerant
 	slices.SortFunc(set, func(a, b *cache.Pod) int { return a.Key.Compare(b.Key) })
 	for _, name := range slices.Sorted(maps.Keys(marks)) {
 		for _, p := range d.Cache.ByNode[name].Sorted() {
-			if p.Active() && p.Evicted == "" && !d.Cache.Anchored(p) && (d.owners.Leaves(p, workload.NodeDrained) || !d.owners.Owns(p) && d.isForced(p)) {
+			if p.Active() && p.Evicted == "" && !d.Cache.Anchored(p) && (d.owners.Leaves(p, workload.NodeDrained) || !d.owners.Owns(p) && d.mayEvict(p)) {
 				set = append(set, p)
 			}
 		}
@@ -273,8 +273,8 @@ func markPod(store *state.Store, p *cache.Pod, cause evictionReason, wall time.T
 	return object.Put(pod, p.Version)
 }
 
-// evictUnowned stops marked Pods that have no owner, to the extent that budgets allow. The caller
-// must hold the cache's lock.
+// evictUnowned stops marked Pods that have no built-in controller, to the extent that budgets
+// allow. The caller must hold the cache's lock.
 func (d *Controller) evictUnowned(unowned []*cache.Pod) (ops []*logv1.Op, events []controller.Event, err error) {
 	allowances := map[string]*Allowance{}
 	for _, p := range unowned {
@@ -304,7 +304,7 @@ func (d *Controller) evictUnowned(unowned []*cache.Pod) (ops []*logv1.Op, events
 		}
 		if op != nil {
 			ops = append(ops, op)
-			events = append(events, controller.NewEvent(controller.AboutPod(p), corev1.EventTypeNormal, "Killing", "Stopped because "+p.Evicted+"; the Pod has no owner and will not be recreated"))
+			events = append(events, controller.NewEvent(controller.AboutPod(p), corev1.EventTypeNormal, "Killing", "Stopped because "+p.Evicted+"; "+p.Fate()))
 		}
 	}
 	return ops, events, nil

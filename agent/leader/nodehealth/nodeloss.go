@@ -250,7 +250,7 @@ func (l *nodeLoss) endPods() error {
 		}
 		l.ops = append(l.ops, op)
 		l.events = append(l.events, controller.NewEvent(controller.AboutPod(p), corev1.EventTypeWarning, object.ReasonNodeLost,
-			l.reasons[p]+"; the Pod has no owner and will not be recreated"))
+			l.reasons[p]+"; "+p.Fate()))
 	}
 	return nil
 }

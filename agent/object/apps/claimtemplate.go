@@ -16,11 +16,13 @@ import (
 var claimTemplateRules = slices.Concat(
 	schema.Within("spec.volumeClaimTemplates.spec", podspec.ClaimFields),
 	schema.Within("spec.volumeClaimTemplates", []schema.Rule{
-		schema.Accept("apiVersion", "kind", "metadata.name", "metadata.labels", "metadata.annotations"),
+		schema.Accept("apiVersion", "kind", "metadata.name", "metadata.labels", "metadata.annotations", "metadata.finalizers"),
+		schema.Accept("metadata.ownerReferences.apiVersion", "metadata.ownerReferences.kind", "metadata.ownerReferences.name", "metadata.ownerReferences.uid",
+			"metadata.ownerReferences.controller", "metadata.ownerReferences.blockOwnerDeletion"),
 		schema.ClusterSets("metadata.creationTimestamp", "metadata.namespace", "status"),
-		schema.Refuse("a claim template supports only name, labels and annotations", "metadata.generateName", "metadata.selfLink",
+		schema.Refuse("a claim template supports only name, labels, annotations, ownerReferences and finalizers", "metadata.generateName", "metadata.selfLink",
 			"metadata.uid", "metadata.resourceVersion", "metadata.generation", "metadata.deletionTimestamp", "metadata.deletionGracePeriodSeconds",
-			"metadata.ownerReferences", "metadata.finalizers", "metadata.managedFields"),
+			"metadata.managedFields"),
 	}),
 )
 

@@ -28,8 +28,11 @@ const (
 	AnnotationConfig = "skein.dev/config"
 )
 
-// RollbackManual is the value of [AnnotationRollback] that disables automatic rollback.
-const RollbackManual = "manual"
+// Values of [AnnotationRollback]. For the default, see [RollsBack].
+const (
+	RollbackManual = "manual"
+	RollbackAuto   = "auto"
+)
 
 // ConfigLive is the value of [AnnotationConfig] that excludes ConfigMaps and Secrets from
 // revisions. Mounted files are then updated in running Pods, as in Kubernetes.

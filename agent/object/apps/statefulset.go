@@ -56,6 +56,11 @@ func StatefulSetKind() *kind.Kind {
 // statefulSetFormat returns the stored format that s requires and the path of the field that
 // requires it. The first builds with StatefulSets would ignore these fields.
 func statefulSetFormat(s *appsv1.StatefulSet) (uint32, string) {
+	for i := range s.Spec.VolumeClaimTemplates {
+		if claim := &s.Spec.VolumeClaimTemplates[i]; len(claim.OwnerReferences)+len(claim.Finalizers) > 0 {
+			return core.FormatKubernetesAPI, "an owner or finalizer in spec.volumeClaimTemplates"
+		}
+	}
 	const since = kind.FormatReleased + 2
 	policy := s.Spec.PersistentVolumeClaimRetentionPolicy
 	switch r := s.Spec.UpdateStrategy.RollingUpdate; {

@@ -4,7 +4,6 @@ package core
 import (
 	"cmp"
 	"fmt"
-	"reflect"
 	"strconv"
 	"strings"
 
@@ -66,25 +65,7 @@ func immutablePod(next, old *corev1.Pod, p *schema.Problems) {
 	if !podspec.SameUsers(next.Annotations, old.Annotations) {
 		p.Hint("metadata.annotations", "delete the Pod and apply it again", "the container user annotations ("+podspec.AnnotationUser+"*) cannot be changed on an existing Pod")
 	}
-	nextSpec, oldSpec := next.Spec.DeepCopy(), old.Spec.DeepCopy()
-	if len(nextSpec.Containers) == len(oldSpec.Containers) {
-		for i := range nextSpec.Containers { // only images may change
-			nextSpec.Containers[i].Image = oldSpec.Containers[i].Image
-		}
-	}
-	if len(nextSpec.InitContainers) == len(oldSpec.InitContainers) {
-		for i := range nextSpec.InitContainers {
-			nextSpec.InitContainers[i].Image = oldSpec.InitContainers[i].Image
-		}
-	}
-	x, y := reflect.ValueOf(nextSpec).Elem(), reflect.ValueOf(oldSpec).Elem()
-	for i := range x.NumField() {
-		if !schema.SameJSON(x.Field(i).Interface(), y.Field(i).Interface()) {
-			name, _, _ := strings.Cut(x.Type().Field(i).Tag.Get("json"), ",")
-			p.Hint("spec."+name, "delete the Pod and apply it again, or use a Deployment, which replaces Pods automatically",
-				"cannot be changed on an existing Pod; only container images can")
-		}
-	}
+	immutablePodSpec(&next.Spec, &old.Spec, p)
 }
 
 var podColumns = []kind.ColumnOf[corev1.Pod]{

@@ -60,6 +60,9 @@ func Summarize(p *corev1.Pod) summary {
 	if s.Status == "" {
 		s.Status = string(corev1.PodPending)
 	}
+	if len(p.Spec.SchedulingGates) > 0 && s.Status == string(corev1.PodPending) {
+		s.Status = corev1.PodReasonSchedulingGated
+	}
 	if p.Spec.NodeName != "" && len(p.Status.ContainerStatuses) == 0 && s.Status == string(corev1.PodPending) {
 		s.Status = "ContainerCreating"
 	}

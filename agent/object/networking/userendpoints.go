@@ -28,13 +28,18 @@ const AnnotationPodAddresses = "skein.dev/pod-addresses"
 // maxEndpoints is the maximum number of endpoints per object, as in Kubernetes.
 const maxEndpoints = 1000
 
+// AnnotationUserDefined is set by the cluster on a user-defined EndpointSlice whose controller is a
+// Service. The slice would otherwise pass for a generated one, whose addresses nodes trust.
+const AnnotationUserDefined = "skein.dev/user-defined"
+
 // UserDefined reports whether a user created an EndpointSlice.
-func UserDefined(s *discoveryv1.EndpointSlice) bool { return kind.BuiltinController(s) == nil }
+func UserDefined(s *discoveryv1.EndpointSlice) bool {
+	return kind.BuiltinController(s) == nil || s.Annotations[AnnotationUserDefined] != ""
+}
 
 // Selected reports whether an EndpointSlice was generated from its Service's selector.
 func Selected(s *discoveryv1.EndpointSlice) bool {
-	owner := kind.BuiltinController(s)
-	return owner != nil && owner.Kind == "Service"
+	return !UserDefined(s) && kind.BuiltinController(s).Kind == "Service"
 }
 
 // UserDefinedAddresses returns the Service name and addresses of user-defined Endpoints or an
@@ -67,7 +72,7 @@ func UserDefinedAddresses(obj kind.Object) (service string, out []string) {
 func explainEndpoints(e *kind.Explanation, obj kind.Object, facts kind.Facts) {
 	name, addresses := UserDefinedAddresses(obj)
 	owner := kind.BuiltinController(obj)
-	if name == "" || owner != nil && owner.Kind == "Service" {
+	if name == "" || owner != nil && owner.Kind == "Service" && obj.GetAnnotations()[AnnotationUserDefined] == "" {
 		if name == "" {
 			name = obj.GetLabels()[LabelServiceName]
 		}

@@ -32,8 +32,7 @@ var Fields = append([]schema.Rule{
 	schema.Dispensable(schema.AcceptOnly("schedulerName", []string{"default-scheduler"}, "remove it; custom schedulers are not supported")),
 	schema.Accept("priorityClassName"),
 	schema.ClusterSets("priority", "preemptionPolicy"), // derived from the priority class
-	schema.NotYetSupported("for now, set replicas: 0 on the Deployment to delay its Pods", "schedulingGates"),
-	schema.Dispensable(schema.NotYetSupported("use a readinessProbe", "readinessGates")),
+	schema.Accept("schedulingGates.name", "readinessGates.conditionType"),
 	schema.Refuse("containers run under runc", "runtimeClassName", "overhead"),
 	schema.AcceptOnly("os.name", []string{"linux"}, "containers run on Linux"),
 	schema.NotYetSupported(hintRequest, "resources.limits", "resources.requests"),

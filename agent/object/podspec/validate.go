@@ -55,6 +55,7 @@ func (p *specValidator) pod(s *corev1.PodSpec, path string) {
 	p.Between(path+".terminationGracePeriodSeconds", *s.TerminationGracePeriodSeconds, 0, maxGrace)
 	p.Labels(s.NodeSelector, path+".nodeSelector")
 	p.placement(s, path)
+	p.gates(s, path)
 	if s.NodeName != "" {
 		p.Each(path+".nodeName", s.NodeName, validation.IsDNS1123Subdomain(s.NodeName))
 		if missing := Unavailable(s); len(missing) > 0 {

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
@@ -42,11 +43,16 @@ func addedByCluster(obj object.Object, key, value string) bool {
 	})
 }
 
-// hideAnnotations removes the annotations that the cluster added to an object that Terraform
-// manages. The provider reports every annotation that is neither in its configuration nor under
-// kubernetes.io as drift, so its plans would never be empty.
+// hidesAnnotations reports whether the client that manages an object would treat the cluster's
+// annotations as drift. Terraform's plans would never be empty, and some operators would recreate
+// their StatefulSets at every sync.
+func hidesAnnotations(obj object.Object) bool {
+	return managedByTerraform(obj) || obj.GetAnnotations()[apps.AnnotationOperated] != ""
+}
+
+// hideAnnotations removes the annotations that the cluster added, if hidesAnnotations requires it.
 func hideAnnotations(view object.Object) {
-	if managedByTerraform(view) {
+	if hidesAnnotations(view) {
 		maps.DeleteFunc(view.GetAnnotations(), func(key, value string) bool { return addedByCluster(view, key, value) })
 	}
 }
@@ -62,7 +68,7 @@ func restoreAnnotations(next, old object.Object) {
 	annotations := next.GetAnnotations()
 	edited := false
 	for key := range annotations {
-		edited = edited || object.IsClusterAnnotation(key) && !managedByTerraform(old)
+		edited = edited || object.IsClusterAnnotation(key) && !hidesAnnotations(old)
 	}
 	_, undo := annotations[annotationRevision]
 	for key, value := range old.GetAnnotations() {
@@ -70,7 +76,7 @@ func restoreAnnotations(next, old object.Object) {
 			continue
 		}
 		marker := key == object.AnnotationConfig || key == core.AnnotationAPIToken
-		if managedByTerraform(old) { // the client saw, and removed, any marker that was not hidden
+		if hidesAnnotations(old) { // the client saw, and removed, any marker that was not hidden
 			marker = addedByCluster(old, key, value)
 		}
 		if object.IsClusterAnnotation(key) || !edited && (marker || undo && isSkeinAnnotation(key)) {

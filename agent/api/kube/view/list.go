@@ -55,6 +55,9 @@ var lists = map[string]func() runtime.Object{
 	"PriorityClass":           newObject[schedulingv1.PriorityClassList],
 	"StorageClass":            newObject[storagev1.StorageClassList],
 
+	"ValidatingAdmissionPolicy": newObject[admissionv1.ValidatingAdmissionPolicyList],
+	"ValidatingAdmissionPolicyBinding": newObject[admissionv1.ValidatingAdmissionPolicyBindingList],
+
 	"Revision":       newObject[list[object.Revision, *object.Revision]],
 	"Image":          newObject[list[object.Image, *object.Image]],
 	"AddressPool":    newObject[list[object.AddressPool, *object.AddressPool]],

@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
@@ -63,7 +64,7 @@ func (u *update) chooseRevision() error {
 		desired.Status.Failure, desired.Changed = failure, true
 		u.out.AddEvent(u.out.About, corev1.EventTypeWarning, "RevisionFailed", "revision %d failed: %s in pod %s", desired.Spec.Number, failure.Reason, failure.Pod)
 	}
-	if fallback == nil || u.set.Annotations[object.AnnotationRollback] == object.RollbackManual {
+	if fallback == nil || !apps.RollsBack(u.set) {
 		return nil
 	}
 	desired.Status.Healthy, desired.Changed = nil, true

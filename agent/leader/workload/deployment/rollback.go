@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
@@ -218,7 +219,9 @@ func (e *rollout) detectFailure() error {
 	if m.healthy != nil && time.Since(e.current.healthyAt) >= trialPeriod {
 		return nil
 	}
-	if p := e.strategy.failingPod(e.pods.current, e.current.number, m, time.Now()); p != nil {
+	// Operators' Pods may crash until something else is ready, so only the deadline applies to them.
+	deadlineOnly := apps.Operated(e.d) && !apps.RollsBack(e.d)
+	if p := e.strategy.failingPod(e.pods.current, e.current.number, m, time.Now()); p != nil && !deadlineOnly {
 		e.failure = &rolloutFailure{pod: p}
 	} else if m.healthy == nil && e.deadlineExceeded() {
 		e.failure = &rolloutFailure{pod: e.worst(e.pods.current), timedOut: true}
@@ -258,10 +261,13 @@ func (e *rollout) detectFailure() error {
 
 // rollbackForbidden returns the reason why automatic rollback is disabled, or "" if it is enabled.
 func (e *rollout) rollbackForbidden() string {
-	if e.d.Annotations[object.AnnotationRollback] == object.RollbackManual {
+	switch {
+	case apps.RollsBack(e.d):
+		return ""
+	case e.d.Annotations[object.AnnotationRollback] == object.RollbackManual:
 		return object.AnnotationRollback + " is " + object.RollbackManual
 	}
-	return ""
+	return "it is an operator or is managed by one"
 }
 
 // rollBack runs the fallback revision in place of the failed revision. If the fallback is still in

@@ -21,7 +21,8 @@ import (
 
 // syncClaims proposes creating the missing claims of an ordinal and expanding the existing claims.
 // It reports whether all claims will exist after the step; a quota or LimitRange may reject some.
-// The claims have no owner, so they outlive their Pod and the StatefulSet.
+// Unless their template names one, the claims have no owner, so
+// they outlive their Pod and the StatefulSet.
 func (u *update) syncClaims(ordinal int) (allExist bool, err error) {
 	allExist = true
 	for i := range u.set.Spec.VolumeClaimTemplates {
@@ -37,7 +38,7 @@ func (u *update) syncClaims(ordinal int) (allExist bool, err error) {
 			claim := &corev1.PersistentVolumeClaim{
 				ObjectMeta: metav1.ObjectMeta{
 					Name: key.Name, Namespace: key.Namespace, UID: types.UID(u.UID()), CreationTimestamp: controller.Stamp(u.now), Generation: 1,
-					Labels: labels, Annotations: template.Annotations,
+					Labels: labels, Annotations: template.Annotations, OwnerReferences: template.OwnerReferences, Finalizers: template.Finalizers,
 				},
 				Spec:   *template.Spec.DeepCopy(),
 				Status: corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimPending},

@@ -56,8 +56,7 @@ func (u *update) rollBack() error {
 		}
 	}
 	fallback := u.strategy.stable
-	if fallback == "" || desired.Status.Healthy != nil || first == nil || !first.Active() || started || u.strategy.onDelete ||
-		u.set.Annotations[object.AnnotationRollback] == object.RollbackManual {
+	if fallback == "" || desired.Status.Healthy != nil || first == nil || !first.Active() || started || u.strategy.onDelete || !apps.RollsBack(u.set) {
 		return nil
 	}
 	if left := startTimeout - time.Since(first.CreatedAt); left > 0 && (first.Problem == nil || first.Problem.Severity < core.Fatal) {
