@@ -36,6 +36,7 @@ func (s *Server) kubeResources() []resource.Resource {
 		s.Accounts.Resources(s.tokenUser),
 		podapi.Resources(s.Server, s.nodeMetrics()),
 		access.Resources(s.Server),
+		view.EmptyResources(),
 	)
 	access.AddBuiltin(s.Server, resources)
 	return resources

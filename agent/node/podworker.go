@@ -66,7 +66,7 @@ type podWorker struct {
 	measuredAt    time.Time         // when disk usage was last measured
 	evicted       string            // eviction message, once a limit is exceeded
 
-	activeSince time.Time // start of the Pod's active deadline, once known
+	activeSince    time.Time // start of the Pod's active deadline, once known
 	leaseWaitStart time.Time // when the wait for a lease began; zero if not waiting
 
 	frozenUntil       atomic.Pointer[time.Time] // end of the current or last freeze

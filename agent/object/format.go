@@ -36,8 +36,8 @@ var newPodFields = map[string]uint32{
 	"priorityClassName":                             scheduling.Format,
 	"topologySpreadConstraints":                     scheduling.Format,
 	"affinity.nodeAffinity":                         scheduling.Format,
-	"readinessGates": podspec.FormatGates,
-	"schedulingGates": podspec.FormatGates,
+	"readinessGates":                                podspec.FormatGates,
+	"schedulingGates":                               podspec.FormatGates,
 	"tolerations":                                   scheduling.Format,
 }
 

@@ -53,7 +53,7 @@ func (s *Store) checkManualEndpoints(obj object.Object, before *state.Row) error
 		return err
 	}
 	// Operators list the nodes in a headless Service so that Prometheus can discover them. No
-	// traffic is forwarded to a node's primary address, because each node drops such endpoints.
+	// traffic is forwarded to a node's advertised address, because each node drops such endpoints.
 	if headless {
 		for _, a := range primary {
 			delete(owners, a)
@@ -118,7 +118,7 @@ func (s *Store) checkNotGenerated(row *state.Row) error {
 }
 
 // addressOwners maps the addresses of nodes and AddressPools to a description of their owner. It
-// also returns the primary address of each node.
+// also returns the advertised address of each node.
 func (s *Store) addressOwners() (out map[netip.Addr]string, primary []netip.Addr, err error) {
 	out = map[netip.Addr]string{}
 	for _, row := range s.state().List(object.KindAddressPool, "", "") {
@@ -135,7 +135,9 @@ func (s *Store) addressOwners() (out map[netip.Addr]string, primary []netip.Addr
 		if err != nil {
 			return nil, nil, err
 		}
-		primary = append(primary, networking.NodeIP(node))
+		if at, err := netip.ParseAddrPort(node.Annotations[object.AnnotationAdvertise]); err == nil {
+			primary = append(primary, at.Addr().Unmap())
+		}
 		out[networking.NodeIP(node)] = "node " + node.Name
 		for _, item := range node.Status.Addresses {
 			if a, err := netip.ParseAddr(item.Address); err == nil && item.Type != networking.AddressReturn {

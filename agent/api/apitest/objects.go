@@ -57,7 +57,7 @@ var MinimalManifests = map[string]string{
 	object.KindPersistentVolumeClaim:   "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: %[1]s}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}",
 	object.KindPersistentVolume:        "{apiVersion: v1, kind: PersistentVolume, metadata: {name: %[1]s}, spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: /mnt/%[1]s}}}",
 	object.KindPriorityClass:           "{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: %[1]s}, value: 10}",
-	"ValidatingAdmissionPolicy": "{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicy, metadata: {name: %[1]s}, spec: {validations: [{expression: 'true'}]}}",
+	"ValidatingAdmissionPolicy":        "{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicy, metadata: {name: %[1]s}, spec: {validations: [{expression: 'true'}]}}",
 	"ValidatingAdmissionPolicyBinding": "{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicyBinding, metadata: {name: %[1]s}, spec: {policyName: %[1]s, validationActions: [Deny]}}",
 	object.KindServiceAccount:          "{apiVersion: v1, kind: ServiceAccount, metadata: {name: %[1]s}}",
 	object.KindLease:                   "{apiVersion: coordination.k8s.io/v1, kind: Lease, metadata: {name: %[1]s}, spec: {holderIdentity: web-1}}",

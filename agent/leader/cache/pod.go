@@ -27,10 +27,10 @@ type Pod struct {
 	Size        int    // row size in bytes
 	Owner       string // controller UID, empty for a bare Pod
 	OwnerKind   string // kind of the controller; followed by its API version unless it is built in
-	Operated bool // the controller is not built in
+	Operated    bool   // the controller is not built in
 	Node        string
 	Shape       *scheduling.Shape
-	ownShape bool // Shape may differ from that of the other Pods of its Revision
+	ownShape    bool     // Shape may differ from that of the other Pods of its Revision
 	Ephemeral   bool     // has ephemeral claims
 	Replica     int      // index of its per-replica claims
 	lasting     []string // non-ephemeral claims; set only if Ephemeral is true

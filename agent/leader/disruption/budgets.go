@@ -11,6 +11,7 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
@@ -166,7 +167,7 @@ func (s budgetStatus) allowed() int { return max(0, s.healthy-s.desired) }
 // workload, regardless of how many Pods exist, plus the active Pods that have no owner.
 func (d *Controller) budgetStatus(b *budget) budgetStatus {
 	var s budgetStatus
-	seen := map[state.Key]bool{}
+	seen, operated := map[state.Key]bool{}, false
 	for _, p := range d.Cache.ByNamespace[b.key.Namespace] {
 		if !b.matches(p) {
 			continue
@@ -174,6 +175,7 @@ func (d *Controller) budgetStatus(b *budget) budgetStatus {
 		if p.Active() && p.Ready {
 			s.healthy++
 		}
+		operated = operated || p.Operated
 		workload, owned := d.owners.WorkloadOf(p)
 		switch {
 		case !owned && p.Active():
@@ -184,6 +186,11 @@ func (d *Controller) budgetStatus(b *budget) budgetStatus {
 		}
 	}
 	s.desired = policy.DesiredHealthy(&b.spec, s.expected)
+	// The number of Pods that an operator desires is unknown. A budget that is relative to it would
+	// shrink with each eviction, so it allows none.
+	if absolute := b.spec.MinAvailable != nil && b.spec.MinAvailable.Type == intstr.Int; operated && !absolute {
+		s.desired = max(s.desired, s.healthy)
+	}
 	return s
 }
 

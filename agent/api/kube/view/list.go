@@ -1,6 +1,7 @@
 package view
 
 import (
+	admissionv1 "k8s.io/api/admissionregistration/v1"
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	batchv1 "k8s.io/api/batch/v1"
@@ -55,7 +56,7 @@ var lists = map[string]func() runtime.Object{
 	"PriorityClass":           newObject[schedulingv1.PriorityClassList],
 	"StorageClass":            newObject[storagev1.StorageClassList],
 
-	"ValidatingAdmissionPolicy": newObject[admissionv1.ValidatingAdmissionPolicyList],
+	"ValidatingAdmissionPolicy":        newObject[admissionv1.ValidatingAdmissionPolicyList],
 	"ValidatingAdmissionPolicyBinding": newObject[admissionv1.ValidatingAdmissionPolicyBindingList],
 
 	"Revision":       newObject[list[object.Revision, *object.Revision]],
