@@ -43,7 +43,7 @@ func immutablePodSpec(changed, old *corev1.PodSpec, p *schema.Problems) {
 		case "schedulingGates":
 			p.Hint("spec."+name, hintRecreate, "cannot be added to an existing Pod")
 		default:
-			p.Hint("spec."+name, hintRecreate, "cannot be changed on an existing Pod")
+			p.Hint("spec."+name, hintRecreate, "cannot be changed on an existing Pod; only container images can")
 		}
 	}
 }

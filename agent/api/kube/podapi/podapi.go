@@ -1,6 +1,6 @@
 // Package podapi supplies the resources of the Kubernetes API that reach running Pods and their
-// nodes: logs, exec, attach, port forwarding, eviction and metrics. It translates Kubernetes'
-// protocols; package streaming carries the data to and from a Pod's node.
+// nodes: logs, exec, attach, port forwarding, proxies, eviction and metrics. It translates
+// Kubernetes' protocols; package streaming carries the data to and from a Pod's node.
 package podapi
 
 import (
@@ -44,6 +44,11 @@ func Resources(b *backend.Server, nodeMetrics NodeMetrics) []resource.Resource {
 		ofPod("exec", core.WithKind("PodExecOptions"), &corev1.PodExecOptions{}, resource.Computed{Connect: s.exec, ConnectMethods: upgrade}),
 		ofPod("attach", core.WithKind("PodAttachOptions"), &corev1.PodAttachOptions{}, resource.Computed{Connect: s.attach, ConnectMethods: upgrade}),
 		ofPod("portforward", core.WithKind("PodPortForwardOptions"), &corev1.PodPortForwardOptions{}, resource.Computed{Connect: s.portForward, ConnectMethods: upgrade}),
+		ofPod("proxy", core.WithKind("PodProxyOptions"), &corev1.PodProxyOptions{}, resource.Computed{Connect: s.proxyPod, ConnectMethods: proxyMethods}),
+		{
+			GroupVersionResource: core.WithResource("services"), Subresource: "proxy", Kind: core.WithKind("ServiceProxyOptions"), Namespaced: true,
+			New: (&corev1.ServiceProxyOptions{}).DeepCopyObject, Computed: &resource.Computed{Connect: s.proxyService, ConnectMethods: proxyMethods},
+		},
 		ofPod("eviction", policyv1.SchemeGroupVersion.WithKind("Eviction"), &policyv1.Eviction{}, resource.Computed{Create: s.evict, Leader: true}),
 		{
 			GroupVersionResource: core.WithResource("nodes"), Subresource: "proxy", Kind: core.WithKind("NodeProxyOptions"),

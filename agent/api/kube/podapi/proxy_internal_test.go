@@ -1,0 +1,38 @@
+package podapi
+
+import (
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/kube/resource"
+	"github.com/skein-dev/skein/agent/api/streaming"
+)
+
+func TestProxyDropsCredentialsAndRewritesRedirects(t *testing.T) {
+	t.Parallel()
+	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.RequestURI() != "/a/b/?c=d" || r.Header.Get("Authorization") != "" {
+			t.Errorf("the Pod received %s with the headers %v", r.URL, r.Header)
+		}
+		http.Redirect(w, r, "/login", http.StatusFound)
+	}))
+	defer app.Close()
+	addr := app.Listener.Addr().(*net.TCPAddr).AddrPort()
+	const prefix = "/api/v1/namespaces/default/pods/web/proxy"
+	r, w := httptest.NewRequestWithContext(t.Context(), http.MethodGet, prefix+"/a/b/?c=d", http.NoBody), httptest.NewRecorder()
+	r.Header.Set("Authorization", "Bearer token")
+	s := &server{Server: streaming.New(&backend.Server{Log: slog.New(slog.DiscardHandler)})}
+	pod := &corev1.Pod{Status: corev1.PodStatus{PodIP: addr.Addr().Unmap().String()}}
+	if err := s.proxy(w, r, resource.Request{Path: "a/b"}, "", pod, uint32(addr.Port())); err != nil {
+		t.Fatal(err)
+	}
+	if got := w.Header().Get("Location"); w.Code != http.StatusFound || got != prefix+"/login" {
+		t.Errorf("got status %d and location %q, want a redirect to %s/login", w.Code, got, prefix)
+	}
+}
