@@ -181,7 +181,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
 	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller(), namespaces.New(t))
 	if l.cfg.CA != nil {
-		r.controllers = append(r.controllers, apiaccess.New(t, l.cfg.CA).Controller())
+		r.controllers = append(r.controllers, apiaccess.New(t, l.cfg.CA).Controller(), ingress.DefaultClass(t))
 	}
 	if l.cfg.Sampler != nil {
 		r.controllers = append(r.controllers, autoscale.New(t, l.cfg.Sampler, owners).Controller())

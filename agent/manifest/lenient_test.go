@@ -111,7 +111,7 @@ func TestParseIdentifiesOtherFormats(t *testing.T) {
 		"a web page among manifests": {twoContainers + "---\n<html>\n", ": is a web page, not a manifest", "Raw"},
 		"RTF":                        {"{\\rtf1\\ansi apiVersion: v1}\n", "x.yaml:1: is a rich text (RTF) file", "plain text"},
 		"gzip":                       {"\x1f\x8b\x08\x00", "x.yaml:1: is not a text file", ""},
-		"a route":                    {"apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: a}\n", "the kind HTTPRoute is not supported yet", "Ingress"},
+		"a route":                    {"apiVersion: gateway.networking.k8s.io/v1\nkind: TCPRoute\nmetadata: {name: a}\n", "the kind TCPRoute is not supported yet", "NodePort"},
 		"custom resource":            {"apiVersion: cert-manager.io/v1\nkind: Certificate\nmetadata: {name: a}\n", "kind Certificate in cert-manager.io/v1 is a custom resource", "skein.dev/tls: auto"},
 		"custom route":               {"apiVersion: traefik.io/v1alpha1\nkind: IngressRoute\nmetadata: {name: a}\n", "is a custom resource", "use an Ingress"},
 		"custom workload":            {"apiVersion: example.com/v1\nkind: Widget\nmetadata: {name: a}\n", "is a custom resource", "Deployments"},
@@ -127,7 +127,7 @@ func TestParseIdentifiesOtherFormats(t *testing.T) {
 }
 
 func TestUnsupportedKindNames(t *testing.T) {
-	for _, word := range []string{"gatewayclass", "httproutes", "volumesnapshots.snapshot.storage.k8s.io"} {
+	for _, word := range []string{"tlsroute", "tcproutes", "volumesnapshots.snapshot.storage.k8s.io"} {
 		if msg, _, ok := object.Unsupported(word); !ok {
 			t.Errorf("%s is not recognized: %s", word, msg)
 		}

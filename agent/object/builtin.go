@@ -40,6 +40,8 @@ func builtinName(key state.Key) bool {
 	switch key.Kind {
 	case KindConfigMap:
 		return key.Name == RootCAConfigMap || key.Name == AuthenticationConfigMap
+	case "gatewayclasses.gateway.networking.k8s.io":
+		return key.Name == "skein"
 	case KindServiceAccount:
 		return key.Name == core.DefaultAccount
 	case KindService, KindEndpointSlice:

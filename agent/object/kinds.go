@@ -232,7 +232,7 @@ func Nearest(word string) string {
 // unsupportedAliases maps alternative names to the unsupported Kubernetes kinds that they stand
 // for.
 var unsupportedAliases = map[string]string{
-	"gtw": "Gateway", "gc": "GatewayClass", "csr": "CertificateSigningRequest",
+	"csr": "CertificateSigningRequest",
 }
 
 // Unsupported returns an error message and a hint if word names a Kubernetes kind that skein does
@@ -273,14 +273,9 @@ const NotSupportedYet = "not supported yet"
 // LaterKinds maps the Kubernetes kinds that are planned but not supported yet to a suggested
 // alternative.
 var LaterKinds = map[string]string{
-	"Gateway":        "use an Ingress for now",
-	"GatewayClass":   "use an Ingress for now",
-	"HTTPRoute":      "use an Ingress for now",
-	"GRPCRoute":      "use an Ingress for now",
-	"TLSRoute":       "use a Service of type NodePort for now",
-	"TCPRoute":       "use a Service of type NodePort for now",
-	"UDPRoute":       "use a Service of type NodePort for now",
-	"ReferenceGrant": "use an Ingress for now",
+	"TLSRoute": "use a Service of type NodePort for now",
+	"TCPRoute": "use a Service of type NodePort for now",
+	"UDPRoute": "use a Service of type NodePort for now",
 }
 
 // NeverKinds maps the Kubernetes kinds that are not planned to a suggested alternative.

@@ -273,7 +273,7 @@ func TestKindsOmitsInternal(t *testing.T) {
 func TestUnsupportedAcceptsAliases(t *testing.T) {
 	for word, want := range map[string]string{
 		"gtw": "Gateway", "crd": "CustomResourceDefinition",
-		"gateways.gateway": "Gateway", "httproutes": "HTTPRoute",
+		"tlsroutes.gateway": "TLSRoute", "tcproutes": "TCPRoute",
 	} {
 		msg, hint, ok := Unsupported(word)
 		if !ok || !strings.Contains(msg, "the kind "+want+" is") || hint == "" {

@@ -15,9 +15,9 @@ import (
 // maxAddresses is the maximum number of addresses in the status of an Ingress.
 const maxAddresses = 100
 
-// Addresses holds the addresses at which the router is reachable. The two lists differ if another
-// program uses port 80 or 443 on a node.
-type Addresses struct{ HTTP, HTTPS []string }
+// Addresses holds the addresses at which the router is reachable. HTTP and HTTPS differ if another
+// program uses port 80 or 443 on a node. Nodes holds the addresses of all ready nodes.
+type Addresses struct{ HTTP, HTTPS, Nodes []string }
 
 // Addresses returns the Router's pool address if it has one, and otherwise the addresses of the
 // nodes on which the router is serving.
@@ -25,7 +25,13 @@ func (r *Resolver) Addresses() (out Addresses) {
 	pool, holder := routernet.Address(r.store)
 	for _, row := range r.store.List(object.KindNode, "", "") {
 		n := get[corev1.Node](r, row.Key)
-		if n == nil || core.NodeCondition(n, corev1.NodeReady).Status != corev1.ConditionTrue || pool.IsValid() && n.Name != holder {
+		if n == nil || core.NodeCondition(n, corev1.NodeReady).Status != corev1.ConditionTrue {
+			continue
+		}
+		if addr := networking.NodeIP(n); addr.IsValid() && len(out.Nodes) < maxAddresses {
+			out.Nodes = append(out.Nodes, addr.String())
+		}
+		if pool.IsValid() && n.Name != holder {
 			continue
 		}
 		addr := pool

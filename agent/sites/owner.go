@@ -15,7 +15,7 @@ import (
 
 // An ownership describes which namespaces may define the rules of a host.
 type ownership struct {
-	claimants []*entry // oldest Ingress first
+	claimants []*entry // oldest first
 	owner     *entry   // the earliest valid claim; nil if there is none
 	// admitted holds the namespaces whose rules apply.
 	admitted map[string]bool
@@ -30,7 +30,7 @@ func (r *Resolver) ownership(host string) *ownership {
 	if o := r.owners[host]; o != nil {
 		return o
 	}
-	o := &ownership{claimants: r.list(ingress.HostIndex(host)), admitted: map[string]bool{}, earliest: map[string]time.Time{}}
+	o := &ownership{claimants: r.claimants(ingress.HostIndex(host)), admitted: map[string]bool{}, earliest: map[string]time.Time{}}
 	r.owners[host] = o
 	slices.SortFunc(o.claimants, byAge)
 	wildcard := ingress.Wildcard(host)
@@ -61,6 +61,11 @@ func (r *Resolver) ownership(host string) *ownership {
 		o.admitted[o.owner.key.Namespace] = true
 	}
 	return o
+}
+
+// ingresses returns the claimants that are Ingresses.
+func (o *ownership) ingresses() []*entry {
+	return slices.DeleteFunc(slices.Clone(o.claimants), func(e *entry) bool { return e.ing == nil })
 }
 
 func (o *ownership) wildcardOwner() *entry {

@@ -38,6 +38,8 @@ const (
 	ReasonInvalidTLSSecret  = "InvalidTLSSecret"
 	ReasonBlockedByPolicy   = "BlockedByNetworkPolicy"
 	ReasonTooManyRules      = "TooManyRules"
+	ReasonTooManyHosts      = "TooManyHosts"
+	ReasonPending           = "Pending"
 )
 
 // An Issue is something that the author of an Ingress should know.
@@ -134,7 +136,7 @@ func (r *Resolver) wildcardIssues(e *entry, host string) (out []Issue) {
 			return out
 		case o.owner == nil && len(o.claimants) > 0:
 			out = append(out, Issue{Info, ReasonHostConflict, fmt.Sprintf(
-				"ingress %s has rules for %s; they are not used, because %s was claimed first", nameOf(o.claimants[0]), name, host)})
+				"%s %s has rules for %s; they are not used, because %s was claimed first", o.claimants[0].noun(), nameOf(o.claimants[0]), name, host)})
 		case o.owner != nil && o.owner.key.Namespace != e.key.Namespace:
 			out = append(out, Issue{Info, ReasonHostConflict, fmt.Sprintf(
 				"%s does not receive the requests for %s, which belongs to namespace %s", host, name, o.owner.key.Namespace)})

@@ -1,6 +1,6 @@
-// Package sites resolves Ingresses into Sites and reports their problems. It never writes to the
-// store. The leader stores the results, and the apply, describe, status and explain commands
-// display them.
+// Package sites resolves Ingresses and Gateways into Sites and reports their problems. It never
+// writes to the store. The leader stores the results, and the apply, describe, status and explain
+// commands display them.
 package sites
 
 import (
@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/skein-dev/skein/agent/gateway"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -28,6 +29,13 @@ type Resolver struct {
 	pending      map[state.Key]object.Object // see Assume
 	pendingIndex map[string][]state.Key
 	parsed       map[state.Key]*entry // outlives Reset
+
+	parsedGateways map[*state.Row]*entry // outlives Reset
+	gateways       gatewayIndex          // outlives Reset
+	gatewayClaims  map[string][]*entry   // by index
+	pendingClaims  map[*gateway.Gateway]bool
+	placements     map[*gateway.Host]*placement
+	gatewayIssues  map[state.Key][]gateway.Issue
 
 	now          time.Time
 	router       *ingress.RouterSpec
@@ -53,6 +61,8 @@ func (r *Resolver) Reset(now time.Time) {
 	r.services, r.checked = map[state.Key]*corev1.Service{}, map[state.Key]*checkedSecret{}
 	r.authProblems = map[route.BasicAuth]string{}
 	r.owners, r.resolved = map[string]*ownership{}, map[string]*resolution{}
+	r.gateways.checked, r.gatewayClaims, r.pendingClaims = false, nil, map[*gateway.Gateway]bool{}
+	r.placements, r.gatewayIssues = map[*gateway.Host]*placement{}, map[state.Key][]gateway.Issue{}
 }
 
 // Assume makes the Resolver behave as if the given objects were stored. Secrets must be in
@@ -111,9 +121,11 @@ func (r *Resolver) Router() *ingress.RouterSpec {
 	return r.router
 }
 
-// An entry is a parsed Ingress.
+// An entry is a parsed Ingress, or the claims of a Gateway. A Gateway has only key, stamp, hosts and
+// claims.
 type entry struct {
 	key      state.Key
+	stamp    time.Time  // creationTimestamp
 	row      *state.Row // nil if the Ingress is not stored
 	ing      *networkingv1.Ingress
 	settings *ingress.Settings
@@ -125,7 +137,7 @@ type entry struct {
 }
 
 func parse(ing *networkingv1.Ingress) *entry {
-	e := &entry{key: object.KeyOf(ing), ing: ing, claims: ingress.ClaimsOf(ing), byName: map[string]ingress.Host{}}
+	e := &entry{key: object.KeyOf(ing), stamp: ing.CreationTimestamp.Time, ing: ing, claims: ingress.ClaimsOf(ing), byName: map[string]ingress.Host{}}
 	e.settings = ingress.ParseAnnotations(ing.Namespace, ing.Annotations)
 	e.hosts = ingress.Hosts(ing, e.settings)
 	e.rules, e.warnings = ingress.Rules(ing, e.settings)
@@ -152,9 +164,16 @@ func (e *entry) created() time.Time {
 	return e.claims.Created
 }
 
-// byAge orders Ingresses, oldest first.
+func (e *entry) noun() string {
+	if e.ing == nil {
+		return "gateway"
+	}
+	return "ingress"
+}
+
+// byAge orders entries, oldest first.
 func byAge(a, b *entry) int {
-	return cmp.Or(a.created().Compare(b.created()), a.ing.CreationTimestamp.Compare(b.ing.CreationTimestamp.Time), a.key.Compare(b.key))
+	return cmp.Or(a.created().Compare(b.created()), a.stamp.Compare(b.stamp), a.key.Compare(b.key))
 }
 
 // entry returns a parsed Ingress, or nil.
@@ -222,7 +241,7 @@ func (r *Resolver) Ingress(key state.Key) (*networkingv1.Ingress, []ingress.Host
 // matches.
 func (r *Resolver) Dependents(host string) []string {
 	out := r.matchedBy(host)
-	for _, e := range r.ownership(host).claimants {
+	for _, e := range r.ownership(host).ingresses() {
 		for _, h := range e.hosts {
 			if h.Use != ingress.Direct && h.Target == host {
 				out = append(out, h.Name)
@@ -235,7 +254,7 @@ func (r *Resolver) Dependents(host string) []string {
 // matchedBy returns the claimed hosts that a wildcard matches, sorted.
 func (r *Resolver) matchedBy(wildcard string) []string {
 	var out []string
-	for _, e := range r.list(ingress.WildcardIndex(wildcard)) {
+	for _, e := range r.claimants(ingress.WildcardIndex(wildcard)) {
 		for _, h := range e.hosts {
 			if ingress.Wildcard(h.Name) == wildcard {
 				out = append(out, h.Name)

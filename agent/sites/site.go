@@ -36,7 +36,7 @@ func (res *resolution) add(e *entry, level Level, reason, format string, args ..
 // host has none, and must not be modified.
 func (r *Resolver) Site(host string) (*ingress.SiteSpec, []state.Key) {
 	var claimants []state.Key
-	for _, e := range r.ownership(host).claimants {
+	for _, e := range r.ownership(host).ingresses() {
 		claimants = append(claimants, e.key)
 	}
 	return r.resolve(host).spec, claimants
@@ -48,10 +48,16 @@ func (r *Resolver) resolve(host string) *resolution {
 	}
 	res := &resolution{rules: map[state.Key][]route.Rule{}, issues: map[state.Key][]Issue{}}
 	r.resolved[host] = res
+	r.addIngresses(res, host)
+	r.addGateways(res, host)
+	return res
+}
+
+func (r *Resolver) addIngresses(res *resolution, host string) {
 	o := r.ownership(host)
 	admitted := res.admit(host, o)
 	if len(admitted) == 0 {
-		return res
+		return
 	}
 	spec := &ingress.SiteSpec{Host: host, Owner: o.owner.key.Namespace, Rules: []route.Rule{}}
 	// As in ingress-nginx, an alias or a redirect only applies to a host without rules of its own.
@@ -60,7 +66,7 @@ func (r *Resolver) resolve(host string) *resolution {
 	if len(direct) > 0 {
 		r.addRules(res, spec, direct)
 	} else if source = r.derive(spec, admitted); source == nil {
-		return res
+		return
 	}
 	for _, e := range admitted {
 		switch h := e.byName[host]; {
@@ -78,20 +84,14 @@ func (r *Resolver) resolve(host string) *resolution {
 		options.RedirectToHTTPS = options.RedirectToHTTPS && hasTLS
 	}
 	res.spec = spec
-	return res
 }
 
 // admit returns the Ingresses that may define rules for a host, and records an issue for each of
 // the others.
 func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
 	var rival *entry
-	for _, e := range o.claimants {
-		remedy := fmt.Sprintf(`use another host, or ask an administrator to run "skein router share %s %s"`, host, e.key.Namespace)
-		if host == route.AnyHost {
-			remedy = `give its rules a host, or ask an administrator to add host "" to the Router's sharedHosts`
-		} else if strings.HasPrefix(host, "*") { // keep the shell from expanding it
-			remedy = strings.Replace(remedy, host, "'"+host+"'", 1)
-		}
+	for _, e := range o.ingresses() {
+		remedy := shareRemedy(host, e.key.Namespace)
 		switch {
 		case o.admitted[e.key.Namespace]:
 			admitted = append(admitted, e)
@@ -99,12 +99,12 @@ func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
 			if rival == nil {
 				rival = e
 			}
-			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed the host first (ingress %s); %s",
-				HostText(host), o.owner.key.Namespace, o.owner.key.Name, remedy)
+			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed the host first (%s %s); %s",
+				HostText(host), o.owner.key.Namespace, o.owner.noun(), o.owner.key.Name, remedy)
 		default:
 			w := o.wildcardOwner()
-			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed %s first (ingress %s); %s",
-				host, w.key.Namespace, ingress.Wildcard(host), w.key.Name, remedy)
+			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed %s first (%s %s); %s",
+				host, w.key.Namespace, ingress.Wildcard(host), w.noun(), w.key.Name, remedy)
 		}
 	}
 	if rival != nil {
@@ -112,6 +112,17 @@ func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
 			nameOf(rival), HostText(host), o.owner.key.Namespace)
 	}
 	return admitted
+}
+
+// shareRemedy describes what a namespace can do about a host that belongs to another namespace.
+func shareRemedy(host, namespace string) string {
+	if host == route.AnyHost {
+		return `give its rules a host, or ask an administrator to add host "" to the Router's sharedHosts`
+	}
+	if strings.HasPrefix(host, "*") { // keep the shell from expanding it
+		host = "'" + host + "'"
+	}
+	return fmt.Sprintf(`use another host, or ask an administrator to run "skein router share %s %s"`, host, namespace)
 }
 
 // derive sets the rules of a Site whose host is an alias or a redirect, and returns the Ingress
@@ -130,7 +141,7 @@ func (r *Resolver) derive(spec *ingress.SiteSpec, admitted []*entry) *entry {
 		case h.Use == ingress.Alias:
 			spec.Rules = slices.Clone(target.Rules)
 			for i := range spec.Rules { // the alias may have a certificate even if its target has none
-				if rule := &spec.Rules[i]; rule.Namespace == e.key.Namespace && rule.Ingress == e.key.Name && rule.Problem == "" {
+				if rule := &spec.Rules[i]; rule.Kind == route.KindIngress && rule.Namespace == e.key.Namespace && rule.Ingress == e.key.Name && rule.Problem == "" {
 					rule.Options.RedirectToHTTPS = e.settings.Options.RedirectToHTTPS
 				}
 			}

@@ -107,7 +107,7 @@ func (s *checkedSecret) replacementReason(r *Resolver) string {
 	if len(s.problems) > 0 {
 		return s.problems[0].Message
 	}
-	if c := s.leaf; c != nil && c.NotAfter.Sub(r.now) < c.NotAfter.Sub(c.NotBefore)/6 && c.NotAfter.Before(r.now.AddDate(0, 0, 30)) {
+	if ingress.ExpiresSoon(s.leaf, r.now) {
 		return "the certificate expires soon"
 	}
 	return ""

@@ -180,7 +180,7 @@ func TestNotFoundHints(t *testing.T) {
 		"another namespace": {&skeinv1.ObjectRef{Kind: "deploy", Name: "web", Namespace: "shop"}, "add -n default to use the one in that namespace"},
 		"no similar name":   {&skeinv1.ObjectRef{Kind: "deploy", Name: "zebra"}, `list them with "skein get deployment"`},
 		"empty namespace":   {&skeinv1.ObjectRef{Kind: "pod", Name: "zebra", Namespace: "shop"}, `list them with "skein get pod -n shop"`},
-		"unsupported kind":  {&skeinv1.ObjectRef{Kind: "httproute", Name: "web"}, "use an Ingress for now"},
+		"unsupported kind":  {&skeinv1.ObjectRef{Kind: "tcproute", Name: "web"}, "use a Service of type NodePort for now"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := w.Root.Describe(t.Context(), &skeinv1.DescribeRequest{Object: c.ref})

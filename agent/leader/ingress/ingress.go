@@ -1,13 +1,16 @@
-// Package ingress is the controller that maintains Sites, and the status and Events of Ingresses.
-// The routing decisions are made by package sites. A change only causes work for the hosts that it
-// affects.
+// Package ingress is the controller that maintains Sites, and the status and Events of Ingresses
+// and Gateway API objects. The routing decisions are made by packages sites and gateway. A change to
+// an Ingress only causes work for the hosts that it affects, and for the hosts of Gateways.
 package ingress
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
+	"time"
 
+	"github.com/skein-dev/skein/agent/crd/builtin"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
@@ -23,20 +26,26 @@ var (
 	nodes  = state.Key{Kind: object.KindNode}
 )
 
-// A Controller resolves Ingresses during one leadership term.
+// errOutdated is returned by a sync whose inputs changed while it ran.
+var errOutdated = errors.New("the Gateways changed during the sync")
+
+// A Controller resolves Ingresses and Gateways during one leadership term.
 type Controller struct {
 	*controller.Term
 	queue *reconcile.Queue[state.Key]
 
 	// The cache's lock guards these fields.
 	changed   map[state.Key]bool // keys that changed since the last sync
-	ingresses map[state.Key]bool // all existing Ingresses
+	ingresses map[state.Key]bool // all existing Ingresses and Gateways
 
 	// Only the queue's goroutine uses these fields.
 	resolver  *sites.Resolver
 	hosts     map[state.Key]map[string]bool // by Ingress: hosts whose Sites may depend on it
 	reported  map[state.Key]reported
 	addresses sites.Addresses // as last written to the status of Ingresses
+	gateways  gatewayState
+	// written spares decoding the Sites of routes, which are all resolved whenever one route changes.
+	written map[string]writtenSite // by name
 }
 
 // New returns the Controller for a term.
@@ -44,6 +53,7 @@ func New(t *controller.Term) *Controller {
 	return &Controller{
 		Term: t, queue: controller.NewQueue(), changed: map[state.Key]bool{}, ingresses: map[state.Key]bool{},
 		resolver: sites.New(t.Store, t.Sealer, t.Now()), hosts: map[state.Key]map[string]bool{}, reported: map[state.Key]reported{},
+		gateways: gatewayState{reported: map[state.Key]reported{}}, written: map[string]writtenSite{},
 	}
 }
 
@@ -52,7 +62,16 @@ func (c *Controller) Controller() *controller.Controller {
 	watches := cache.Watches{
 		OnReset: func() { clear(c.ingresses); c.enqueue(resync) },
 		OnNode:  func(_, _ *cache.Node) { c.dependencyChanged(nodes) },
-		OnRow:   []cache.RowWatch{{Kind: object.KindIngress, Put: c.ingressChanged}},
+		OnRow:   []cache.RowWatch{{Kind: object.KindIngress, Put: c.ingressChanged}, {Kind: builtin.Gateways, Put: c.ingressChanged}},
+		OnNamespace: func(name string, _ map[string]string) {
+			c.dependencyChanged(state.Key{Kind: object.KindNamespace, Name: name})
+		},
+	}
+	for _, kind := range []string{builtin.GatewayClasses, builtin.HTTPRoutes, builtin.GRPCRoutes, builtin.ReferenceGrants, object.KindGatewayAddress} {
+		watches.OnRow = append(watches.OnRow, cache.RowWatch{Kind: kind, Put: func(key state.Key, _ *state.Row) error {
+			c.enqueue(key)
+			return nil
+		}})
 	}
 	for _, kind := range []string{object.KindIngressClass, object.KindRouter, object.KindService, object.KindSecret, object.KindAddressPool} {
 		watches.OnRow = append(watches.OnRow, cache.RowWatch{Kind: kind, Put: func(key state.Key, _ *state.Row) error {
@@ -61,7 +80,8 @@ func (c *Controller) Controller() *controller.Controller {
 		}})
 	}
 	return &controller.Controller{
-		Name: "ingresses", Queue: c.queue, Watches: watches, Reconcile: c.reconcile, Resync: controller.ResyncEvery,
+		Name: "ingresses", Queue: c.queue, Watches: watches, Resync: controller.ResyncEvery,
+		Reconcile: func(ctx context.Context, key state.Key) error { return c.Step(ctx, key, c.reconcile) },
 		Keys: func() []state.Key { // a resync also notices certificates that have expired
 			c.Cache.Lock()
 			defer c.Cache.Unlock()
@@ -93,7 +113,7 @@ func (c *Controller) dependencyChanged(key state.Key) {
 	}
 }
 
-func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
+func (c *Controller) reconcile(ctx context.Context, _ state.Key) (time.Duration, error) {
 	c.Cache.Lock()
 	changed := c.changed
 	c.changed = map[state.Key]bool{}
@@ -104,11 +124,22 @@ func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
 		maps.Copy(c.changed, changed)
 		c.Cache.Unlock()
 	}
-	return err
+	if errors.Is(err, errOutdated) { // the change has already queued the next sync
+		return 0, nil
+	}
+	return 0, err
 }
 
 func (c *Controller) sync(ctx context.Context, changed map[state.Key]bool) error {
 	c.resolver.Reset(c.Now())
+	gateways := c.gatewaysChanged(changed)
+	if gateways {
+		c.gateways.model = nil // until this sync succeeds
+		if err := c.recordGatewayClaims(ctx); err != nil {
+			return err
+		}
+		c.gateways.hosts = slices.Compact(slices.Sorted(slices.Values(append(c.gateways.hosts, c.resolver.GatewayHosts()...))))
+	}
 	direct, hosts, err := c.affected(changed)
 	if err != nil {
 		return err
@@ -125,7 +156,12 @@ func (c *Controller) sync(ctx context.Context, changed map[state.Key]bool) error
 			addHost(c.hosts, key, host)
 			addHost(current, key, host)
 		}
-		if err := c.writeSite(ctx, out, host, spec); err != nil {
+		if err := c.writeSite(ctx, out, ingress.SiteName(host), spec); err != nil {
+			return err
+		}
+	}
+	if gateways {
+		if err := c.writeGatewayPorts(ctx, out); err != nil {
 			return err
 		}
 	}
@@ -149,7 +185,17 @@ func (c *Controller) sync(ctx context.Context, changed map[state.Key]bool) error
 	if err := c.updateIngresses(ctx, slices.Collect(maps.Keys(update)), &addresses); err != nil {
 		return err
 	}
-	c.addresses = addresses
+	if c.addresses = addresses; !gateways {
+		return nil
+	}
+	if err := c.updateGateways(ctx); err != nil {
+		return err
+	}
+	c.gateways.model, c.gateways.hosts = c.resolver.Gateways(), c.resolver.GatewayHosts()
+	maps.DeleteFunc(c.written, func(_ string, site writtenSite) bool {
+		row, _ := c.Store.Get(site.row.Key)
+		return row != site.row
+	})
 	return nil
 }
 
@@ -204,6 +250,9 @@ func (c *Controller) affected(changed map[state.Key]bool) (map[state.Key]bool, *
 			keys[key] = true
 		}
 		for _, row := range c.Store.List(object.KindSite, "", "") {
+			if ingress.IsScoped(row.Key.Name) {
+				continue
+			}
 			site, err := object.Decode[ingress.Site](row)
 			if err != nil {
 				return nil, nil, err
@@ -217,6 +266,9 @@ func (c *Controller) affected(changed map[state.Key]bool) (map[state.Key]bool, *
 		for _, h := range claimed {
 			hosts.add(h.Name)
 		}
+	}
+	if c.gateways.model == nil {
+		hosts.add(c.gateways.hosts...)
 	}
 	// Exact hosts come first. If a wildcard's Site were written in an earlier transaction, it would
 	// briefly receive the requests for those hosts.

@@ -3,6 +3,7 @@ package ingress
 import (
 	"bytes"
 	"context"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -46,15 +48,23 @@ func (b *batch) flush(ctx context.Context) error {
 	return err
 }
 
-// writeSite creates, updates or deletes the Site of a host. spec is nil if the Site should not
-// exist.
-func (c *Controller) writeSite(ctx context.Context, out *batch, host string, spec *ingress.SiteSpec) error {
-	key := state.Key{Kind: object.KindSite, Name: ingress.SiteName(host)}
+// A writtenSite is a stored Site together with its specification.
+type writtenSite struct {
+	row  *state.Row
+	spec *ingress.SiteSpec
+}
+
+// writeSite creates, updates or deletes a Site. spec is nil if the Site should not exist.
+func (c *Controller) writeSite(ctx context.Context, out *batch, name string, spec *ingress.SiteSpec) error {
+	key := state.Key{Kind: object.KindSite, Name: name}
 	row, exists := c.Store.Get(key)
 	switch {
 	case spec == nil && exists:
 		return out.add(ctx, object.Remove(row, c.Now()))
 	case spec == nil:
+		return nil
+	}
+	if last := c.written[name]; exists && last.row == row && reflect.DeepEqual(last.spec, spec) {
 		return nil
 	}
 	site, version := &ingress.Site{}, uint64(0)
@@ -69,8 +79,14 @@ func (c *Controller) writeSite(ctx context.Context, out *batch, host string, spe
 	}
 	site.Spec = *spec
 	op, err := object.Put(site, version)
-	if err != nil || exists && bytes.Equal(op.GetPut().GetBody(), row.Body) {
+	if err != nil {
 		return err
+	}
+	if exists && bytes.Equal(op.GetPut().GetBody(), row.Body) {
+		if slices.ContainsFunc(spec.Rules, func(r route.Rule) bool { return r.Kind != route.KindIngress }) {
+			c.written[name] = writtenSite{row, spec}
+		}
+		return nil
 	}
 	return out.add(ctx, op)
 }
@@ -95,7 +111,7 @@ func (c *Controller) updateIngresses(ctx context.Context, keys []state.Key, addr
 	out, now := &batch{term: c.Term}, c.Now()
 	for i, ing := range all {
 		report := c.resolver.Check(object.KeyOf(ing))
-		c.recordIssues(ing, &report)
+		c.reported[object.KeyOf(ing)] = c.recordIssues(controller.AboutObject(ing), c.reported[object.KeyOf(ing)], report.Issues)
 		want := addresses.For(&report)
 		_, claimed := ing.Annotations[ingress.AnnotationClaims]
 		have := ingress.Addresses(ing)
@@ -125,26 +141,26 @@ func (c *Controller) updateIngresses(ctx context.Context, keys []state.Key, addr
 	return out.flush(ctx)
 }
 
-// reported holds the issues of an Ingress that already have an Event.
+// reported holds the issues of an object that already have an Event.
 type reported struct {
-	uid    types.UID
+	uid    string
 	issues []sites.Issue
 }
 
-func (c *Controller) recordIssues(ing *networkingv1.Ingress, report *sites.Report) {
-	key, about := object.KeyOf(ing), controller.AboutObject(ing)
+// recordIssues records an Event for each issue that is not in last.
+func (c *Controller) recordIssues(about controller.Subject, last reported, issues []sites.Issue) reported {
 	var before []sites.Issue
-	if last := c.reported[key]; last.uid == ing.UID {
+	if last.uid == about.Uid {
 		before = last.issues
 	}
-	for _, issue := range report.Issues {
+	for _, issue := range issues {
 		if !slices.Contains(before, issue) {
 			c.Events.Add(controller.NewEvent(about, corev1.EventTypeWarning, issue.Reason, issue.Message))
 		}
 	}
 	serious := func(i sites.Issue) bool { return i.Level > sites.Info }
-	if slices.ContainsFunc(before, serious) && !slices.ContainsFunc(report.Issues, serious) {
-		c.Events.Eventf(about, corev1.EventTypeNormal, reasonResolved, "all rules of this Ingress are in effect")
+	if slices.ContainsFunc(before, serious) && !slices.ContainsFunc(issues, serious) {
+		c.Events.Eventf(about, corev1.EventTypeNormal, reasonResolved, "all rules of this %s are in effect", about.Kind)
 	}
-	c.reported[key] = reported{ing.UID, report.Issues}
+	return reported{about.Uid, issues}
 }

@@ -196,3 +196,9 @@ func listNames(names []string) string {
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }
+
+// ExpiresSoon reports whether a certificate, which may be nil, is past the time by which its issuer
+// would have renewed it.
+func ExpiresSoon(c *x509.Certificate, now time.Time) bool {
+	return c != nil && c.NotAfter.Sub(now) < c.NotAfter.Sub(c.NotBefore)/6 && c.NotAfter.Before(now.AddDate(0, 0, 30))
+}

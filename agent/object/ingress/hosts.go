@@ -140,8 +140,8 @@ func Index(ing *networkingv1.Ingress) []string {
 	return slices.Compact(out)
 }
 
-// AnnotationClaims holds the Claims of an Ingress that the router serves. The cluster manages the
-// annotation. The claims are stored in the Ingress so that backups of the Ingress include them.
+// AnnotationClaims holds the Claims of an Ingress or a Gateway that the router serves. The cluster
+// manages the annotation. The claims are stored in the object so that its backups include them.
 const AnnotationClaims = "skein.dev/claims"
 
 // Claims records when an Ingress claimed its hosts. These times decide its precedence over other

@@ -84,8 +84,10 @@ func Addresses(ing *networkingv1.Ingress) []string {
 }
 
 // RequestedIssuer returns the issuer that an Ingress's annotations request, or "".
-func RequestedIssuer(ing *networkingv1.Ingress) Issuer {
-	a := ing.Annotations
+func RequestedIssuer(ing *networkingv1.Ingress) Issuer { return IssuerOf(ing.Annotations) }
+
+// IssuerOf returns the issuer that the annotations of an Ingress or a Gateway request, or "".
+func IssuerOf(a map[string]string) Issuer {
 	switch issuer := Issuer(a[AnnotationTLS]); {
 	case issuer == TLSOff:
 		return ""
