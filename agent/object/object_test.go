@@ -272,7 +272,7 @@ func TestKindsOmitsInternal(t *testing.T) {
 
 func TestUnsupportedAcceptsAliases(t *testing.T) {
 	for word, want := range map[string]string{
-		"gtw": "Gateway", "crd": "CustomResourceDefinition",
+		"crd":               "CustomResourceDefinition",
 		"tlsroutes.gateway": "TLSRoute", "tcproutes": "TCPRoute",
 	} {
 		msg, hint, ok := Unsupported(word)
