@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,7 +60,7 @@ func (v activity) RouterRequests(ctx context.Context, req *skeinv1.RouterRequest
 	all := map[string]uint64{}
 	for i := range stats.Routes {
 		r := &stats.Routes[i]
-		all[r.Namespace+"/"+object.KindIngress+"/"+r.Ingress] += r.Started()
+		all[r.Namespace+"/"+cmp.Or(r.Kind, object.KindIngress)+"/"+r.Ingress] += r.Started()
 	}
 	for service, b := range backendsByService(&stats) {
 		all[strings.Replace(service, "/", "/"+object.KindService+"/", 1)] = b.Requests

@@ -37,6 +37,7 @@ import (
 	"github.com/skein-dev/skein/agent/readiness"
 	"github.com/skein-dev/skein/agent/routing"
 	"github.com/skein-dev/skein/agent/routing/ports"
+	"github.com/skein-dev/skein/agent/store"
 	nodevolume "github.com/skein-dev/skein/agent/volume"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -310,6 +311,7 @@ func (a *Agent) assemble() error {
 		Name: a.cfg.Name, Consensus: a.raft, Voting: a.raft, Prober: prober{a}, Answers: prober{a}.Answers, Preparer: voter, Sampler: podUsage{a}, VolumeUsage: volumeUsageClient{a}, Backups: dueBackups{a},
 		ClusterBackups: scheduledBackups{a},
 		Activity:       use,
+		Objects:        func() *store.Store { return a.api.Store },
 		CA:             a.id.CA(),
 		Certificates:   a.certificateConfig(),
 		Observers:      func() func(string) []string { return a.gossip.Ring().Observers },

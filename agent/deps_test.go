@@ -142,6 +142,7 @@ var leaderImports = map[string][]string{
 	"cronjob":              {"cache", "controller"},
 	"volume/ephemeral":     {"cache", "controller"},
 	"ingress":              {"cache", "controller"},
+	"gatewayaddress":       {"cache", "controller"},
 	"ipam":                 {"cache", "controller"},
 	"scheduler":            {"cache", "controller", "volume/binding"},
 	"service":              {"cache", "controller"},

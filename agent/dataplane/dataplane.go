@@ -210,7 +210,9 @@ func New(cfg Config) *DataPlane {
 
 // selectors returns the kinds that the DataPlane watches.
 func (t *DataPlane) selectors() []state.Selector {
-	return []state.Selector{{Kind: object.KindNode}, {Kind: object.KindService}, {Kind: object.KindEndpointSlice}, {Kind: object.KindResolvedNetworkPolicy}, {Kind: object.KindAddressPool}}
+	return []state.Selector{
+		{Kind: object.KindNode}, {Kind: object.KindService}, {Kind: object.KindEndpointSlice}, {Kind: object.KindResolvedNetworkPolicy}, {Kind: object.KindAddressPool}, {Kind: object.KindGatewayAddress},
+	}
 }
 
 // Run maintains the network until ctx is canceled. It leaves the kernel state in place when it
@@ -345,7 +347,7 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 		change.Floating, routerMoved = &all, t.changeRouterFrontends(&change)
 	}
 	t.touchIsolatedBackends(diff.policies)
-	if len(diff.policies) > 0 || (diff.nodes || routerMoved) && len(t.model.policies) > 0 {
+	if len(diff.policies) > 0 || (diff.nodes || diff.gateways || routerMoved) && len(t.model.policies) > 0 {
 		policy := t.policy()
 		change.Policy = &policy
 	}

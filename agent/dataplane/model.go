@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
@@ -30,6 +31,8 @@ type model struct {
 	terminating      int                              // number of terminating endpoints
 	policies         map[state.Key]*object.ResolvedNetworkPolicy
 	pools            map[string]*object.AddressPool
+	gateways         map[state.Key]*ingress.GatewayAddress
+	gatewayPorts     map[state.Key][]ingress.BoundPort // by Service
 }
 
 // A node holds the network settings of a cluster node.
@@ -68,6 +71,7 @@ type modelDiff struct {
 	probes    bool            // the set of nodes that answer probes changed
 	policies  map[string]bool // the namespaces whose policies changed
 	pools     bool
+	gateways  bool
 	endpoints bool
 }
 
@@ -76,7 +80,7 @@ func newModel(self string) *model {
 		self: self, nodes: map[string]node{}, services: map[state.Key]*service{}, deletedFrontends: map[state.Key]map[loadbalancer.Frontend]loadbalancer.Service{},
 		slices: map[state.Key]*discoveryv1.EndpointSlice{}, slicesByService: map[state.Key]map[state.Key]bool{},
 		endpointsByNode: map[string]map[state.Key]int{}, addrs: map[netip.Addr]int{}, policies: map[state.Key]*object.ResolvedNetworkPolicy{},
-		pools: map[string]*object.AddressPool{},
+		pools: map[string]*object.AddressPool{}, gateways: map[state.Key]*ingress.GatewayAddress{}, gatewayPorts: map[state.Key][]ingress.BoundPort{},
 	}
 }
 
@@ -122,6 +126,7 @@ func (m *model) keys() []state.Key {
 	}
 	out = slices.AppendSeq(out, maps.Keys(m.services))
 	out = slices.AppendSeq(out, maps.Keys(m.slices))
+	out = slices.AppendSeq(out, maps.Keys(m.gateways))
 	for name := range m.pools {
 		out = append(out, state.Key{Kind: object.KindAddressPool, Name: name})
 	}
@@ -172,6 +177,12 @@ func (m *model) put(row *state.Row, n *modelDiff, touched map[state.Key]bool) er
 			return err
 		}
 		m.putPool(row.Key.Name, obj, n, touched)
+	case object.KindGatewayAddress:
+		obj, err := object.Decode[ingress.GatewayAddress](row)
+		if err != nil {
+			return err
+		}
+		m.putGateway(row.Key, obj, n, touched)
 	case object.KindResolvedNetworkPolicy:
 		obj, err := object.Decode[object.ResolvedNetworkPolicy](row)
 		if err != nil {
@@ -200,6 +211,8 @@ func (m *model) remove(key state.Key, n *modelDiff, touched map[state.Key]bool) 
 		m.putSlice(key, nil, n, touched)
 	case object.KindAddressPool:
 		m.putPool(key.Name, nil, n, touched)
+	case object.KindGatewayAddress:
+		m.putGateway(key, nil, n, touched)
 	case object.KindResolvedNetworkPolicy:
 		if m.policies[key] != nil {
 			delete(m.policies, key)

@@ -73,6 +73,7 @@ func (m *model) policyClass(cache map[string]loadbalancer.Class, l localPod, lis
 			c.Rules = append(c.Rules, m.convertRule(r, l)...)
 			if direction == "out" {
 				c.Rules = append(c.Rules, m.poolListenerRules(&r)...)
+				c.Rules = append(c.Rules, m.gatewayRules(&r)...)
 				c.Rules = append(c.Rules, m.apiRules(&r)...)
 			}
 		}

@@ -35,6 +35,9 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 			all, local = t.apiEndpoints(), t.apiEndpoints()
 		}
 		svc := loadbalancer.Service{Endpoints: all, Affinity: s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP}
+		if router := t.model.gatewayEndpoints(s, p); router != nil {
+			svc, local = loadbalancer.Service{Endpoints: router, PreserveSource: true}, router
+		}
 		if !headless {
 			internal := svc
 			if s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal {

@@ -35,6 +35,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/cronjob"
 	"github.com/skein-dev/skein/agent/leader/disruption"
+	"github.com/skein-dev/skein/agent/leader/gatewayaddress"
 	"github.com/skein-dev/skein/agent/leader/gc"
 	"github.com/skein-dev/skein/agent/leader/ingress"
 	"github.com/skein-dev/skein/agent/leader/ipam"
@@ -59,6 +60,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/agent/scheduling"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -89,6 +91,8 @@ type Config struct {
 	ClusterBackups backupschedule.Runner
 	// Certificates gives access to CAs, DNS and the routers. The zero value uses only the local CA.
 	Certificates certificate.Config
+	// Objects returns the Store of this node's API. If nil, Gateways get no ports of their own.
+	Objects func() *store.Store
 	// CA is the cluster's DER-encoded CA certificate. If nil, the objects for API access from Pods
 	// are not created.
 	CA []byte
@@ -180,6 +184,9 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	r.restores, r.garbage = restore.New(t), gc
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
 	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller(), namespaces.New(t))
+	if l.cfg.Objects != nil {
+		r.controllers = append(r.controllers, gatewayaddress.New(t, l.cfg.Objects()).Controller())
+	}
 	if l.cfg.CA != nil {
 		r.controllers = append(r.controllers, apiaccess.New(t, l.cfg.CA).Controller(), ingress.DefaultClass(t))
 	}

@@ -45,7 +45,7 @@ func (r *Router) collect(out *sink) {
 	out.emit(routerConnections, float64(r.Stats.Connections))
 	for i := range r.Stats.Routes {
 		s := &r.Stats.Routes[i]
-		labels := []string{s.Host, s.Path, s.Namespace, s.Ingress, s.Service}
+		labels := []string{s.Host, s.Path, s.Namespace, s.Owner(), s.ServiceName()}
 		for code, n := range s.Requests {
 			out.emit(routerRequests, float64(n), append(labels[:5:5], strconv.Itoa(code))...)
 		}

@@ -140,7 +140,7 @@ func admittedController(r Reader, resolved *object.ResolvedNetworkPolicy) string
 // address is reachable or is about to be, or if the router does not use a pool address.
 func AddressProblem(r Reader) string {
 	addr, node := Address(r)
-	if !addr.IsValid() || node != "" || len(r.List(object.KindSite, "", "")) == 0 {
+	if !addr.IsValid() || node != "" || !sharesPorts(r) {
 		return ""
 	}
 	prefix := fmt.Sprintf("no site is reachable at the router's address %s: ", addr)

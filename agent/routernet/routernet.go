@@ -81,7 +81,7 @@ func storedAddress(r Reader) netip.Addr {
 
 // OnNodes reports whether the router is enabled and requests its ports on the nodes' own addresses.
 func OnNodes(r Reader) bool {
-	return !storedAddress(r).IsValid() && len(r.List(object.KindSite, "", "")) > 0
+	return !storedAddress(r).IsValid() && sharesPorts(r)
 }
 
 // get returns an object, or nil if it does not exist or cannot be decoded.

@@ -86,7 +86,7 @@ func (t *table) desiredCertificate(name string) (secret, owner string, ok bool) 
 	case site.Secret != "":
 		return site.Secret, site.Owner, true
 	}
-	return t.issued[name].secret, site.Owner, site.Issuer != ""
+	return t.issued[ingress.SiteName(site.Host)].secret, site.Owner, site.Issuer != ""
 }
 
 // selectCertificate updates the certificate of a Site or the default certificate, and returns its
@@ -136,8 +136,10 @@ func (t *table) adopt(config *router.Update) {
 	if config.Settings != nil {
 		keys[defaultCertificate] = config.Settings.DefaultCertificate
 	}
-	for host, h := range config.Hosts {
-		keys[ingress.SiteName(host)] = h.Certificate
+	for name, site := range t.sites {
+		if h := config.Hosts[route.HostKey(site.Scope, site.Host)]; h != nil {
+			keys[name] = h.Certificate
+		}
 	}
 	for name, key := range keys {
 		_, owner, ok := t.desiredCertificate(name)
@@ -186,5 +188,5 @@ func (t *table) previousCertificates() []string {
 		}
 	}
 	slices.Sort(hosts)
-	return hosts
+	return slices.Compact(hosts)
 }

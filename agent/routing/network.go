@@ -48,7 +48,7 @@ func (n PlannedNetwork) Plan(ingress.RouterSpec) Plan {
 	}
 	plan := Plan{Source: routernet.LocalAddr, ProxyProtocol: from.ProxyProtocol, Firewall: from.Firewall}
 	for _, l := range from.Listeners {
-		plan.Listeners = append(plan.Listeners, process.Listener{Addr: l.Addr, TLS: l.Port == routernet.HTTPSPort})
+		plan.Listeners = append(plan.Listeners, process.Listener{Addr: l.Addr, TLS: l.TLS, Scope: l.Scope})
 	}
 	for _, c := range from.Conflicts {
 		plan.Conflicts = append(plan.Conflicts, c.String())

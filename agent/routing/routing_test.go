@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/router/process"
 )
@@ -190,5 +191,25 @@ func TestConditionSurvivesRestart(t *testing.T) {
 		w.put(node)
 		w.restart()
 		w.expect("while waiting for Secrets", w.condition(), core.ReasonRouterServing)
+	})
+}
+
+func TestScopedSite(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		s := newSite("a.test")
+		s.Spec.Scope, s.Spec.Issuer = route.Scope("shop", "gw", 8443), ingress.IssuerLocal
+		s.Name = s.Spec.Name()
+		s.Spec.Rules = []route.Rule{{Kind: route.KindHTTPRoute, Namespace: "shop", Shares: []route.Share{
+			{Target: route.Target{Namespace: "other", Service: "web", Port: "80"}, Weight: 1},
+			{Target: route.Target{Namespace: "other", Service: "denied", Port: "80"}, Weight: 1, Problem: "not permitted"},
+		}}}
+		w.put(newSite("a.test"))
+		w.put(s)
+		w.secrets(secrets{"skein-system/a": keyPair("issued")})
+		w.put(newIssued("a.test", "skein-system/a"))
+		w.expect("backends", keys(w.config().Backends), "[other/web:80]")
+		w.expect("certificates", []string{w.certificateOf("shop/gw:8443/a.test"), w.certificateOf("a.test")}, "[issued ]")
+		w.remove(s)
+		w.expect("after deletion", []any{keys(w.config().Hosts), keys(w.config().Backends)}, "[[a.test] []]")
 	})
 }

@@ -21,14 +21,22 @@ import (
 )
 
 // newCondition returns the RouterReady condition, without a transition time, for a cluster that has
-// Sites. failure is the error from configuring the router, if any.
+// Sites. It returns nil if those Sites have no port yet. failure is the error from configuring the
+// router, if any.
 func newCondition(plan Plan, status process.Status, failure error) *corev1.NodeCondition {
+	if len(plan.Listeners)+len(plan.Conflicts) == 0 && plan.Excluded == "" {
+		return nil
+	}
+	var gateways []string // failures that affect only one Gateway
 	problems, open, failed := slices.Clone(plan.Conflicts), 0, 0
 	for _, l := range status.Listeners {
 		switch {
 		case !slices.Contains(plan.Listeners, l.Listener): // about to be closed
 		case l.Open:
 			open++
+		case l.Error != "" && l.Scope != "":
+			failed++
+			gateways = append(gateways, "gateway "+l.Scope+": "+l.Error)
 		case l.Error != "":
 			failed++
 			if !slices.Contains(problems, l.Error) {
@@ -51,6 +59,10 @@ func newCondition(plan Plan, status process.Status, failure error) *corev1.NodeC
 			problems = append(problems, plan.Firewall)
 		}
 		c.Reason, c.Message = portReason(plan, status), strings.Join(problems, "; ")
+	case len(gateways) > 0 && !starting && open == 0:
+		c.Reason, c.Message = core.ReasonRouterPort, strings.Join(gateways, "; ")
+	case len(gateways) > 0 && !starting: // still True, because the other ports work
+		c.Status, c.Reason, c.Message = corev1.ConditionTrue, core.ReasonRouterFirewall, strings.Join(gateways, "; ")
 	case status.PID == 0 || open < len(plan.Listeners):
 		c.Reason, c.Message = core.ReasonRouterStarting, "the router is starting"
 	case plan.Firewall != "": // still True, because the firewall may admit some clients
@@ -65,7 +77,7 @@ func newCondition(plan Plan, status process.Status, failure error) *corev1.NodeC
 func portReason(plan Plan, status process.Status) string {
 	serves := func(tls bool) bool {
 		return status.PID != 0 && slices.ContainsFunc(status.Listeners, func(l process.ListenerStatus) bool {
-			return l.Open && l.TLS == tls && l.Addr.Addr().Is4() && slices.Contains(plan.Listeners, l.Listener)
+			return l.Open && l.Scope == "" && l.TLS == tls && l.Addr.Addr().Is4() && slices.Contains(plan.Listeners, l.Listener)
 		})
 	}
 	switch {

@@ -20,15 +20,17 @@ type table struct {
 	log *slog.Logger
 
 	spec    ingress.RouterSpec
-	sites   map[string]*ingress.SiteSpec // by name, which is ingress.SiteName of the host
+	sites   map[string]*ingress.SiteSpec // by name
 	issued  map[string]issued            // by name of the TLSCertificate
 	secrets map[string]*secret           // by namespace/name
 	// users lists the Sites and TLSCertificates that reference each Secret as a certificate.
 	users map[string]map[state.Key]bool
+	// scoped lists the Sites with a scope that use each TLSCertificate.
+	scoped map[string]map[string]bool
 	// serving holds the certificate of each Site that has one, and the default certificate.
 	serving map[string]certificate
 
-	backends     refCounts      // by route.Rule.Backend
+	backends     refCounts      // by route.Target.Backend
 	passwords    refCounts      // Secrets for basic authentication
 	certificates map[string]int // number of entries in serving, by certificate.key
 
@@ -45,7 +47,7 @@ type issued struct{ host, secret string }
 func newTable(log *slog.Logger) *table {
 	return &table{
 		log: log, sites: map[string]*ingress.SiteSpec{}, issued: map[string]issued{}, secrets: map[string]*secret{},
-		users: map[string]map[state.Key]bool{}, serving: map[string]certificate{}, dirty: map[string]bool{defaultCertificate: true},
+		scoped: map[string]map[string]bool{}, users: map[string]map[state.Key]bool{}, serving: map[string]certificate{}, dirty: map[string]bool{defaultCertificate: true},
 		backends: newRefCounts(), passwords: newRefCounts(), certificates: map[string]int{}, pending: newUpdate(true),
 	}
 }
@@ -103,7 +105,7 @@ func (t *table) setRouter(key state.Key, r *ingress.Router) {
 func (t *table) setSite(key state.Key, site *ingress.Site) {
 	if old := t.sites[key.Name]; old != nil {
 		t.count(key, old, -1)
-		t.pending.Hosts[old.Host] = nil
+		t.pending.Hosts[route.HostKey(old.Scope, old.Host)] = nil
 		delete(t.sites, key.Name)
 	}
 	if site != nil {
@@ -115,11 +117,14 @@ func (t *table) setSite(key state.Key, site *ingress.Site) {
 
 // count adds delta to the reference counts of everything that a Site uses.
 func (t *table) count(key state.Key, site *ingress.SiteSpec, delta int) {
-	t.setUser(site.Secret, key, delta > 0)
+	setMember(t.users, site.Secret, key, delta > 0)
+	if site.Scope != "" && site.Issuer != "" {
+		setMember(t.scoped, ingress.SiteName(site.Host), key.Name, delta > 0)
+	}
 	for i := range site.Rules {
 		rule := &site.Rules[i]
-		if rule.Service != "" {
-			t.backends.add(rule.Backend(), delta)
+		for target := range rule.Targets() {
+			t.backends.add(target.Backend(), delta)
 		}
 		if auth := rule.Options.BasicAuth; auth != nil {
 			t.passwords.add(auth.Secret, delta)
@@ -127,30 +132,31 @@ func (t *table) count(key state.Key, site *ingress.SiteSpec, delta int) {
 	}
 }
 
-func (t *table) setUser(secret string, user state.Key, uses bool) {
+// setMember adds a member to the named set, or removes it. The empty name is ignored.
+func setMember[T comparable](sets map[string]map[T]bool, name string, member T, present bool) {
 	switch {
-	case secret == "":
-	case !uses:
-		if delete(t.users[secret], user); len(t.users[secret]) == 0 {
-			delete(t.users, secret)
+	case name == "":
+	case !present:
+		if delete(sets[name], member); len(sets[name]) == 0 {
+			delete(sets, name)
 		}
-	case t.users[secret] == nil:
-		t.users[secret] = map[state.Key]bool{user: true}
+	case sets[name] == nil:
+		sets[name] = map[T]bool{member: true}
 	default:
-		t.users[secret][user] = true
+		sets[name][member] = true
 	}
 }
 
 // setIssued updates a TLSCertificate, or deletes it if cert is nil.
 func (t *table) setIssued(key state.Key, cert *ingress.TLSCertificate) {
 	if old, ok := t.issued[key.Name]; ok {
-		t.setUser(old.secret, key, false)
+		setMember(t.users, old.secret, key, false)
 		t.pending.Challenges[old.host] = nil
 		delete(t.issued, key.Name)
 	}
 	if cert != nil {
 		t.issued[key.Name] = issued{cert.Spec.Host, cert.Status.Secret}
-		t.setUser(cert.Status.Secret, key, true)
+		setMember(t.users, cert.Status.Secret, key, true)
 		if c := cert.Status.Challenge; c != nil {
 			t.pending.Challenges[cert.Spec.Host] = &router.Challenge{Token: c.Token, KeyAuthorization: c.KeyAuthorization}
 		}
@@ -158,10 +164,11 @@ func (t *table) setIssued(key state.Key, cert *ingress.TLSCertificate) {
 	t.touch(key.Name)
 }
 
-// touch marks the Site with the given name for recomputation. It also marks the default certificate
-// if the TLSCertificate with that name provides it.
+// touch marks the Site with the given name for recomputation. It also marks the other users of the
+// TLSCertificate with that name: Sites with a scope, and the default certificate.
 func (t *table) touch(name string) {
 	t.dirty[name] = true
+	maps.Copy(t.dirty, t.scoped[name])
 	if name == ingress.SiteName(route.AnyHost) {
 		t.dirty[defaultCertificate] = true
 	}
@@ -173,7 +180,7 @@ func (t *table) resolve(plan Plan, endpoints func(add, drop []string) map[string
 	for name := range t.dirty {
 		key := t.selectCertificate(name)
 		if site := t.sites[name]; site != nil {
-			t.pending.Hosts[site.Host] = &router.Host{Rules: site.Rules, Certificate: key}
+			t.pending.Hosts[route.HostKey(site.Scope, site.Host)] = &router.Host{Rules: site.Rules, AnyDepth: site.AnyDepth, Certificate: key}
 		}
 	}
 	clear(t.dirty)

@@ -3,6 +3,7 @@
 package usagehistory
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -120,7 +121,7 @@ func (r *Recorder) addRequests(to step, stats *routestats.Stats) {
 				now.failed += n
 			}
 		}
-		id := routeID{route.Namespace, route.Ingress, route.Host, route.Path, route.Service}
+		id := routeID{route.Namespace, route.Owner(), route.Host, route.Path, route.ServiceName()}
 		r.routes[id] = now
 		before := previous[id]
 		if restarted || before.all > now.all || before.failed > now.failed {
@@ -129,7 +130,7 @@ func (r *Recorder) addRequests(to step, stats *routestats.Stats) {
 		if previous == nil || now == before {
 			continue
 		}
-		if uid := r.cfg.Service(route.Namespace, route.Service); uid != "" {
+		if uid := r.cfg.Service(cmp.Or(route.ServiceNamespace, route.Namespace), route.Service); uid != "" {
 			to.add(idOf(uid), totals{requests: float32(now.all - before.all), errors: float32(now.failed - before.failed)})
 		}
 	}

@@ -3,6 +3,7 @@ package route
 import (
 	"iter"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -11,6 +12,9 @@ import (
 func Scope(namespace, gateway string, port int32) string {
 	return namespace + "/" + gateway + ":" + strconv.Itoa(int(port))
 }
+
+// ScopePort returns the port of a scope, or "" for the empty scope.
+func ScopePort(scope string) string { return scope[strings.LastIndexByte(scope, ':')+1:] }
 
 // HostKey returns the key of a host in a map that holds the hosts of all scopes.
 func HostKey(scope, host string) string {

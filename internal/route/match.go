@@ -197,21 +197,6 @@ func HostName(host string) string {
 	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
-// Lookup returns the entry for a name as returned by HostName. It tries the name itself, then the
-// wildcard that replaces its first label, and then AnyHost.
-func Lookup[T any](hosts map[string]T, name string) (T, bool) {
-	if v, ok := hosts[name]; ok {
-		return v, true
-	}
-	if i := strings.IndexByte(name, '.'); i > 0 {
-		if v, ok := hosts["*"+name[i:]]; ok {
-			return v, true
-		}
-	}
-	v, ok := hosts[AnyHost]
-	return v, ok
-}
-
 // maxHostLength is the length of the longest valid host name.
 const maxHostLength = 253
 

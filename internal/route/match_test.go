@@ -37,22 +37,6 @@ func TestMatch(t *testing.T) {
 	}
 }
 
-func TestLookup(t *testing.T) {
-	t.Parallel()
-	hosts := map[string]string{"a.example.com": "exact", "*.example.com": "wildcard", AnyHost: "any"}
-	for header, want := range map[string]string{
-		"a.example.com": "exact", "A.Example.COM.:8443": "exact", "b.example.com": "wildcard", "example.com": "any",
-		".example.com": "any", "x.b.example.com": "any", "[::1]:80": "any", "": "any",
-	} {
-		if got, _ := Lookup(hosts, HostName(header)); got != want {
-			t.Errorf("Lookup(%q) = %q, want %q", header, got, want)
-		}
-	}
-	if got := HostName("[::1]"); got != "[::1]" {
-		t.Errorf("HostName([::1]) = %q, want it unchanged", got)
-	}
-}
-
 // segments is an independent model of Clean.
 func segments(path string) (parts []string, directory bool) {
 	for part := range strings.SplitSeq(path, "/") {

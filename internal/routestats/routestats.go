@@ -4,6 +4,7 @@ package routestats
 
 import (
 	"net/netip"
+	"strings"
 	"time"
 )
 
@@ -23,15 +24,19 @@ var LatencyBuckets = [...]time.Duration{
 	time.Second, 2500 * time.Millisecond, 5 * time.Second, 10 * time.Second,
 }
 
-// A Route counts the requests for one rule. Host and Path come from the configuration, never
-// from a request, so clients cannot create entries. Requests that match no rule are counted in an
-// entry without an Ingress.
+// A Route counts the requests for one backend of a rule. Host and Path come from the configuration,
+// never from a request, so clients cannot create entries. Host is a route.HostKey. Requests that
+// match no rule are counted in an entry without an Ingress.
 type Route struct {
 	Host      string `json:"host"`
 	Path      string `json:"path"`
 	Namespace string `json:"namespace"`
 	Ingress   string `json:"ingress"`
 	Service   string `json:"service"`
+	// Kind is the kind of the object that Ingress names, as in route.Rule.
+	Kind string `json:"kind,omitempty"`
+	// ServiceNamespace is set if the Service is not in Namespace.
+	ServiceNamespace string `json:"serviceNamespace,omitempty"`
 
 	Requests map[int]uint64 `json:"requests"` // finished requests by status code
 	Active   int64          `json:"active"`   // includes upgraded connections
@@ -49,6 +54,19 @@ type Route struct {
 	// precede a change of the backend. RecentFailures counts those of them that got no response.
 	RecentRequests int `json:"recentRequests,omitempty"`
 	RecentFailures int `json:"recentFailures,omitempty"`
+}
+
+// Owner returns the name of the Ingress, or "kind/name" for a rule of another kind.
+func (r *Route) Owner() string { return qualify(strings.ToLower(r.Kind), r.Ingress) }
+
+// ServiceName returns the name of the Service, or "namespace/name" if it is in another namespace.
+func (r *Route) ServiceName() string { return qualify(r.ServiceNamespace, r.Service) }
+
+func qualify(prefix, name string) string {
+	if prefix == "" {
+		return name
+	}
+	return prefix + "/" + name
 }
 
 // Started returns the number of requests that have finished or are in progress.

@@ -24,6 +24,7 @@ type accessEntry struct {
 	UserAgent     string     `json:"userAgent,omitempty"`
 	Namespace     string     `json:"namespace,omitempty"`
 	Ingress       string     `json:"ingress,omitempty"`
+	Kind          string     `json:"kind,omitempty"` // of Ingress, if it names a route
 	Service       string     `json:"service,omitempty"`
 	Endpoint      string     `json:"endpoint,omitempty"`
 	Error         string     `json:"error,omitempty"`
@@ -40,7 +41,7 @@ func (x *exchange) logAccess() {
 		e.Scheme = "https"
 	}
 	if x.rule != nil {
-		e.Namespace, e.Ingress, e.Service = x.rule.Namespace, x.rule.Ingress, x.rule.Service
+		e.Namespace, e.Ingress, e.Kind, e.Service = x.rule.Namespace, x.rule.Ingress, x.rule.Kind, x.share.Service
 	}
 	if x.endpoint != nil {
 		e.Endpoint = x.endpoint.address

@@ -19,9 +19,8 @@ type host struct {
 
 type rule struct {
 	*route.Rule
-	backend  string
-	groups   *regexp.Regexp // set for a Regexp rule with a Rewrite
-	counters *counters
+	split
+	groups *regexp.Regexp // set for a Regexp rule with a Rewrite
 }
 
 func (r *rule) restricted() bool {
@@ -118,7 +117,8 @@ func (s *Server) compileHost(name string, config *Host, old *host) *host {
 	h.rules = make([]rule, len(config.Rules))
 	for i := range config.Rules {
 		r := &config.Rules[i]
-		h.rules[i] = rule{Rule: r, backend: r.Backend(), counters: countersFor(routeKey{r.Path, r.Namespace, r.Ingress, r.Service})}
+		h.rules[i].Rule = r
+		h.rules[i].init(r, countersFor)
 		if r.Type == route.Regexp && r.Options.Rewrite != "" {
 			h.rules[i].groups, _ = route.Compile(r.Path) // the matcher never selects an invalid rule
 		}

@@ -1,5 +1,5 @@
-// Package router is the HTTP reverse proxy that serves Ingresses. It has no access to the cluster:
-// the agent sends it Updates and polls its Stats.
+// Package router is the HTTP reverse proxy that serves Ingresses and Gateways. It has no access to
+// the cluster: the agent sends it Updates and polls its Stats.
 package router
 
 import (
@@ -17,8 +17,9 @@ type Update struct {
 	Reset    bool      `json:"reset,omitempty"`
 	Settings *Settings `json:"settings,omitempty"`
 	// Hosts is keyed by a lowercase name, a wildcard such as "*.example.com", or route.AnyHost.
+	// The hosts of other scopes have the keys that route.HostKey returns.
 	Hosts map[string]*Host `json:"hosts,omitempty"`
-	// Backends is keyed by route.Rule.Backend.
+	// Backends is keyed by route.Target.Backend.
 	Backends map[string]*Backend `json:"backends,omitempty"`
 	// Secrets is keyed by "namespace/name".
 	Secrets map[string]*Secret `json:"secrets,omitempty"`
@@ -51,6 +52,8 @@ type Settings struct {
 // A Host is the configuration for one host name.
 type Host struct {
 	Rules []route.Rule `json:"rules"`
+	// AnyDepth makes a wildcard match more than one label.
+	AnyDepth bool `json:"anyDepth,omitempty"`
 	// Certificate is the key of a Secret with tls.crt and tls.key. It is empty if the host has none.
 	Certificate string `json:"certificate,omitempty"`
 }

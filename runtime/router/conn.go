@@ -115,6 +115,7 @@ func (cs *clientSet) anyReadingHeader() bool {
 type listener struct {
 	net.Listener
 	server *Server
+	scope  string
 }
 
 func (l *listener) Accept() (net.Conn, error) {
@@ -123,7 +124,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		c := &clientConn{Conn: raw, raw: raw, set: &l.server.clients}
+		c := &clientConn{Conn: raw, raw: raw, set: &l.server.clients, scope: l.scope}
 		c.setIdle()
 		settings, peer := l.server.settings.Load(), parsePeer(raw.RemoteAddr().String())
 		if contains(settings.ProxyProtocol, peer) {
@@ -166,6 +167,7 @@ type clientConn struct {
 	net.Conn
 	raw         net.Conn // without the PROXY protocol
 	set         *clientSet
+	scope       string
 	state       atomic.Int32
 	hasDeadline atomic.Bool // the caller has set its own write deadline
 	// idleSince is when the connection was accepted or its last request ended, relative to
@@ -181,11 +183,16 @@ func (c *clientConn) setIdle() {
 	c.state.Store(connIdle)
 }
 
-func trackState(conn net.Conn, state http.ConnState) {
+func clientConnOf(conn net.Conn) (*clientConn, bool) {
 	if tc, ok := conn.(*tls.Conn); ok {
 		conn = tc.NetConn()
 	}
 	c, ok := conn.(*clientConn)
+	return c, ok
+}
+
+func trackState(conn net.Conn, state http.ConnState) {
+	c, ok := clientConnOf(conn)
 	switch {
 	case ok && state == http.StateIdle:
 		c.setIdle()

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"time"
+
+	"github.com/skein-dev/skein/internal/route"
 )
 
 // statusClientClosed is nginx's code for a request whose client disconnected before the response.
@@ -28,10 +30,12 @@ type exchange struct {
 	protoKnown bool       // a trusted proxy has reported the client's protocol
 	secure     bool       // the client used HTTPS
 
+	scope    string
 	hostName string
 	target   target
 	host     *host
 	rule     *rule
+	share    *share // set together with rule
 	backend  *backend
 	counters *counters
 
@@ -43,6 +47,9 @@ type exchange struct {
 	watchdog watchdog
 	state    *backendState // used for the current attempt
 	endpoint *endpoint     // acquired for the current attempt
+	deadline *time.Timer   // enforces the rule's Timeouts; may be nil
+	mirrors  []route.Target
+	mirrored *http.Request // the request for mirrors, without its URL and body
 
 	status         int
 	latency        time.Duration
@@ -70,8 +77,14 @@ func (x *exchange) WriteHeader(code int) {
 // beginResponse records the final status and adds the router's headers.
 func (x *exchange) beginResponse(code int) {
 	x.status, x.latency = code, time.Since(x.start)
-	if x.rule != nil && x.rule.Options.CORS != nil {
+	if x.rule == nil {
+		return
+	}
+	if x.rule.Options.CORS != nil {
 		addCORSHeaders(x.w.Header(), x.in, x.rule.Options.CORS)
+	}
+	for _, f := range x.filters() {
+		changeHeaders(x.w.Header(), f.ResponseHeaders)
 	}
 }
 

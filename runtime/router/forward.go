@@ -8,9 +8,10 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/http/httputil"
+	"net/url"
 	"slices"
-	"strings"
 	"sync"
+	"time"
 
 	"github.com/skein-dev/skein/internal/route"
 )
@@ -51,7 +52,7 @@ func newReverseProxy() *httputil.ReverseProxy {
 // forward sends the request to the backend and copies the response.
 func (x *exchange) forward() {
 	var ok bool
-	if x.outbound, ok = x.rule.rewrite(x.target, x.in.URL.Path); !ok {
+	if x.outbound, ok = x.outboundTarget(); !ok {
 		x.refuse(http.StatusBadRequest)
 		return
 	}
@@ -72,6 +73,8 @@ func (x *exchange) forward() {
 	x.state = x.backend.state.Load()
 	x.setTimeouts()
 	defer x.watchdog.awaitBody(0)
+	defer x.stopDeadline()
+	defer x.sendMirrors()
 
 	x.backend.begin()
 	defer x.backend.end()
@@ -86,20 +89,38 @@ func (x *exchange) forward() {
 func (x *exchange) setTimeouts() {
 	o, w := &x.rule.Options, &x.watchdog
 	w.cancel, w.sendTimeout, w.headerTimeout = x.cancel, o.SendTimeout, o.ReadTimeout
+	if t := x.rule.Timeouts; t != nil {
+		if limit := min(cmp.Or(t.Request, t.Backend), cmp.Or(t.Backend, t.Request)); limit > 0 {
+			x.deadline = time.AfterFunc(limit, func() { x.cancel(errBackendTimeout) })
+		}
+	}
 	// Either side of a gRPC stream may be silent for hours, and calls carry their own deadlines.
-	if p := x.protocol(); (p == route.H2C || p == route.H2) && strings.HasPrefix(x.in.Header.Get("Content-Type"), "application/grpc") {
+	if p := x.protocol(); (p == route.H2C || p == route.H2) && route.IsGRPC(x.in.Header.Get("Content-Type")) {
 		return
 	}
-	w.sendTimeout, w.headerTimeout = cmp.Or(w.sendTimeout, defaultBackendTimeout), cmp.Or(w.headerTimeout, defaultBackendTimeout)
+	if x.rule.Timeouts == nil {
+		w.sendTimeout, w.headerTimeout = cmp.Or(w.sendTimeout, defaultBackendTimeout), cmp.Or(w.headerTimeout, defaultBackendTimeout)
+	}
 	if x.body != nil {
 		x.body.timeout = clientTimeout
 	}
 }
 
+func (x *exchange) stopDeadline() {
+	if x.deadline != nil {
+		x.deadline.Stop()
+	}
+}
+
 func (x *exchange) protocol() route.Protocol {
 	p := cmp.Or(x.rule.Options.Protocol, x.backend.state.Load().protocol)
-	switch { // only HTTP/1 has upgrades
-	case x.upgrade && p == route.H2C:
+	grpc := x.rule.Kind == route.KindGRPCRoute
+	switch {
+	case grpc && p == route.HTTP:
+		return route.H2C
+	case grpc && p == route.HTTPS:
+		return route.H2
+	case x.upgrade && p == route.H2C: // only HTTP/1 has upgrades
 		return route.HTTP
 	case x.upgrade && p == route.H2:
 		return route.HTTPS
@@ -122,6 +143,9 @@ func (x *exchange) prepareResponse(res *http.Response) {
 	if x.upgrade {
 		// ReverseProxy canonicalizes the names that it copies.
 		moveWebSocketHeaders(x.Header(), res.Header)
+	}
+	if res.StatusCode == http.StatusSwitchingProtocols {
+		x.stopDeadline()
 	}
 	if timeout := x.rule.Options.ReadTimeout; timeout > 0 && res.StatusCode != http.StatusSwitchingProtocols {
 		res.Body = &watchedBody{res.Body, &x.watchdog, timeout}
@@ -241,11 +265,7 @@ func (x *exchange) use(e *endpoint) {
 func (x *exchange) send(req *http.Request) (*http.Response, error) {
 	e, protocol := x.endpoint, x.protocol()
 	out := *req
-	out.URL = x.outbound.url()
-	out.URL.Scheme, out.URL.Host = "http", e.address
-	if protocol == route.HTTPS || protocol == route.H2 {
-		out.URL.Scheme = "https"
-	}
+	out.URL = x.urlAt(e, protocol)
 	if x.body == nil {
 		x.watchdog.await(x.watchdog.headerTimeout)
 	} else {
@@ -268,6 +288,16 @@ func (x *exchange) send(req *http.Request) (*http.Response, error) {
 		err = e.downError()
 	}
 	return res, err
+}
+
+// urlAt returns the URL of the request to an endpoint.
+func (x *exchange) urlAt(e *endpoint, protocol route.Protocol) *url.URL {
+	u := x.outbound.url()
+	u.Scheme, u.Host = "http", e.address
+	if protocol == route.HTTPS || protocol == route.H2 {
+		u.Scheme = "https"
+	}
+	return u
 }
 
 const bufferSize = 32 << 10

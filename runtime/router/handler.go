@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"regexp"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +22,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 		control:  *http.NewResponseController(w),
 		in:       r,
 		start:    time.Now(),
+		scope:    scopeOf(r.Context()),
 		hostName: route.HostName(r.Host),
 		counters: &s.unmatched,
 	}
@@ -71,51 +73,61 @@ func (x *exchange) validate() int {
 // match selects the host, the rule and the backend. It returns a status code if the request must be
 // refused, and 0 otherwise.
 func (x *exchange) match() int {
-	s, path := x.server, x.in.URL.Path
+	s, in := x.server, x.in
+	req := route.Request{Path: in.URL.Path, Method: in.Method, Host: in.Host, Header: in.Header, RawQuery: x.target.query}
 	for {
+		var h *host
 		s.mu.RLock()
-		h, ok := route.Lookup(s.hosts, x.hostName)
+		h, req.Deep = s.lookup(x.scope, x.hostName)
 		s.mu.RUnlock()
-		if !ok {
+		if h == nil {
 			return http.StatusNotFound
 		}
-		i := h.matcher.Match(path)
+		// If a trusted proxy terminated TLS, prefer the rules for HTTPS. Those for HTTP often only
+		// redirect to HTTPS, which would be a loop.
+		req.TLS = x.secure || in.TLS != nil
+		i := h.matcher.MatchRequest(&req)
+		if i < 0 && req.TLS && in.TLS == nil {
+			req.TLS = false
+			i = h.matcher.MatchRequest(&req)
+		}
 		if i < 0 {
 			x.counters = cmp.Or(h.counters[routeKey{}], x.counters)
 			return http.StatusNotFound
 		}
+		share := h.rules[i].pick()
 		s.mu.RLock()
-		b := s.backends[h.rules[i].backend]
-		current, _ := route.Lookup(s.hosts, x.hostName)
+		b := s.backends[share.backend]
+		current, _ := s.lookup(x.scope, x.hostName)
 		s.mu.RUnlock()
 		if current != h && b == nil {
 			continue // an Update replaced the rule together with its backend
 		}
-		x.host, x.rule, x.backend, x.counters = h, &h.rules[i], b, h.rules[i].counters
-		if h.bypassesRule(path, i) {
+		x.host, x.rule, x.share, x.backend, x.counters = h, &h.rules[i], share, b, share.counters
+		if h.bypassesRule(req, i, share.backend) {
 			return http.StatusBadRequest
 		}
 		return 0
 	}
 }
 
-// bypassesRule reports whether a backend could interpret a path that matches rule i as a path of
-// another, restricted rule.
-func (h *host) bypassesRule(path string, i int) bool {
+// bypassesRule reports whether backend could interpret the path of a request that matches rule i as
+// a path of another, restricted rule.
+func (h *host) bypassesRule(req route.Request, i int, backend string) bool {
 	restricted := func(j int) bool { return j >= 0 && j != i && h.rules[j].restricted() }
-	lenient := path
-	if strings.ContainsAny(path, `;\`) {
-		if lenient = lenientPath(path); restricted(h.matcher.Match(lenient)) {
+	if strings.ContainsAny(req.Path, `;\`) {
+		if req.Path = lenientPath(req.Path); restricted(h.matcher.MatchRequest(&req)) {
 			return true
 		}
 	}
-	if !hasDotDot(lenient) {
+	if !hasDotDot(req.Path) {
 		return false
 	}
 	// Many servers do not resolve "..", and pass "/admin/../x" to their handler for "/admin/".
-	before, _, _ := strings.Cut(lenient+"/", "/../")
-	j := h.matcher.Match(before + "/")
-	return restricted(j) && h.rules[j].backend == h.rules[i].backend
+	before, _, _ := strings.Cut(req.Path+"/", "/../")
+	req.Path = before + "/"
+	j := h.matcher.MatchRequest(&req)
+	return restricted(j) && slices.ContainsFunc(h.rules[j].shares, func(s share) bool { return s.backend == backend })
 }
 
 var pathParameters = regexp.MustCompile(`;[^/]*`)
@@ -135,7 +147,9 @@ func (x *exchange) admit() bool {
 		len(o.DenyFrom) > 0 && !x.client.IsValid():
 		x.refuse(http.StatusForbidden)
 	case x.rule.Problem != "":
-		x.refuse(http.StatusServiceUnavailable)
+		x.refuseUnusable()
+	case x.redirectFilter() != nil:
+		x.redirectTo(x.redirectFilter())
 	case !x.secure && (o.ForceHTTPS || o.RedirectToHTTPS && x.host.config.Certificate != ""):
 		x.redirectToHTTPS()
 	case o.Redirect != nil && o.Redirect.KeepURI:
@@ -149,10 +163,22 @@ func (x *exchange) admit() bool {
 	case o.BasicAuth != nil && !x.authenticate(o.BasicAuth):
 	case o.MaxBodyBytes > 0 && x.in.ContentLength > o.MaxBodyBytes:
 		x.refuse(http.StatusRequestEntityTooLarge)
+	case x.share.backend == "":
+		x.refuseUnusable()
 	default:
 		return true
 	}
 	return false
+}
+
+// refuseUnusable responds for a rule or a backend that is invalid. Gateway API requires status 500
+// for HTTP and UNAVAILABLE for gRPC, which gRPC clients derive from status 503.
+func (x *exchange) refuseUnusable() {
+	if x.rule.Kind == route.KindHTTPRoute {
+		x.refuse(http.StatusInternalServerError)
+	} else {
+		x.refuse(http.StatusServiceUnavailable)
+	}
 }
 
 func (x *exchange) redirectToHTTPS() {

@@ -81,6 +81,7 @@ func (x *exchange) prepareRequest(out *http.Request) {
 			moveWebSocketHeaders(h, h)
 		}
 	}
+	x.filterRequest(out)
 	if !idempotent(out.Method) {
 		// The transport retries any request that has one of these headers, whether or not the
 		// application implements idempotency keys. It recognizes only the canonical spelling, so
@@ -88,6 +89,7 @@ func (x *exchange) prepareRequest(out *http.Request) {
 		moveHeader(h, "idempotency-key", h, "Idempotency-Key")
 		moveHeader(h, "x-idempotency-key", h, "X-Idempotency-Key")
 	}
+	x.selectMirrors(out)
 }
 
 func (x *exchange) setForwardedHeaders(h http.Header) {

@@ -68,6 +68,12 @@ const (
 	listenTimeout = time.Minute
 )
 
+// Limits on the copies of requests that mirrors receive.
+const (
+	maxMirroring  = 500 // copies in progress
+	mirrorTimeout = 10 * time.Second
+)
+
 // Limits on basic authentication.
 const (
 	maxPasswordBytes = 256

@@ -55,6 +55,7 @@ type Server struct {
 	clients   clientSet
 	draining  atomic.Bool
 	waiting   atomic.Int64  // requests that wait for an endpoint of any backend
+	mirroring atomic.Int64  // copies in progress
 	hashing   chan struct{} // semaphore for password hashing
 	unmatched counters
 	loops     loopDetector
@@ -90,6 +91,7 @@ func New(config Config) *Server {
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,
 		ConnState:         trackState,
+		ConnContext:       withScope,
 		ErrorLog:          errorLog,
 		Protocols:         new(http.Protocols),
 		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 64 << 10},
@@ -100,12 +102,13 @@ func New(config Config) *Server {
 	return s
 }
 
-// Serve serves plain HTTP on l. It returns nil once l is closed, by the caller or by Drain.
-func (s *Server) Serve(l net.Listener) error { return s.serve(&listener{l, s}) }
+// Serve serves plain HTTP on l, for the hosts of a scope (see route.Scope). It returns nil once l is
+// closed, by the caller or by Drain.
+func (s *Server) Serve(l net.Listener, scope string) error { return s.serve(&listener{l, s, scope}) }
 
 // ServeTLS is like Serve, for HTTPS. l is a TCP listener.
-func (s *Server) ServeTLS(l net.Listener) error {
-	return s.serve(tls.NewListener(&listener{l, s}, s.tls))
+func (s *Server) ServeTLS(l net.Listener, scope string) error {
+	return s.serve(tls.NewListener(&listener{l, s, scope}, s.tls))
 }
 
 func (s *Server) serve(l net.Listener) error {

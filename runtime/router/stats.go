@@ -13,7 +13,7 @@ import (
 )
 
 // A routeKey identifies the counters of a rule within its host.
-type routeKey struct{ path, namespace, ingress, service string }
+type routeKey struct{ path, kind, namespace, ingress, serviceNamespace, service string }
 
 type counters struct {
 	active         atomic.Int64
@@ -59,6 +59,7 @@ func (c *counters) appendTo(routes []routestats.Route, host string, key routeKey
 		r.RecentRequests, r.RecentFailures = c.recent.count()
 	}
 	r.Host, r.Path, r.Namespace, r.Ingress, r.Service = host, key.path, key.namespace, key.ingress, key.service
+	r.Kind, r.ServiceNamespace = key.kind, key.serviceNamespace
 	r.Active, r.SentBytes, r.ReceivedBytes = c.active.Load(), c.sent.Load(), c.received.Load()
 	return append(routes, r)
 }
@@ -85,7 +86,8 @@ func (s *Server) Stats() routestats.Stats {
 	s.applyMu.Unlock()
 	slices.SortFunc(stats.Routes, func(a, b routestats.Route) int {
 		return cmp.Or(strings.Compare(a.Host, b.Host), strings.Compare(a.Path, b.Path), strings.Compare(a.Namespace, b.Namespace),
-			strings.Compare(a.Ingress, b.Ingress), strings.Compare(a.Service, b.Service))
+			strings.Compare(a.Ingress, b.Ingress), strings.Compare(a.Service, b.Service),
+			strings.Compare(a.Kind, b.Kind), strings.Compare(a.ServiceNamespace, b.ServiceNamespace))
 	})
 	return stats
 }

@@ -24,7 +24,7 @@ import (
 // the cache's lock.
 type routerState struct {
 	address netip.Addr          // the requested pool address, if any
-	sites   map[string][]string // the namespaces that have rules, by Site
+	sites   map[string][]string // the namespaces that have backends, by Site
 	routed  map[string]int      // the number of Sites, by namespace
 }
 
@@ -59,7 +59,9 @@ func (w *Controller) siteChanged(key state.Key, row *state.Row) error {
 			return err
 		}
 		for i := range site.Spec.Rules {
-			namespaces = append(namespaces, site.Spec.Rules[i].Namespace)
+			for target := range site.Spec.Rules[i].Targets() {
+				namespaces = append(namespaces, target.Namespace)
+			}
 		}
 		slices.Sort(namespaces)
 		namespaces = slices.Compact(namespaces)

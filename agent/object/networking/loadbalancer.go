@@ -129,7 +129,8 @@ func RequestedPoolAddresses(s *corev1.Service) []netip.Addr {
 // AddressPool exists, or none existed when the Service was created. pools is whether an AddressPool
 // exists.
 func OnNodes(s *corev1.Service, pools bool) bool { //nolint:revive // pools is a fact, not a mode
-	return Balanced(s) && s.Spec.LoadBalancerIP == "" && (!pools || len(s.Status.LoadBalancer.Ingress) > 0)
+	return Balanced(s) && s.Spec.LoadBalancerIP == "" &&
+		(!pools || len(s.Status.LoadBalancer.Ingress) > 0 || s.Annotations[AnnotationGatewayPorts] == GatewayPortsOnNodes)
 }
 
 // SourceRanges returns the client ranges that may connect to a Service from outside. An empty

@@ -58,7 +58,7 @@ func MissingTargetPorts(s *corev1.Service, selected []*corev1.PodSpec) []string 
 // NoEndpointsReason returns why a Service without a selector, or one of its ports, has no
 // endpoints. It returns "" if there is no such problem. slices are the Service's EndpointSlices.
 func NoEndpointsReason(s *corev1.Service, slices []*discoveryv1.EndpointSlice) string {
-	if len(s.Spec.Selector) > 0 || s.Spec.Type == corev1.ServiceTypeExternalName {
+	if len(s.Spec.Selector) > 0 || s.Spec.Type == corev1.ServiceTypeExternalName || ForGateway(s) {
 		return ""
 	}
 	defined, ready := false, false

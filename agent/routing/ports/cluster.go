@@ -22,6 +22,8 @@ type clusterState struct {
 	spec     ingress.RouterSpec
 	excluded bool
 	sites    map[state.Key]bool
+	shared   int // number of Sites without a scope
+	gateways map[state.Key]*ingress.GatewayAddress
 	pools    map[state.Key]bool
 	services map[state.Key]*corev1.Service // Services that may hold a router port
 	pods     map[state.Key]*corev1.Pod     // local Pods that use the host network or request a router port
@@ -29,7 +31,7 @@ type clusterState struct {
 
 func newClusterState(node string) *clusterState {
 	return &clusterState{
-		node: node, sites: map[state.Key]bool{}, pools: map[state.Key]bool{},
+		node: node, sites: map[state.Key]bool{}, pools: map[state.Key]bool{}, gateways: map[state.Key]*ingress.GatewayAddress{},
 		services: map[state.Key]*corev1.Service{}, pods: map[state.Key]*corev1.Pod{},
 	}
 }
@@ -38,6 +40,7 @@ func (c *clusterState) selectors() []state.Selector {
 	return []state.Selector{
 		{Kind: object.KindSite},
 		{Kind: object.KindRouter},
+		{Kind: object.KindGatewayAddress},
 		{Kind: object.KindAddressPool},
 		{Kind: object.KindService},
 		{Kind: object.KindNode},
@@ -66,7 +69,11 @@ func (c *clusterState) apply(b state.Batch, log *slog.Logger) bool {
 
 // remove forgets an object, and reports whether the object was relevant to the plan.
 func (c *clusterState) remove(key state.Key) bool {
-	known := c.sites[key] || c.pools[key] || c.services[key] != nil || c.pods[key] != nil
+	known := c.sites[key] || c.pools[key] || c.services[key] != nil || c.pods[key] != nil || c.gateways[key] != nil
+	if c.sites[key] && !ingress.IsScoped(key.Name) {
+		c.shared--
+	}
+	delete(c.gateways, key)
 	delete(c.sites, key)
 	delete(c.pools, key)
 	delete(c.services, key)
@@ -82,8 +89,11 @@ func (c *clusterState) remove(key state.Key) bool {
 func (c *clusterState) put(row *state.Row) (bool, error) {
 	switch key := row.Key; {
 	case key.Kind == object.KindSite:
-		c.sites[key] = true
-		return false, nil
+		added := !c.sites[key] && !ingress.IsScoped(key.Name)
+		if c.sites[key] = true; added {
+			c.shared++
+		}
+		return added && c.shared == 1, nil
 	case key.Kind == object.KindAddressPool:
 		c.pools[key] = true
 		return true, nil
@@ -98,6 +108,8 @@ func (c *clusterState) put(row *state.Row) (bool, error) {
 	switch o := obj.(type) {
 	case *ingress.Router:
 		c.spec = o.Spec
+	case *ingress.GatewayAddress:
+		known, c.gateways[row.Key] = true, o
 	case *corev1.Node:
 		known, c.excluded = true, !networking.AcceptsIngress(o)
 	case *corev1.Service:

@@ -1,6 +1,7 @@
 package ports
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -86,7 +87,7 @@ func (p *Planner) checkFirewall(ctx context.Context, plan *Plan) (string, error)
 		if !l.Addr.Addr().Is4() {
 			continue
 		}
-		blocked, err := p.blocks(ctx, host, netip.AddrPortFrom(target, l.Port), l.Addr.Port())
+		blocked, err := p.blocks(ctx, host, netip.AddrPortFrom(cmp.Or(l.Public, target), l.Port), l.Addr.Port())
 		if err != nil {
 			return "", err
 		}

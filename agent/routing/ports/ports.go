@@ -5,6 +5,7 @@ package ports
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -44,6 +45,10 @@ type Config struct {
 type Listener struct {
 	Addr netip.AddrPort
 	Port uint16 // public port; differs from the port of Addr if a pool address is used
+	TLS  bool
+	// Scope and Public are set for a port of a GatewayAddress. Public is one of its addresses.
+	Scope  string
+	Public netip.Addr
 }
 
 // A Plan is the result of a Planner.
@@ -178,10 +183,10 @@ func (p *Planner) compute(cluster *clusterState, owners *owners) *Plan {
 	switch {
 	case plan.Address.IsValid(): // even on an excluded node, to serve that node's Pods
 		for _, port := range routernet.Ports {
-			plan.Listeners = append(plan.Listeners, Listener{routernet.PoolListener(port), port})
+			plan.Listeners = append(plan.Listeners, sharedListener(routernet.PoolListener(port), port))
 		}
 		owners.forget()
-	case plan.Excluded:
+	case plan.Excluded, cluster.shared == 0:
 		owners.forget()
 	default:
 		plan.Conflicts = owners.update(time.Now(), cluster)
@@ -190,13 +195,30 @@ func (p *Planner) compute(cluster *clusterState, owners *owners) *Plan {
 			if slices.ContainsFunc(plan.Conflicts, func(c routernet.Conflict) bool { return c.Port == port }) {
 				continue
 			}
-			plan.Listeners = append(plan.Listeners, Listener{netip.AddrPortFrom(netip.IPv4Unspecified(), port), port})
+			plan.Listeners = append(plan.Listeners, sharedListener(netip.AddrPortFrom(netip.IPv4Unspecified(), port), port))
 			if ipv6 {
-				plan.Listeners = append(plan.Listeners, Listener{netip.AddrPortFrom(netip.IPv6Unspecified(), port), port})
+				plan.Listeners = append(plan.Listeners, sharedListener(netip.AddrPortFrom(netip.IPv6Unspecified(), port), port))
 			}
 		}
 	}
+	for _, key := range slices.SortedFunc(maps.Keys(cluster.gateways), state.Key.Compare) {
+		g := cluster.gateways[key]
+		var public netip.Addr
+		if addrs := routernet.GatewayAddrs(g, p.cfg.Address); len(addrs) > 0 {
+			public = addrs[0]
+		}
+		for _, port := range g.Status.Ports {
+			plan.Listeners = append(plan.Listeners, Listener{
+				Addr: routernet.GatewayListener(port), Port: uint16(port.Port), //nolint:gosec // a port
+				TLS: port.TLS, Scope: g.Spec.Scope(port.Port), Public: public,
+			})
+		}
+	}
 	return plan
+}
+
+func sharedListener(addr netip.AddrPort, port uint16) Listener {
+	return Listener{Addr: addr, Port: port, TLS: port == routernet.HTTPSPort}
 }
 
 func (p *Planner) publish(plan *Plan) {

@@ -275,3 +275,20 @@ func TestIPv6(t *testing.T) {
 		t.Errorf("listeners = %s, want %s", got, want)
 	}
 }
+
+func TestGatewayPorts(t *testing.T) {
+	run(t, func(n *node) {
+		n.put(&ingress.Site{ObjectMeta: metav1.ObjectMeta{Name: ingress.ScopedSiteName("ns/gw:8080", "")}})
+		g := &ingress.GatewayAddress{ObjectMeta: metav1.ObjectMeta{Name: "g"}}
+		g.Status.Ports = []ingress.BoundPort{{GatewayPort: ingress.GatewayPort{Port: 8080}, Local: 61100}}
+		n.put(g)
+		n.want(0, "169.254.53.80:61100", "")
+		n.put(site())
+		n.want(0, "80 443 169.254.53.80:61100", "")
+		n.delete(site())
+		n.block(8080)
+		n.want(time.Minute, "169.254.53.80:61100", "port 8080; run as root on n1: ufw allow 61100/tcp")
+		n.delete(g)
+		n.want(0, "", "")
+	})
+}

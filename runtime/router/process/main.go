@@ -344,7 +344,7 @@ func (s *service) serveListener(key Listener, l *net.TCPListener) {
 	if key.TLS {
 		serve = s.server.ServeTLS
 	}
-	err := serve(l)
+	err := serve(l, key.Scope)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.listeners[key] == l {

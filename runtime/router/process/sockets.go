@@ -18,12 +18,13 @@ import (
 // A Listener is a TCP address on which the router accepts connections. The address does not have to
 // be assigned to the node yet. An IPv6 address accepts only IPv6 connections.
 type Listener struct {
-	Addr netip.AddrPort `json:"addr"`
-	TLS  bool           `json:"tls,omitempty"`
+	Addr  netip.AddrPort `json:"addr"`
+	TLS   bool           `json:"tls,omitempty"`
+	Scope string         `json:"scope,omitempty"` // see route.Scope
 }
 
 func (l Listener) compare(other Listener) int {
-	if c := l.Addr.Compare(other.Addr); c != 0 || l.TLS == other.TLS {
+	if c := cmp.Or(l.Addr.Compare(other.Addr), cmp.Compare(l.Scope, other.Scope)); c != 0 || l.TLS == other.TLS {
 		return c
 	}
 	if l.TLS {

@@ -38,14 +38,14 @@ func (l *ledger) resume(pids []int, oldest time.Time) routestats.Stats {
 // sum returns the sum of the given Stats. The result takes Started from the first argument, and
 // shares no memory with the arguments.
 func sum(all ...routestats.Stats) routestats.Stats {
-	type routeKey struct{ host, path, namespace, ingress, service string }
+	type routeKey struct{ host, path, namespace, owner, service string }
 	total := routestats.Stats{Started: all[0].Started, Backends: map[string]routestats.Backend{}}
 	index := map[routeKey]int{}
 	for _, s := range all {
 		total.Connections += s.Connections
 		total.Loops = append(total.Loops, s.Loops...)
 		for _, r := range s.Routes {
-			key := routeKey{r.Host, r.Path, r.Namespace, r.Ingress, r.Service}
+			key := routeKey{r.Host, r.Path, r.Namespace, r.Owner(), r.ServiceName()}
 			if i, ok := index[key]; ok {
 				addRoute(&total.Routes[i], &r)
 				continue
