@@ -157,7 +157,7 @@ var knownAnnotations = append([]string{
 	AnnotationKey, AnnotationAdvertise, AnnotationApplied, AnnotationAppliedBy, AnnotationSubmitted, AnnotationRestarted, AnnotationRevision,
 	AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS,
 	AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames,
-	networking.AnnotationAllPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,
+	networking.AnnotationAllPorts, networking.AnnotationGatewayPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,
 	apps.AnnotationOperated, networking.AnnotationUserDefined,
 	core.AnnotationAPIToken, core.AnnotationUnused, rbac.AnnotationActive, AnnotationBuiltin, podspec.AnnotationTokenMounted,
 	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits,

@@ -1,6 +1,7 @@
 package gatewayaddress_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -9,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/crd/builtin"
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
@@ -32,6 +34,11 @@ func run(t *testing.T, test func(*leadertest.World)) {
 			objects := store.New(store.Config{Log: leaderLog{c.Consensus}, Now: time.Now, UID: c.UID})
 			c.Objects = func() *store.Store { return objects }
 		})
+		w.Put(&object.Custom{
+			TypeMeta:   metav1.TypeMeta{APIVersion: "gateway.networking.k8s.io/v1", Kind: "GatewayClass"},
+			ObjectMeta: metav1.ObjectMeta{Name: "skein", UID: "class"}, Definition: builtin.GatewayClasses,
+			Content: map[string]any{"spec": map[string]any{"controllerName": ingress.Controller}},
+		})
 		w.Join("n1")
 		w.StartLeader()
 		test(w)
@@ -51,35 +58,36 @@ func status(w *leadertest.World, gateway string) ingress.GatewayAddressStatus {
 	return leadertest.Decode[ingress.GatewayAddress](w, leadertest.MustGet(w, addressKey(gateway))).Status
 }
 
-// put writes a Gateway and its GatewayAddress, and returns the status that results.
-func put(w *leadertest.World, gateway string, serviceType corev1.ServiceType, ports ...int32) ingress.GatewayAddressStatus {
+// put writes a Gateway, and returns the status of its GatewayAddress.
+func put(w *leadertest.World, gateway, address string, ports ...int64) ingress.GatewayAddressStatus {
+	var listeners []any
+	for _, port := range ports {
+		listeners = append(listeners, map[string]any{"name": fmt.Sprint("p", port), "port": port, "protocol": "HTTP"})
+	}
 	w.Put(&object.Custom{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "gateway.networking.k8s.io/v1", Kind: "Gateway"},
-		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: gateway, UID: "gateway"}, Definition: "gateways.gateway.networking.k8s.io",
+		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: gateway, UID: "gateway", Annotations: map[string]string{ingress.AnnotationAddress: address}},
+		Definition: builtin.Gateways,
+		Content:    map[string]any{"spec": map[string]any{"gatewayClassName": "skein", "listeners": listeners}},
 	})
-	g := &ingress.GatewayAddress{ObjectMeta: metav1.ObjectMeta{Name: addressKey(gateway).Name, UID: "address"}}
-	if row, ok := w.Store.Get(addressKey(gateway)); ok {
-		g = leadertest.Decode[ingress.GatewayAddress](w, row)
-	}
-	g.Spec = ingress.GatewayAddressSpec{Namespace: "default", Gateway: gateway, UID: "gateway", Type: serviceType}
-	for _, port := range ports {
-		g.Spec.Ports = append(g.Spec.Ports, ingress.GatewayPort{Port: port})
-	}
-	w.Put(g)
 	return status(w, gateway)
+}
+
+func remove(w *leadertest.World, gateway string) {
+	w.Delete(state.Key{Kind: builtin.Gateways, Namespace: "default", Name: gateway})
 }
 
 func TestOwnAddress(t *testing.T) {
 	run(t, func(w *leadertest.World) {
-		a, b := put(w, "a", corev1.ServiceTypeClusterIP, 80), put(w, "1.b", corev1.ServiceTypeClusterIP, 80)
+		a, b := put(w, "a", ingress.AddressClusterIP, 80), put(w, "1.b", ingress.AddressClusterIP, 80)
 		if a.Problem+b.Problem != "" || a.Service != "a-gateway" || a.Addresses[0] == b.Addresses[0] || a.Ports[0].Local == b.Ports[0].Local {
 			t.Fatalf("got %+v and %+v, want different addresses and listeners", a, b)
 		}
-		if more := put(w, "a", corev1.ServiceTypeClusterIP, 80, 8080); len(more.Ports) != 2 || more.Ports[0] != a.Ports[0] || more.Addresses[0] != a.Addresses[0] {
+		if more := put(w, "a", ingress.AddressClusterIP, 80, 8080); len(more.Ports) != 2 || more.Ports[0] != a.Ports[0] || more.Addresses[0] != a.Addresses[0] {
 			t.Errorf("got %+v after adding a port to %+v, want the first port unchanged", more, a)
 		}
 		w.Delete(serviceKey(a.Service))
-		w.Delete(addressKey("1.b"))
+		remove(w, "1.b")
 		w.Sleep(10 * time.Second)
 		_, hasA := w.Store.Get(serviceKey(a.Service))
 		if _, hasB := w.Store.Get(serviceKey(b.Service)); !hasA || hasB {
@@ -91,14 +99,14 @@ func TestOwnAddress(t *testing.T) {
 func TestNodePortHasOneOwner(t *testing.T) {
 	run(t, func(w *leadertest.World) {
 		w.Put(&object.AddressPool{ObjectMeta: metav1.ObjectMeta{Name: "pool", UID: "pool"}})
-		a, b := put(w, "a", corev1.ServiceTypeNodePort, 8080), put(w, "b", corev1.ServiceTypeNodePort, 8080)
+		a, b := put(w, "a", ingress.AddressRouter, 8080), put(w, "b", ingress.AddressRouter, 8080)
 		if len(a.Ports) != 1 || len(b.Ports) != 0 || !strings.Contains(b.Problem, "a-gateway") {
 			t.Fatalf("got %+v and %+v, want only the first Gateway to have the port", a, b)
 		}
 		if svc := leadertest.Decode[corev1.Service](w, leadertest.MustGet(w, serviceKey(a.Service))); !networking.OnNodes(svc, true) {
 			t.Errorf("the Service is not on the nodes' addresses: %+v", svc)
 		}
-		put(w, "a", corev1.ServiceTypeClusterIP, 8080)
+		put(w, "a", ingress.AddressClusterIP, 8080)
 		if b := status(w, "b"); len(b.Ports) != 1 {
 			t.Errorf("got %+v, want the second Gateway to get the released port", b)
 		}
@@ -108,10 +116,10 @@ func TestNodePortHasOneOwner(t *testing.T) {
 func TestOtherServiceIsLeftAlone(t *testing.T) {
 	run(t, func(w *leadertest.World) {
 		w.Put(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "a-gateway", UID: "mine"}})
-		if a := put(w, "a", corev1.ServiceTypeClusterIP, 80); a.Service != "" || !strings.Contains(a.Problem, "already exists") {
+		if a := put(w, "a", ingress.AddressClusterIP, 80); a.Service != "" || !strings.Contains(a.Problem, "already exists") {
 			t.Errorf("got %+v, want a problem and no Service", a)
 		}
-		w.Delete(addressKey("a"))
+		remove(w, "a")
 		w.Sleep(time.Minute)
 		leadertest.MustGet(w, serviceKey("a-gateway"))
 	})

@@ -270,8 +270,8 @@ func TestFirewall(t *testing.T) {
 func TestIPv6(t *testing.T) {
 	t.Parallel()
 	cfg := Config{IPv6: func() bool { return true }}
-	got := fmt.Sprint(New(cfg).compute(newClusterState("n1"), newOwners(cfg)).Listeners)
-	if want := "[{0.0.0.0:80 80} {[::]:80 80} {0.0.0.0:443 443} {[::]:443 443}]"; got != want {
+	got := fmt.Sprint(New(cfg).compute(&clusterState{node: "n1", shared: 1}, newOwners(cfg)).Listeners)
+	if want := "[{0.0.0.0:80 80 false  invalid IP} {[::]:80 80 false  invalid IP} {0.0.0.0:443 443 true  invalid IP} {[::]:443 443 true  invalid IP}]"; got != want {
 		t.Errorf("listeners = %s, want %s", got, want)
 	}
 }
