@@ -73,9 +73,9 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	return s
 }
 
-// maxMessage is the maximum size of an RPC message in bytes. It is above the 4 MiB limit on
+// maxMessage is the maximum size of an RPC message in bytes. It is above the 16 MiB limit on
 // manifests, so that an oversized manifest gets the more helpful error for that limit.
-const maxMessage = 8 << 20
+const maxMessage = 18 << 20
 
 // ClientHandler returns the handler for the client port. Callers authenticate with a bearer token.
 func (s *Server) ClientHandler() http.Handler {

@@ -57,9 +57,10 @@ var (
 )
 
 var procedures = map[string]procedure{
-	rpc.ClusterServiceVersionProcedure:       {public: true},
-	rpc.ClusterServiceReviewAccessProcedure:  everyUser,
-	rpc.ExplainServiceExplainFieldsProcedure: {action: authz.Attributes{Verb: "get", Path: "/openapi/v3"}},
+	rpc.ClusterServiceVersionProcedure:         {public: true},
+	rpc.ClusterServiceReviewAccessProcedure:    everyUser,
+	rpc.ExplainServiceExplainFieldsProcedure:   {action: authz.Attributes{Verb: "get", Path: "/openapi/v3"}},
+	rpc.ExplainServiceListCustomKindsProcedure: {action: authz.Attributes{Verb: "get", Path: "/apis"}},
 
 	// The manifests of Apply and Delete name the objects, so the store and the handler authorize
 	// each object.

@@ -34,21 +34,22 @@ type call struct {
 
 // connectCalls classifies the Connect procedures that are not plain writes.
 var connectCalls = map[string]call{
-	skeinv1connect.ClusterServiceGetProcedure:            {verb: read},
-	skeinv1connect.ClusterServiceDescribeProcedure:       {verb: read},
-	skeinv1connect.ClusterServiceStatusProcedure:         {verb: read},
-	skeinv1connect.ClusterServiceVersionProcedure:        {verb: read, immediate: true}, // used as a health check
-	skeinv1connect.ClusterServiceListTokensProcedure:     {verb: read},
-	skeinv1connect.ClusterServiceAuditLogProcedure:       {verb: read},
-	skeinv1connect.ClusterServiceReviewAccessProcedure:   {verb: read},
-	skeinv1connect.RolloutServiceRolloutStatusProcedure:  {verb: read},
-	skeinv1connect.RolloutServiceRolloutHistoryProcedure: {verb: read},
-	skeinv1connect.ExplainServiceExplainProcedure:        {verb: read},
-	skeinv1connect.ExplainServiceExplainFieldsProcedure:  {verb: read},
-	skeinv1connect.ExplainServiceCheckSitesProcedure:     {verb: read},
-	skeinv1connect.ExplainServiceListRoutersProcedure:    {verb: read},
-	skeinv1connect.InsideServiceUsageHistoryProcedure:    {verb: read},
-	skeinv1connect.StorageServiceListVolumesProcedure:    {verb: read},
+	skeinv1connect.ClusterServiceGetProcedure:             {verb: read},
+	skeinv1connect.ClusterServiceDescribeProcedure:        {verb: read},
+	skeinv1connect.ClusterServiceStatusProcedure:          {verb: read},
+	skeinv1connect.ClusterServiceVersionProcedure:         {verb: read, immediate: true}, // used as a health check
+	skeinv1connect.ClusterServiceListTokensProcedure:      {verb: read},
+	skeinv1connect.ClusterServiceAuditLogProcedure:        {verb: read},
+	skeinv1connect.ClusterServiceReviewAccessProcedure:    {verb: read},
+	skeinv1connect.RolloutServiceRolloutStatusProcedure:   {verb: read},
+	skeinv1connect.RolloutServiceRolloutHistoryProcedure:  {verb: read},
+	skeinv1connect.ExplainServiceExplainProcedure:         {verb: read},
+	skeinv1connect.ExplainServiceExplainFieldsProcedure:   {verb: read},
+	skeinv1connect.ExplainServiceListCustomKindsProcedure: {verb: read},
+	skeinv1connect.ExplainServiceCheckSitesProcedure:      {verb: read},
+	skeinv1connect.ExplainServiceListRoutersProcedure:     {verb: read},
+	skeinv1connect.InsideServiceUsageHistoryProcedure:     {verb: read},
+	skeinv1connect.StorageServiceListVolumesProcedure:     {verb: read},
 
 	skeinv1connect.ClusterServiceWatchProcedure: {verb: follow},
 	skeinv1connect.ClusterServiceAwaitProcedure: {verb: follow},

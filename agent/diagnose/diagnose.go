@@ -66,6 +66,7 @@ type Diagnoser struct {
 	images     Images
 	rollouts   Rollouts
 	watchPulls func(context.Context) PullWatcher
+	custom     customHealth
 }
 
 // New returns a Diagnoser.

@@ -39,6 +39,9 @@ func (dg *Diagnoser) ExplainObject(ctx context.Context, ref *skeinv1.ObjectRef) 
 		}
 	}
 	f := &facts{Diagnoser: dg, ctx: ctx}
+	if custom, ok := obj.(*object.Custom); ok {
+		return dg.explainHolds(f.explainCustom(custom, row), obj), f.err
+	}
 	if explanation := f.Explain(obj); explanation != nil {
 		dg.explainLostData(explanation, obj)
 		f.explainDeletedClaims(explanation, obj)

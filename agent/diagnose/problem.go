@@ -51,7 +51,7 @@ func clusterProblem(topic, remedy, summary string) Problem {
 func objectProblem(key state.Key, topic, summary string) Problem {
 	name := strings.ToLower(key.Kind) + "/" + key.Name
 	command := "explain"
-	if k, _ := object.KindNamed(key.Kind); k.Explain == nil && key.Kind != object.KindIngress {
+	if k, _ := object.KindNamed(key.Kind); k.Explain == nil && key.Kind != object.KindIngress && !object.IsCustom(key.Kind) {
 		command = "describe"
 	}
 	return Problem{

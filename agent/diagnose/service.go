@@ -232,7 +232,7 @@ func (dg *Diagnoser) PortWarnings(results []store.Result) ([]string, error) {
 	}
 	for _, r := range results {
 		row, ok := dg.Cfg.Consensus.Store().Get(r.Key)
-		if !ok || r.Action == manifest.Unchanged || r.Key.Kind != object.KindService && object.KindsByName[r.Key.Kind].PodTemplate == nil {
+		if !ok || r.Action == manifest.Unchanged || object.IsCustom(r.Key.Kind) || r.Key.Kind != object.KindService && object.KindsByName[r.Key.Kind].PodTemplate == nil {
 			continue
 		}
 		obj, err := object.DecodeAny(row)

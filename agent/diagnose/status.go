@@ -375,6 +375,7 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 			o.Notes = append(o.Notes, health.Notes...)
 		}
 	}
+	o.add(dg.customProblems(list)...)
 	return perNode, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
@@ -37,6 +38,11 @@ func (m *Manifest) Conflicts(next, old object.Object, w ownership.Writer) ([]*Er
 	if err != nil {
 		return nil, err
 	}
+	return m.DescribeConflicts(conflicts, old, w.Time), nil
+}
+
+// DescribeConflicts returns an error for each conflict between m and old; see [Manifest.Conflicts].
+func (m *Manifest) DescribeConflicts(conflicts []ownership.Conflict, old object.Object, now time.Time) []*Error {
 	var lost schema.Problems
 	for _, c := range conflicts {
 		if m.source.covers(old, c.Live.At) {
@@ -44,16 +50,16 @@ func (m *Manifest) Conflicts(next, old object.Object, w ownership.Writer) ([]*Er
 		}
 		setBy := "(set by " + c.Manager
 		if c.Time != nil {
-			setBy += ", " + duration.HumanDuration(max(0, w.Time.Sub(c.Time.Time))) + " ago"
+			setBy += ", " + duration.HumanDuration(max(0, now.Sub(c.Time.Time))) + " ago"
 		}
-		if live := leafOf(&c.Live); c.Next != nil && m.declares(c.Next.At) {
+		if live := leafOf(&c.Live); c.Next != nil && (m.Untyped() || m.declares(c.Next.At)) {
 			live, want := narrowDiff(live, leafOf(c.Next))
-			lost.Hint(want.at, conflictHint(want.at), "is %s %s), but the manifest specifies %s", conflictValue(old, live), setBy, conflictValue(next, want))
+			lost.Hint(want.at, conflictHint(want.at), "is %s %s), but the manifest specifies %s", conflictValue(old, live), setBy, conflictValue(old, want))
 		} else {
 			lost.Hint(live.at, "add the field to the manifest, or use --force to discard the current value", "is %s %s), but the manifest omits it", conflictValue(old, live), setBy)
 		}
 	}
-	return m.locate(lost.List), nil
+	return m.locate(lost.List)
 }
 
 // covers reports whether the field at path in old is unchanged since the manifest was exported.

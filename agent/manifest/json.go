@@ -18,6 +18,7 @@ func readJSONFrom(data []byte, line int) ([]*value, error) {
 	r := jsonReader{dec: json.NewDecoder(bytes.NewReader(data)), data: data, line: line}
 	r.dec.UseNumber()
 	var docs []*value
+	var total fileBudget
 	for {
 		r.budget = budget{}
 		from := r.dec.InputOffset()
@@ -31,12 +32,13 @@ func readJSONFrom(data []byte, line int) ([]*value, error) {
 		if r.dec.InputOffset()-from > maxDocument {
 			return nil, &treeError{line: v.line, msg: fmt.Sprintf("document is larger than %d MiB", maxDocument>>20)}
 		}
-		if v.shape != null {
-			docs = append(docs, v)
+		if v.shape == null {
+			continue
 		}
-		if len(docs) > maxDocuments {
-			return nil, &treeError{line: v.line, msg: fmt.Sprintf("contains more than %d documents", maxDocuments)}
+		if err := total.spend(v); err != nil {
+			return nil, err
 		}
+		docs = append(docs, v)
 	}
 }
 

@@ -114,7 +114,7 @@ func TestParseIdentifiesOtherFormats(t *testing.T) {
 		"a route":                    {"apiVersion: gateway.networking.k8s.io/v1\nkind: TCPRoute\nmetadata: {name: a}\n", "the kind TCPRoute is not supported yet", "NodePort"},
 		"custom resource":            {"apiVersion: cert-manager.io/v1\nkind: Certificate\nmetadata: {name: a}\n", "kind Certificate in cert-manager.io/v1 is a custom resource", "skein.dev/tls: auto"},
 		"custom route":               {"apiVersion: traefik.io/v1alpha1\nkind: IngressRoute\nmetadata: {name: a}\n", "is a custom resource", "use an Ingress"},
-		"custom workload":            {"apiVersion: example.com/v1\nkind: Widget\nmetadata: {name: a}\n", "is a custom resource", "Deployments"},
+		"custom workload":            {"apiVersion: example.com/v1\nkind: Widget\nmetadata: {name: a}\n", "is a custom resource", "skein get crds"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := Parse("x.yaml", []byte(tt.text), "")

@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	kubeschema "k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/quota"
@@ -38,6 +39,7 @@ type Manifest struct {
 	listPath string         // path of the object in its List, if any
 	lines    map[string]int // line of each path in the manifest
 	warnings []schema.Problem
+	desired  map[string]any // see [Manifest.Desired]
 
 	keepReplicas bool // another component manages the replica count
 	source       exportSource
@@ -117,7 +119,14 @@ func Warnings(all []Manifest) []string {
 }
 
 func (m *Manifest) locate(list []schema.Problem) []*Error {
-	return prefixPaths(m.listPath, locateProblems(m.File, title(m.Object), m.Line, m.lines, list))
+	return prefixPaths(m.listPath, locateProblems(m.File, m.title(), m.Line, m.lines, list))
+}
+
+func (m *Manifest) title() string {
+	if m.Kind.Singular == "" {
+		return title(m.Object)
+	}
+	return namedTitle(m.Kind.Singular, m.Object.GetName())
 }
 
 // prefixPaths prepends an object's path in its List to the paths of its errors.
@@ -189,6 +198,8 @@ func (p *parser) text(data []byte) error {
 	if err != nil {
 		return textError(p.file, err)
 	}
+	p.defined = map[kubeschema.GroupKind]CustomKind{}
+	p.noteDefinitions(docs)
 	for _, doc := range docs {
 		p.document(doc)
 	}
@@ -221,6 +232,9 @@ type parser struct {
 	errs            []*Error
 	lineByKey       map[state.Key]int // line of each object
 	generated       int               // number of generated objects skipped
+
+	custom  CustomKinds                         // may be nil
+	defined map[kubeschema.GroupKind]CustomKind // the kinds that the input defines
 
 	partial         []Manifest // invalid objects that could be partly decoded
 	skipUnsupported bool       // skip unsupported input that nothing depends on
@@ -264,6 +278,10 @@ func (p *parser) document(doc *value) {
 			return
 		}
 	}
+	if kind, apiVersions := p.untypedKind(doc); kind != nil {
+		p.untyped(kind, apiVersions, doc)
+		return
+	}
 	if items := doc.at("items"); strings.HasSuffix(kindField.text, "List") && items != nil {
 		p.items(doc, items)
 		return
@@ -273,7 +291,7 @@ func (p *parser) document(doc *value) {
 	if ok = ok && !homonym; !ok || !kind.Manifest {
 		msg, hint := object.RefusedKind(kindField.text)
 		if homonym || !ok && !object.KnownKind(kindField.text) && object.IsExtension(version.text) {
-			msg, hint = fmt.Sprintf("kind %s in %s is a custom resource, which is not supported", schema.Clip(kindField.text), schema.Clip(version.text)), object.CustomResourceHint(kindField.text, version.text)
+			msg, hint = missingDefinition(kindField.text, version.text)
 		}
 		if reason := cmp.Or(object.SkipReason(kindField.text, version.text), unusedWebhookReason(kindField.text, version.text, doc)); reason != "" && !ok {
 			p.skippedNoop = true
@@ -323,13 +341,7 @@ func (p *parser) object(kind *object.Kind, doc *value, versionWarning string) {
 	if decodeErr == nil {
 		m.readSource(doc)
 		m.Generated = generateName(obj)
-		if kind.Namespaced && obj.GetNamespace() == "" {
-			obj.SetNamespace(p.namespace)
-		}
-		if !kind.Namespaced && obj.GetNamespace() != "" { // Kubernetes ignores it too
-			m.warnings = append(m.warnings, schema.Problem{Path: "metadata.namespace", Msg: "is ignored: a " + kind.Singular + " is not namespaced"})
-			obj.SetNamespace("")
-		}
+		m.warnings = append(m.warnings, p.setNamespace(kind, obj)...)
 		if q, ok := obj.(*corev1.ResourceQuota); ok {
 			m.warnings = append(m.warnings, quota.DropDeviceLimits(q)...)
 		}
@@ -349,11 +361,27 @@ func (p *parser) object(kind *object.Kind, doc *value, versionWarning string) {
 		}
 		return
 	}
+	p.add(m)
+}
+
+// setNamespace defaults the namespace of obj. It returns a warning if the kind is not namespaced.
+func (p *parser) setNamespace(kind *object.Kind, obj object.Object) []schema.Problem {
+	if kind.Namespaced {
+		obj.SetNamespace(cmp.Or(obj.GetNamespace(), p.namespace))
+	} else if obj.GetNamespace() != "" { // Kubernetes ignores it too
+		obj.SetNamespace("")
+		return []schema.Problem{{Path: "metadata.namespace", Msg: "is ignored: a " + kind.Singular + " is not namespaced"}}
+	}
+	return nil
+}
+
+// add adds a valid manifest to the result, unless it repeats an object.
+func (p *parser) add(m Manifest) {
 	if before, duplicate := p.lineByKey[m.Key()]; duplicate {
-		p.errorf(doc.line, "", "", "%s is specified twice, first on line %d", name, before)
+		p.errorf(m.Line, "", "", "%s is specified twice, first on line %d", m.title(), before)
 		return
 	}
-	p.lineByKey[m.Key()] = doc.line
+	p.lineByKey[m.Key()] = m.Line
 	p.out = append(p.out, m)
 }
 
@@ -374,10 +402,17 @@ func (m *Manifest) readSource(doc *value) {
 
 // title returns the name of obj for use in an error.
 func title(obj object.Object) string {
-	if k := object.KindOf(obj); k != nil && obj.GetName() != "" {
-		return fmt.Sprintf("%s %q", k.Singular, schema.Clip(obj.GetName()))
+	if k := object.KindOf(obj); k != nil {
+		return namedTitle(k.Singular, obj.GetName())
 	}
 	return ""
+}
+
+func namedTitle(kind, name string) string {
+	if name == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s %q", kind, schema.Clip(name))
 }
 
 // locateProblems converts problems to errors. Each error gets the line number of its path or, if

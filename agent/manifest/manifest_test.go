@@ -342,17 +342,17 @@ func TestParseInputLimits(t *testing.T) {
 		bomb += fmt.Sprintf("%c: &%c [%s]\n", c, c, strings.TrimSuffix(strings.Repeat(fmt.Sprintf("*%c,", c-1), 10), ","))
 	}
 	tests := map[string]struct{ text, want string }{
-		"the file":                   {strings.Repeat("#", maxManifest+1), "is larger than 4 MiB"},
+		"the file":                   {strings.Repeat("#", maxManifest+1), "is larger than 16 MiB"},
 		"a document":                 {"a: " + strings.Repeat("x", maxDocument), "document is larger than 2 MiB"},
 		"a JSON document":            {`{"a":"` + strings.Repeat("x", maxDocument) + `"}`, "document is larger than 2 MiB"},
 		"documents":                  {strings.Repeat("---\na: b\n", maxDocuments+1), "contains more than 5000 documents"},
 		"JSON documents":             {strings.Repeat("{}\n", maxDocuments+1), "contains more than 5000 documents"},
 		"depth":                      {"a: " + strings.Repeat("[", 60) + strings.Repeat("]", 60), "is nested more than 50 levels deep"},
 		"JSON depth":                 {strings.Repeat(`{"a":`, 60) + "1" + strings.Repeat("}", 60), "is nested more than 50 levels deep"},
-		"brackets":                   {"a: " + strings.Repeat("[", 200_000), "contains more than 20000 values"},
-		"values":                     {"a: [" + strings.Repeat("1,", maxNodes) + "]", "contains more than 20000 values"},
-		"JSON values":                {"[" + strings.Repeat("1,", maxNodes) + "1]", "contains more than 20000 values"},
-		"a billion laughs":           {bomb, "contains more than 20000 values"},
+		"brackets":                   {"a: " + strings.Repeat("[", 200_000), "contains more than 50000 values"},
+		"values":                     {"a: [" + strings.Repeat("1,", maxNodes) + "]", "contains more than 50000 values"},
+		"JSON values":                {"[" + strings.Repeat("1,", maxNodes) + "1]", "contains more than 50000 values"},
+		"a billion laughs":           {bomb, "contains more than 50000 values"},
 		"recursive alias":            {"a: &a [*a]", "is nested more than 50 levels deep"},
 		"trailing content":           {"{a: b}\n{c: d}\n", "invalid JSON"},
 		"content after document end": {"a: b\n...\nc: d\n", "is required"},

@@ -9,9 +9,10 @@ import (
 
 // ParseNames is like ParseFiles for callers that only need to identify the objects, such as delete.
 // If the manifest is invalid, it reads only each object's kind, namespace and name.
-func ParseNames(filename string, data []byte, starts []int32, namespace string) (out []Manifest, generated int, err error) {
-	if out, generated, err = ParseFiles(filename, data, starts, namespace); err == nil {
-		return out, generated, nil
+func ParseNames(filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, err error) {
+	p := parser{file: filename, namespace: namespace, custom: custom}
+	if err = p.files(data, starts); err == nil {
+		return p.out, p.generated, nil
 	}
 	docs, readErr := read(data)
 	if readErr != nil {
@@ -28,10 +29,11 @@ func ParseNames(filename string, data []byte, starts []int32, namespace string) 
 			docs = append(items.items, docs...)
 			continue
 		}
-		if object.Dispensable(stringValue(doc.at("kind")), stringValue(doc.at("apiVersion"))) {
+		kind, _ := p.untypedKind(doc)
+		if kind == nil && object.Dispensable(stringValue(doc.at("kind")), stringValue(doc.at("apiVersion"))) {
 			continue // no object of this kind can exist
 		}
-		m, ok := parseName(doc, namespace)
+		m, ok := parseName(kind, doc, namespace)
 		if !ok {
 			return nil, 0, err
 		}
@@ -55,11 +57,16 @@ func convertedVersion(kind *object.Kind, doc *value) string {
 	return stringValue(converted.at("apiVersion"))
 }
 
-// parseName reads the kind, name and namespace of an object.
-func parseName(doc *value, namespace string) (m Manifest, ok bool) {
-	kind := object.KindsByName[stringValue(doc.at("kind"))]
+// parseName reads the kind, name and namespace of an object. kind is nil unless the object is untyped.
+func parseName(kind *object.Kind, doc *value, namespace string) (m Manifest, ok bool) {
+	if kind == nil {
+		kind = object.KindsByName[stringValue(doc.at("kind"))]
+		if kind == nil || !kind.Manifest || convertedVersion(kind, doc) != kind.APIVersion {
+			return m, false
+		}
+	}
 	name := stringValue(doc.at("metadata").at("name"))
-	if kind == nil || !kind.Manifest || name == "" || convertedVersion(kind, doc) != kind.APIVersion {
+	if name == "" {
 		return m, false
 	}
 	obj := kind.New()

@@ -107,7 +107,7 @@ func (p *patcher) checkContainerNames(next, old object.Object) {
 // A patcher applies a patch to the object in a row.
 type patcher struct {
 	schema.Problems
-	kind  *object.Kind
+	kind  *object.Kind // nil for an untyped object
 	row   *state.Row
 	lines map[string]int // line of each path in the edited text
 }

@@ -27,6 +27,9 @@ func (p *patcher) json(patch []byte, want shape, desc string) ([]byte, error) {
 	if len(patch) > maxDocument || len(docs) != 1 || docs[0].shape != want {
 		return nil, &Error{Object: p.row.Key.String(), Msg: "expected " + desc}
 	}
+	if p.kind == nil {
+		return p.untypedJSON(docs[0])
+	}
 	coerce(docs[0], p.kind.Type)
 	var r decoder
 	r.copy(docs[0])
@@ -38,6 +41,9 @@ func (p *patcher) json(patch []byte, want shape, desc string) ([]byte, error) {
 
 // strategic applies a strategic merge patch, which merges keyed lists item by item.
 func (p *patcher) strategic(current map[string]any, patch []byte) (map[string]any, error) {
+	if p.kind == nil {
+		return p.mergeWith(current, patch, jsonpatch.MergePatch)
+	}
 	return p.mergeWith(current, patch, func(body, patch []byte) ([]byte, error) {
 		return strategicpatch.StrategicMergePatch(body, patch, p.zeroObject())
 	})
@@ -110,7 +116,7 @@ func (p *patcher) zeroObject() any { return reflect.Zero(p.kind.Type).Interface(
 // editPatch returns the strategic merge patch between the two texts of an edit. Problems in the
 // edited text are recorded with their lines.
 func (p *patcher) editPatch(edit *skeinv1.Edit) ([]byte, error) {
-	var sides [2][]byte
+	var both [2]*value
 	for i, text := range [][]byte{edit.GetBefore(), edit.GetAfter()} {
 		docs, err := readUnique(text)
 		if err != nil {
@@ -119,8 +125,15 @@ func (p *patcher) editPatch(edit *skeinv1.Edit) ([]byte, error) {
 		if len(docs) != 1 || docs[0].shape != mapping {
 			return nil, &Error{File: edit.GetFilename(), Line: 1, Msg: "the file must contain only the object being edited"}
 		}
+		both[i] = docs[0]
+	}
+	if p.kind == nil {
+		return p.untypedEditPatch(both)
+	}
+	var sides [2][]byte
+	for i, doc := range both {
 		var r decoder // ignores cluster-set fields, as when parsing a manifest
-		r.read(p.kind, docs[0])
+		r.read(p.kind, doc)
 		sides[i], p.lines, p.List = r.out, r.lines, r.Problems.List
 	}
 	if len(p.List) > 0 || bytes.Equal(sides[0], sides[1]) {

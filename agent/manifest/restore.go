@@ -140,7 +140,7 @@ func (s *Saved) Update(row *state.Row) (object.Object, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
-	if err := s.checkPreconditions(old); err != nil {
+	if err := s.CheckPreconditions(old); err != nil {
 		return nil, "", err
 	}
 	object.Default(old) // a newly introduced default is not a change

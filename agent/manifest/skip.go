@@ -1,9 +1,10 @@
 package manifest
 
 // ParseApplied is like ParseFiles, but also returns a message for each object that it skipped
-// because the object would have no effect.
-func ParseApplied(filename string, data []byte, starts []int32, namespace string) (out []Manifest, generated int, skipped []string, err error) {
-	p := parser{file: filename, namespace: namespace}
+// because the object would have no effect. It accepts objects of the kinds that custom finds, which
+// may be nil.
+func ParseApplied(filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, skipped []string, err error) {
+	p := parser{file: filename, namespace: namespace, custom: custom}
 	if err := p.files(data, starts); err != nil {
 		return nil, 0, nil, err
 	}
@@ -20,8 +21,8 @@ func (p *parser) skippedMessages() (msgs []string) {
 // ParseSupported is like ParseFiles, but skips unsupported objects and fields if the remaining
 // objects behave the same without them. skipped has a message for each skipped object; [Warnings]
 // reports skipped fields.
-func ParseSupported(filename string, data []byte, starts []int32, namespace string) (out []Manifest, generated int, skipped []string, err error) {
-	p := parser{file: filename, namespace: namespace, skipUnsupported: true}
+func ParseSupported(filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, skipped []string, err error) {
+	p := parser{file: filename, namespace: namespace, custom: custom, skipUnsupported: true}
 	if err := p.files(data, starts); err != nil {
 		return nil, 0, nil, err
 	}
@@ -33,8 +34,8 @@ func ParseSupported(filename string, data []byte, starts []int32, namespace stri
 
 // ParsePartial returns whatever objects can be decoded from an invalid manifest. Use them only to
 // find further errors.
-func ParsePartial(filename string, data []byte, namespace string) []Manifest {
-	p := parser{file: filename, namespace: namespace}
+func ParsePartial(filename string, data []byte, namespace string, custom CustomKinds) []Manifest {
+	p := parser{file: filename, namespace: namespace, custom: custom}
 	_ = p.text(data) // the caller already has the error
 	return append(p.out, p.partial...)
 }

@@ -27,12 +27,12 @@ func TestParseSupported(t *testing.T) {
 	if _, err := Parse("x.yaml", []byte(unsupportedText), ""); err == nil {
 		t.Error("Parse accepted unsupported input")
 	}
-	all, _, skipped, err := ParseSupported("x.yaml", []byte(unsupportedText), nil, "")
+	all, _, skipped, err := ParseSupported("x.yaml", []byte(unsupportedText), nil, "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	warnings := strings.Join(append(skipped, Warnings(all)...), "\n")
-	want := `x.yaml:10: kind: kind Widget in example.com/v1 is a custom resource, which is not supported: m was skipped
+	want := `x.yaml:10: kind: kind Widget in example.com/v1 is a custom resource whose definition is not installed: m was skipped
 x.yaml:5: pod "a": spec.schedulerName: is not supported and was skipped
 x.yaml:7: pod "a": spec.containers[0].resources.limits["nvidia.com/gpu"]: is not supported and was skipped`
 	if diff := cmp.Diff(want, warnings); diff != "" {
@@ -55,7 +55,7 @@ func TestParseSupportedKeepsRestrictions(t *testing.T) {
 		"apiVersion: admissionregistration.k8s.io/v1\nkind: ValidatingWebhookConfiguration\nmetadata: {name: a}\n",
 		"apiVersion: v1\nkind: Pdo\nmetadata: {name: a}\n",
 	} {
-		if _, _, _, err := ParseSupported("x.yaml", []byte(text), nil, ""); err == nil || !strings.Contains(err.Error(), "x.yaml:") {
+		if _, _, _, err := ParseSupported("x.yaml", []byte(text), nil, "", nil); err == nil || !strings.Contains(err.Error(), "x.yaml:") {
 			t.Errorf("ParseSupported(%q): got %v, want an error with the file name", text, err)
 		}
 	}
@@ -93,26 +93,26 @@ func TestNoopFieldsIgnoredWithWarning(t *testing.T) {
 
 func TestNoopKindsSkipped(t *testing.T) {
 	const watch = "apiVersion: monitoring.coreos.com/v1\nkind: ServiceMonitor\nmetadata: {name: m}\n"
-	all, _, skipped, err := ParseApplied("m.yaml", []byte(objecttest.Service+"---\n"+watch+"---\napiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {name: d}\n"), nil, "")
+	all, _, skipped, err := ParseApplied("m.yaml", []byte(objecttest.Service+"---\n"+watch+"---\napiVersion: storage.k8s.io/v1\nkind: CSIDriver\nmetadata: {name: d}\n"), nil, "", nil)
 	if err != nil || len(all) != 1 {
 		t.Fatalf("ParseApplied = %d objects, %v; want 1 object", len(all), err)
 	}
 	if len(skipped) != 2 || !strings.HasSuffix(skipped[0], "ServiceMonitor m is ignored: it configures a Prometheus operator") || !strings.Contains(skipped[1], "CSIDriver d is ignored") {
 		t.Errorf("got skipped objects %q, want the ServiceMonitor and the CSIDriver", skipped)
 	}
-	if all, _, skipped, err := ParseApplied("m.yaml", []byte(watch), nil, ""); err != nil || len(all) > 0 || len(skipped) != 1 {
+	if all, _, skipped, err := ParseApplied("m.yaml", []byte(watch), nil, "", nil); err != nil || len(all) > 0 || len(skipped) != 1 {
 		t.Errorf("manifest with only skipped kinds: got %d objects, skipped %q, %v; want no objects and 1 skipped", len(all), skipped, err)
 	}
-	if all, _, err := ParseNames("m.yaml", []byte(watch), nil, ""); err != nil || len(all) > 0 {
+	if all, _, err := ParseNames("m.yaml", []byte(watch), nil, "", nil); err != nil || len(all) > 0 {
 		t.Errorf("ParseNames: got %d objects, %v; want none", len(all), err)
 	}
-	if _, _, _, err := ParseApplied("m.yaml", []byte(objecttest.Service+"---\n"+strings.Replace(watch, "ServiceMonitor", "Prometheus", 1)), nil, ""); err == nil {
+	if _, _, _, err := ParseApplied("m.yaml", []byte(objecttest.Service+"---\n"+strings.Replace(watch, "ServiceMonitor", "Prometheus", 1)), nil, "", nil); err == nil {
 		t.Error("a Prometheus, which runs Pods, was skipped")
 	}
 }
 
 func TestParseNamesSkipsUnknownKinds(t *testing.T) {
-	all, _, err := ParseNames("x.yaml", []byte(unsupportedText), nil, "")
+	all, _, err := ParseNames("x.yaml", []byte(unsupportedText), nil, "", nil)
 	if err != nil || len(all) != 1 || all[0].Object.GetName() != "a" {
 		t.Errorf("got %d objects, %v; want only Pod a", len(all), err)
 	}

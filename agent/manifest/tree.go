@@ -11,11 +11,12 @@ import (
 
 // Limits on user input. They are enforced before decoding.
 const (
-	maxManifest  = 4 << 20 // bytes, across all documents
-	maxDocument  = 2 << 20 // bytes
+	maxManifest  = 16 << 20 // bytes, across all documents
+	maxDocument  = 2 << 20  // bytes
 	maxDocuments = 5000
 	maxDepth     = 50
-	maxNodes     = 20_000 // values per document; an alias counts each time it is used
+	maxNodes     = 50_000    // values per document; an alias counts each time it is used
+	maxAllNodes  = 2_000_000 // values across all documents
 )
 
 // shape is the type of a value, independent of YAML or JSON.
@@ -127,6 +128,33 @@ func (b *budget) spend(line, depth int) error {
 		return &treeError{line: line, msg: fmt.Sprintf("contains more than %d values", maxNodes)}
 	case depth > maxDepth:
 		return &treeError{line: line, msg: fmt.Sprintf("is nested more than %d levels deep", maxDepth)}
+	}
+	return nil
+}
+
+// count returns the number of values in v.
+func (v *value) count() int {
+	n := 1
+	for _, item := range v.items {
+		n += item.count()
+	}
+	for _, f := range v.fields {
+		n += f.val.count()
+	}
+	return n
+}
+
+// A fileBudget enforces the limits on all documents of a file.
+type fileBudget struct{ documents, nodes int }
+
+func (b *fileBudget) spend(docs ...*value) error {
+	for _, doc := range docs {
+		if b.documents++; b.documents > maxDocuments {
+			return &treeError{line: doc.line, msg: fmt.Sprintf("contains more than %d documents", maxDocuments)}
+		}
+		if b.nodes += doc.count(); b.nodes > maxAllNodes {
+			return &treeError{line: doc.line, msg: fmt.Sprintf("contains more than %d values in all documents", maxAllNodes), hint: "split it into several files"}
+		}
 	}
 	return nil
 }

@@ -99,8 +99,8 @@ func (m *Manifest) copyObject() object.Object {
 // Create returns the object to create if it does not exist. It does not modify m and may be called
 // repeatedly.
 func (m *Manifest) Create(uid string, now time.Time) (object.Object, error) {
-	if m.expect != 0 {
-		return nil, &state.ConflictError{Key: m.Key(), Want: m.expect}
+	if err := m.CheckPreconditions(nil); err != nil {
+		return nil, err
 	}
 	next := m.copyObject()
 	next.SetUID(types.UID(uid))
@@ -127,7 +127,10 @@ func (m *Manifest) Update(row *state.Row) (object.Object, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
-	if err := m.checkPreconditions(old); err != nil {
+	if object.KeyOf(old) != m.Key() {
+		return nil, "", fmt.Errorf("cannot update %s with a manifest for %s", object.KeyOf(old), m.Key())
+	}
+	if err := m.CheckPreconditions(old); err != nil {
 		return nil, "", err
 	}
 	object.Default(old) // a newly introduced default is not a change
@@ -195,11 +198,12 @@ func mergeItems[T any](live []T, last []string, desired []T, key func(T) string)
 	return merged, added
 }
 
-// checkPreconditions checks that m may be applied to old.
-func (m *Manifest) checkPreconditions(old object.Object) error {
+// CheckPreconditions checks that m may be applied to old, which is nil if the object does not exist.
+func (m *Manifest) CheckPreconditions(old object.Object) error {
 	switch {
-	case object.KeyOf(old) != m.Key():
-		return fmt.Errorf("cannot update %s with a manifest for %s", object.KeyOf(old), m.Key())
+	case old == nil && m.expect != 0:
+		return &state.ConflictError{Key: m.Key(), Want: m.expect}
+	case old == nil:
 	case m.uid != "" && m.uid != string(old.GetUID()):
 		return m.fail([]schema.Problem{{Path: "metadata.uid", Msg: "the object was deleted and recreated with a different UID", Hint: "remove uid and resourceVersion"}})
 	case m.expect != 0 && m.expect != object.Version(old):
@@ -324,6 +328,9 @@ func finishUpdate(next, old object.Object) (string, error) {
 // a command or owned by another object are never prunable.
 func Prunable(obj object.Object, matches func(labels map[string]string) bool) bool {
 	a := appliedOf(obj)
+	if _, custom := obj.(*object.Custom); custom { // it has no such annotation, which operators would copy to other objects
+		a = applied{Labels: ownership.DeclaredLabels(obj)}
+	}
 	given := maps.Clone(obj.GetLabels())
 	maps.DeleteFunc(given, func(key, _ string) bool { return !slices.Contains(a.Labels, key) })
 	return !a.Alone && len(given) > 0 && len(obj.GetOwnerReferences()) == 0 && obj.GetDeletionTimestamp() == nil &&

@@ -116,11 +116,13 @@ func readYAML(data []byte) ([]*value, error) {
 		return nil, &treeError{line: 1 + chunks[maxDocuments].line, msg: fmt.Sprintf("contains more than %d documents", maxDocuments)}
 	}
 	var docs []*value
+	var total fileBudget
 	for _, c := range chunks {
 		if list, err := c.json(); err == nil && list != nil {
-			if docs = append(docs, list...); len(docs) > maxDocuments {
-				return nil, &treeError{line: 1 + c.line, msg: fmt.Sprintf("contains more than %d documents", maxDocuments)}
+			if err := total.spend(list...); err != nil {
+				return nil, err
 			}
+			docs = append(docs, list...)
 			continue
 		}
 		if err := c.check(); err != nil {
@@ -132,6 +134,9 @@ func readYAML(data []byte) ([]*value, error) {
 		}
 		v, err := fromYAML(n, c.line)
 		if err != nil {
+			return nil, err
+		}
+		if err := total.spend(v); err != nil {
 			return nil, err
 		}
 		if v.shape != null {
@@ -152,7 +157,7 @@ func (c chunk) json() ([]*value, error) {
 
 // maxMarks limits the number of characters that can start a YAML value. It is checked before
 // parsing, because each parsed value takes about 300 bytes of memory.
-const maxMarks = 5 * maxNodes
+const maxMarks = 3 * maxNodes
 
 // check rejects a document that would be expensive to parse.
 func (c chunk) check() error {

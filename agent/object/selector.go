@@ -36,7 +36,14 @@ var statusCounts = map[string]string{"status.successful": "succeeded", "status.r
 // MatchFields parses a field selector ("spec.nodeName=n1,status.phase!=Running") for a kind and
 // returns a predicate on rows.
 func MatchFields(kind, selector string) (func(row *state.Row) bool, error) {
-	sel, err := parseFields(kind, selector)
+	k, _ := KindNamed(kind)
+	k.Name = kind
+	return MatchFieldsOf(&k, selector)
+}
+
+// MatchFieldsOf is like [MatchFields] for a descriptor, which may be that of a custom kind.
+func MatchFieldsOf(k *Kind, selector string) (func(row *state.Row) bool, error) {
+	sel, err := parseFields(k.Name, k.Selectable, selector)
 	if err != nil {
 		return nil, err
 	}
@@ -75,13 +82,9 @@ func (f *rowFields) Get(field string) string {
 	return TextAt(f.body, field)
 }
 
-func parseFields(kind, selector string) (fields.Selector, error) {
+func parseFields(kind string, selectable []string, selector string) (fields.Selector, error) {
 	if len(selector) > maxSelector {
 		return nil, fmt.Errorf("field selector: longer than %d bytes", maxSelector)
-	}
-	var selectable []string
-	if k := KindsByName[kind]; k != nil {
-		selectable = k.Selectable
 	}
 	known := append([]string{"metadata.name", "metadata.namespace"}, selectable...)
 	// Unlike Kubernetes, skein allows spaces around fields and values.

@@ -9,6 +9,7 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
@@ -47,12 +48,12 @@ func Describe(row *state.Row, related Related, now time.Time) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	kind := object.KindsByName[row.Key.Kind]
+	kind := object.KindOf(obj)
 	if kind.Internal {
 		return "", fmt.Errorf("cannot describe a %s", kind.Singular)
 	}
 	d := &description{page: page{}, now: now, related: related}
-	d.head(obj, kind)
+	d.head(obj)
 	if len(related.Warnings) > 0 {
 		d.putList("Warnings", related.Warnings)
 	}
@@ -63,6 +64,10 @@ func Describe(row *state.Row, related Related, now time.Time) (string, error) {
 		err = d.job(o)
 	case *batchv1.CronJob:
 		err = d.cronJob(o)
+	case *object.Custom:
+		err = d.custom(o, row)
+	case *apiextensionsv1.CustomResourceDefinition:
+		d.definition(o, row)
 	default:
 		err = d.otherKinds(o)
 	}
@@ -85,9 +90,9 @@ type description struct {
 	describedPod *corev1.Pod // the Pod being described; nil for a template
 }
 
-func (d *description) head(obj object.Object, kind *object.Kind) {
+func (d *description) head(obj object.Object) {
 	d.put("Name", obj.GetName())
-	if kind.Namespaced {
+	if obj.GetNamespace() != "" {
 		d.put("Namespace", obj.GetNamespace())
 	}
 	d.put("Created", d.since(obj.GetCreationTimestamp()))

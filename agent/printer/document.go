@@ -84,6 +84,8 @@ func names(rows []*state.Row) []byte {
 		kindName := strings.ToLower(row.Key.Kind)
 		if k, ok := object.KindsByName[row.Key.Kind]; ok {
 			kindName = k.Singular
+		} else if obj, err := object.DecodeAny(row); err == nil {
+			kindName = object.KindOf(obj).Singular
 		}
 		out.WriteString(kindName + "/" + row.Key.Name + "\n")
 	}

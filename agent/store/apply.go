@@ -38,6 +38,7 @@ type applySet struct {
 	ApplyOptions
 	by        Writer
 	manifests []manifest.Manifest
+	untyped   map[state.Key]*untypedWrite
 
 	allowed map[string][]violation // newly granted privileges, by namespace
 	given   []manifest.Manifest    // the manifests, plus the namespaces with new privileges
@@ -60,8 +61,16 @@ func (s *Store) Create(ctx context.Context, by Writer, manifests []manifest.Mani
 
 // Apply atomically creates or updates objects to match the manifests.
 func (s *Store) Apply(ctx context.Context, by Writer, manifests []manifest.Manifest, opt ApplyOptions) (*Applied, error) {
+	if slices.ContainsFunc(manifests, func(m manifest.Manifest) bool { return m.Untyped() }) {
+		return s.applyUntyped(ctx, by, manifests, opt)
+	}
+	return s.applyPrepared(ctx, by, manifests, opt, nil)
+}
+
+// applyPrepared applies manifests in one transaction. untyped has an entry for each untyped one.
+func (s *Store) applyPrepared(ctx context.Context, by Writer, manifests []manifest.Manifest, opt ApplyOptions, untyped map[state.Key]*untypedWrite) (*Applied, error) {
 	opt.DryRun = opt.DryRun || opt.Diff
-	set := &applySet{ApplyOptions: opt, by: by, manifests: manifests, given: manifests}
+	set := &applySet{ApplyOptions: opt, untyped: untyped, by: by, manifests: manifests, given: manifests}
 	services := slices.ContainsFunc(manifests, func(m manifest.Manifest) bool { return allocates(m.Kind.Name) })
 	index, err := s.commitKinds(ctx, services, func() (*logv1.Txn, error) {
 		var err error
@@ -185,6 +194,9 @@ type objectPlan struct {
 
 // planObject plans the change to one object. It records conflicts but does not fail on them.
 func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, error) {
+	if m.Untyped() {
+		return s.planUntyped(set, m)
+	}
 	key := m.Key()
 	row, exists := s.state().Get(key)
 	if err := checkCompare(set.by, key, exists); err != nil {
@@ -269,7 +281,7 @@ func (s *Store) prune(set *applySet) error {
 	if set.Prune == nil {
 		return nil
 	}
-	for _, kind := range object.Kinds() {
+	for _, kind := range s.prunableKinds() {
 		if !kind.Manifest || !kind.Namespaced {
 			continue
 		}
@@ -331,7 +343,7 @@ func (s *Store) pruneOne(set *applySet, row *state.Row, obj object.Object) error
 		return err
 	}
 	set.txn.Ops = append(set.txn.Ops, txn.GetOps()...)
-	result := Result{Key: row.Key, Action: Pruned, Version: row.Version, Settles: true}
+	result := Result{Key: row.Key, Action: Pruned, Object: obj, Version: row.Version, Settles: true}
 	if set.Diff {
 		if result.Diff, err = printer.Diff(obj, nil); err != nil {
 			return err

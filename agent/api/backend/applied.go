@@ -18,8 +18,12 @@ func Applied(results []store.Result) []*skeinv1.Applied {
 
 // AppliedOne converts a store result to a protobuf message.
 func AppliedOne(r store.Result) *skeinv1.Applied {
+	ref := RefOf(r.Key)
+	if custom, ok := r.Object.(*object.Custom); ok {
+		ref.Kind = object.KindOf(custom).Singular
+	}
 	return &skeinv1.Applied{
-		Object: RefOf(r.Key), Action: r.Action, Version: r.Version, Generation: r.Generation, Awaitable: r.Settles,
+		Object: ref, Action: r.Action, Version: r.Version, Generation: r.Generation, Awaitable: r.Settles,
 		Diff: r.Diff, Conflicts: r.Conflicts, Uid: r.UID,
 	}
 }

@@ -60,7 +60,10 @@ func BadRequest(format string, args ...any) error {
 }
 
 func NoSuchObject(ref *skeinv1.ObjectRef) error {
-	kind, _ := object.Lookup(ref.GetKind())
+	kind, ok := object.Lookup(ref.GetKind())
+	if !ok {
+		kind.Singular = ref.GetKind() // a custom kind
+	}
 	return store.NotFoundError(kind, ref.GetNamespace(), ref.GetName())
 }
 

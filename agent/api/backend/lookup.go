@@ -49,7 +49,7 @@ func LookupKind(name string) (object.Kind, error) {
 
 // Resolve fills in the defaults of a reference and converts its kind to the printed form.
 func (s *Server) Resolve(ref *skeinv1.ObjectRef) (*skeinv1.ObjectRef, object.Kind, error) {
-	kind, err := LookupKind(ref.GetKind())
+	kind, err := s.LookupAnyKind(ref.GetKind())
 	if err != nil {
 		return nil, kind, err
 	}
@@ -151,7 +151,7 @@ func (s *Server) PodsOf(ref *skeinv1.ObjectRef) ([]*corev1.Pod, error) {
 		}
 		return s.PodsOfService(svc)
 	}
-	if kind.PodTemplate != nil {
+	if kind.PodTemplate != nil || object.IsCustom(kind.Name) {
 		return s.PodsOwnedBy(row.Key.Namespace, row.UID)
 	}
 	return nil, BadRequest("a %s has no Pods", kind.Singular)

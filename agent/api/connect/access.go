@@ -29,7 +29,7 @@ func (c *ClusterHandler) ReviewAccess(ctx context.Context, req *skeinv1.ReviewAc
 	if req.GetVerb() == "" {
 		return out, nil
 	}
-	actions, err := reviewedActions(req)
+	actions, err := c.reviewedActions(req)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (s *Server) callerAs(ctx context.Context, as string) (backend.Caller, error
 
 // reviewedActions returns the actions that a review asks about. To read "*" means to read every
 // kind that exists.
-func reviewedActions(req *skeinv1.ReviewAccessRequest) (actions []authz.Attributes, err error) {
+func (s *Server) reviewedActions(req *skeinv1.ReviewAccessRequest) (actions []authz.Attributes, err error) {
 	verb := strings.ToLower(req.GetVerb())
 	if !slices.Contains(knownVerbs, verb) {
 		return nil, backend.BadRequest("unknown verb %q: must be one of %s", verb, strings.Join(knownVerbs, ", "))
@@ -73,7 +73,7 @@ func reviewedActions(req *skeinv1.ReviewAccessRequest) (actions []authz.Attribut
 	if all := authz.Action(verb, "*", "*").In(req.GetNamespace(), ""); req.GetKind() == "*" && !all.IsRead() {
 		return []authz.Attributes{all}, nil
 	} else if req.GetKind() != "*" {
-		kind, err := backend.LookupKind(req.GetKind())
+		kind, err := s.LookupAnyKind(req.GetKind())
 		if err != nil {
 			return nil, err
 		}

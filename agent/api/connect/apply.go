@@ -89,7 +89,7 @@ func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest)
 	if req.GetAllowUnsupported() {
 		parse = manifest.ParseSupported
 	}
-	list, skipped, warnings, err = parse(req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace)
+	list, skipped, warnings, err = parse(req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace, c.CustomKind)
 	if err == nil && req.GetAllowUnsupported() {
 		var unavailable []string
 		list, unavailable = c.Store.SkipUnavailable(c.Writer(ctx), list)
@@ -103,7 +103,7 @@ func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest)
 		return list, skipped, warnings, err
 	}
 	var storeErr *store.Error
-	more := c.Store.Precheck(c.Writer(ctx), manifest.ParsePartial(req.GetFilename(), req.GetManifest(), namespace), store.ApplyOptions{Allow: req.GetAllow()})
+	more := c.Store.Precheck(c.Writer(ctx), manifest.ParsePartial(req.GetFilename(), req.GetManifest(), namespace, c.CustomKind), store.ApplyOptions{Allow: req.GetAllow()})
 	if errors.As(more, &storeErr) {
 		invalid.More = append(invalid.More, &manifest.Error{Msg: strings.TrimSuffix(storeErr.Message, "; nothing was changed"), Hint: storeErr.Hint})
 	}

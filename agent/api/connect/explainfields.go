@@ -14,16 +14,15 @@ import (
 
 // ExplainFields describes the fields of a kind.
 func (x *explainHandler) ExplainFields(ctx context.Context, req *skeinv1.ExplainFieldsRequest) (*skeinv1.TextResponse, error) {
-	kindName, fieldPath, hasPath := strings.Cut(req.GetPath(), ".")
-	kind, err := backend.LookupKind(kindName)
-	if err != nil {
-		return nil, err
+	text, found, err := x.explainCustomFields(req)
+	if !found {
+		labels := strings.Split(req.GetPath(), ".")
+		kind, lookupErr := x.LookupAnyKind(labels[0])
+		if lookupErr != nil {
+			return nil, lookupErr
+		}
+		text, err = manifest.ExplainFields(kind, labels[1:], req.GetRecursive())
 	}
-	var path []string
-	if hasPath {
-		path = strings.Split(fieldPath, ".")
-	}
-	text, err := manifest.ExplainFields(kind, path, req.GetRecursive())
 	var unknown *manifest.UnknownFieldError
 	if errors.As(err, &unknown) {
 		hint := ""

@@ -34,7 +34,7 @@ type selection struct {
 }
 
 func (s *Server) selection(req *skeinv1.GetRequest) (*selection, error) {
-	kind, err := backend.LookupKind(req.GetKind())
+	kind, err := s.LookupAnyKind(req.GetKind())
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func (s *Server) selection(req *skeinv1.GetRequest) (*selection, error) {
 	if sel.labels, err = object.MatchLabels(req.GetLabelSelector()); err != nil {
 		return nil, backend.BadRequest("%v", err)
 	}
-	if sel.fields, err = object.MatchFields(kind.Name, req.GetFieldSelector()); err != nil {
+	if sel.fields, err = object.MatchFieldsOf(&kind, req.GetFieldSelector()); err != nil {
 		return nil, backend.BadRequest("%v", err)
 	}
 	return sel, nil
@@ -108,6 +108,9 @@ func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*ske
 			return nil, err
 		}
 		out.Note = cmp.Or(out.GetNote(), note)
+	}
+	if rows, err = c.servedRows(ctx, req.GetKind(), rows); err != nil {
+		return nil, err
 	}
 	if out.Index = index; sel.name != "" && len(rows) == 0 {
 		if _, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: sel.kind.Name, Namespace: sel.ns, Name: sel.name}); !ok {
@@ -255,15 +258,17 @@ func (c *ClusterHandler) sendEvents(ctx context.Context, sel *selection, events 
 	for _, row := range events.Deleted {
 		out.Deleted = append(out.Deleted, row.Key.Namespace+"/"+row.Key.Name)
 	}
-	rows := events.Put
+	rows, err := c.servedRows(ctx, sel.req.GetKind(), events.Put)
+	if err != nil {
+		return err
+	}
 	if isTable(sel.req.GetFormat()) {
-		var err error
 		if out.Table, err = c.table(ctx, sel, sel.withoutCopies(rows)); err != nil {
 			return err
 		}
 		return send(out)
 	}
-	rows, err := c.unsealSecrets(ctx, sel, rows)
+	rows, err = c.unsealSecrets(ctx, sel, rows)
 	if err != nil {
 		return err
 	}
@@ -324,7 +329,11 @@ func (c *ClusterHandler) Describe(ctx context.Context, req *skeinv1.DescribeRequ
 			return nil, fmt.Errorf("describe %s: %w", row.Key, err)
 		}
 	}
-	text, err := printer.Describe(c.displayRow(row), related, c.Cfg.Now())
+	served, err := c.servedRows(ctx, req.GetObject().GetKind(), []*state.Row{row})
+	if err != nil { // the stored version is still useful while a conversion webhook is down
+		served, related.Warnings = []*state.Row{row}, append(related.Warnings, err.Error())
+	}
+	text, err := printer.Describe(c.displayRow(served[0]), related, c.Cfg.Now())
 	if err != nil {
 		return nil, fmt.Errorf("describe %s: %w", row.Key, err)
 	}

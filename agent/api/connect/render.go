@@ -102,11 +102,14 @@ func (sel *selection) cacheable() bool {
 	case object.KindNode, object.KindImage, object.KindEvent, object.KindSecret:
 		return false
 	}
-	return true
+	return !object.IsCustom(sel.kind.Name) // the key has no version of the kind
 }
 
 // changedTable renders changed rows as a table.
 func (s *Server) changedTable(ctx context.Context, sel *selection, rows []*state.Row) (table *skeinv1.Table, err error) {
+	if object.IsCustom(sel.kind.Name) {
+		return s.customTable(ctx, sel, rows)
+	}
 	if !sel.cacheable() || len(rows) == 0 || len(rows) > maxCachedRows {
 		err = s.renderer.Do(ctx, func() error {
 			table, err = printer.Table(sel.kind.Name, rows, s.tableOptions(sel))

@@ -49,6 +49,11 @@ func (c *ClusterHandler) patch(ctx context.Context, req *skeinv1.PatchRequest, d
 	if err != nil {
 		return store.Result{}, nil, err
 	}
+	if object.IsCustom(kind.Name) || kind.Name == object.KindCustomResourceDefinition {
+		key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}
+		result, err := c.patchUntyped(ctx, key, req, store.UpdateOptions{Expect: req.GetExpectVersion(), DryRun: dry})
+		return result, nil, err
+	}
 	return c.Store.Update(ctx, c.Writer(ctx), kind, ref.GetNamespace(), ref.GetName(), store.UpdateOptions{Expect: req.GetExpectVersion(), DryRun: dry},
 		func(unsealed *state.Row) (*manifest.Patched, error) { return manifest.Patch(unsealed, req) })
 }
@@ -72,15 +77,17 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 	out := &skeinv1.DeleteResponse{Warnings: skippedWarning(skipped)}
 	deleting := map[state.Key]bool{}
 	for _, ref := range refs {
-		kind, _ := object.Lookup(ref.GetKind())
-		deleting[state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}] = true
+		key, _, _ := c.KeyOf(ref) // the next loop handles errors
+		deleting[key] = true
 	}
 	for _, ref := range refs {
-		kind, _ := object.Lookup(ref.GetKind()) // already resolved
+		key, kind, err := c.KeyOf(ref)
+		if err != nil {
+			continue // the definition is gone, and so are its objects
+		}
 		if err := c.authorizeDelete(ctx, kind, ref.GetNamespace(), ref.GetName()); err != nil {
 			return nil, err
 		}
-		key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}
 		inUse, err := c.Store.InUseWarning(key, func(key state.Key) bool { return deleting[key] })
 		if err != nil {
 			c.Log.Warn("failed to find users of deleted object", "key", key.String(), "err", err)
@@ -121,7 +128,7 @@ func (c *ClusterHandler) failure(ctx context.Context, ref *skeinv1.ObjectRef, er
 // objectsToDelete resolves a request to a list of fully qualified references.
 func (c *ClusterHandler) objectsToDelete(req *skeinv1.DeleteRequest) (refs []*skeinv1.ObjectRef, skipped int, err error) {
 	if len(req.GetManifest()) > 0 {
-		list, skipped, err := manifests(req)
+		list, skipped, err := manifests(req, c.CustomKind)
 		if err != nil {
 			return nil, 0, err
 		}

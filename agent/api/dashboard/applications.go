@@ -56,6 +56,8 @@ func objectLink(kindName, namespace, name string) string {
 		return link("node", "name", name)
 	case slices.Contains(applicationKinds, kind.Name):
 		return link("app", "ns", namespace, "kind", strings.ToLower(kind.Name), "name", name)
+	case kind.Name == "" && object.IsCustom(kindName):
+		return link("resource", "ns", namespace, "kind", kindName, "name", name)
 	}
 	return ""
 }

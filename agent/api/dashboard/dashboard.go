@@ -64,6 +64,8 @@ func New(cfg Config) http.Handler {
 	mux.Handle("GET /{$}", s.page("overview", s.overviewPage))
 	mux.Handle("GET /app", s.page("application", s.applicationPage))
 	mux.Handle("GET /node", s.page("node", s.nodePage))
+	mux.Handle("GET /resources", s.page("resources", s.resourcesPage))
+	mux.Handle("GET /resource", s.page("resource", s.resourcePage))
 	mux.Handle("GET /events", s.page("events", s.eventsPage))
 	mux.Handle("GET /apply", s.page("apply", applyPage))
 	mux.HandleFunc("GET /logs", s.serveLogs)
@@ -119,6 +121,7 @@ type view struct {
 	Caller    backend.Caller
 	Visible   []string // the namespaces that the caller can see
 	MayApply  bool     // the caller may create or change some object
+	HasCustom bool     // the caller can see a custom object
 	Stale     string   // why the data may be out of date; empty if it is current
 	Failure   *failure // why the page has no data
 	Data      any
@@ -133,7 +136,7 @@ type view struct {
 
 // Selected returns the namespace that the user chose, as opposed to that of the page's object.
 func (v *view) Selected() string {
-	if v.Page == "application" {
+	if v.Page == "application" || v.Page == "resource" {
 		return ""
 	}
 	return v.Namespace
@@ -160,7 +163,7 @@ func (s *server) page(name string, load loader) http.HandlerFunc {
 // load fills in v and returns the HTTP status code of the page.
 func (s *server) load(ctx context.Context, v *view, load loader) int {
 	v.Visible, v.Stale, v.Failure = s.visibleNamespaces(ctx), s.staleness(ctx), nil
-	v.MayApply = s.mayApply(v.Caller)
+	v.MayApply, v.HasCustom = s.mayApply(v.Caller), s.hasCustomObjects(ctx)
 	var err error
 	if v.Data, err = load(ctx, v); err != nil {
 		v.Failure = s.failure(ctx, err)

@@ -12,6 +12,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -62,8 +63,8 @@ func canI(s *cmdutil.Session, c *cli.Context) error {
 	if !slices.Contains(subresources, subresource) {
 		name, subresource = cmp.Or(subresource, name), c.String("subresource")
 	}
-	if plural, _, grouped := strings.Cut(kind, "."); grouped { // deployments.apps
-		kind = plural
+	if plural, group, _ := strings.Cut(kind, "."); !strings.Contains(group, ".") || strings.HasSuffix(group, ".k8s.io") && resource.IsBuiltin(plural) {
+		kind = plural // only custom kinds need their group
 	}
 	if len(args) > 3 || len(args) == 3 && strings.Contains(args[1], "/") {
 		return clierr.UnexpectedArg(c, args[len(args)-1])

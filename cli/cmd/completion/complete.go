@@ -263,6 +263,7 @@ func (k *completer) kindOrObject(word string, only ...string) []string {
 		for _, kind := range resource.Kinds {
 			words = append(words, kind.Names...)
 		}
+		words = append(words, k.customKinds()...)
 	}
 	var found []string
 	for _, candidate := range words {

@@ -3,6 +3,7 @@ package completion
 import (
 	"flag"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -82,4 +83,20 @@ func (k *completer) cluster() *client.Cluster {
 		return nil
 	}
 	return cluster
+}
+
+// customKinds returns the names of the cluster's custom kinds, except those that a built-in kind
+// hides.
+func (k *completer) customKinds() (words []string) {
+	cluster := k.cluster()
+	if cluster == nil {
+		return nil
+	}
+	for _, kind := range resource.CustomKinds(k.ctx, cluster, "") {
+		for _, name := range kind.Names[1:] {
+			words = append(words, textutil.Sanitize(name))
+		}
+	}
+	slices.Sort(words)
+	return slices.DeleteFunc(slices.Compact(words), resource.IsBuiltin)
 }

@@ -153,7 +153,7 @@ func toDelete(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, manif
 		return nil, clierr.UnexpectedArg(c, c.Args().First())
 	case manifest != nil && selected, len(refs) > 0 && refs[0].GetName() != "" && (selected || c.Bool("all-namespaces")):
 		return nil, clierr.Usage("usage: "+clierr.UsageLine(c.Command), "a selector or --all can only be used with a kind, not with names or -f")
-	case manifest == nil && refs[0].GetName() == "" && !selected && len(resource.LookupKind(refs[0].GetKind()).Names) == 1:
+	case manifest == nil && refs[0].GetName() == "" && !selected && len(resource.ResolveKind(c.Context, cluster, refs[0].GetKind()).Names) == 1:
 		return nil, resource.MissingNameError(cluster, c, refs[0].GetKind())
 	case manifest == nil && refs[0].GetName() == "" && !selected:
 		return nil, clierr.MissingArg(c, "a name, a selector or --all")

@@ -32,7 +32,7 @@ skein explain pvc/data             why it is unbound, or where replicas are
 skein explain node/n2              why it is not ready or gets no Pods
 skein explain deploy/web -o json   machine-readable output
 skein explain pod.spec.containers  field documentation and support`,
-		Description: "Explains the state of Pods, workloads, Services, claims, autoscalers and nodes, with the " +
+		Description: "Explains the state of Pods, workloads, Services, claims, autoscalers, nodes and custom objects, with the " +
 			"newest finding first. Explanations are based on records kept by the cluster and its " +
 			"nodes, so they are still available hours later and after a leader change. If a Pod was " +
 			"lost with its node, the command explains the Pod that replaced it.\n\n" +
@@ -57,7 +57,7 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 	if strings.Contains(c.Args().First(), "://") {
 		return explainURLs(s, c)
 	}
-	if arg := c.Args().First(); looksLikeHost(arg) {
+	if arg := c.Args().First(); looksLikeHost(arg) && !startsWithCustomKind(s, c, arg) {
 		kind, _, _ := strings.Cut(arg, ".")
 		return clierr.Usage(fmt.Sprintf(`to check a site, run "skein explain https://%s"`, arg), "unknown kind %q", kind)
 	}
@@ -69,7 +69,7 @@ func runExplain(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if kind, _, fields := strings.Cut(refs[0].GetKind(), "."); len(refs) == 1 && refs[0].GetName() == "" && (fields || len(resource.LookupKind(kind).Names) > 1) {
+	if kind, _, fields := strings.Cut(refs[0].GetKind(), "."); len(refs) == 1 && refs[0].GetName() == "" && (fields || len(resource.ResolveKind(c.Context, cluster, kind).Names) > 1) {
 		resp, err := cluster.ExplainFields(c.Context, &skeinv1.ExplainFieldsRequest{Path: c.Args().First(), Recursive: c.Bool("recursive")})
 		if err == nil {
 			s.PrintText(resp)
@@ -115,6 +115,13 @@ func looksLikeHost(arg string) bool {
 	// A misspelled kind is still followed by a top-level field or an API group.
 	afterKind := []string{"spec", "status", "metadata", "data", "apps", "batch", "networking", "v1"}
 	return len(labels) > 1 && len(resource.LookupKind(labels[0]).Names) == 1 && !slices.Contains(afterKind, labels[1])
+}
+
+// startsWithCustomKind reports whether the first label of arg names a custom kind.
+func startsWithCustomKind(s *cmdutil.Session, c *cli.Context, arg string) bool {
+	cluster, err := s.Connect(c)
+	word, _, _ := strings.Cut(arg, ".")
+	return err == nil && word != "" && len(resource.CustomKinds(c.Context, cluster, word)) > 0
 }
 
 func explainURLs(s *cmdutil.Session, c *cli.Context) error {

@@ -27,7 +27,7 @@ skein patch svc web --type merge --patch-file ports.yaml
 skein patch deploy/web -p '{"spec":{"replicas":3}}' --dry-run -o yaml`,
 		Description: "A strategic merge patch merges lists by item name, as in Kubernetes. A merge patch (RFC " +
 			"7386) replaces lists. A JSON patch (RFC 6902) is a list of operations. All three can be " +
-			"written in JSON or YAML.",
+			"written in JSON or YAML. For a custom object, the default type is a merge patch.",
 		Flags: append(append(cmdutil.ManifestFlags(),
 			&cli.StringFlag{Name: "patch", Aliases: []string{"p"}, Usage: "`PATCH` to apply"},
 			&cli.StringFlag{Name: "patch-file", Usage: "read the patch from `FILE`, or - for standard input"},

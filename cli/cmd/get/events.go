@@ -62,7 +62,7 @@ func runEvents(s *cmdutil.Session, c *cli.Context) error {
 		if refs[0].GetName() == "" {
 			return clierr.Usage("", "--for %q: expected KIND/NAME", c.String("for"))
 		}
-		k := resource.LookupKind(refs[0].GetKind())
+		k := resource.ResolveKind(c.Context, cluster, refs[0].GetKind())
 		selectors = append(selectors, "involvedObject.kind="+k.Name, "involvedObject.name="+refs[0].GetName())
 		if k.ClusterScoped {
 			request.AllNamespaces = true // events for a node can be in any namespace

@@ -6,6 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/listing"
@@ -31,7 +32,9 @@ skein get pods --sort-by .status.startTime -L app
 skein get pods -o jsonpath='{.items[*].status.podIP}'
 skein get pods -o custom-columns=NAME:.metadata.name,NODE:.spec.nodeName`,
 		Description: "The kind \"all\" lists Pods, Services, workloads, Revisions and HorizontalPodAutoscalers.\n\n" +
-			"KIND can be singular, plural or abbreviated: " + kindWords() + ".",
+			"KIND can be singular, plural or abbreviated: " + kindWords() + ".\n\n" +
+			"KIND can also be a custom kind or one of its categories; \"skein get crds\" lists them. If " +
+			"two kinds have the same name, add the API group, as in clusters.postgresql.cnpg.io.",
 		Flags: append(append(cmdutil.ListFlags(), cmdutil.ManifestFlags()...),
 			&cli.BoolFlag{Name: "show-managed-fields", Usage: "with -o yaml or json, show who changed each field"},
 			&cli.BoolFlag{Name: "ignore-not-found", Usage: "do not fail if an object does not exist"},
@@ -67,17 +70,23 @@ func runGet(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	requests, err := getRequests(s, c, manifest, cluster.Namespace)
+	requests, err := getRequests(s, c, manifest, cluster)
 	if err != nil {
 		return err
 	}
 	return listing.Run(s, c, cluster, requests)
 }
 
-func getRequests(s *cmdutil.Session, c *cli.Context, manifest *manifest.Manifest, namespace string) ([]*skeinv1.GetRequest, error) {
-	refs, err := target.Refs(s, c, manifest, namespace)
+func getRequests(s *cmdutil.Session, c *cli.Context, manifest *manifest.Manifest, cluster *client.Cluster) ([]*skeinv1.GetRequest, error) {
+	refs, err := target.Refs(s, c, manifest, cluster.Namespace)
 	if err != nil {
 		return nil, err
+	}
+	refs = resource.ExpandCategories(c.Context, cluster, refs)
+	if c.NArg() == 1 && strings.EqualFold(c.Args().First(), "all") {
+		for _, k := range resource.CustomKinds(c.Context, cluster, "all") {
+			refs = append(refs, &skeinv1.ObjectRef{Kind: k.Names[0], Namespace: cluster.Namespace})
+		}
 	}
 	var requests []*skeinv1.GetRequest
 	for _, ref := range refs {

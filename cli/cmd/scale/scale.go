@@ -2,6 +2,7 @@
 package scale
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
@@ -59,7 +60,6 @@ func scaleTo(s *cmdutil.Session, c *cli.Context, args []string, replicas int) er
 	if err := checkScalable(refs, hint); err != nil {
 		return err
 	}
-	merge := fmt.Appendf(nil, `{"spec":{"replicas":%d}}`, replicas)
 	targets, err := target.ResolveServices(s, c, args)
 	if err != nil {
 		return err
@@ -70,31 +70,52 @@ func scaleTo(s *cmdutil.Session, c *cli.Context, args []string, replicas int) er
 		}
 	}
 	action := fmt.Sprintf("scaled to %d", replicas)
-	if c.Int("current-replicas") < 0 {
-		return patch.Targets(s, c, targets, &skeinv1.PatchRequest{MergePatch: merge}, action)
+	if c.Int("current-replicas") < 0 && !slices.ContainsFunc(targets.Refs, func(ref *skeinv1.ObjectRef) bool { return !resource.IsBuiltin(ref.GetKind()) }) {
+		return patch.Targets(s, c, targets, &skeinv1.PatchRequest{MergePatch: replicasPatch(resource.Kind{}, replicas)}, action)
 	}
 	var failures []error
 	for _, ref := range targets.Refs {
-		version, err := checkReplicas(targets.Cluster, c, ref, c.Int("current-replicas"))
+		request, err := scaleRequest(targets.Cluster, c, ref, replicas)
 		if err == nil {
 			single := &target.Set{Cluster: targets.Cluster, Refs: []*skeinv1.ObjectRef{ref}, Wait: targets.Wait}
-			err = patch.Targets(s, c, single, &skeinv1.PatchRequest{MergePatch: merge, ExpectVersion: version}, action)
+			err = patch.Targets(s, c, single, request, action)
 		}
 		failures = append(failures, err)
 	}
 	return clierr.Join(failures)
 }
 
-// checkReplicas returns the object's version, or an error if its replica count is not want.
-func checkReplicas(cluster *client.Cluster, c *cli.Context, ref *skeinv1.ObjectRef, want int) (uint64, error) {
+// replicasPatch returns the merge patch that sets the replica count of an object of kind k.
+func replicasPatch(k resource.Kind, replicas int) []byte {
+	var value any = replicas
+	for _, name := range slices.Backward(k.ReplicasPath()) {
+		value = map[string]any{name: value}
+	}
+	merge, _ := json.Marshal(value) // maps and numbers can always be encoded
+	return merge
+}
+
+// scaleRequest returns the request that scales one object. It fails if the object's replica count
+// differs from --current-replicas.
+func scaleRequest(cluster *client.Cluster, c *cli.Context, ref *skeinv1.ObjectRef, replicas int) (*skeinv1.PatchRequest, error) {
+	k := resource.ResolveKind(c.Context, cluster, ref.GetKind())
+	if k.Group != "" && !k.Scalable {
+		return nil, clierr.Usage(`change the object with "skein edit `+resource.FormatRef(ref)+`"`, "%s cannot be scaled: their definition has no scale subresource", k.Names[1])
+	}
+	request := &skeinv1.PatchRequest{MergePatch: replicasPatch(k, replicas)}
+	want := c.Int("current-replicas")
+	if want < 0 {
+		return request, nil
+	}
 	object, version, err := resource.Read(c.Context, cluster, ref)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	if current := output.Field(object, "spec", "replicas"); fmt.Sprint(current) != strconv.Itoa(want) {
-		return 0, clierr.Failed("", "%s has %v replicas, not %d; nothing was changed", resource.FormatRef(ref), current, want)
+	if current := output.Field(object, k.ReplicasPath()...); fmt.Sprint(current) != strconv.Itoa(want) {
+		return nil, clierr.Failed("", "%s has %v replicas, not %d; nothing was changed", resource.FormatRef(ref), current, want)
 	}
-	return version, nil
+	request.ExpectVersion = version
+	return request, nil
 }
 
 // scalableKinds lists the kinds that have a replica count.

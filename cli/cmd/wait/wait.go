@@ -250,14 +250,16 @@ func (w condition) watch(ctx context.Context, s *cmdutil.Session, cluster *clien
 
 func (w condition) met(document []byte) bool {
 	var object struct {
+		Kind     string `json:"kind"`
 		Metadata struct {
 			Generation int64 `json:"generation"`
 		} `json:"metadata"`
 		Status struct {
 			ObservedGeneration *int64 `json:"observedGeneration"`
 			Conditions         []struct {
-				Type   string `json:"type"`
-				Status string `json:"status"`
+				Type               string `json:"type"`
+				Status             string `json:"status"`
+				ObservedGeneration *int64 `json:"observedGeneration"`
 			} `json:"conditions"`
 		} `json:"status"`
 	}
@@ -272,7 +274,8 @@ func (w condition) met(document []byte) bool {
 	}
 	for _, cond := range object.Status.Conditions {
 		if strings.EqualFold(cond.Type, w.kind) {
-			return strings.EqualFold(cond.Status, w.status)
+			stale := object.Kind != "Pod" && cond.ObservedGeneration != nil && *cond.ObservedGeneration < object.Metadata.Generation
+			return !stale && strings.EqualFold(cond.Status, w.status)
 		}
 	}
 	return false

@@ -130,15 +130,16 @@ func (l *listing) reorder(resp *skeinv1.GetResponse, objects []json.RawMessage) 
 		var lines []string
 		for _, raw := range objects {
 			var object struct {
-				Kind     string `json:"kind"`
-				Metadata struct {
+				APIVersion string `json:"apiVersion"`
+				Kind       string `json:"kind"`
+				Metadata   struct {
 					Name string `json:"name"`
 				} `json:"metadata"`
 			}
 			if err := json.Unmarshal(raw, &object); err != nil {
 				return fmt.Errorf("decode response: %w", err)
 			}
-			lines = append(lines, strings.ToLower(object.Kind)+"/"+object.Metadata.Name+"\n")
+			lines = append(lines, resource.KindInManifest(object.APIVersion, object.Kind)+"/"+object.Metadata.Name+"\n")
 		}
 		resp.Document = []byte(strings.Join(lines, ""))
 		return nil
@@ -259,7 +260,7 @@ func (l *listing) printEmpty(requests []*skeinv1.GetRequest) {
 	if l.quiet {
 		return
 	}
-	k := resource.LookupKind(requests[0].GetKind())
+	k := l.resolveKind(requests[0].GetKind())
 	noun := k.Names[0]
 	if len(k.Names) > 1 {
 		noun = k.Names[1]
@@ -297,6 +298,7 @@ type listing struct {
 	changesOnly    bool   // --watch-only
 	emptyNamespace string // the namespace in which nothing was found
 	multiple       bool   // JSON output is a List, even with one result
+	resolveKind    func(word string) resource.Kind
 }
 
 func New(s *cmdutil.Session, c *cli.Context) (*listing, error) {
@@ -309,6 +311,7 @@ func New(s *cmdutil.Session, c *cli.Context) (*listing, error) {
 		return nil, err
 	}
 	l := &listing{session: s, Format: format, custom: custom, header: !c.Bool("no-headers"), quiet: c.Bool("quiet"), AllNamespaces: c.Bool("all-namespaces"), changesOnly: c.Bool("watch-only")}
+	l.resolveKind = resource.LookupKind
 	if l.quiet {
 		if c.IsSet("output") {
 			return nil, clierr.Usage("", "-q cannot be used with -o")
@@ -340,6 +343,7 @@ func Run(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requests [
 		return err
 	}
 	l.multiple, l.showKind = len(requests) > 1, c.Bool("show-kind")
+	l.resolveKind = func(word string) resource.Kind { return resource.ResolveKind(c.Context, cluster, word) }
 	for _, request := range requests {
 		request.Format = l.Format
 		hasCopies := slices.Contains([]string{"ConfigMap", "Secret"}, resource.LookupKind(request.GetKind()).Name)

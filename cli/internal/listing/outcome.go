@@ -6,6 +6,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/resource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -38,7 +39,7 @@ func PrintChanged(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) e
 	if err != nil {
 		return err
 	}
-	l := &listing{session: s, Format: format, custom: custom, header: true, multiple: len(refs) > 1}
+	l := &listing{session: s, Format: format, custom: custom, header: true, multiple: len(refs) > 1, resolveKind: resource.LookupKind}
 	if len(responses) > 0 {
 		return l.Print(responses, nil)
 	}

@@ -123,7 +123,7 @@ func SplitNames(names []string) []string {
 
 // maxManifestBytes is the server's size limit for a manifest. Input is read only up to this limit,
 // because the server would reject more and a pipe may never end.
-const maxManifestBytes = 4 << 20
+const maxManifestBytes = 16 << 20
 
 // ReadFile reads a file, standard input or a URL, as UTF-8.
 func ReadFile(ctx context.Context, s *cmdutil.Session, name string) ([]byte, error) {

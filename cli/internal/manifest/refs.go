@@ -18,8 +18,9 @@ import (
 
 // header holds the fields that identify an object in a manifest.
 type header struct {
-	Kind     string `yaml:"kind"`
-	Metadata struct {
+	APIVersion string `yaml:"apiVersion"`
+	Kind       string `yaml:"kind"`
+	Metadata   struct {
 		Name      string `yaml:"name"`
 		Namespace string `yaml:"namespace"`
 	} `yaml:"metadata"`
@@ -61,11 +62,11 @@ func Refs(s *cmdutil.Session, m *Manifest, namespace string) ([]*skeinv1.ObjectR
 			if object.Kind == "" || object.Metadata.Name == "" {
 				return nil, clierr.Usage("", "%s: an object is missing its kind or name", m.Name)
 			}
-			ref := &skeinv1.ObjectRef{Kind: resource.LookupKind(object.Kind).Names[0], Namespace: object.Metadata.Namespace, Name: object.Metadata.Name}
+			ref := &skeinv1.ObjectRef{Kind: resource.KindInManifest(object.APIVersion, object.Kind), Namespace: object.Metadata.Namespace, Name: object.Metadata.Name}
 			if ref.GetNamespace() == "" {
 				ref.Namespace = namespace
 			}
-			if s.NamespaceSet && ref.GetNamespace() != namespace && !resource.LookupKind(object.Kind).ClusterScoped {
+			if s.NamespaceSet && ref.GetNamespace() != namespace && !resource.LookupKind(ref.GetKind()).ClusterScoped {
 				return nil, clierr.Usage("omit -n to use the namespace in the manifest",
 					"%s is in namespace %s, not %s", resource.FormatRef(ref), ref.GetNamespace(), namespace)
 			}

@@ -118,7 +118,7 @@ func NamedRefs(cluster *client.Cluster, c *cli.Context, args []string) ([]*skein
 // a kind without a name, or a name without a kind.
 func MissingNameError(cluster *client.Cluster, c *cli.Context, word string) *clierr.Failure {
 	hint := "usage: " + clierr.UsageLine(c.Command)
-	if len(LookupKind(word).Names) == 1 {
+	if len(ResolveKind(c.Context, cluster, word).Names) == 1 {
 		hint = suggestKind(c.Context, cluster, word)
 	}
 	return clierr.Usage(hint, "%q: expected KIND/NAME", word)

@@ -26,6 +26,9 @@ type Kind struct {
 	ClusterScoped bool // not namespaced
 	Scalable      bool // has a replica count
 	KeepsPods     bool // does not replace Pods when its template changes
+
+	Group        string // set only for custom kinds
+	replicasPath string // see [Kind.ReplicasPath]
 }
 
 var Kinds = []Kind{
@@ -63,6 +66,7 @@ var Kinds = []Kind{
 	{Name: "ClusterRole", Names: []string{"clusterrole", "clusterroles"}, ClusterScoped: true},
 	{Name: "RoleBinding", Names: []string{"rolebinding", "rolebindings"}},
 	{Name: "ClusterRoleBinding", Names: []string{"clusterrolebinding", "clusterrolebindings"}, ClusterScoped: true},
+	{Name: "CustomResourceDefinition", Names: []string{"customresourcedefinition", "customresourcedefinitions", "crd", "crds"}, ClusterScoped: true},
 	{Name: "Node", Names: []string{"node", "nodes", "no"}, ClusterScoped: true},
 	{Name: "Namespace", Names: []string{"namespace", "namespaces", "ns"}, ClusterScoped: true},
 	{Name: "Event", Names: []string{"event", "events", "ev"}},

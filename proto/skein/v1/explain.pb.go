@@ -125,6 +125,188 @@ func (x *ExplainFieldsRequest) GetRecursive() bool {
 	return false
 }
 
+type ListCustomKindsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A name of one kind, or a category. Empty selects all kinds. A category selects only the kinds
+	// that the caller may list in some namespace.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCustomKindsRequest) Reset() {
+	*x = ListCustomKindsRequest{}
+	mi := &file_skein_v1_explain_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCustomKindsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCustomKindsRequest) ProtoMessage() {}
+
+func (x *ListCustomKindsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_explain_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCustomKindsRequest.ProtoReflect.Descriptor instead.
+func (*ListCustomKindsRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_explain_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ListCustomKindsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ListCustomKindsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kinds         []*CustomKind          `protobuf:"bytes,1,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCustomKindsResponse) Reset() {
+	*x = ListCustomKindsResponse{}
+	mi := &file_skein_v1_explain_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCustomKindsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCustomKindsResponse) ProtoMessage() {}
+
+func (x *ListCustomKindsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_explain_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCustomKindsResponse.ProtoReflect.Descriptor instead.
+func (*ListCustomKindsResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_explain_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ListCustomKindsResponse) GetKinds() []*CustomKind {
+	if x != nil {
+		return x.Kinds
+	}
+	return nil
+}
+
+type CustomKind struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"` // as in a manifest
+	Group         string                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	Singular      string                 `protobuf:"bytes,3,opt,name=singular,proto3" json:"singular,omitempty"`
+	Plural        string                 `protobuf:"bytes,4,opt,name=plural,proto3" json:"plural,omitempty"`
+	ShortNames    []string               `protobuf:"bytes,5,rep,name=short_names,json=shortNames,proto3" json:"short_names,omitempty"`
+	Namespaced    bool                   `protobuf:"varint,6,opt,name=namespaced,proto3" json:"namespaced,omitempty"`
+	ReplicasPath  string                 `protobuf:"bytes,7,opt,name=replicas_path,json=replicasPath,proto3" json:"replicas_path,omitempty"` // such as ".spec.instances"; empty if the kind cannot be scaled
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CustomKind) Reset() {
+	*x = CustomKind{}
+	mi := &file_skein_v1_explain_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CustomKind) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CustomKind) ProtoMessage() {}
+
+func (x *CustomKind) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_explain_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CustomKind.ProtoReflect.Descriptor instead.
+func (*CustomKind) Descriptor() ([]byte, []int) {
+	return file_skein_v1_explain_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *CustomKind) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *CustomKind) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *CustomKind) GetSingular() string {
+	if x != nil {
+		return x.Singular
+	}
+	return ""
+}
+
+func (x *CustomKind) GetPlural() string {
+	if x != nil {
+		return x.Plural
+	}
+	return ""
+}
+
+func (x *CustomKind) GetShortNames() []string {
+	if x != nil {
+		return x.ShortNames
+	}
+	return nil
+}
+
+func (x *CustomKind) GetNamespaced() bool {
+	if x != nil {
+		return x.Namespaced
+	}
+	return false
+}
+
+func (x *CustomKind) GetReplicasPath() string {
+	if x != nil {
+		return x.ReplicasPath
+	}
+	return ""
+}
+
 type PodRecordRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Uid           string                 `protobuf:"bytes,1,opt,name=uid,proto3" json:"uid,omitempty"`
@@ -134,7 +316,7 @@ type PodRecordRequest struct {
 
 func (x *PodRecordRequest) Reset() {
 	*x = PodRecordRequest{}
-	mi := &file_skein_v1_explain_proto_msgTypes[2]
+	mi := &file_skein_v1_explain_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -146,7 +328,7 @@ func (x *PodRecordRequest) String() string {
 func (*PodRecordRequest) ProtoMessage() {}
 
 func (x *PodRecordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_explain_proto_msgTypes[2]
+	mi := &file_skein_v1_explain_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -159,7 +341,7 @@ func (x *PodRecordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodRecordRequest.ProtoReflect.Descriptor instead.
 func (*PodRecordRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_explain_proto_rawDescGZIP(), []int{2}
+	return file_skein_v1_explain_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PodRecordRequest) GetUid() string {
@@ -178,7 +360,7 @@ type PodRecordResponse struct {
 
 func (x *PodRecordResponse) Reset() {
 	*x = PodRecordResponse{}
-	mi := &file_skein_v1_explain_proto_msgTypes[3]
+	mi := &file_skein_v1_explain_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -190,7 +372,7 @@ func (x *PodRecordResponse) String() string {
 func (*PodRecordResponse) ProtoMessage() {}
 
 func (x *PodRecordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_explain_proto_msgTypes[3]
+	mi := &file_skein_v1_explain_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -203,7 +385,7 @@ func (x *PodRecordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodRecordResponse.ProtoReflect.Descriptor instead.
 func (*PodRecordResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_explain_proto_rawDescGZIP(), []int{3}
+	return file_skein_v1_explain_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PodRecordResponse) GetRecord() []byte {
@@ -223,14 +405,31 @@ const file_skein_v1_explain_proto_rawDesc = "" +
 	"\x04json\x18\x02 \x01(\bR\x04json\"H\n" +
 	"\x14ExplainFieldsRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
-	"\trecursive\x18\x02 \x01(\bR\trecursive\"$\n" +
+	"\trecursive\x18\x02 \x01(\bR\trecursive\",\n" +
+	"\x16ListCustomKindsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"E\n" +
+	"\x17ListCustomKindsResponse\x12*\n" +
+	"\x05kinds\x18\x01 \x03(\v2\x14.skein.v1.CustomKindR\x05kinds\"\xd0\x01\n" +
+	"\n" +
+	"CustomKind\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\tR\x05group\x12\x1a\n" +
+	"\bsingular\x18\x03 \x01(\tR\bsingular\x12\x16\n" +
+	"\x06plural\x18\x04 \x01(\tR\x06plural\x12\x1f\n" +
+	"\vshort_names\x18\x05 \x03(\tR\n" +
+	"shortNames\x12\x1e\n" +
+	"\n" +
+	"namespaced\x18\x06 \x01(\bR\n" +
+	"namespaced\x12#\n" +
+	"\rreplicas_path\x18\a \x01(\tR\freplicasPath\"$\n" +
 	"\x10PodRecordRequest\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\tR\x03uid\"+\n" +
 	"\x11PodRecordResponse\x12\x16\n" +
-	"\x06record\x18\x01 \x01(\fR\x06record2\xab\x02\n" +
+	"\x06record\x18\x01 \x01(\fR\x06record2\x83\x03\n" +
 	"\x0eExplainService\x12;\n" +
 	"\aExplain\x12\x18.skein.v1.ExplainRequest\x1a\x16.skein.v1.TextResponse\x12G\n" +
-	"\rExplainFields\x12\x1e.skein.v1.ExplainFieldsRequest\x1a\x16.skein.v1.TextResponse\x12G\n" +
+	"\rExplainFields\x12\x1e.skein.v1.ExplainFieldsRequest\x1a\x16.skein.v1.TextResponse\x12V\n" +
+	"\x0fListCustomKinds\x12 .skein.v1.ListCustomKindsRequest\x1a!.skein.v1.ListCustomKindsResponse\x12G\n" +
 	"\n" +
 	"CheckSites\x12\x1b.skein.v1.CheckSitesRequest\x1a\x1c.skein.v1.CheckSitesResponse\x12J\n" +
 	"\vListRouters\x12\x1c.skein.v1.ListRoutersRequest\x1a\x1d.skein.v1.ListRoutersResponse2Z\n" +
@@ -250,36 +449,42 @@ func file_skein_v1_explain_proto_rawDescGZIP() []byte {
 	return file_skein_v1_explain_proto_rawDescData
 }
 
-var file_skein_v1_explain_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_skein_v1_explain_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_skein_v1_explain_proto_goTypes = []any{
-	(*ExplainRequest)(nil),       // 0: skein.v1.ExplainRequest
-	(*ExplainFieldsRequest)(nil), // 1: skein.v1.ExplainFieldsRequest
-	(*PodRecordRequest)(nil),     // 2: skein.v1.PodRecordRequest
-	(*PodRecordResponse)(nil),    // 3: skein.v1.PodRecordResponse
-	(*ObjectRef)(nil),            // 4: skein.v1.ObjectRef
-	(*CheckSitesRequest)(nil),    // 5: skein.v1.CheckSitesRequest
-	(*ListRoutersRequest)(nil),   // 6: skein.v1.ListRoutersRequest
-	(*TextResponse)(nil),         // 7: skein.v1.TextResponse
-	(*CheckSitesResponse)(nil),   // 8: skein.v1.CheckSitesResponse
-	(*ListRoutersResponse)(nil),  // 9: skein.v1.ListRoutersResponse
+	(*ExplainRequest)(nil),          // 0: skein.v1.ExplainRequest
+	(*ExplainFieldsRequest)(nil),    // 1: skein.v1.ExplainFieldsRequest
+	(*ListCustomKindsRequest)(nil),  // 2: skein.v1.ListCustomKindsRequest
+	(*ListCustomKindsResponse)(nil), // 3: skein.v1.ListCustomKindsResponse
+	(*CustomKind)(nil),              // 4: skein.v1.CustomKind
+	(*PodRecordRequest)(nil),        // 5: skein.v1.PodRecordRequest
+	(*PodRecordResponse)(nil),       // 6: skein.v1.PodRecordResponse
+	(*ObjectRef)(nil),               // 7: skein.v1.ObjectRef
+	(*CheckSitesRequest)(nil),       // 8: skein.v1.CheckSitesRequest
+	(*ListRoutersRequest)(nil),      // 9: skein.v1.ListRoutersRequest
+	(*TextResponse)(nil),            // 10: skein.v1.TextResponse
+	(*CheckSitesResponse)(nil),      // 11: skein.v1.CheckSitesResponse
+	(*ListRoutersResponse)(nil),     // 12: skein.v1.ListRoutersResponse
 }
 var file_skein_v1_explain_proto_depIdxs = []int32{
-	4, // 0: skein.v1.ExplainRequest.object:type_name -> skein.v1.ObjectRef
-	0, // 1: skein.v1.ExplainService.Explain:input_type -> skein.v1.ExplainRequest
-	1, // 2: skein.v1.ExplainService.ExplainFields:input_type -> skein.v1.ExplainFieldsRequest
-	5, // 3: skein.v1.ExplainService.CheckSites:input_type -> skein.v1.CheckSitesRequest
-	6, // 4: skein.v1.ExplainService.ListRouters:input_type -> skein.v1.ListRoutersRequest
-	2, // 5: skein.v1.ExplainPeerService.PodRecord:input_type -> skein.v1.PodRecordRequest
-	7, // 6: skein.v1.ExplainService.Explain:output_type -> skein.v1.TextResponse
-	7, // 7: skein.v1.ExplainService.ExplainFields:output_type -> skein.v1.TextResponse
-	8, // 8: skein.v1.ExplainService.CheckSites:output_type -> skein.v1.CheckSitesResponse
-	9, // 9: skein.v1.ExplainService.ListRouters:output_type -> skein.v1.ListRoutersResponse
-	3, // 10: skein.v1.ExplainPeerService.PodRecord:output_type -> skein.v1.PodRecordResponse
-	6, // [6:11] is the sub-list for method output_type
-	1, // [1:6] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	7,  // 0: skein.v1.ExplainRequest.object:type_name -> skein.v1.ObjectRef
+	4,  // 1: skein.v1.ListCustomKindsResponse.kinds:type_name -> skein.v1.CustomKind
+	0,  // 2: skein.v1.ExplainService.Explain:input_type -> skein.v1.ExplainRequest
+	1,  // 3: skein.v1.ExplainService.ExplainFields:input_type -> skein.v1.ExplainFieldsRequest
+	2,  // 4: skein.v1.ExplainService.ListCustomKinds:input_type -> skein.v1.ListCustomKindsRequest
+	8,  // 5: skein.v1.ExplainService.CheckSites:input_type -> skein.v1.CheckSitesRequest
+	9,  // 6: skein.v1.ExplainService.ListRouters:input_type -> skein.v1.ListRoutersRequest
+	5,  // 7: skein.v1.ExplainPeerService.PodRecord:input_type -> skein.v1.PodRecordRequest
+	10, // 8: skein.v1.ExplainService.Explain:output_type -> skein.v1.TextResponse
+	10, // 9: skein.v1.ExplainService.ExplainFields:output_type -> skein.v1.TextResponse
+	3,  // 10: skein.v1.ExplainService.ListCustomKinds:output_type -> skein.v1.ListCustomKindsResponse
+	11, // 11: skein.v1.ExplainService.CheckSites:output_type -> skein.v1.CheckSitesResponse
+	12, // 12: skein.v1.ExplainService.ListRouters:output_type -> skein.v1.ListRoutersResponse
+	6,  // 13: skein.v1.ExplainPeerService.PodRecord:output_type -> skein.v1.PodRecordResponse
+	8,  // [8:14] is the sub-list for method output_type
+	2,  // [2:8] is the sub-list for method input_type
+	2,  // [2:2] is the sub-list for extension type_name
+	2,  // [2:2] is the sub-list for extension extendee
+	0,  // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_explain_proto_init() }
@@ -295,7 +500,7 @@ func file_skein_v1_explain_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_explain_proto_rawDesc), len(file_skein_v1_explain_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

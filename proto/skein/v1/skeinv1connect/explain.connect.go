@@ -5,10 +5,11 @@
 package skeinv1connect
 
 import (
-	connect "connectrpc.com/connect/v2"
 	context "context"
-	v1 "github.com/skein-dev/skein/proto/skein/v1"
 	sync "sync"
+
+	connect "connectrpc.com/connect/v2"
+	v1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 const (
@@ -31,6 +32,9 @@ const (
 	// ExplainServiceExplainFieldsProcedure is the procedure name of the ExplainService's ExplainFields
 	// RPC.
 	ExplainServiceExplainFieldsProcedure = "/skein.v1.ExplainService/ExplainFields"
+	// ExplainServiceListCustomKindsProcedure is the procedure name of the ExplainService's
+	// ListCustomKinds RPC.
+	ExplainServiceListCustomKindsProcedure = "/skein.v1.ExplainService/ListCustomKinds"
 	// ExplainServiceCheckSitesProcedure is the procedure name of the ExplainService's CheckSites RPC.
 	ExplainServiceCheckSitesProcedure = "/skein.v1.ExplainService/CheckSites"
 	// ExplainServiceListRoutersProcedure is the procedure name of the ExplainService's ListRouters RPC.
@@ -53,6 +57,13 @@ var (
 			StreamType: connect.StreamTypeUnary,
 			Schema:     v1.File_skein_v1_explain_proto.Services().ByName("ExplainService").Methods().ByName("ExplainFields"),
 			Procedure:  ExplainServiceExplainFieldsProcedure,
+		}
+	})
+	explainServiceListCustomKindsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_explain_proto.Services().ByName("ExplainService").Methods().ByName("ListCustomKinds"),
+			Procedure:  ExplainServiceListCustomKindsProcedure,
 		}
 	})
 	explainServiceCheckSitesSpec = sync.OnceValue(func() connect.Spec {
@@ -78,6 +89,8 @@ type ExplainServiceClient interface {
 	Explain(context.Context, *v1.ExplainRequest) (*v1.TextResponse, error)
 	// ExplainFields describes the manifest fields of a kind.
 	ExplainFields(context.Context, *v1.ExplainFieldsRequest) (*v1.TextResponse, error)
+	// ListCustomKinds returns the kinds that CustomResourceDefinitions define.
+	ListCustomKinds(context.Context, *v1.ListCustomKindsRequest) (*v1.ListCustomKindsResponse, error)
 	// CheckSites checks what the requests for a URL, or for the hosts of Ingresses, depend on.
 	CheckSites(context.Context, *v1.CheckSitesRequest) (*v1.CheckSitesResponse, error)
 	// ListRouters returns the state of the HTTP router on each node.
@@ -97,6 +110,8 @@ type ExplainServiceHandler interface {
 	Explain(context.Context, *v1.ExplainRequest) (*v1.TextResponse, error)
 	// ExplainFields describes the manifest fields of a kind.
 	ExplainFields(context.Context, *v1.ExplainFieldsRequest) (*v1.TextResponse, error)
+	// ListCustomKinds returns the kinds that CustomResourceDefinitions define.
+	ListCustomKinds(context.Context, *v1.ListCustomKindsRequest) (*v1.ListCustomKindsResponse, error)
 	// CheckSites checks what the requests for a URL, or for the hosts of Ingresses, depend on.
 	CheckSites(context.Context, *v1.CheckSitesRequest) (*v1.CheckSitesResponse, error)
 	// ListRouters returns the state of the HTTP router on each node.
@@ -110,6 +125,7 @@ func RegisterExplainServiceHandler(server *connect.Server, svc ExplainServiceHan
 	server.Register(
 		connect.Method{Spec: explainServiceExplainSpec(), Handler: adapter.explain},
 		connect.Method{Spec: explainServiceExplainFieldsSpec(), Handler: adapter.explainFields},
+		connect.Method{Spec: explainServiceListCustomKindsSpec(), Handler: adapter.listCustomKinds},
 		connect.Method{Spec: explainServiceCheckSitesSpec(), Handler: adapter.checkSites},
 		connect.Method{Spec: explainServiceListRoutersSpec(), Handler: adapter.listRouters},
 	)
@@ -124,6 +140,10 @@ func (UnimplementedExplainServiceHandler) Explain(context.Context, *v1.ExplainRe
 
 func (UnimplementedExplainServiceHandler) ExplainFields(context.Context, *v1.ExplainFieldsRequest) (*v1.TextResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ExplainService.ExplainFields is not implemented")
+}
+
+func (UnimplementedExplainServiceHandler) ListCustomKinds(context.Context, *v1.ListCustomKindsRequest) (*v1.ListCustomKindsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ExplainService.ListCustomKinds is not implemented")
 }
 
 func (UnimplementedExplainServiceHandler) CheckSites(context.Context, *v1.CheckSitesRequest) (*v1.CheckSitesResponse, error) {
@@ -149,6 +169,14 @@ func (c *explainServiceClient) Explain(ctx context.Context, req *v1.ExplainReque
 func (c *explainServiceClient) ExplainFields(ctx context.Context, req *v1.ExplainFieldsRequest) (*v1.TextResponse, error) {
 	var res v1.TextResponse
 	if err := c.client.CallUnary(ctx, explainServiceExplainFieldsSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *explainServiceClient) ListCustomKinds(ctx context.Context, req *v1.ListCustomKindsRequest) (*v1.ListCustomKindsResponse, error) {
+	var res v1.ListCustomKindsResponse
+	if err := c.client.CallUnary(ctx, explainServiceListCustomKindsSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -196,6 +224,18 @@ func (h explainServiceHandler) explainFields(ctx context.Context, _ connect.Spec
 	return stream.Send(res)
 }
 
+func (h explainServiceHandler) listCustomKinds(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ListCustomKindsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ListCustomKinds(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
 func (h explainServiceHandler) checkSites(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
 	var req v1.CheckSitesRequest
 	if err := stream.Receive(&req); err != nil {
@@ -220,15 +260,13 @@ func (h explainServiceHandler) listRouters(ctx context.Context, _ connect.Spec, 
 	return stream.Send(res)
 }
 
-var (
-	explainPeerServicePodRecordSpec = sync.OnceValue(func() connect.Spec {
-		return connect.Spec{
-			StreamType: connect.StreamTypeUnary,
-			Schema:     v1.File_skein_v1_explain_proto.Services().ByName("ExplainPeerService").Methods().ByName("PodRecord"),
-			Procedure:  ExplainPeerServicePodRecordProcedure,
-		}
-	})
-)
+var explainPeerServicePodRecordSpec = sync.OnceValue(func() connect.Spec {
+	return connect.Spec{
+		StreamType: connect.StreamTypeUnary,
+		Schema:     v1.File_skein_v1_explain_proto.Services().ByName("ExplainPeerService").Methods().ByName("PodRecord"),
+		Procedure:  ExplainPeerServicePodRecordProcedure,
+	}
+})
 
 // ExplainPeerServiceClient is a client for the skein.v1.ExplainPeerService service.
 type ExplainPeerServiceClient interface {
