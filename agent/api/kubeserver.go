@@ -5,23 +5,30 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/kube"
 	"github.com/skein-dev/skein/agent/api/kube/access"
+	"github.com/skein-dev/skein/agent/api/kube/custom"
 	"github.com/skein-dev/skein/agent/api/kube/openapi"
 	"github.com/skein-dev/skein/agent/api/kube/podapi"
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/api/kube/view"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/ownership"
+	"github.com/skein-dev/skein/agent/webhook"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
 func (s *Server) newKubeServer() *kube.Server {
+	customs := sync.OnceValue(func() *custom.Supplier {
+		hooks := webhook.NewClient(webhook.ClientConfig{State: s.Cfg.Consensus.Store, Dial: s.Cfg.DialOutward})
+		return custom.New(custom.Config{Definitions: s.Store.Definitions(), Call: hooks.Call, Release: s.Cfg.Versions.GetVersion()})
+	})
 	return kube.New(kube.Config{
 		Backend: s.Server, Resources: s.kubeResources, TypeConverter: ownership.TypeConverter, OpenAPI: openapi.Handler, CatchUp: s.catchUp,
-		Paths: map[string]http.Handler{},
+		Custom: func() []*resource.Resource { return customs().Resources() }, Paths: map[string]http.Handler{},
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -23,6 +24,7 @@ func TestEveryFieldHasSchema(t *testing.T) {
 	filler := randfill.NewWithSeed(1).NilChance(0).NumElements(1, 1).Funcs(
 		func(f *metav1.FieldsV1, _ randfill.Continue) { *f = *metav1.NewFieldsV1("{}") },
 		func(a *netip.Addr, _ randfill.Continue) { *a = netip.MustParseAddr("192.0.2.1") },
+		func(s *apiextensionsv1.JSONSchemaProps, _ randfill.Continue) { s.Type = "object" }, // the type is recursive
 	)
 	for _, kind := range object.Kinds() {
 		got, err := typeOf(schema.FromAPIVersionAndKind(kind.APIVersion, kind.Name))

@@ -3,18 +3,19 @@ package kube
 import (
 	"net/http"
 	"slices"
-	"sync"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 )
 
 // A catalog is an immutable set of resources.
 type catalog struct {
+	resources []*resource.Resource
 	ordered   []*endpoint // each resource precedes its status and scale subresources
 	endpoints map[endpointKey]*endpoint
-	openAPI   func() http.Handler
+	groups    map[string]bool
 }
 
 type endpointKey struct {
@@ -22,18 +23,23 @@ type endpointKey struct {
 	subresource string
 }
 
-func newCatalog(s *Server, resources []resource.Resource) *catalog {
-	c := &catalog{
-		endpoints: map[endpointKey]*endpoint{},
-		openAPI:   sync.OnceValue(func() http.Handler { return s.cfg.OpenAPI(resources) }),
-	}
+// newCatalog returns the catalog of some resources. It reuses the endpoints of previous, which may
+// be nil.
+func newCatalog(s *Server, resources []*resource.Resource, previous *catalog) *catalog {
+	c := &catalog{resources: resources, endpoints: map[endpointKey]*endpoint{}, groups: map[string]bool{}}
 	add := func(res, parent *resource.Resource) {
-		e := newEndpoint(s, c, res, parent)
+		key := endpointKey{res.GroupVersionResource, res.Subresource}
+		var e *endpoint
+		if previous != nil {
+			e = previous.endpoints[key]
+		}
+		if e == nil || e.parent != parent {
+			e = newEndpoint(s, res, parent)
+		}
 		c.ordered = append(c.ordered, e)
-		c.endpoints[endpointKey{res.GroupVersionResource, res.Subresource}] = e
+		c.endpoints[key], c.groups[res.Group] = e, true
 	}
-	for i := range resources {
-		res := &resources[i]
+	for _, res := range resources {
 		add(res, res)
 		if res.Stored != nil && res.Stored.Scale {
 			add(scaleResource(res), res)
@@ -46,6 +52,15 @@ func newCatalog(s *Server, resources []resource.Resource) *catalog {
 		}
 	}
 	return c
+}
+
+// find returns the endpoint of a resource request, or nil.
+func (c *catalog) find(info *request.RequestInfo) *endpoint {
+	e := c.endpoints[endpointKey{schema.GroupVersionResource{Group: info.APIGroup, Version: info.APIVersion, Resource: info.Resource}, info.Subresource}]
+	if e == nil || !e.matches(info) {
+		return nil
+	}
+	return e
 }
 
 // subresourceFinalize is the subresource through which Kubernetes' clients change the
@@ -79,9 +94,9 @@ func (c *catalog) otherVersions(res *resource.Resource) []*resource.Resource {
 var readVerbs = []string{"get", "list", "watch"}
 
 // verbsOf returns the verbs of a resource in alphabetical order.
-func verbsOf(res *resource.Resource) []string {
+func verbsOf(res, parent *resource.Resource) []string {
 	if res.Stored != nil {
-		writable := slices.ContainsFunc(res.Stored.Sources, func(s resource.Source) bool { return s.In != nil })
+		writable := parent.Writable()
 		switch {
 		case res.Subresource == subresourceFinalize:
 			return []string{"update"}

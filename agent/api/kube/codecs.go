@@ -48,5 +48,9 @@ func (c *codecs) EncoderForVersion(e runtime.Encoder, gv runtime.GroupVersioner)
 }
 
 func (c *codecs) DecoderToVersion(d runtime.Decoder, gv runtime.GroupVersioner) runtime.Decoder {
+	if c.types.res.Custom != nil {
+		_, strict := d.(suggestingSerializer)
+		d = pruningDecoder{d, c.types.res, strict}
+	}
 	return versioning.NewCodec(nil, d, c.types, c.types, c.types, c.types, nil, gv, schemeName)
 }

@@ -25,11 +25,11 @@ type listedGroup struct {
 	endpoints map[string][]*endpoint
 }
 
-// groups returns the listed groups. If several have a resource of the same name, clients use the
-// first one.
-func (c *catalog) groups() []*listedGroup {
+// listGroups returns the listed groups. If several have a resource of the same name, clients use
+// the first one.
+func listGroups(endpoints []*endpoint) []*listedGroup {
 	var out []*listedGroup
-	for _, e := range c.ordered {
+	for _, e := range endpoints {
 		if e.res.Listed != nil && !e.res.Listed() {
 			continue
 		}
@@ -54,13 +54,24 @@ func (c *catalog) groups() []*listedGroup {
 }
 
 // serveDiscovery serves /api, /apis and the paths of their groups and versions.
-func (c *catalog) serveDiscovery(w http.ResponseWriter, r *http.Request) error {
+func (s *Server) serveDiscovery(w http.ResponseWriter, r *http.Request) error {
 	parts := strings.Split(strings.Trim(r.URL.Path, "/"), "/")
 	if parts[0] != "api" && parts[0] != "apis" {
 		return errNoSuchPath
 	}
 	core := parts[0] == "api"
-	groups := slices.DeleteFunc(c.groups(), func(g *listedGroup) bool { return core != (g.name == "") })
+	endpoints := s.builtin().ordered
+	if !core && (len(parts) == 1 || strings.Contains(parts[1], ".")) {
+		catchUp := s.catchUpIfLed
+		if len(parts) > 1 && !s.builtin().groups[parts[1]] && !s.customCatalog().groups[parts[1]] {
+			catchUp = s.catchUp // clients remember that a group does not exist
+		}
+		if err := catchUp(r.Context()); err != nil {
+			return err
+		}
+		endpoints = slices.Concat(endpoints, s.customCatalog().ordered)
+	}
+	groups := slices.DeleteFunc(listGroups(endpoints), func(g *listedGroup) bool { return core != (g.name == "") })
 	if len(parts) == 1 {
 		w.Header().Set("Vary", "Accept")
 		if acceptsAggregated(r.Header.Get("Accept")) {
@@ -123,7 +134,7 @@ func (g *listedGroup) resources(v string) metav1.APIResourceList {
 		res := e.res
 		item := metav1.APIResource{Name: res.Resource, Namespaced: res.Namespaced, Kind: res.Kind.Kind, Verbs: e.verbs, ShortNames: res.ShortNames, Categories: res.Categories}
 		if res.Subresource == "" {
-			item.SingularName = strings.ToLower(res.Kind.Kind)
+			item.SingularName = res.Singular()
 		} else {
 			item.Name += "/" + res.Subresource
 		}

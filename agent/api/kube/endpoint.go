@@ -19,6 +19,7 @@ import (
 	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
+	"github.com/skein-dev/skein/agent/object"
 )
 
 // minWatchTimeout is the shortest duration of a watch that sets no timeout. The handler picks a
@@ -46,10 +47,10 @@ type endpoint struct {
 	writeScope func() (*handlers.RequestScope, error)
 }
 
-func newEndpoint(s *Server, c *catalog, res, parent *resource.Resource) *endpoint {
-	e := &endpoint{server: s, res: res, parent: parent, verbs: verbsOf(res)}
+func newEndpoint(s *Server, res, parent *resource.Resource) *endpoint {
+	e := &endpoint{server: s, res: res, parent: parent, verbs: verbsOf(res, parent)}
 	e.readScope = sync.OnceValue(func() *handlers.RequestScope {
-		types := newScheme(res, c.otherVersions(res))
+		types := newScheme(res, s.builtin().otherVersions(res))
 		return &handlers.RequestScope{
 			Namer:      handlers.ContextBasedNaming{Namer: meta.NewAccessor(), ClusterScoped: !res.Namespaced},
 			Serializer: newCodecs(types), ParameterCodec: metav1.ParameterCodec,
@@ -61,11 +62,14 @@ func newEndpoint(s *Server, c *catalog, res, parent *resource.Resource) *endpoin
 		}
 	})
 	e.writeScope = sync.OnceValues(func() (*handlers.RequestScope, error) {
-		scope := *e.readScope()
+		scope, types := *e.readScope(), s.cfg.TypeConverter()
+		if res.Custom != nil {
+			types = res.Custom.Types
+		}
 		var err error
 		// This constructor converts between versions through the hub's group and version. The
 		// other one assumes that each group has an internal version.
-		scope.FieldManager, err = managedfields.NewDefaultCRDFieldManager(s.cfg.TypeConverter(), scope.Convertor, scope.Defaulter, scope.Creater,
+		scope.FieldManager, err = managedfields.NewDefaultCRDFieldManager(types, scope.Convertor, scope.Defaulter, scope.Creater,
 			res.Kind, scope.HubGroupVersion, res.Subresource, ignoredFields(res))
 		if err != nil {
 			return nil, fmt.Errorf("create the field manager of %s: %w", res.Kind, err)
@@ -79,6 +83,12 @@ func newEndpoint(s *Server, c *catalog, res, parent *resource.Resource) *endpoin
 func ignoredFields(res *resource.Resource) map[fieldpath.APIVersion]fieldpath.Filter {
 	field := "status"
 	switch {
+	case res.Subresource == "status" && res.Custom != nil:
+		sets := map[fieldpath.APIVersion]*fieldpath.Set{}
+		for apiVersion := range res.Custom.Subresources {
+			sets[fieldpath.APIVersion(apiVersion)] = fieldpath.NewSet(fieldpath.MakePathOrDie("metadata"), fieldpath.MakePathOrDie("spec"))
+		}
+		return fieldpath.NewExcludeFilterSetMap(sets)
 	case res.Subresource == "status":
 		field = "spec"
 	case res.Subresource != "" || !res.Stored.Status:
@@ -109,6 +119,9 @@ func (e *endpoint) serve(w http.ResponseWriter, r *http.Request, info *request.R
 	h, err := e.storedHandler(info.Verb)
 	if err != nil {
 		return err
+	}
+	if !reads && e.parent.Stored.Sources[0].Kind == object.KindCustomResourceDefinition {
+		return e.server.writeDefinition(w, r, h)
 	}
 	h(w, recordPatch(r))
 	return nil

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
+	"github.com/skein-dev/skein/agent/crd/conversion"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus"
@@ -65,8 +66,11 @@ func (s *Server) status(ctx context.Context, about subject, err error) *apierror
 		refusal  *store.Error
 		invalid  *manifest.Error
 		upstream *connect.Error
+		failed   *conversion.Error
 	)
 	switch {
+	case errors.As(err, &failed):
+		return newStatus(http.StatusInternalServerError, metav1.StatusReasonInternalError, failed.Error())
 	case errors.As(err, &known):
 		return &apierrors.StatusError{ErrStatus: known.Status()}
 	case errors.As(err, &refusal):
@@ -131,6 +135,9 @@ func statusOfCode(code connect.Code, message string) *apierrors.StatusError {
 // refusal converts an error of the store. Missing and existing objects get Kubernetes' wording,
 // because scripts match it.
 func (a subject) refusal(e *store.Error) *apierrors.StatusError {
+	if len(e.Causes) > 0 {
+		return apierrors.NewInvalid(a.kind, a.name, e.Causes)
+	}
 	text := withHint(e.Message, e.Hint)
 	switch e.Reason {
 	case store.NotFound:

@@ -50,7 +50,7 @@ func (g *registry) catchUp(ctx context.Context, version string) error {
 	if version != "" {
 		return nil
 	}
-	return g.server.cfg.CatchUp(ctx)
+	return g.server.catchUp(ctx)
 }
 
 func (g *registry) Get(ctx context.Context, name string, opt *metav1.GetOptions) (runtime.Object, error) {

@@ -40,6 +40,7 @@ type response struct {
 	// The registry sets the following fields from another goroutine, which outlives the request
 	// after a timeout.
 	noLeader atomic.Bool
+	caughtUp atomic.Bool // the local state has all writes that preceded the request
 	mu       sync.Mutex
 	warnings []string
 	name     string // of a created object

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
+	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/authz"
 )
 
@@ -29,7 +30,7 @@ type Route struct {
 	Class Class
 
 	info     *request.RequestInfo
-	catalog  *catalog
+	custom   bool      // the URL may name a custom resource, which Serve looks up
 	endpoint *endpoint // nil for non-resource URLs and unknown resources
 }
 
@@ -47,7 +48,7 @@ var requestParser = request.RequestInfoFactory{
 // Route parses the URL of a request for a path that s owns. It does not read the body.
 func (s *Server) Route(r *http.Request) *Route {
 	info, err := requestParser.NewRequestInfo(r)
-	route := &Route{info: info, catalog: s.catalog()}
+	route, builtin := &Route{info: info}, s.builtin()
 	if err != nil {
 		route.info = &request.RequestInfo{Path: r.URL.Path, Verb: strings.ToLower(r.Method)}
 		return route
@@ -55,13 +56,14 @@ func (s *Server) Route(r *http.Request) *Route {
 	if !info.IsResourceRequest {
 		return route
 	}
-	e := route.catalog.endpoints[endpointKey{schema.GroupVersionResource{Group: info.APIGroup, Version: info.APIVersion, Resource: info.Resource}, info.Subresource}]
-	if e == nil || !e.matches(info) {
+	var c *resource.Computed
+	if route.endpoint = builtin.find(info); route.endpoint != nil {
+		c = route.endpoint.res.Computed
+	} else if route.custom = strings.Contains(info.APIGroup, "."); !route.custom {
 		return route
 	}
-	route.endpoint = e
 	reads := slices.Contains(readVerbs, info.Verb)
-	switch c := e.res.Computed; {
+	switch {
 	case c != nil && c.Connect != nil:
 		route.Class = Stream
 	case info.Verb == "watch":
@@ -83,7 +85,7 @@ func (e *endpoint) matches(info *request.RequestInfo) bool {
 		return info.Namespace != "" || len(info.Parts) == 1
 	}
 	// The parser reports the name of a Namespace as its namespace.
-	return info.Namespace == "" || info.Resource == "namespaces" && info.Namespace == info.Name
+	return info.Namespace == "" || isNamespaces(e.parent) && info.Namespace == info.Name
 }
 
 func (r *Route) attributes() authz.Attributes {

@@ -38,7 +38,10 @@ func (s scaleRegistry) Get(ctx context.Context, name string, opt *metav1.GetOpti
 	if err != nil {
 		return nil, err
 	}
-	scale, err := scaleOf(obj)
+	scale, err := scaleOf(s.parent.res, obj)
+	if err == nil && scale.Spec.Replicas == unsetReplicas {
+		err = apierrors.NewInternalError(fmt.Errorf("the spec replicas field %q does not exist", customScale(s.parent.res).SpecReplicasPath))
+	}
 	return scale, s.parent.status(ctx, name, err)
 }
 
@@ -49,7 +52,7 @@ func (s scaleRegistry) Update(ctx context.Context, name string, info rest.Update
 	if err != nil {
 		return nil, false, err
 	}
-	scale, err := scaleOf(obj)
+	scale, err := scaleOf(s.parent.res, obj)
 	return scale, false, s.parent.status(ctx, name, err)
 }
 
@@ -61,18 +64,12 @@ type scaleUpdate struct {
 }
 
 func (u scaleUpdate) UpdatedObject(ctx context.Context, workload runtime.Object) (runtime.Object, error) {
-	old, err := scaleOf(workload)
+	old, err := scaleOf(u.res, workload)
 	if err != nil {
 		return nil, err
 	}
-	// The handler drops the entries of every version that has no mapping.
 	entries := accessor(workload).GetManagedFields()
-	replicas := fieldpath.MakePathOrDie("spec", "replicas")
-	paths := managedfields.ResourcePathMappings{u.res.Kind.GroupVersion().String(): replicas}
-	for _, e := range entries {
-		paths[e.APIVersion] = replicas
-	}
-	owners := managedfields.NewScaleHandler(entries, u.res.Kind.GroupVersion(), paths)
+	owners := managedfields.NewScaleHandler(entries, u.res.Kind.GroupVersion(), replicasPaths(u.res, entries))
 	if old.ManagedFields, err = owners.ToSubresource(); err != nil {
 		return nil, err
 	}
@@ -84,10 +81,14 @@ func (u scaleUpdate) UpdatedObject(ctx context.Context, workload runtime.Object)
 	if !ok {
 		return nil, fmt.Errorf("the update of a Scale returned a %T", updated)
 	}
+	if scale.Spec.Replicas == unsetReplicas && u.res.Custom != nil {
+		return nil, apierrors.NewBadRequest(fmt.Sprintf("the spec replicas field %q cannot be empty", customScale(u.res).SpecReplicasPath))
+	}
 	if scale.Spec.Replicas < 0 {
 		return nil, apierrors.NewInvalid(scaleKind.GroupKind(), scale.Name,
 			field.ErrorList{field.Invalid(field.NewPath("spec", "replicas"), scale.Spec.Replicas, "must be greater than or equal to 0")})
 	}
+	old.Spec.Replicas = max(old.Spec.Replicas, 0)
 	if err := u.validate(ctx, scale, old); err != nil {
 		return nil, err
 	}
@@ -99,11 +100,30 @@ func (u scaleUpdate) UpdatedObject(ctx context.Context, workload runtime.Object)
 		return nil, err
 	}
 	accessor(out).SetManagedFields(entries)
-	accessor(out).SetResourceVersion(scale.ResourceVersion)
+	if scale.ResourceVersion != "" { // otherwise the update is unconditional
+		accessor(out).SetResourceVersion(scale.ResourceVersion)
+	}
 	return out, nil
 }
 
+// replicasPaths returns the path of the replica count in each version. The handler drops the
+// entries of every version that is missing from the result.
+func replicasPaths(res *resource.Resource, entries []metav1.ManagedFieldsEntry) managedfields.ResourcePathMappings {
+	if res.Custom != nil {
+		return customReplicasPaths(res)
+	}
+	replicas := fieldpath.MakePathOrDie("spec", "replicas")
+	paths := managedfields.ResourcePathMappings{res.Kind.GroupVersion().String(): replicas}
+	for _, e := range entries {
+		paths[e.APIVersion] = replicas
+	}
+	return paths
+}
+
 func (u scaleUpdate) withReplicas(workload runtime.Object, replicas int32) (runtime.Object, error) {
+	if obj, ok := workload.(*unstructured.Unstructured); ok {
+		return obj, unstructured.SetNestedField(obj.Object, int64(replicas), splitPath(customScale(u.res).SpecReplicasPath)...)
+	}
 	content, err := runtime.DefaultUnstructuredConverter.ToUnstructured(workload)
 	if err != nil {
 		return nil, err
@@ -115,7 +135,10 @@ func (u scaleUpdate) withReplicas(workload runtime.Object, replicas int32) (runt
 	return out, runtime.DefaultUnstructuredConverter.FromUnstructured(content, out)
 }
 
-func scaleOf(workload runtime.Object) (*autoscalingv1.Scale, error) {
+func scaleOf(res *resource.Resource, workload runtime.Object) (*autoscalingv1.Scale, error) {
+	if obj, ok := workload.(*unstructured.Unstructured); ok {
+		return scaleOfCustom(customScale(res), obj)
+	}
 	content, err := runtime.DefaultUnstructuredConverter.ToUnstructured(workload)
 	if err != nil {
 		return nil, err
@@ -142,14 +165,17 @@ func scaleOf(workload runtime.Object) (*autoscalingv1.Scale, error) {
 			return nil, err
 		}
 	}
-	m := accessor(workload)
+	return newScale(accessor(workload), fields.Spec.Replicas, fields.Status.Replicas, selector.String()), nil
+}
+
+func newScale(m metav1.Object, desired, current int32, selector string) *autoscalingv1.Scale {
 	scale := &autoscalingv1.Scale{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: m.GetName(), Namespace: m.GetNamespace(), UID: m.GetUID(), ResourceVersion: m.GetResourceVersion(), CreationTimestamp: m.GetCreationTimestamp(),
 		},
-		Spec:   autoscalingv1.ScaleSpec{Replicas: fields.Spec.Replicas},
-		Status: autoscalingv1.ScaleStatus{Replicas: fields.Status.Replicas, Selector: selector.String()},
+		Spec:   autoscalingv1.ScaleSpec{Replicas: desired},
+		Status: autoscalingv1.ScaleStatus{Replicas: current, Selector: selector},
 	}
 	scale.SetGroupVersionKind(scaleKind)
-	return scale, nil
+	return scale
 }

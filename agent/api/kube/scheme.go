@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
@@ -42,10 +43,6 @@ func newScheme(res *resource.Resource, others []*resource.Resource) *scheme {
 	return s
 }
 
-func (s *scheme) listKind() schema.GroupVersionKind {
-	return s.res.Kind.GroupVersion().WithKind(s.res.Kind.Kind + "List")
-}
-
 // New implements runtime.ObjectCreater.
 func (s *scheme) New(kind schema.GroupVersionKind) (runtime.Object, error) {
 	// Clients still send an Eviction as policy/v1beta1, which has the same fields as policy/v1.
@@ -64,7 +61,7 @@ func (s *scheme) ObjectKinds(obj runtime.Object) (kinds []schema.GroupVersionKin
 	case s.objectType:
 		return []schema.GroupVersionKind{s.res.Kind}, false, nil
 	case s.listType:
-		return []schema.GroupVersionKind{s.listKind()}, false, nil
+		return []schema.GroupVersionKind{s.res.ListKind()}, false, nil
 	}
 	return metaScheme().ObjectKinds(obj)
 }
@@ -103,8 +100,11 @@ func (s *scheme) Convert(in, out, _ any) error {
 // that a client of such a version owns.
 func (s *scheme) ConvertToVersion(in runtime.Object, target runtime.GroupVersioner) (runtime.Object, error) {
 	if reflect.TypeOf(in) == s.listType {
-		in.GetObjectKind().SetGroupVersionKind(s.listKind())
+		in.GetObjectKind().SetGroupVersionKind(s.res.ListKind())
 		return in, nil
+	}
+	if u, ok := in.(*unstructured.Unstructured); ok && s.res.Custom != nil {
+		return convertCustom(s.res, u, target)
 	}
 	to := s.res
 	if gv, ok := target.(schema.GroupVersion); ok {
@@ -138,7 +138,7 @@ func (s *scheme) ConvertToVersion(in runtime.Object, target runtime.GroupVersion
 // strategic merge patches and conversion by reflection.
 func isUpstream(t reflect.Type) bool {
 	pkg := t.Elem().PkgPath()
-	return strings.HasPrefix(pkg, "k8s.io/api/") || strings.HasPrefix(pkg, "k8s.io/metrics/")
+	return strings.HasPrefix(pkg, "k8s.io/api/") || strings.HasPrefix(pkg, "k8s.io/metrics/") || strings.HasPrefix(pkg, "k8s.io/apiextensions-apiserver/")
 }
 
 func fromUnstructured(content map[string]any, into runtime.Object) error {

@@ -6,9 +6,9 @@ package kube
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/managedfields"
@@ -29,13 +29,16 @@ const MaxBody = 3 << 20
 // Config holds the dependencies of a Server.
 type Config struct {
 	Backend *backend.Server
-	// Resources returns the resources to serve, in the order of discovery. It is called at the
-	// first request and by Reload.
+	// Resources returns the built-in resources, in the order of discovery. It is called at the
+	// first request.
 	Resources func() []resource.Resource
+	// Custom returns the custom resources that the local state defines. It returns the same
+	// pointer for a resource, and the same slice for all, until a definition changes.
+	Custom func() []*resource.Resource
 	// TypeConverter returns the schemas for field ownership. It is called at the first write.
 	TypeConverter func() managedfields.TypeConverter
 	// OpenAPI returns the handler for the paths under /openapi.
-	OpenAPI func([]resource.Resource) http.Handler
+	OpenAPI func(resources func() []*resource.Resource) http.Handler
 	// Paths holds the handlers of further non-resource URLs.
 	Paths map[string]http.Handler
 	// Admission is called for every write. It may be nil.
@@ -48,27 +51,30 @@ type Config struct {
 // A Server serves the Kubernetes API on one node.
 type Server struct {
 	cfg     Config
-	load    sync.Once
-	reader  *reader.Reader // set with the first catalog
-	current atomic.Pointer[catalog]
+	builtin func() *catalog
+	reader  *reader.Reader // set by builtin
+	openAPI http.Handler
+
+	mu     sync.Mutex
+	custom *catalog // the result of the last call to customCatalog
+
+	definitionWrites chan struct{} // holds a value during a write of a CustomResourceDefinition
 }
 
 // New returns a Server. It does no work until the first request.
-func New(cfg Config) *Server { return &Server{cfg: cfg} }
-
-// Reload replaces the set of resources. Requests in progress keep the previous set.
-func (s *Server) Reload() {
-	s.catalog()
-	s.current.Store(newCatalog(s, s.cfg.Resources()))
-}
-
-func (s *Server) catalog() *catalog {
-	s.load.Do(func() {
+func New(cfg Config) *Server {
+	s := &Server{cfg: cfg, definitionWrites: make(chan struct{}, 1)}
+	s.builtin = sync.OnceValue(func() *catalog {
 		limitJSONPatch()
-		s.reader = reader.New(reader.Config{Store: s.cfg.Backend.Cfg.Consensus.Store(), Sealer: s.cfg.Backend.Cfg.Sealer})
-		s.current.Store(newCatalog(s, s.cfg.Resources()))
+		s.reader = reader.New(reader.Config{Store: cfg.Backend.Cfg.Consensus.Store(), Sealer: cfg.Backend.Cfg.Sealer})
+		var resources []*resource.Resource
+		for _, res := range cfg.Resources() {
+			resources = append(resources, &res)
+		}
+		return newCatalog(s, resources, nil)
 	})
-	return s.current.Load()
+	s.openAPI = cfg.OpenAPI(func() []*resource.Resource { return slices.Concat(s.builtin().resources, s.customCatalog().resources) })
+	return s
 }
 
 // Serve authorizes and serves a request whose context holds the caller. If the request needs a
@@ -96,6 +102,11 @@ func (s *Server) Serve(w http.ResponseWriter, r *http.Request, route *Route) (se
 // dispatch passes an authorized request to its handler. It returns an error only if nothing has
 // been written.
 func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route *Route) error {
+	if route.custom {
+		if err := s.resolveCustom(r, route); err != nil {
+			return err
+		}
+	}
 	switch {
 	case route.endpoint != nil:
 		if r.ContentLength > MaxBody && route.Class != Stream {
@@ -107,12 +118,15 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route *Route) 
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		return errMethod
 	case strings.HasPrefix(r.URL.Path, "/openapi/"):
-		route.catalog.openAPI().ServeHTTP(w, r)
+		if err := s.catchUpIfLed(r.Context()); err != nil {
+			return err
+		}
+		s.openAPI.ServeHTTP(w, r)
 		return nil
 	}
 	if h, ok := s.cfg.Paths[r.URL.Path]; ok {
 		h.ServeHTTP(w, r)
 		return nil
 	}
-	return route.catalog.serveDiscovery(w, r)
+	return s.serveDiscovery(w, r)
 }

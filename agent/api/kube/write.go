@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	"k8s.io/apiserver/pkg/endpoints/handlers/fieldmanager"
@@ -61,7 +62,7 @@ func versionOf(live *reader.Found) uint64 {
 
 // live returns the current state of the named object, or nil if it does not exist.
 func (g *registry) live(ctx context.Context, name string) (*reader.Found, error) {
-	found, err := g.server.reader.Lookup(g.res, g.namespace(ctx), name)
+	found, err := g.server.reader.Lookup(ctx, g.res, g.namespace(ctx), name)
 	if apierrors.IsNotFound(err) {
 		return nil, nil //nolint:nilnil // a missing object is a normal result
 	} else if err != nil {
@@ -80,7 +81,7 @@ func (g *registry) checkWritable(live *reader.Found) error {
 			return apierrors.NewForbidden(g.res.GroupResource(), name, errors.New("it is built in and cannot be changed"))
 		}
 	}
-	if live.Source.In == nil {
+	if live.Source.In == nil && g.res.Custom == nil {
 		return g.errReadOnly(name)
 	}
 	return nil
@@ -120,13 +121,14 @@ func (g *registry) create(ctx context.Context, obj runtime.Object, validate rest
 		return nil, apierrors.NewInvalid(g.res.Kind.GroupKind(), "", field.ErrorList{field.Required(field.NewPath("metadata", "name"), "name or generateName is required")})
 	}
 	source := &g.res.Stored.Sources[0]
-	if source.In == nil {
+	if source.In == nil && g.res.Custom == nil {
 		return nil, g.errReadOnly(name)
 	}
 	if g.res.Stored.Status {
 		copyField(obj, g.res.New(), "Status", "status")
 	}
-	if err := validate(ctx, obj); err != nil {
+	stored, err := g.admit(ctx, source, obj.DeepCopyObject(), nil, validate)
+	if err != nil {
 		return nil, err
 	}
 	exists := apierrors.NewAlreadyExists(g.res.GroupResource(), name)
@@ -135,7 +137,7 @@ func (g *registry) create(ctx context.Context, obj runtime.Object, validate rest
 	} else if live != nil {
 		return nil, exists
 	}
-	out, err := g.write(ctx, source, obj.DeepCopyObject(), nil, dryRun)
+	out, err := g.write(ctx, source, stored, nil, dryRun)
 	if isStale(err) {
 		return nil, exists
 	}
@@ -240,14 +242,22 @@ func (g *registry) update(ctx context.Context, live *reader.Found, info rest.Upd
 	} else if g.res.Stored.Status {
 		copyField(obj, live.Object.DeepCopyObject(), "Status", "status")
 	}
-	// A write that changes only the timestamps in managedFields changes nothing.
-	if obj, err = fieldmanager.IgnoreManagedFieldsTimestampsTransformer(ctx, obj, live.Object); err != nil {
+	stored, err := g.admit(ctx, live.Source, obj, live, func(ctx context.Context, final runtime.Object) error {
+		// A write that changes only the timestamps in managedFields changes nothing.
+		same, err := fieldmanager.IgnoreManagedFieldsTimestampsTransformer(ctx, final, live.Object)
+		if err != nil {
+			return err
+		}
+		accessor(final).SetManagedFields(accessor(same).GetManagedFields())
+		return validate(ctx, final, live.Object)
+	})
+	if err != nil {
 		return nil, err
 	}
-	if err := validate(ctx, obj, live.Object); err != nil {
-		return nil, err
+	if ns, ok := obj.(*corev1.Namespace); ok && g.subresource == subresourceFinalize {
+		warnFinalize(ctx, ns)
 	}
-	return g.write(ctx, live.Source, obj, live, dryRun)
+	return g.write(ctx, live.Source, stored, live, dryRun)
 }
 
 // patchError keeps the message of a patch that does not fit the object's schema. Such errors have
@@ -305,35 +315,46 @@ func (g *registry) checkPreconditions(name string, pre *metav1.Preconditions, ob
 	return nil
 }
 
-// write stores a view and returns the view of the result. live is nil for a new object.
-func (g *registry) write(ctx context.Context, source *resource.Source, view runtime.Object, live *reader.Found, dryRun bool) (runtime.Object, error) {
-	req := store.WriteRequest{Subresource: g.subresource, Expect: versionOf(live), DryRun: dryRun}
-	if ns, ok := view.(*corev1.Namespace); ok && g.subresource == subresourceFinalize {
+func warnFinalize(ctx context.Context, ns *corev1.Namespace) {
+	if !slices.Equal(ns.Spec.Finalizers, []corev1.FinalizerName{corev1.FinalizerKubernetes}) {
+		warning.AddWarning(ctx, "", "spec.finalizers is ignored: a deleted namespace is removed as soon as it is empty; "+
+			`run "skein explain namespace/`+ns.Name+`" to see which objects remain`)
+	}
+}
+
+// write stores an object and returns the view of the result. live is nil for a new object.
+func (g *registry) write(ctx context.Context, source *resource.Source, obj object.Object, live *reader.Found, dryRun bool) (runtime.Object, error) {
+	req := store.WriteRequest{Object: obj, Subresource: g.subresource, Expect: versionOf(live), DryRun: dryRun}
+	if g.subresource == subresourceFinalize {
 		req.Subresource = ""
-		if !slices.Equal(ns.Spec.Finalizers, []corev1.FinalizerName{corev1.FinalizerKubernetes}) {
-			warning.AddWarning(ctx, "", "spec.finalizers is ignored: a deleted namespace is removed as soon as it is empty; "+
-				`run "skein explain namespace/`+ns.Name+`" to see which objects remain`)
-		}
-	}
-	var old object.Object
-	if live != nil {
-		row, err := g.server.cfg.Backend.Store.Unsealed(live.Row)
-		if err != nil {
-			return nil, err
-		}
-		if old, err = object.DecodeAny(row); err != nil {
-			return nil, err
-		}
-	}
-	var err error
-	if req.Object, err = source.In(view, old); err != nil {
-		return nil, err
 	}
 	result, err := g.server.cfg.Backend.Store.Write(ctx, g.server.writer(ctx), req)
 	if err != nil {
 		return nil, err
 	}
 	return g.viewOf(ctx, source, result)
+}
+
+// admit validates a view and returns the object to store for it. live is nil for a new object.
+func (g *registry) admit(ctx context.Context, source *resource.Source, view runtime.Object, live *reader.Found, validate rest.ValidateObjectFunc) (object.Object, error) {
+	if g.res.Custom != nil {
+		return g.prepareCustom(ctx, view, live, validate)
+	}
+	if err := validate(ctx, view); err != nil {
+		return nil, err
+	}
+	if live == nil {
+		return source.In(view, nil)
+	}
+	row, err := g.server.cfg.Backend.Store.Unsealed(live.Row)
+	if err != nil {
+		return nil, err
+	}
+	old, err := object.DecodeAny(row)
+	if err != nil {
+		return nil, err
+	}
+	return source.In(view, old)
 }
 
 // viewOf returns the view of the object in a result, and passes its warnings on to the client.
@@ -353,6 +374,11 @@ func (g *registry) viewOf(ctx context.Context, source *resource.Source, result s
 	}
 	if view == nil {
 		return nil, fmt.Errorf("%s is not part of %s after the write", row.Key, g.res.GroupResource())
+	}
+	if u, ok := view.(*unstructured.Unstructured); ok && g.res.Custom != nil {
+		if err := g.res.Custom.Convert(ctx, g.res.Kind.GroupVersion().String(), u); err != nil {
+			return nil, err
+		}
 	}
 	accessor(view).SetResourceVersion(result.Object.GetResourceVersion()) // empty for a new object in a dry run
 	return view, nil

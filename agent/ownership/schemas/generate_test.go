@@ -46,6 +46,7 @@ var sources = []source{
 	{"k8s.io/api/rbac/v1", "rbac.authorization.k8s.io/v1", "ClusterRole ClusterRoleBinding Role RoleBinding"},
 	{"k8s.io/api/scheduling/v1", "scheduling.k8s.io/v1", "PriorityClass"},
 	{"k8s.io/api/storage/v1", "storage.k8s.io/v1", "StorageClass"},
+	{"k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1", "apiextensions.k8s.io/v1", "CustomResourceDefinition"},
 	{"k8s.io/metrics/pkg/apis/metrics/v1beta1", "metrics.k8s.io/v1beta1", "NodeMetrics PodMetrics"},
 	{metaTypes, "v1", "DeleteOptions Status"},
 
@@ -69,6 +70,11 @@ var sources = []source{
 
 type object = map[string]any
 
+const extensionsPrefix = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1."
+
+// anyValue describes a type whose values can have several JSON types.
+var anyValue = object{"type": nil}
+
 // customEncodings describes the types that have their own JSON encoding.
 var customEncodings = map[string]object{
 	MetaPrefix + "Time":                               {"type": "string", "format": "date-time"},
@@ -78,6 +84,11 @@ var customEncodings = map[string]object{
 	"io.k8s.apimachinery.pkg.runtime.RawExtension":    {"type": "object"},
 	"io.k8s.apimachinery.pkg.api.resource.Quantity":   {"type": "string"},
 	"io.k8s.apimachinery.pkg.util.intstr.IntOrString": {"type": "string", "format": "int-or-string"},
+
+	extensionsPrefix + "JSON":                         anyValue,
+	extensionsPrefix + "JSONSchemaPropsOrArray":       anyValue,
+	extensionsPrefix + "JSONSchemaPropsOrBool":        anyValue,
+	extensionsPrefix + "JSONSchemaPropsOrStringArray": anyValue,
 }
 
 var primitives = map[string][2]string{
@@ -247,7 +258,9 @@ func (g *generator) define(d *declaration) string {
 	g.defs[name] = def
 	annotate(def, d.doc)
 	for key, value := range customEncodings[name] {
-		def[key] = value
+		if def[key] = value; value == nil {
+			delete(def, key)
+		}
 	}
 	if customEncodings[name] == nil {
 		g.addFields(def, d)

@@ -1,6 +1,7 @@
 package openapi
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -32,25 +33,40 @@ type builder struct {
 	loader  *schemas.Loader
 	paths   map[string]object
 	defs    schemas.Definitions
-	err     error // the first error of the loader
+	// custom holds the names of the custom kinds in defs.
+	custom map[schema.GroupVersionKind]string
+	// bare describes custom kinds as arbitrary objects.
+	bare bool
+	err  error // the first error of the loader
 }
 
-// build returns the JSON document that describes the resources.
-func build(d dialect, loader *schemas.Loader, resources []*resource.Resource) ([]byte, error) {
-	b := &builder{dialect: d, loader: loader, paths: map[string]object{}, defs: schemas.Definitions{}}
+func newBuilder(d dialect, loader *schemas.Loader) *builder {
+	return &builder{dialect: d, loader: loader, paths: map[string]object{}, defs: schemas.Definitions{}, custom: map[schema.GroupVersionKind]string{}}
+}
+
+// build returns the JSON document that describes the resources. It omits the definitions whose
+// names are in omit.
+func (b *builder) build(resources []*resource.Resource, omit map[string]bool) ([]byte, error) {
 	for _, r := range resources {
 		b.addResource(r)
 	}
 	if b.err != nil {
 		return nil, b.err
 	}
-	defs := make(object, len(b.defs))
+	d, defs := b.dialect, make(schemas.Definitions, len(b.defs))
 	for name, raw := range b.defs {
-		var def object
-		if err := json.Unmarshal(raw, &def); err != nil {
-			return nil, fmt.Errorf("decode schema %s: %w", name, err)
+		if omit[name] {
+			continue
 		}
-		defs[name] = d.convertDefinition(name, def)
+		// Only one definition is decoded at a time, because they are many times larger then.
+		var def object
+		err := json.Unmarshal(raw, &def)
+		if err == nil {
+			defs[name], err = json.Marshal(d.convertDefinition(name, def))
+		}
+		if err != nil {
+			return nil, fmt.Errorf("convert schema %s: %w", name, err)
+		}
 	}
 	doc := object{"info": object{"title": "Kubernetes", "version": "unversioned"}, "paths": b.paths}
 	if d == v2 {
@@ -64,7 +80,7 @@ func build(d dialect, loader *schemas.Loader, resources []*resource.Resource) ([
 // convertDefinition rewrites a definition for the dialect. Only v3 can express that a value is
 // either a string or a number.
 func (d dialect) convertDefinition(name string, def object) object {
-	if d == v3 {
+	if d == v3 && strings.HasPrefix(name, "io.k8s.apimachinery.") {
 		if number := map[string]string{"IntOrString": "integer", "Quantity": "number"}[name[strings.LastIndexByte(name, '.')+1:]]; number != "" {
 			delete(def, "type")
 			def["oneOf"] = []object{{"type": "string"}, {"type": number}}
@@ -116,7 +132,7 @@ func (b *builder) ref(name string) object {
 
 // kindRef is like ref for a kind. A kind without a definition is described as an arbitrary object.
 func (b *builder) kindRef(gvk schema.GroupVersionKind) object {
-	name := schemas.Name(gvk)
+	name := cmp.Or(b.custom[gvk], schemas.Name(gvk))
 	if b.ref(name) == nil {
 		b.defs[name] = fmt.Appendf(nil, `{"type":"object","x-kubernetes-preserve-unknown-fields":true,%q:[{"group":%q,"version":%q,"kind":%q}]}`,
 			extensionGVK, gvk.Group, gvk.Version, gvk.Kind)

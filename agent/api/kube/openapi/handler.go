@@ -6,16 +6,13 @@ import (
 	"bytes"
 	"compress/gzip"
 	"crypto/sha256"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
-
-	openapiv2 "github.com/google/gnostic-models/openapiv2"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/ownership/schemas"
@@ -29,17 +26,20 @@ const (
 )
 
 // Handler serves /openapi/v2, /openapi/v3 and /openapi/v3/... for the resources that discovery
-// lists. It builds documents on first use and keeps them compressed. The caller authorizes
-// requests.
-func Handler(resources []resource.Resource) http.Handler { return &handler{resources: resources} }
+// lists. It builds documents on first use and keeps them compressed, until resources returns other
+// pointers for them. The caller authorizes requests.
+func Handler(resources func() []*resource.Resource) http.Handler {
+	return &handler{resources: resources}
+}
 
 type handler struct {
-	resources []resource.Resource
+	resources func() []*resource.Resource
 
 	mu     sync.Mutex           // also ensures that only one document is built at a time
 	listed []*resource.Resource // the resources that the documents describe
 	v2     map[string]*document // by content type
-	v3     map[string]*document // by URL path
+	v3     map[string]*version  // by URL path
+	index  *document
 }
 
 // A document is an immutable response.
@@ -94,84 +94,45 @@ func negotiate(accept, path string) string {
 
 // document returns the document at a path, or nil.
 func (h *handler) document(path, contentType string) (*document, error) {
-	var listed []*resource.Resource
-	for i := range h.resources {
-		if r := &h.resources[i]; r.Listed == nil || r.Listed() {
-			listed = append(listed, r)
-		}
-	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	listed := slices.DeleteFunc(slices.Clone(h.resources()), func(r *resource.Resource) bool { return r.Listed != nil && !r.Listed() })
 	if h.v2 == nil || !slices.Equal(listed, h.listed) {
-		h.listed, h.v2, h.v3 = listed, map[string]*document{}, nil
+		h.listed, h.v2, h.v3, h.index = listed, map[string]*document{}, versionsOf(listed, h.v3), nil
 	}
 	var err error
-	if path == "/openapi/v2" {
+	switch {
+	case path == "/openapi/v2":
 		if h.v2[contentType] == nil {
 			h.v2[contentType], err = packV2(listed, contentType)
 		}
 		return h.v2[contentType], err
+	case path == pathV3:
+		if h.index == nil {
+			h.index, err = packIndex(h.v3)
+		}
+		return h.index, err
+	case h.v3[path] != nil:
+		return h.v3[path].document(new(schemas.Loader))
 	}
-	if h.v3 == nil {
-		h.v3, err = packV3(listed)
-	}
-	return h.v3[path], err
+	return nil, nil //nolint:nilnil // a missing document is a normal result
 }
 
-func packV2(resources []*resource.Resource, contentType string) (*document, error) {
-	body, err := build(v2, new(schemas.Loader), resources)
-	if err != nil {
-		return nil, err
-	}
-	if contentType == typeProtobuf {
-		parsed, err := openapiv2.ParseDocument(body)
-		if err != nil {
-			return nil, fmt.Errorf("convert OpenAPI document to protobuf: %w", err)
-		}
-		if body, err = proto.Marshal(parsed); err != nil {
-			return nil, err
-		}
-	}
-	return pack(body, contentType)
-}
-
-// packV3 returns the document of each API version and the index, which contains their hashes.
-func packV3(resources []*resource.Resource) (map[string]*document, error) {
-	byVersion := make(map[string][]*resource.Resource)
-	for _, r := range resources {
-		byVersion[versionPath(r)] = append(byVersion[versionPath(r)], r)
-	}
-	var loader schemas.Loader
-	docs, index := make(map[string]*document), object{}
-	for version, resources := range byVersion {
-		body, err := build(v3, &loader, resources)
-		if err != nil {
-			return nil, err
-		}
-		path := "/openapi/v3" + version
-		if docs[path], err = pack(body, typeJSON); err != nil {
-			return nil, err
-		}
-		index[version[1:]] = object{"serverRelativeURL": path + "?hash=" + docs[path].hash}
-	}
-	body, err := json.Marshal(object{"paths": index})
-	if err != nil {
-		return nil, err
-	}
-	docs["/openapi/v3"], err = pack(body, typeJSON)
-	return docs, err
-}
-
-func pack(body []byte, contentType string) (*document, error) {
+// pack returns a document with the body that write produces.
+func pack(contentType string, write func(io.Writer) error) (*document, error) {
 	var buf bytes.Buffer
-	w := gzip.NewWriter(&buf)
-	if _, err := w.Write(body); err != nil {
+	w, hash := gzip.NewWriter(&buf), sha256.New()
+	if err := errors.Join(write(io.MultiWriter(w, hash)), w.Close()); err != nil {
 		return nil, err
 	}
-	if err := w.Close(); err != nil {
-		return nil, err
-	}
-	return &document{contentType: contentType, hash: fmt.Sprintf("%X", sha256.Sum256(body)), packed: bytes.Clone(buf.Bytes())}, nil
+	return &document{contentType: contentType, hash: fmt.Sprintf("%X", hash.Sum(nil)), packed: bytes.Clone(buf.Bytes())}, nil
+}
+
+func packJSON(body []byte) (*document, error) {
+	return pack(typeJSON, func(w io.Writer) error {
+		_, err := w.Write(body)
+		return err
+	})
 }
 
 func (d *document) serve(w http.ResponseWriter, r *http.Request) {

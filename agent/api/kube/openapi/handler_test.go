@@ -31,6 +31,14 @@ func writable(apiVersion, kind string) resource.Resource {
 	}
 }
 
+func handlerOf(resources []resource.Resource) http.Handler {
+	var pointers []*resource.Resource
+	for i := range resources {
+		pointers = append(pointers, &resources[i])
+	}
+	return Handler(func() []*resource.Resource { return pointers })
+}
+
 func get(h http.Handler, url string, header ...string) *httptest.ResponseRecorder {
 	r, w := httptest.NewRequest(http.MethodGet, url, nil), httptest.NewRecorder()
 	for pair := range slices.Chunk(header, 2) {
@@ -53,7 +61,7 @@ func index(t *testing.T, h http.Handler) map[string]struct{ ServerRelativeURL st
 
 func TestV3(t *testing.T) {
 	t.Parallel()
-	h := Handler([]resource.Resource{writable("v1", "Service")})
+	h := handlerOf([]resource.Resource{writable("v1", "Service")})
 	w := get(h, index(t, h)["api/v1"].ServerRelativeURL)
 	if got := w.Header().Get("Cache-Control"); !strings.Contains(got, "immutable") {
 		t.Errorf("Cache-Control = %q, want an immutable response", got)
@@ -79,7 +87,7 @@ func TestV3(t *testing.T) {
 
 func TestV2Protobuf(t *testing.T) {
 	t.Parallel()
-	h := Handler([]resource.Resource{writable("v1", "Service"), writable("example.com/v1", "Thing")})
+	h := handlerOf([]resource.Resource{writable("v1", "Service"), writable("example.com/v1", "Thing")})
 	w := get(h, "/openapi/v2", "Accept", "application/com.github.proto-openapi.spec.v2@v1.0+protobuf", "Accept-Encoding", "gzip")
 	r, err := gzip.NewReader(w.Body)
 	if err != nil {
@@ -104,7 +112,7 @@ func TestResponses(t *testing.T) {
 	t.Parallel()
 	listed, old := false, writable("policy/v1beta1", "PodDisruptionBudget")
 	old.Listed = func() bool { return listed }
-	h := Handler([]resource.Resource{writable("policy/v1", "PodDisruptionBudget"), old})
+	h := handlerOf([]resource.Resource{writable("policy/v1", "PodDisruptionBudget"), old})
 	const v1 = "/openapi/v3/apis/policy/v1"
 	for name, tt := range map[string]struct {
 		url    string
@@ -130,7 +138,7 @@ func TestResponses(t *testing.T) {
 
 func TestStrategicMergeOnlyForKubernetesKinds(t *testing.T) {
 	t.Parallel()
-	h := Handler([]resource.Resource{writable("skein.dev/v1", "Router"), writable("coordination.k8s.io/v1", "Lease")})
+	h := handlerOf([]resource.Resource{writable("skein.dev/v1", "Router"), writable("coordination.k8s.io/v1", "Lease")})
 	for version, want := range map[string]bool{"skein.dev/v1/routers": false, "coordination.k8s.io/v1/leases": true} {
 		prefix, plural := path.Split("/apis/" + version)
 		var doc spec3.OpenAPI

@@ -44,6 +44,9 @@ func versionPath(r *resource.Resource) string {
 
 // addResource adds the operations of a resource.
 func (b *builder) addResource(r *resource.Resource) {
+	if r.Custom != nil {
+		b.defineCustom(r)
+	}
 	all := versionPath(r) + "/" + r.Resource
 	collection := all
 	if r.Namespaced {
@@ -55,15 +58,15 @@ func (b *builder) addResource(r *resource.Resource) {
 		collection = item
 	}
 	if r.Stored != nil || r.Computed.List != nil {
-		b.add(all, "list", r.Kind)
-		b.add(collection, "list", r.Kind)
+		b.add(r, all, "list", r.Kind)
+		b.add(r, collection, "list", r.Kind)
 	}
 	if c := r.Computed; c != nil {
 		if c.Get != nil {
-			b.add(item, "get", r.Kind)
+			b.add(r, item, "get", r.Kind)
 		}
 		if c.Create != nil {
-			b.add(collection, "post", r.Kind)
+			b.add(r, collection, "post", r.Kind)
 		}
 		for _, method := range c.ConnectMethods {
 			b.path(item)[strings.ToLower(method)] = object{"x-kubernetes-action": "connect", "responses": b.responses(object{"type": "string"})}
@@ -71,25 +74,25 @@ func (b *builder) addResource(r *resource.Resource) {
 		return
 	}
 	actions := []string{"get"}
-	if slices.ContainsFunc(r.Stored.Sources, func(s resource.Source) bool { return s.In != nil }) {
+	if r.Writable() {
 		actions = append(actions, "put", "patch")
-		b.add(collection, "post", r.Kind)
-		b.add(collection, "deletecollection", r.Kind)
-		b.add(item, "delete", r.Kind)
+		b.add(r, collection, "post", r.Kind)
+		b.add(r, collection, "deletecollection", r.Kind)
+		b.add(r, item, "delete", r.Kind)
 	}
 	for _, action := range actions {
-		b.add(item, action, r.Kind)
+		b.add(r, item, action, r.Kind)
 		if r.Stored.Status {
-			b.add(item+"/status", action, r.Kind)
+			b.add(r, item+"/status", action, r.Kind)
 		}
 		if r.Stored.Scale {
-			b.add(item+"/scale", action, scaleKind)
+			b.add(r, item+"/scale", action, scaleKind)
 		}
 	}
 }
 
 // add adds an operation. action is a value of Kubernetes' extension x-kubernetes-action.
-func (b *builder) add(path, action string, gvk schema.GroupVersionKind) {
+func (b *builder) add(r *resource.Resource, path, action string, gvk schema.GroupVersionKind) {
 	var (
 		query          []parameter
 		body           object
@@ -99,12 +102,13 @@ func (b *builder) add(path, action string, gvk schema.GroupVersionKind) {
 	switch action {
 	case "list":
 		method, query = "get", slices.Concat(selectParameters, listParameters)
-		result = b.kindRef(gvk.GroupVersion().WithKind(gvk.Kind + "List"))
+		result = b.kindRef(r.ListKind())
 	case "post", "put":
 		query, body = writeParameters, result
 	case "patch":
 		query, bodyTypes = slices.Concat(writeParameters, []parameter{{"force", "boolean"}}), patchTypes
-		if !strings.Contains(gvk.Group, ".") || strings.HasSuffix(gvk.Group, ".k8s.io") { // other groups behave like custom resources
+		// skein's own group behaves like a custom one.
+		if r.Custom == nil && (!strings.Contains(gvk.Group, ".") || strings.HasSuffix(gvk.Group, ".k8s.io")) {
 			bodyTypes = append(slices.Clip(bodyTypes), string(types.StrategicMergePatchType))
 		}
 		body = b.ref(schemas.MetaPrefix + "Patch")

@@ -2,6 +2,7 @@ package reader
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"sync"
 	"time"
@@ -29,33 +30,39 @@ type changeViews struct {
 }
 
 // viewsOf converts a change, or returns the result of another watcher's conversion.
-func (r *Reader) viewsOf(res *resource.Resource, change state.Change) (changeViews, error) {
-	convert := func() (changeViews, error) { return r.convert(res, change) }
+func (r *Reader) viewsOf(ctx context.Context, res *resource.Resource, change state.Change) (changeViews, error) {
+	// Other watchers need the result even if this one stops.
+	convert := func() (changeViews, error) { return r.convert(context.WithoutCancel(ctx), res, change) }
 	if keyOf(change).Kind == object.KindSecret {
 		return convert() // plaintext must not outlive its event
 	}
 	return r.recent.get(cacheKey{res.GroupVersionResource, res.Stored, change}, convert)
 }
 
-func (r *Reader) convert(res *resource.Resource, change state.Change) (changeViews, error) {
+func (r *Reader) convert(ctx context.Context, res *resource.Resource, change state.Change) (changeViews, error) {
 	key := keyOf(change)
-	view := func(row *state.Row) (*cachedObject, error) {
+	rows := []*state.Row{change.Old, change.New}
+	for i, row := range rows {
 		if row == nil {
-			row = builtin(sourceOf(res, key.Kind), key)
+			rows[i] = builtin(sourceOf(res, key.Kind), key)
 		}
-		obj, err := r.View(res, row)
-		if obj == nil || err != nil {
-			return nil, err
-		}
-		return &cachedObject{object: obj}, setVersion(obj, change.Index)
 	}
-	before, err := view(change.Old)
+	objs, err := r.views(ctx, res, rows...)
 	if err != nil {
 		return changeViews{}, err
 	}
-	after, err := view(change.New)
+	var cached [2]*cachedObject
+	for i, obj := range objs {
+		if obj == nil {
+			continue
+		}
+		if err := setVersion(obj, change.Index); err != nil {
+			return changeViews{}, err
+		}
+		cached[i] = &cachedObject{object: obj}
+	}
 	replaced := change.Old != nil && change.New != nil && change.Old.UID != change.New.UID
-	return changeViews{before: before, after: after, replaced: replaced}, err
+	return changeViews{before: cached[0], after: cached[1], replaced: replaced}, nil
 }
 
 type cacheKey struct {

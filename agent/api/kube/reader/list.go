@@ -44,20 +44,28 @@ func (r *Reader) List(ctx context.Context, res *resource.Resource, namespace str
 	}
 	var items []runtime.Object
 	var last state.Key
-	for ; len(rows) > 0 && (opts.Limit <= 0 || int64(len(items)) < opts.Limit); rows = rows[1:] {
+	for len(rows) > 0 && (opts.Limit <= 0 || int64(len(items)) < opts.Limit) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		obj, err := r.View(res, rows[0])
+		n := min(len(rows), batchSize(res))
+		if opts.Limit > 0 {
+			n = int(min(int64(n), opts.Limit-int64(len(items))))
+		}
+		objs, err := r.views(ctx, res, rows[:n]...)
 		if err != nil {
 			return nil, err
 		}
-		if q.matches(obj) {
+		for i, obj := range objs {
+			if !q.matches(obj) {
+				continue
+			}
 			if _, ok := obj.(runtime.Unstructured); !ok { // items of built-in kinds do not name their type
 				obj.GetObjectKind().SetGroupVersionKind(schema.GroupVersionKind{})
 			}
-			items, last = append(items, obj), rows[0].Key
+			items, last = append(items, obj), rows[i].Key
 		}
+		rows = rows[n:]
 	}
 	list := res.NewList()
 	if err := meta.SetList(list, items); err != nil {

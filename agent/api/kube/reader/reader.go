@@ -14,6 +14,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -49,7 +50,7 @@ func (r *Reader) Get(ctx context.Context, res *resource.Resource, namespace, nam
 	if _, err := r.await(ctx, res, resourceVersion); err != nil {
 		return nil, err
 	}
-	found, err := r.Lookup(res, namespace, name)
+	found, err := r.Lookup(ctx, res, namespace, name)
 	return found.Object, err
 }
 
@@ -61,7 +62,7 @@ type Found struct {
 }
 
 // Lookup returns an object and its row from this node's current state, without waiting.
-func (r *Reader) Lookup(res *resource.Resource, namespace, name string) (Found, error) {
+func (r *Reader) Lookup(ctx context.Context, res *resource.Resource, namespace, name string) (Found, error) {
 	for i := range res.Stored.Sources {
 		source := &res.Stored.Sources[i]
 		key := state.Key{Kind: source.Kind, Namespace: namespace, Name: name}
@@ -69,7 +70,7 @@ func (r *Reader) Lookup(res *resource.Resource, namespace, name string) (Found, 
 		if !ok {
 			row = builtin(source, key)
 		}
-		obj, err := r.View(res, row)
+		obj, err := r.View(ctx, res, row)
 		if err != nil {
 			return Found{}, err
 		}
@@ -82,7 +83,46 @@ func (r *Reader) Lookup(res *resource.Resource, namespace, name string) (Found, 
 
 // View converts a stored row to an object of a resource. It returns nil if the row is nil or is not
 // part of the resource.
-func (r *Reader) View(res *resource.Resource, row *state.Row) (runtime.Object, error) {
+func (r *Reader) View(ctx context.Context, res *resource.Resource, row *state.Row) (runtime.Object, error) {
+	objs, err := r.views(ctx, res, row)
+	if err != nil {
+		return nil, err
+	}
+	return objs[0], nil
+}
+
+// viewBatch is the number of custom objects that are converted together, because each conversion
+// may be a call to a webhook.
+const viewBatch = 100
+
+// batchSize returns how many rows of a resource to pass to views at once.
+func batchSize(res *resource.Resource) int {
+	if res.Custom != nil {
+		return viewBatch
+	}
+	return 1
+}
+
+// views is like View for several rows.
+func (r *Reader) views(ctx context.Context, res *resource.Resource, rows ...*state.Row) ([]runtime.Object, error) {
+	objs := make([]runtime.Object, len(rows))
+	var custom []*unstructured.Unstructured
+	for i, row := range rows {
+		var err error
+		if objs[i], err = r.decode(res, row); err != nil {
+			return nil, err
+		}
+		if u, ok := objs[i].(*unstructured.Unstructured); ok && res.Custom != nil {
+			custom = append(custom, u)
+		}
+	}
+	if len(custom) == 0 {
+		return objs, nil
+	}
+	return objs, res.Custom.Convert(ctx, res.Kind.GroupVersion().String(), custom...)
+}
+
+func (r *Reader) decode(res *resource.Resource, row *state.Row) (runtime.Object, error) {
 	if row == nil {
 		return nil, nil
 	}

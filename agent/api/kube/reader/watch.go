@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -75,6 +76,7 @@ type watcher struct {
 	markInitialEnd bool
 	index          uint64 // all changes up to this index have been sent
 	resumed        uint64 // the index of the repeated entry, until its first event has been dropped
+	opened         uint64 // the store's index when the watch of a custom resource started
 }
 
 // ResultChan implements watch.Interface.
@@ -89,6 +91,14 @@ func (w *watcher) Stop() { w.stop() }
 // have been disconnected after the entry's first event, so it gets the other events again.
 func (w *watcher) open() (*state.Cursor, error) {
 	store, selectors := w.reader.cfg.Store, w.query.selectors
+	if custom := w.query.res.Custom; custom != nil {
+		// Every change of the definition is either found here or has an index above opened.
+		w.opened = store.Index()
+		if row, ok := store.Get(custom.Definition); ok && row.Version != custom.RowVersion || !ok && custom.RowVersion != 0 {
+			return nil, errStopped
+		}
+		selectors = append(slices.Clip(selectors), state.Selector{Kind: custom.Definition.Kind})
+	}
 	if w.resumed != 0 {
 		cursor, err := store.Changes(w.resumed, selectors...)
 		// After a restore from a snapshot, the latest entry is not in the history. Refusing its
@@ -129,10 +139,8 @@ func (w *watcher) run(ctx context.Context, cursor *state.Cursor) error {
 		if err != nil {
 			return err
 		}
-		for _, change := range step.Changes {
-			if err := w.sendChange(ctx, change); err != nil {
-				return err
-			}
+		if err := w.sendChanges(ctx, step.Changes); err != nil {
+			return err
 		}
 		w.index = max(w.index, step.Index)
 		if w.bookmarks && (due || step.Lapped) {
@@ -148,17 +156,19 @@ func (w *watcher) sendInitial(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for i, row := range rows {
-		rows[i] = nil // the row may be replaced long before a slow client has read the rest
-		obj, err := w.reader.View(w.query.res, row)
+	for batch := range slices.Chunk(rows, batchSize(w.query.res)) {
+		objs, err := w.reader.views(ctx, w.query.res, batch...)
 		if err != nil {
 			return err
 		}
-		if !w.query.matches(obj) {
-			continue
-		}
-		if err := w.send(ctx, watch.Event{Type: watch.Added, Object: obj}); err != nil {
-			return err
+		clear(batch) // the rows may be replaced long before a slow client has read the rest
+		for _, obj := range objs {
+			if !w.query.matches(obj) {
+				continue
+			}
+			if err := w.send(ctx, watch.Event{Type: watch.Added, Object: obj}); err != nil {
+				return err
+			}
 		}
 	}
 	if !w.markInitialEnd {
@@ -167,13 +177,36 @@ func (w *watcher) sendInitial(ctx context.Context) error {
 	return w.sendBookmark(ctx, map[string]string{metav1.InitialEventsAnnotationKey: "true"})
 }
 
+// sendChanges sends the events for changes. If a custom resource's definition has changed, it ends
+// the watch after that log entry, so the client sees the deletions that precede the definition's
+// and resumes with the new definition.
+func (w *watcher) sendChanges(ctx context.Context, changes []state.Change) error {
+	var last uint64
+	for _, change := range changes {
+		if last != 0 && change.Index > last {
+			break
+		}
+		if key, custom := keyOf(change), w.query.res.Custom; custom == nil || key.Kind != custom.Definition.Kind {
+			if err := w.sendChange(ctx, change); err != nil {
+				return err
+			}
+		} else if key == custom.Definition && change.Index > w.opened {
+			last = change.Index
+		}
+	}
+	if last != 0 {
+		return errStopped
+	}
+	return nil
+}
+
 // sendChange sends the events for a change. An object that starts or stops matching the query is
 // added or deleted.
 func (w *watcher) sendChange(ctx context.Context, change state.Change) error {
 	if !w.query.matchesKey(keyOf(change)) {
 		return nil
 	}
-	views, err := w.reader.viewsOf(w.query.res, change)
+	views, err := w.reader.viewsOf(ctx, w.query.res, change)
 	if err != nil {
 		return err
 	}
@@ -209,6 +242,7 @@ func keyOf(change state.Change) state.Key {
 
 func (w *watcher) sendBookmark(ctx context.Context, annotations map[string]string) error {
 	obj := w.query.res.New()
+	obj.GetObjectKind().SetGroupVersionKind(w.query.res.Kind)
 	if err := errors.Join(setVersion(obj, w.index), meta.NewAccessor().SetAnnotations(obj, annotations)); err != nil {
 		return err
 	}

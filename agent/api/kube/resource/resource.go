@@ -5,6 +5,8 @@ package resource
 import (
 	"context"
 	"net/http"
+	"slices"
+	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -37,6 +39,28 @@ type Resource struct {
 
 	Stored   *Stored
 	Computed *Computed
+	Custom   *Custom // nil for a built-in resource
+}
+
+// Singular returns the name of one object of the resource.
+func (r *Resource) Singular() string {
+	if r.Custom != nil {
+		return r.Custom.Singular
+	}
+	return strings.ToLower(r.Kind.Kind)
+}
+
+// ListKind returns the kind of the resource's lists.
+func (r *Resource) ListKind() schema.GroupVersionKind {
+	if r.Custom != nil {
+		return r.Kind.GroupVersion().WithKind(r.Custom.ListKind)
+	}
+	return r.Kind.GroupVersion().WithKind(r.Kind.Kind + "List")
+}
+
+// Writable reports whether clients can write objects of a stored resource.
+func (r *Resource) Writable() bool {
+	return r.Custom != nil || slices.ContainsFunc(r.Stored.Sources, func(s Source) bool { return s.In != nil })
 }
 
 // Stored describes a resource whose objects are views of rows. Package kube implements all verbs,
@@ -74,7 +98,8 @@ type Source struct {
 	// already decrypted. The caller may modify the result.
 	Out func(row *state.Row) (runtime.Object, error)
 	// In returns the object to store for a view. old is the stored object, or nil for a new one.
-	// Passing the unmodified view of old must yield old. In is nil if the rows are read-only.
+	// Passing the unmodified view of old must yield old. In is nil if the rows are read-only,
+	// and for a custom resource.
 	In func(view runtime.Object, old object.Object) (object.Object, error)
 	// Builtin returns the rows of objects that exist without being stored. They never change, and
 	// a stored row with the same key hides one. Builtin may be nil.

@@ -13,6 +13,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
@@ -58,6 +59,8 @@ var lists = map[string]func() runtime.Object{
 
 	"ValidatingAdmissionPolicy":        newObject[admissionv1.ValidatingAdmissionPolicyList],
 	"ValidatingAdmissionPolicyBinding": newObject[admissionv1.ValidatingAdmissionPolicyBindingList],
+
+	"CustomResourceDefinition": newObject[apiextensionsv1.CustomResourceDefinitionList],
 
 	"Revision":       newObject[list[object.Revision, *object.Revision]],
 	"Image":          newObject[list[object.Image, *object.Image]],

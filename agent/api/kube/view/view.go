@@ -63,7 +63,7 @@ var (
 		object.KindService, object.KindEndpoints, object.KindEvent, object.KindLimitRange, object.KindLease,
 		object.KindRole, object.KindClusterRole, object.KindRoleBinding, object.KindClusterRoleBinding,
 	}
-	requireVersion = []string{object.KindLease, object.KindPodDisruptionBudget}
+	requireVersion = []string{object.KindLease, object.KindPodDisruptionBudget, object.KindCustomResourceDefinition}
 	noGeneration   = []string{
 		object.KindConfigMap, object.KindSecret, object.KindService, object.KindEndpoints, object.KindServiceAccount,
 		object.KindNamespace, object.KindNode, object.KindEvent, object.KindLease, object.KindHorizontalPodAutoscaler,
@@ -128,6 +128,9 @@ func describe(k *object.Kind) resource.Resource {
 	}
 	if slices.Contains(categoryAll, k.Name) {
 		r.Categories = []string{"all"}
+	}
+	if k.Name == object.KindCustomResourceDefinition {
+		r.ShortNames, r.Categories = []string{"crd", "crds"}, []string{"api-extensions"}
 	}
 	return r
 }
