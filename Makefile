@@ -229,13 +229,13 @@ lab-test: root build images ## Run all lab tests against bin/, including upgrade
 	$(TEST) -count=1 -tags lab ./agent/lab/labtest -run '^TestNoIngressRequestsFailDuringRollouts$$' -ingress-rounds 30
 
 CLIENTS := $(CACHE)/clients
-$(CLIENTS)/bin/kubectl:
+$(CLIENTS)/bin/traefik:
 	@command -v micromamba >/dev/null || { echo 'Install micromamba: it is needed to get the Kubernetes clients from conda-forge.' >&2; exit 1; }
 	micromamba create -y -q -p $(CLIENTS) -c conda-forge kubernetes-client kubernetes-helm k9s stern prometheus \
-		opentofu terraform-provider-kubernetes python-kubernetes
+		opentofu terraform-provider-kubernetes python-kubernetes traefik
 
 .PHONY: clients-test
-clients-test: root build images $(CLIENTS)/bin/kubectl ## Use a lab with kubectl, Helm, Patroni and other Kubernetes clients; RUN selects tests
+clients-test: root build images $(CLIENTS)/bin/traefik ## Use a lab with kubectl, Helm, Patroni and other Kubernetes clients; RUN selects tests
 	@$(INSTALL) busybox-static
 	PATH=$(CLIENTS)/bin:$$PATH; $(TEST) -count=1 -timeout 1h -v -tags lab,clients ./agent/lab/labtest -run '^TestClients$(RUN)'
 
@@ -292,7 +292,7 @@ bench-proxies:
 bench: root build bench-proxies $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit
 	@$(INSTALL) skopeo umoci containerd postgresql-client redis-tools
 	$(GO) build -o bin/bench ./agent/agenttest/bench
-	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
+	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -crds '$(CRDS)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
 
 .PHONY: bench-packages
 bench-packages: root deps payload ## Run the Go benchmarks of every package

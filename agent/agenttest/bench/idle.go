@@ -101,12 +101,16 @@ func cpuTime(pid int) (time.Duration, error) {
 
 // memory returns the memory statistics of a process, in MB.
 func memory(pid int) (map[string]float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
+	maps, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
+	if err != nil {
+		return nil, err
+	}
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return nil, err
 	}
 	out := map[string]float64{}
-	for line := range strings.Lines(string(text)) {
+	for line := range strings.Lines(string(maps) + string(status)) {
 		name, value, ok := strings.Cut(line, ":")
 		fields := strings.Fields(value)
 		if !ok || len(fields) != 2 {

@@ -38,6 +38,14 @@ func (l *lab) kubeClient() (*kubeClient, error) {
 	return &kubeClient{url: cfg.Host, token: cfg.BearerToken, client: client}, err
 }
 
+// A refusalError is a response with an error status.
+type refusalError struct {
+	code int
+	text string
+}
+
+func (r *refusalError) Error() string { return r.text }
+
 // open sends a request and returns the body of a successful response.
 func (c *kubeClient) open(ctx context.Context, method, path, body string) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.url+path, strings.NewReader(body))
@@ -56,7 +64,7 @@ func (c *kubeClient) open(ctx context.Context, method, path, body string) (io.Re
 	if resp.StatusCode >= http.StatusBadRequest {
 		defer resp.Body.Close()
 		text, _ := io.ReadAll(resp.Body) // only used in the message
-		return nil, fmt.Errorf("%s %s: %s: %s", method, path, resp.Status, text)
+		return nil, &refusalError{code: resp.StatusCode, text: fmt.Sprintf("%s %s: %s: %s", method, path, resp.Status, text)}
 	}
 	return resp.Body, nil
 }

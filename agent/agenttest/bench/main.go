@@ -52,6 +52,7 @@ type bench struct {
 	machines int    // number of agents that the swarm simulates
 	dir      string // temporary directory for contexts and helper binaries
 	bin      string // directory of the skein and skeind to measure
+	crds     string // directory of CustomResourceDefinitions
 	out      *os.File
 }
 
@@ -61,6 +62,7 @@ func run(ctx context.Context) error {
 	port := flag.Int("port", 7395, "host port for the lab's API")
 	machines := flag.Int("machines", 1000, "number of simulated agents, 1 to 60000")
 	otherBuild := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both builds")
+	crds := flag.String("crds", "", "directory with YAML files of CustomResourceDefinitions, for chapter custom-resources")
 	flag.Parse()
 	want, err := regexp.Compile(*only)
 	if err != nil {
@@ -71,7 +73,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // temporary
-	b := &bench{runs: max(*runs, 1), port: *port, machines: *machines, dir: dir, out: os.Stdout}
+	b := &bench{runs: max(*runs, 1), port: *port, machines: *machines, crds: *crds, dir: dir, out: os.Stdout}
 	b.printHeader()
 	builds := []string{"bin"}
 	if *otherBuild != "" {
@@ -135,6 +137,7 @@ var chapters = []chapter{
 	{"scrape", scrapes},
 	{"kube-requests", kubeRequests},
 	{"kube-watches", kubeWatches},
+	{"custom-resources", customResources},
 	{"idle", idle},
 	{"busy", busy},
 	{"swarm", swarm},
