@@ -5,7 +5,6 @@ package manifest
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -293,7 +292,7 @@ func (p *parser) document(doc *value) {
 		if homonym || !ok && !object.KnownKind(kindField.text) && object.IsExtension(version.text) {
 			msg, hint = missingDefinition(kindField.text, version.text)
 		}
-		if reason := cmp.Or(object.SkipReason(kindField.text, version.text), unusedWebhookReason(kindField.text, version.text, doc)); reason != "" && !ok {
+		if reason := object.SkipReason(kindField.text, version.text); reason != "" && !ok {
 			p.skippedNoop = true
 			p.skipped = append(p.skipped, p.locate(kindField.line, "kind", "", schema.Clip(kindField.text)+" "+displayName(doc)+" is ignored: "+reason)...)
 			return

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object/admissionpolicy"
+	"github.com/skein-dev/skein/agent/object/admissionregistration"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/batch"
@@ -76,6 +77,9 @@ const (
 	KindStorageClass            = "StorageClass"
 	KindPriorityClass           = "PriorityClass"
 
+	KindMutatingWebhookConfiguration   = "MutatingWebhookConfiguration"
+	KindValidatingWebhookConfiguration = "ValidatingWebhookConfiguration"
+
 	KindServiceAccount     = "ServiceAccount"
 	KindRole               = "Role"
 	KindClusterRole        = "ClusterRole"
@@ -113,6 +117,7 @@ const (
 //	   Lease; finalizers; the annotation api-token; kubectl's encrypted copy of a Secret;
 //	   readiness and scheduling gates; owners and finalizers in claim templates; admission policies;
 //	   the annotations operated, user-defined and rollback=auto;
+//	   MutatingWebhookConfiguration and ValidatingWebhookConfiguration;
 //	   ServiceEndpoints; the Deployment's settings in Revisions;
 //	   CustomResourceDefinition and custom objects;
 //	   Ingress, IngressClass, Router, Site, TLSCertificate and GatewayAddress;
@@ -125,7 +130,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	ingress.IngressKind(), ingress.IngressClassKind(), ingress.RouterKind(), ingress.TLSCertificateKind(), ingress.SiteKind(), ingress.GatewayAddressKind(),
 	autoscaling.HorizontalPodAutoscalerKind(workloads...), quota.ResourceQuotaKind(), quota.LimitRangeKind(),
 	core.ConfigMapKind(), core.SecretKind(), storage.PersistentVolumeClaimKind(), storage.PersistentVolumeKind(), storage.StorageClassKind(), scheduling.PriorityClassKind(), core.ServiceAccountKind(), rbac.RoleKind(), rbac.ClusterRoleKind(), rbac.RoleBindingKind(), rbac.ClusterRoleBindingKind(), coordination.LeaseKind(), extension.CustomResourceDefinitionKind(), core.NodeKind(), core.NamespaceKind(), core.EventKind(), cluster.ImageKind(),
-	admissionpolicy.PolicyKind(), admissionpolicy.BindingKind(),
+	admissionregistration.MutatingKind(), admissionregistration.ValidatingKind(), admissionpolicy.PolicyKind(), admissionpolicy.BindingKind(),
 	networking.ResolvedNetworkPolicyKind(), networking.ServiceEndpointsKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
 })
@@ -280,19 +285,17 @@ var LaterKinds = map[string]string{
 
 // NeverKinds maps the Kubernetes kinds that are not planned to a suggested alternative.
 var NeverKinds = map[string]string{
-	"MutatingWebhookConfiguration":   "validate manifests before you apply them",
-	"ValidatingWebhookConfiguration": "validate manifests before you apply them",
-	"VolumeAttachment":               "remove it; volumes do not need a driver",
-	"VolumeAttributesClass":          "remove it and any volumeAttributesClassName fields",
-	"VolumeSnapshot":                 `volumes are replicated automatically; see "skein volume ls"`,
-	"VolumeSnapshotClass":            "remove it; volumes are replicated automatically",
-	"CSIDriver":                      "remove it; volumes do not need a driver",
-	"CSINode":                        "remove it; volumes do not need a driver",
-	"CSIStorageCapacity":             "remove it; volumes do not need a driver",
-	"RuntimeClass":                   "remove it and any runtimeClassName fields; all containers run under runc",
-	"PodTemplate":                    "use a Deployment instead",
-	"ControllerRevision":             `run "skein get revisions" to list the revisions of Deployments, StatefulSets and DaemonSets`,
-	"PodSecurityPolicy":              "use Namespace annotations to control what Pods may do on their hosts",
+	"VolumeAttachment":      "remove it; volumes do not need a driver",
+	"VolumeAttributesClass": "remove it and any volumeAttributesClassName fields",
+	"VolumeSnapshot":        `volumes are replicated automatically; see "skein volume ls"`,
+	"VolumeSnapshotClass":   "remove it; volumes are replicated automatically",
+	"CSIDriver":             "remove it; volumes do not need a driver",
+	"CSINode":               "remove it; volumes do not need a driver",
+	"CSIStorageCapacity":    "remove it; volumes do not need a driver",
+	"RuntimeClass":          "remove it and any runtimeClassName fields; all containers run under runc",
+	"PodTemplate":           "use a Deployment instead",
+	"ControllerRevision":    `run "skein get revisions" to list the revisions of Deployments, StatefulSets and DaemonSets`,
+	"PodSecurityPolicy":     "use Namespace annotations to control what Pods may do on their hosts",
 	"APIService": "\"skein top\" and HorizontalPodAutoscalers work without metrics-server; run other API " +
 		"servers as plain Deployments",
 	"CertificateSigningRequest":      `grant users access with "skein token create"; add nodes with "skeind run --join"`,

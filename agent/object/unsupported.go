@@ -8,7 +8,6 @@ import (
 // guardKinds are the kinds that reject or modify other objects. Skipping such an object would allow
 // what it was meant to prevent.
 var guardKinds = map[string]bool{
-	"MutatingWebhookConfiguration": true, "ValidatingWebhookConfiguration": true,
 	"MutatingAdmissionPolicy": true, "MutatingAdmissionPolicyBinding": true,
 }
 

@@ -32,6 +32,9 @@ spec:
 
 // MinimalManifests holds a manifest for each writable kind. %[1]s is the object's name.
 var MinimalManifests = map[string]string{
+	object.KindMutatingWebhookConfiguration:   "{apiVersion: admissionregistration.k8s.io/v1, kind: MutatingWebhookConfiguration, metadata: {name: %[1]s}}",
+	object.KindValidatingWebhookConfiguration: "{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration, metadata: {name: %[1]s}}",
+
 	object.KindService:                 "{apiVersion: v1, kind: Service, metadata: {name: %[1]s}, spec: {selector: {app: %[1]s}, ports: [{port: 80}]}}",
 	object.KindEndpoints:               "{apiVersion: v1, kind: Endpoints, metadata: {name: %[1]s}, subsets: [{addresses: [{ip: 198.51.100.7}], ports: [{port: 80}]}]}",
 	object.KindEndpointSlice:           "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %[1]s, labels: {kubernetes.io/service-name: %[1]s}}, endpoints: [{addresses: [198.51.100.7]}], ports: [{port: 80}]}",

@@ -276,6 +276,37 @@ automountServiceAccountToken: false
 secrets: [{name: token}]
 `
 
+// MutatingWebhookConfiguration uses a broad sample of the supported fields.
+const MutatingWebhookConfiguration = `
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata: {name: injector}
+webhooks:
+- name: inject.example.test
+  clientConfig: {service: {namespace: default, name: injector, path: /mutate}}
+  rules: [{operations: [CREATE], apiGroups: [example.test], apiVersions: [v1], resources: [widgets]}]
+  objectSelector: {matchLabels: {inject: "true"}}
+  reinvocationPolicy: IfNeeded
+  sideEffects: None
+  admissionReviewVersions: [v1]
+`
+
+// ValidatingWebhookConfiguration uses a broad sample of the supported fields.
+const ValidatingWebhookConfiguration = `
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata: {name: policy}
+webhooks:
+- name: check.example.test
+  clientConfig: {url: "https://policy.example.test/validate"}
+  rules: [{operations: ["*"], apiGroups: [example.test], apiVersions: ["*"], resources: ["*"], scope: Namespaced}]
+  matchConditions: [{name: named, expression: "request.name != ''"}]
+  failurePolicy: Ignore
+  timeoutSeconds: 5
+  sideEffects: NoneOnDryRun
+  admissionReviewVersions: [v1, v1beta1]
+`
+
 // Lease uses a broad sample of the supported fields.
 const Lease = `
 apiVersion: coordination.k8s.io/v1

@@ -32,6 +32,7 @@ type source struct{ path, apiVersion, kinds string }
 
 var sources = []source{
 	{"k8s.io/api/core/v1", "v1", "Binding ConfigMap Endpoints Event LimitRange Namespace Node PersistentVolume PersistentVolumeClaim Pod ReplicationController ResourceQuota Secret Service ServiceAccount"},
+	{"k8s.io/api/admissionregistration/v1", "admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration ValidatingAdmissionPolicy ValidatingAdmissionPolicyBinding ValidatingWebhookConfiguration"},
 	{"k8s.io/api/apps/v1", "apps/v1", "ControllerRevision DaemonSet Deployment ReplicaSet StatefulSet"},
 	{"k8s.io/api/authentication/v1", "authentication.k8s.io/v1", "SelfSubjectReview TokenRequest TokenReview"},
 	{"k8s.io/api/authorization/v1", "authorization.k8s.io/v1", "LocalSubjectAccessReview SelfSubjectAccessReview SelfSubjectRulesReview SubjectAccessReview"},

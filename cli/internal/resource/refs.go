@@ -62,6 +62,8 @@ var Kinds = []Kind{
 	{Name: "PriorityClass", Names: []string{"priorityclass", "priorityclasses", "pc"}, ClusterScoped: true},
 	{Name: "ServiceAccount", Names: []string{"serviceaccount", "serviceaccounts", "sa"}},
 	{Name: "Lease", Names: []string{"lease", "leases"}},
+	{Name: "MutatingWebhookConfiguration", Names: []string{"mutatingwebhookconfiguration", "mutatingwebhookconfigurations"}, ClusterScoped: true},
+	{Name: "ValidatingWebhookConfiguration", Names: []string{"validatingwebhookconfiguration", "validatingwebhookconfigurations"}, ClusterScoped: true},
 	{Name: "Role", Names: []string{"role", "roles"}},
 	{Name: "ClusterRole", Names: []string{"clusterrole", "clusterroles"}, ClusterScoped: true},
 	{Name: "RoleBinding", Names: []string{"rolebinding", "rolebindings"}},

@@ -96,6 +96,8 @@ func kubernetesColumns(name string) []column {
 	case object.KindPriorityClass:
 		return append(named(same("Value").numeric(), newColumn("Global-Default", "boolean", func(c *schedulingv1.PriorityClass) bool { return c.GlobalDefault })),
 			same("PreemptionPolicy"))
+	case object.KindMutatingWebhookConfiguration, object.KindValidatingWebhookConfiguration:
+		return named(same("Webhooks").numeric())
 	case object.KindLease:
 		return named(text("Holder", func(l *coordinationv1.Lease) string { return *cmp.Or(l.Spec.HolderIdentity, new("")) }))
 	case object.KindNode:

@@ -57,6 +57,8 @@ var lists = map[string]func() runtime.Object{
 	"PriorityClass":           newObject[schedulingv1.PriorityClassList],
 	"StorageClass":            newObject[storagev1.StorageClassList],
 
+	"MutatingWebhookConfiguration":     newObject[admissionv1.MutatingWebhookConfigurationList],
+	"ValidatingWebhookConfiguration":   newObject[admissionv1.ValidatingWebhookConfigurationList],
 	"ValidatingAdmissionPolicy":        newObject[admissionv1.ValidatingAdmissionPolicyList],
 	"ValidatingAdmissionPolicyBinding": newObject[admissionv1.ValidatingAdmissionPolicyBindingList],
 
