@@ -56,6 +56,12 @@ func (p peers) Health() map[string]backend.Health {
 
 func fraction(p gossip.Permille) float64 { return float64(p) / 1000 }
 
+// nodeDown reports whether gossip suspects that a node has failed.
+func (a *Agent) nodeDown(name string) bool {
+	m, ok := a.gossip.Member(name)
+	return ok && m.State != gossip.StateAlive
+}
+
 // nodeLoad returns the CPU or memory usage that a node gossips, whichever is higher.
 func (a *Agent) nodeLoad(name string) (float64, bool) {
 	m, ok := a.gossip.Member(name)

@@ -47,7 +47,7 @@ type Host struct {
 	BackupVolumes func(pods func() freeze.Pods) backup.Volumes
 	// Buckets sends the S3 requests of volume backups.
 	Buckets http.RoundTripper
-	// DialOutward connects to notification targets.
+	// DialOutward connects to notification targets and webhooks.
 	DialOutward func(ctx context.Context, network, address string) (net.Conn, error)
 	// Registry returns a function that opens an image in its registry.
 	Registry func(Config) images.OpenRepository

@@ -56,6 +56,7 @@ type Server struct {
 // own listener, because they authenticate callers differently.
 func New(cfg backend.Config, pages ...Page) *Server {
 	b := backend.New(cfg)
+	b.Webhooks = newAdmitter(b)
 	c, i := streaming.New(b), images.New(b)
 	p, v := peer.New(b, c, i), volumes.New(b)
 	s := &Server{

@@ -17,14 +17,12 @@ import (
 	"github.com/skein-dev/skein/agent/api/kube/view"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/ownership"
-	"github.com/skein-dev/skein/agent/webhook"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
 func (s *Server) newKubeServer() *kube.Server {
 	customs := sync.OnceValue(func() *custom.Supplier {
-		hooks := webhook.NewClient(webhook.ClientConfig{State: s.Cfg.Consensus.Store, Dial: s.Cfg.DialOutward})
-		return custom.New(custom.Config{Definitions: s.Store.Definitions(), Call: hooks.Call, Release: s.Cfg.Versions.GetVersion()})
+		return custom.New(custom.Config{Definitions: s.Store.Definitions(), Call: s.Webhooks.Call, Release: s.Cfg.Versions.GetVersion()})
 	})
 	return kube.New(kube.Config{
 		Backend: s.Server, Resources: s.kubeResources, TypeConverter: ownership.TypeConverter, OpenAPI: openapi.Handler, CatchUp: s.catchUp,

@@ -52,7 +52,6 @@ func TestParseSupportedKeepsRestrictions(t *testing.T) {
 		pod + "securityContext: {seLinuxOptions: {level: s0}}}",
 		pod + "securityContext: {appArmorProfile: {type: RuntimeDefault}}}",
 		"apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a}\n",
-		"apiVersion: admissionregistration.k8s.io/v1\nkind: ValidatingWebhookConfiguration\nmetadata: {name: a}\n",
 		"apiVersion: v1\nkind: Pdo\nmetadata: {name: a}\n",
 	} {
 		if _, _, _, err := ParseSupported("x.yaml", []byte(text), nil, "", nil); err == nil || !strings.Contains(err.Error(), "x.yaml:") {

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/admissionregistration"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/quota"
@@ -242,6 +243,7 @@ func (m *Manifest) keepUnspecified(next, old object.Object, before applied) {
 		t.Meta.Labels = threeWay(oldTemplate.Meta.Labels, before.TemplateLabels, t.Meta.Labels)
 		t.Meta.Annotations = threeWay(oldTemplate.Meta.Annotations, before.TemplateAnnotations, t.Meta.Annotations)
 	}
+	admissionregistration.KeepCABundles(next, old)
 	switch n := next.(type) {
 	case *corev1.Pod:
 		quota.KeepLimits(n, old.(*corev1.Pod))

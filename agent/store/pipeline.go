@@ -95,6 +95,7 @@ var validations = []step{
 	{anyKind, (*Store).checkWriter},
 	{anyKind, unlessRestoring((*Store).checkOwnersExist)},
 	{kinds(object.KindCustomResourceDefinition), (*Store).admitDefinition},
+	{kinds(object.KindMutatingWebhookConfiguration, object.KindValidatingWebhookConfiguration), (*Store).checkMatchConditions},
 	{withPods, unlessFinalizing(func(s *Store, w *write) error { return s.checkPodSecurity(w.by, w.next, w.set) })},
 	{withPods, unlessRestoring(func(s *Store, w *write) error { return s.checkRouterHostPorts(w.next, w.before, w.set) })},
 	{kinds(object.KindPod, object.KindPersistentVolumeClaim), unlessRestoring(func(s *Store, w *write) error { return s.checkLimits(w.next, w.before, w.set) })},

@@ -174,7 +174,9 @@ type Config struct {
 	// Evict calls remove unless a PodDisruptionBudget forbids the disruption of a Pod. remove
 	// returns the log index of the deletion. blocked describes each budget that forbids it.
 	Evict func(ctx context.Context, pod state.Key, remove func() (uint64, error)) (blocked []string, err error)
-	// DialOutward connects to notification targets. Nil means outward.Dial.
+	// NodeDown reports whether gossip suspects that a node has failed. It may be nil.
+	NodeDown func(node string) bool
+	// DialOutward connects to notification targets and webhooks. Nil means outward.Dial.
 	DialOutward func(ctx context.Context, network, address string) (net.Conn, error)
 	// LookupIP resolves the names of sites. It may be nil.
 	LookupIP func(ctx context.Context, network, host string) ([]netip.Addr, error)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/agent/webhook"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -19,6 +20,7 @@ type Server struct {
 	Log         *slog.Logger
 	FromReplica bool // reads are served from a Replica
 	Store       *store.Store
+	Webhooks    *webhook.Admitter // nil if no webhooks are called
 }
 
 // New returns a Server.

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apiserver/pkg/admission"
 	"k8s.io/apiserver/pkg/endpoints/handlers"
 	"k8s.io/apiserver/pkg/endpoints/handlers/negotiation"
 	"k8s.io/apiserver/pkg/endpoints/handlers/responsewriters"
@@ -38,6 +39,9 @@ func (e *endpoint) connect(w http.ResponseWriter, r *http.Request, info *request
 	}
 	if r.URL.Query().Has("dryRun") {
 		return apierrors.NewBadRequest("dryRun is not supported")
+	}
+	if err := e.admitConnect(r, info); err != nil {
+		return err
 	}
 	return e.res.Computed.Connect(w, r, newRequest(info))
 }
@@ -81,6 +85,13 @@ func (e *endpoint) createComputed(w http.ResponseWriter, r *http.Request, req re
 	obj, _, err := media.Serializer.Decode(body, &scope.Kind, e.res.New())
 	if err != nil {
 		return apierrors.NewBadRequest(fmt.Sprintf("the request body is not a valid %s: %v", scope.Kind.Kind, err))
+	}
+	if e.res.Subresource != "" { // Kubernetes calls no webhooks for reviews
+		if err := e.admitComputed(r.Context(), req, admission.Create, obj, &metav1.CreateOptions{
+			TypeMeta: metav1.TypeMeta{APIVersion: metav1.SchemeGroupVersion.String(), Kind: "CreateOptions"}, DryRun: dryRun,
+		}); err != nil {
+			return err
+		}
 	}
 	out, err := e.res.Computed.Create(r.Context(), req, obj)
 	if err != nil {
