@@ -8,8 +8,10 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
@@ -25,6 +27,9 @@ type Saved struct {
 	Manifest
 	Size  int            // approximate size in a transaction
 	Start *StartRevision // revision that a recreated Deployment starts with, or nil
+
+	// Owners and Dependents are the related objects of the same restore.
+	Owners, Dependents []*Saved
 
 	lastApplied string        // saved AnnotationApplied: keys that the next manifest may remove
 	original    object.Object // includes status
@@ -49,7 +54,7 @@ func (s *Saved) Original() object.Object { return s.original }
 // FromSnapshot parses a snapshot row. Secret values must already be decrypted. It returns nil for
 // objects that the cluster generates and will recreate.
 func FromSnapshot(row *state.Row) (*Saved, error) {
-	kind, known := object.KindsByName[row.Key.Kind]
+	kind, known := object.KindNamed(row.Key.Kind)
 	if !known || !kind.Manifest || object.CopyOf(row) != "" {
 		return nil, nil
 	}
@@ -60,7 +65,10 @@ func FromSnapshot(row *state.Row) (*Saved, error) {
 	if SkipRestore(obj) {
 		return nil, nil
 	}
-	text, err := toManifest(kind, obj, row)
+	if s := (&Saved{Manifest: Manifest{Kind: *object.KindOf(obj), Object: obj}, Size: len(row.Body), original: obj}); s.IsExtension() {
+		return s, nil
+	}
+	text, err := toManifest(&kind, obj, row)
 	if err != nil {
 		return nil, err
 	}
@@ -113,6 +121,9 @@ func toManifest(kind *object.Kind, obj object.Object, row *state.Row) ([]byte, e
 
 // Create returns the object to create if it does not exist.
 func (s *Saved) Create(uid string, now time.Time) (object.Object, error) {
+	if s.IsExtension() {
+		return s.createExtension(uid, now), nil
+	}
 	next, err := s.Manifest.Create(uid, now)
 	if err != nil {
 		return nil, err
@@ -142,6 +153,12 @@ func (s *Saved) Update(row *state.Row) (object.Object, string, error) {
 	}
 	if err := s.CheckPreconditions(old); err != nil {
 		return nil, "", err
+	}
+	if s.IsExtension() {
+		return s.updateExtension(old)
+	}
+	if s.Kind.Name == object.KindPod && metav1.GetControllerOf(old) != nil {
+		return old, Unchanged, nil // a Pod is immutable, and its controller decides when to replace it
 	}
 	object.Default(old) // a newly introduced default is not a change
 	next := s.copyObject()
@@ -209,6 +226,7 @@ func (s *Saved) OtherVolume(live object.Object) string {
 }
 
 // restoreAnnotations restores AnnotationApplied and keeps the other cluster annotations of old.
+// A new object gets the saved annotations that record who created it.
 func (s *Saved) restoreAnnotations(next, old object.Object) {
 	annotations := maps.Clone(next.GetAnnotations())
 	if annotations == nil {
@@ -217,6 +235,12 @@ func (s *Saved) restoreAnnotations(next, old object.Object) {
 	if old != nil {
 		for key, value := range old.GetAnnotations() {
 			if object.IsClusterAnnotation(key) {
+				annotations[key] = value
+			}
+		}
+	} else {
+		for _, key := range []string{apps.AnnotationOperated, networking.AnnotationUserDefined} {
+			if value := s.original.GetAnnotations()[key]; value != "" {
 				annotations[key] = value
 			}
 		}

@@ -8,6 +8,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/skein-dev/skein/agent/crd/builtin"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
@@ -67,10 +68,10 @@ func (s *Store) admitIngress(r *sites.Resolver, ing *networkingv1.Ingress) []sch
 	return errs
 }
 
-// A claimRestorer records host claims for the Ingresses that one restore transaction writes.
+// A claimRestorer records host claims for the Ingresses and Gateways of one restore transaction.
 type claimRestorer struct {
 	resolver *sites.Resolver
-	restored map[state.Key]bool // the prerequisites of the whole restore, including all its Ingresses
+	restored map[state.Key]bool // the prerequisites of the whole restore, including all its Ingresses and Gateways
 	now      time.Time
 }
 
@@ -82,12 +83,16 @@ func (s *Store) newClaimRestorer(prerequisites []manifest.Manifest) *claimRestor
 	return c
 }
 
-// restore records the host claims of obj, if it is an Ingress, and returns warnings.
+// restore records the host claims of obj, if it is an Ingress or a Gateway, and returns warnings.
 func (c *claimRestorer) restore(obj object.Object, saved *manifest.Saved) (out []string) {
+	var lost []string
 	if ing, ok := obj.(*networkingv1.Ingress); ok {
-		for _, host := range c.resolver.RestoreClaims(ing, ingress.ClaimsOf(saved.Original()), c.restored, c.now) {
-			out = append(out, fmt.Sprintf("%s does not serve %s, which belongs to another namespace", describeKey(saved.Key()), sites.HostText(host)))
-		}
+		lost = c.resolver.RestoreClaims(ing, ingress.ClaimsOf(saved.Original()), c.restored, c.now)
+	} else if saved.Kind.Name == builtin.Gateways {
+		lost = c.resolver.RestoreGatewayClaims(obj, ingress.ClaimsOf(saved.Original()), c.restored)
+	}
+	for _, host := range lost {
+		out = append(out, fmt.Sprintf("%s does not serve %s, which belongs to another namespace", describeKey(saved.Key()), sites.HostText(host)))
 	}
 	return out
 }

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/crd/builtin"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/rbac"
@@ -22,6 +23,7 @@ import (
 func IsPrerequisite(saved *manifest.Saved) bool {
 	return slices.Contains([]string{
 		object.KindNamespace, object.KindAddressPool, object.KindIngress, object.KindIngressClass, object.KindRouter,
+		object.KindCustomResourceDefinition, builtin.Gateways,
 	}, saved.Kind.Name)
 }
 
@@ -50,7 +52,12 @@ func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved,
 				txn.Ops = append(txn.Ops, op)
 			}
 		}
-		return txn, nil
+		versions, err := s.restoreVersions(saved, out, prerequisites)
+		if err != nil || dryRun {
+			return txn, err
+		}
+		txn.Ops, err = s.linkRestored(append(txn.Ops, versions...), saved)
+		return txn, err
 	})
 	return out, err
 }
@@ -106,7 +113,11 @@ func (s *Store) restoreOne(by Writer, saved *manifest.Saved, prerequisites []man
 		rbac.SetActive(next, b.Active)
 	}
 	out.Warnings = append(out.Warnings, claims.restore(next, saved)...)
-	op, err := s.admit(by, next, nil, row, prerequisites)
+	if !exists && mutatesPods(next) {
+		out.Warnings = append(out.Warnings, describeKey(key)+" is restored last, so it may miss the Pods of restored workloads; restart the workloads that depend on it")
+	}
+	w := &write{by: by, before: row, next: next, set: prerequisites, tracked: saved.IsExtension()}
+	op, err := s.runSteps(w, validations, assignments)
 	return op, out, err
 }
 

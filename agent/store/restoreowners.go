@@ -3,23 +3,83 @@ package store
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// RestoreOwners gives restored objects their owner references. Restore leaves them out, because
-// owners get new UIDs and may be restored later: the garbage collector would delete their
-// dependents first. A reference to an owner that does not exist is dropped, so that the object
-// stays. Objects that already have owners are not changed.
+// A restored object gets an owner reference in the first transaction after which both it and its
+// owner exist. With an earlier reference, the garbage collector would delete the object. With a later
+// one, a running operator could find an owner without its claims, and initialize new ones.
+
+// Limits on the existing dependents that one transaction links. RestoreOwners links the rest.
+const (
+	maxLinks     = 300
+	maxLinkBytes = 1 << 20
+)
+
+// linkRestored adds owner references to the objects that ops restore, and appends the operations
+// that link the existing dependents of those objects.
+func (s *Store) linkRestored(ops []*logv1.Op, saved []*manifest.Saved) ([]*logv1.Op, error) {
+	position, pending := map[state.Key]int{}, map[state.Key]types.UID{}
+	for i, op := range ops {
+		key := state.KeyOf(op.GetKey())
+		if position[key] = i; op.GetPut() != nil && op.GetExpect() == 0 {
+			pending[key] = types.UID(op.GetPut().GetUid())
+		}
+	}
+	var claims, others []*manifest.Saved
+	for _, item := range saved {
+		if i, ok := position[item.Key()]; ok && ops[i].GetPut() != nil {
+			linked, err := s.link(state.RowOf(ops[i].GetPut()), item, pending)
+			if err != nil {
+				return nil, err
+			}
+			if linked != nil {
+				ops[i].Change = linked.GetChange()
+			}
+		}
+		if pending[item.Key()] == "" {
+			continue
+		}
+		for _, d := range item.Dependents {
+			if d.Kind.Name == object.KindPersistentVolumeClaim {
+				claims = append(claims, d)
+			} else {
+				others = append(others, d)
+			}
+		}
+	}
+	count, size := 0, 0
+	for _, d := range slices.Concat(claims, others) {
+		row, exists := s.state().Get(d.Key())
+		if _, written := position[d.Key()]; written || !exists || count == maxLinks || size+len(row.Body) > maxLinkBytes {
+			continue
+		}
+		op, err := s.link(row, d, pending)
+		if err != nil {
+			return nil, err
+		}
+		if op != nil {
+			position[d.Key()], ops = len(ops), append(ops, op)
+			count, size = count+1, size+len(row.Body)
+		}
+	}
+	return ops, nil
+}
+
+// RestoreOwners completes a restore by adding the owner references that Restore has not added. A
+// reference to an owner that does not exist is dropped, so that the object stays.
 func (s *Store) RestoreOwners(ctx context.Context, saved []*manifest.Saved) error {
 	for _, item := range saved {
-		refs := item.Original().GetOwnerReferences()
-		if len(refs) == 0 {
+		if len(item.Original().GetOwnerReferences()) == 0 {
 			continue
 		}
 		_, err := s.Commit(ctx, func() (*logv1.Txn, error) {
@@ -27,13 +87,7 @@ func (s *Store) RestoreOwners(ctx context.Context, saved []*manifest.Saved) erro
 			if !ok {
 				return &logv1.Txn{}, nil
 			}
-			op, err := object.EditMeta(row, func(meta metav1.Object) bool {
-				if len(meta.GetOwnerReferences()) > 0 {
-					return false
-				}
-				meta.SetOwnerReferences(s.currentOwners(refs, row.Key.Namespace))
-				return len(meta.GetOwnerReferences()) > 0
-			})
+			op, err := s.link(row, item, nil)
 			if op == nil {
 				return &logv1.Txn{}, err
 			}
@@ -46,12 +100,35 @@ func (s *Store) RestoreOwners(ctx context.Context, saved []*manifest.Saved) erro
 	return nil
 }
 
-// currentOwners returns refs with the UIDs that the owners have now.
-func (s *Store) currentOwners(refs []metav1.OwnerReference, namespace string) (out []metav1.OwnerReference) {
-	for _, ref := range refs {
-		keys := OwnerKeys(&ref, namespace)
+// link returns the operation that gives the object in row those of its saved owners that exist or
+// are pending, or nil if there is nothing to add. An object that has other owners is not changed.
+func (s *Store) link(row *state.Row, item *manifest.Saved, pending map[state.Key]types.UID) (*logv1.Op, error) {
+	refs := s.currentOwners(item, pending)
+	if len(refs) == 0 {
+		return nil, nil
+	}
+	return object.EditMeta(row, func(meta metav1.Object) bool {
+		current := meta.GetOwnerReferences()
+		for _, have := range current {
+			if !slices.ContainsFunc(refs, func(ref metav1.OwnerReference) bool { return ref.UID == have.UID }) {
+				return false
+			}
+		}
+		meta.SetOwnerReferences(refs)
+		return len(refs) > len(current)
+	})
+}
+
+// currentOwners returns the saved owner references with the UIDs that the owners have now.
+func (s *Store) currentOwners(item *manifest.Saved, pending map[state.Key]types.UID) (out []metav1.OwnerReference) {
+	for _, ref := range item.Original().GetOwnerReferences() {
+		keys := s.savedOwnerKeys(item, &ref)
 		exists := len(keys) == 0 // a built-in owner, or one of an unknown kind, is kept as it is
 		for _, key := range keys {
+			if uid := pending[key]; uid != "" {
+				ref.UID, exists = uid, true
+				break
+			}
 			if owner, ok := s.state().Get(key); ok && !object.Finalizing(owner) {
 				ref.UID, exists = types.UID(owner.UID), true
 				break
@@ -62,4 +139,21 @@ func (s *Store) currentOwners(refs []metav1.OwnerReference, namespace string) (o
 		}
 	}
 	return out
+}
+
+// savedOwnerKeys is like OwnerKeys, but also finds an owner whose definition is not restored yet.
+func (s *Store) savedOwnerKeys(item *manifest.Saved, ref *metav1.OwnerReference) []state.Key {
+	for _, owner := range item.Owners {
+		if owner.Original().GetUID() == ref.UID {
+			return []state.Key{owner.Key()}
+		}
+	}
+	namespace := item.Key().Namespace
+	if def := s.definitions.Current().ForKind(schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind()); def != nil {
+		if !def.Namespaced {
+			namespace = ""
+		}
+		return []state.Key{{Kind: def.Name, Namespace: namespace, Name: ref.Name}}
+	}
+	return OwnerKeys(ref, namespace)
 }

@@ -265,7 +265,7 @@ func (s *Store) restartUsers(r *Restore, out *RestoreResult) (ops []*logv1.Op, e
 			if stranded { // scaling down would not delete the Pod
 				hint = "node " + pod.Spec.NodeName + " is lost; if it is powered off and will stay off, add --replace --node-is-off"
 			}
-		case object.BuiltinController(pod) == nil:
+		case metav1.GetControllerOf(pod) == nil:
 			return nil, errorf(Refused, "delete the Pod first, and recreate it after the restore", "pod/%s uses persistentvolumeclaim %q and has no controller to recreate it; nothing was changed", pod.Name, r.Volumes[i].Claim)
 		case stranded && r.NodeIsOff:
 			ops = append(ops, object.Remove(row, s.cfg.Now()))

@@ -76,7 +76,7 @@ func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventor
 }
 
 // currentObjects returns the cluster-scoped objects, and those of one namespace or of all. It omits
-// namespaces that are being deleted.
+// the namespaces and custom kinds that are being deleted.
 func (s *Server) currentObjects(namespace string) (objects, error) {
 	var rows []*state.Row
 	s.Cfg.Consensus.Store().Read(func(v state.View) {
@@ -89,9 +89,10 @@ func (s *Server) currentObjects(namespace string) (objects, error) {
 				rows = append(rows, v.List(kind.Name, "", "")...)
 			}
 		}
+		rows = append(rows, customRows(v, namespace)...)
 	})
 	var list objects
-	terminating := map[string]bool{}
+	terminating := map[state.Key]bool{}
 	for _, row := range rows {
 		unsealed, err := s.Store.Unsealed(row)
 		if err != nil {
@@ -101,13 +102,15 @@ func (s *Server) currentObjects(namespace string) (objects, error) {
 		if err != nil {
 			return nil, err
 		}
-		if row.Key.Kind == object.KindNamespace && obj.GetDeletionTimestamp() != nil {
-			terminating[row.Key.Name] = true
+		if (row.Key.Kind == object.KindNamespace || row.Key.Kind == object.KindCustomResourceDefinition) && obj.GetDeletionTimestamp() != nil {
+			terminating[row.Key] = true
 			continue
 		}
 		list = append(list, obj)
 	}
-	return slices.DeleteFunc(list, func(obj object.Object) bool { return terminating[obj.GetNamespace()] }), nil
+	return slices.DeleteFunc(list, func(obj object.Object) bool {
+		return terminating[state.Key{Kind: object.KindNamespace, Name: obj.GetNamespace()}] || terminating[definitionKey(object.KeyOf(obj).Kind)]
+	}), nil
 }
 
 // isRestorable reports whether a restore uses an object. Controllers recreate the others.

@@ -13,9 +13,12 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	schedulingv1 "k8s.io/api/scheduling/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/crd"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -56,10 +59,16 @@ func (list objects) write(w io.Writer) error {
 	return err
 }
 
-func readObjects(r io.Reader) (objects, error) {
+// readObjects decodes what write encoded. A custom object must be of a kind that the backup or the
+// cluster defines.
+func readObjects(r io.Reader, installed *crd.Set) (objects, error) {
 	var list struct{ Items []json.RawMessage }
 	if err := json.NewDecoder(r).Decode(&list); err != nil {
 		return nil, backend.BadRequest("read objects from the backup: %v", err)
+	}
+	definitions := map[schema.GroupKind]string{}
+	for _, def := range installed.All() {
+		definitions[def.GroupKind()] = def.Name
 	}
 	out := make(objects, len(list.Items))
 	for i, item := range list.Items {
@@ -67,13 +76,19 @@ func readObjects(r io.Reader) (objects, error) {
 		if err := json.Unmarshal(item, &meta); err != nil {
 			return nil, backend.BadRequest("read objects from the backup: %v", err)
 		}
-		kind, ok := object.KindNamed(meta.Kind)
-		if !ok || kind.Internal {
+		kind := object.KindsByName[meta.Kind]
+		if name := definitions[meta.GroupVersionKind().GroupKind()]; name != "" {
+			kind = object.CustomKind(name, meta)
+		} else if kind == nil || kind.Internal || object.IsExtension(meta.APIVersion) && meta.APIVersion != kind.APIVersion {
 			return nil, refuse("upgrade the cluster to the version that created the backup", "the backup contains objects of unknown kind %.60q", meta.Kind)
 		}
 		out[i] = kind.New()
 		if err := json.Unmarshal(item, out[i]); err != nil {
 			return nil, backend.BadRequest("read a %s from the backup: %v", kind.Name, err)
+		}
+		// Definitions precede their objects.
+		if d, ok := out[i].(*apiextensionsv1.CustomResourceDefinition); ok && d.Status.AcceptedNames.Kind != "" {
+			definitions[schema.GroupKind{Group: d.Spec.Group, Kind: d.Status.AcceptedNames.Kind}] = d.Name
 		}
 	}
 	return out, nil
@@ -87,7 +102,7 @@ func (list objects) inNamespace(namespace string) objects {
 	}
 	n := dependencies{keys: map[state.Key]bool{{Kind: object.KindNamespace, Name: namespace}: true}, images: map[string]bool{}}
 	for _, obj := range list {
-		if obj.GetNamespace() == namespace || bindsAccountOf(obj, namespace) {
+		if obj.GetNamespace() == namespace || bindsAccountOf(obj, namespace) || callsServiceIn(obj, namespace) {
 			n.add(obj)
 		}
 	}
@@ -113,6 +128,8 @@ type dependencies struct {
 func (n *dependencies) add(obj object.Object) {
 	n.keys[object.KeyOf(obj)] = true
 	switch obj := obj.(type) {
+	case *object.Custom:
+		n.addCustom(obj)
 	case *corev1.PersistentVolumeClaim:
 		n.addClaim(&obj.Spec)
 	case *appsv1.StatefulSet:

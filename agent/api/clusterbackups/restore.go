@@ -52,7 +52,7 @@ func (h *handler) RestoreCluster(ctx context.Context, stream skeinv1connect.Clus
 		Server: h.Server, req: first.GetStart(), out: &skeinv1.RestoreClusterResponse{},
 		awaitingData: map[state.Key]bool{}, keptData: map[state.Key]bool{},
 	}
-	if r.objects, err = readObjects(&backend.Chunks[*skeinv1.RestoreClusterRequest]{Stream: stream, Pending: first.GetChunk()}); err != nil {
+	if r.objects, err = readObjects(&backend.Chunks[*skeinv1.RestoreClusterRequest]{Stream: stream, Pending: first.GetChunk()}, h.Store.Definitions().Current()); err != nil {
 		return nil, err
 	}
 	if err := r.run(ctx); err != nil {
@@ -78,7 +78,6 @@ func (r *restore) run(ctx context.Context) error {
 	if err != nil {
 		return backend.BadRequest("this cluster cannot restore the objects of the backup: %v", err)
 	}
-	slices.SortStableFunc(saved, func(a, b *manifest.Saved) int { return restoreRank(a) - restoreRank(b) })
 	late := slices.IndexFunc(saved, func(s *manifest.Saved) bool { return s.Kind.Restore == kind.RestoreLast })
 	if late < 0 {
 		late = len(saved)
@@ -103,22 +102,6 @@ func (r *restore) run(ctx context.Context) error {
 		return r.Store.RestoreOwners(ctx, saved)
 	}
 	return backend.BadRequest("unknown restore phase %d", phase)
-}
-
-// restoreRank returns an object's position in the restore order. Services and NetworkPolicies
-// precede the Pods that depend on them. Quotas come last, because a namespace may have been over
-// its quota.
-func restoreRank(s *manifest.Saved) int {
-	rank := 3 * int(s.Kind.Restore)
-	switch {
-	case s.Kind.Name == object.KindIngress: // before the Services that wait for the router's ports
-		return rank - 1
-	case s.Kind.Name == object.KindResourceQuota:
-		return rank + 2
-	case s.Kind.PodTemplate != nil, s.Kind.Name == object.KindHorizontalPodAutoscaler:
-		return rank + 1
-	}
-	return rank
 }
 
 func (r *restore) warn(format string, args ...any) {
@@ -330,6 +313,8 @@ func (r *restore) action(s *manifest.Saved) (string, error) {
 		return manifest.Created, nil
 	case r.keptData[s.Key()]:
 		return manifest.Unchanged, nil
+	case s.Kind.Name == object.KindCustomResourceDefinition && r.req.GetNamespace() != "":
+		return manifest.Unchanged, nil // an older schema would drop fields in other namespaces
 	}
 	unsealed, err := r.Store.Unsealed(row)
 	if err != nil {
@@ -340,8 +325,9 @@ func (r *restore) action(s *manifest.Saved) (string, error) {
 		return "", err
 	}
 	// Every cluster starts with a default namespace. As long as that namespace is unmodified, it is
-	// overwritten so that it gets the policies in the backup.
-	pristine := s.Kind.Name == object.KindNamespace && len(old.GetManagedFields())+len(old.GetAnnotations()) == 0
+	// overwritten so that it gets the policies in the backup. The same holds for the GatewayClass.
+	pristine := s.Kind.Name == object.KindNamespace && len(old.GetManagedFields())+len(old.GetAnnotations()) == 0 ||
+		s.IsExtension() && object.IsBuiltin(row)
 	_, action, err := s.Update(unsealed)
 	switch {
 	case err == nil && action == manifest.Unchanged, r.req.GetReplace(), pristine, r.awaitingData[s.Key()]:

@@ -8,7 +8,7 @@ import (
 
 // Restorable prepares saved objects for Store.Restore in the same way as RestoreSnapshot. Secrets
 // must already be decrypted. Objects that controllers create are omitted. Revisions are used only
-// to determine the template that their Deployment starts with.
+// to determine the template that their Deployment starts with. The result is in restore order.
 func Restorable(objects []object.Object) ([]*manifest.Saved, error) {
 	content := &snapshotContent{named: map[state.Key]bool{}, revisions: map[state.Key][]*state.Row{}}
 	for _, obj := range objects {
@@ -25,5 +25,5 @@ func Restorable(objects []object.Object) ([]*manifest.Saved, error) {
 			return nil, err
 		}
 	}
-	return content.objects, content.chooseInitialRevisions()
+	return order(content.objects), content.chooseInitialRevisions()
 }

@@ -117,7 +117,8 @@ type snapshotContent struct {
 	secrets []*state.Row         // still encrypted
 	sealed  []*skeinv1.ObjectRef // Secrets that only another cluster can decrypt
 
-	revisions map[state.Key][]*state.Row // by Deployment
+	revisions   map[state.Key][]*state.Row // by Deployment
+	definitions []state.Key                // all CustomResourceDefinitions, including those that were being deleted
 }
 
 // RestoreSnapshot restores the user objects in a snapshot. It leaves controller-managed objects,
@@ -170,6 +171,9 @@ func (r *snapshotContent) add(o *logv1.Object) error {
 	if kind, known := object.KindNamed(row.Key.Kind); !known || !kind.Manifest || object.CopyOf(row) != "" { // owned objects are recreated by their owners
 		return nil
 	}
+	if row.Key.Kind == object.KindCustomResourceDefinition {
+		r.definitions = append(r.definitions, row.Key)
+	}
 	if row.Key.Kind == object.KindSecret {
 		r.secrets = append(r.secrets, row) // decrypted once the header is available
 		return nil
@@ -186,6 +190,15 @@ func (r *snapshotContent) addDecrypted(decrypted *state.Row) error {
 	r.objects = append(r.objects, saved)
 	r.named[decrypted.Key] = true
 	return nil
+}
+
+// dropDeletedKinds omits the custom objects whose definition was being deleted.
+func (r *snapshotContent) dropDeletedKinds() {
+	deleted := map[string]bool{}
+	for _, key := range r.definitions {
+		deleted[key.Name] = !r.named[key]
+	}
+	r.objects = slices.DeleteFunc(r.objects, func(o *manifest.Saved) bool { return object.IsCustom(o.Kind.Name) && deleted[o.Kind.Name] })
 }
 
 // unseal decrypts the Secrets of a snapshot. If the snapshot is protected by a passphrase (seal is
@@ -227,7 +240,11 @@ const (
 func NextBatch(objects []*manifest.Saved) int {
 	size := 0
 	for i, o := range objects {
-		if size += o.Size; i == RestoreBatch || i > 0 && size > restoreBytes {
+		size += o.Size
+		for _, d := range o.Dependents { // they get their owner reference in the same transaction
+			size += d.Size
+		}
+		if i == RestoreBatch || i > 0 && size > restoreBytes {
 			return i
 		}
 	}
@@ -235,13 +252,8 @@ func NextBatch(objects []*manifest.Saved) int {
 }
 
 func (s *Server) restore(ctx context.Context, content *snapshotContent, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
-	rank := func(o *manifest.Saved) int {
-		if o.Kind.Name == object.KindIngress { // before the Services that wait for the router's ports
-			return 2*int(o.Kind.Restore) - 1
-		}
-		return 2 * int(o.Kind.Restore)
-	}
-	slices.SortStableFunc(content.objects, func(a, b *manifest.Saved) int { return rank(a) - rank(b) })
+	content.dropDeletedKinds()
+	content.objects = order(content.objects)
 	prerequisites := []manifest.Manifest{}
 	for _, o := range content.objects {
 		if store.IsPrerequisite(o) {
@@ -285,7 +297,11 @@ func partialRestoreError(done, total int, err error) error {
 // pruneOthers handles the user objects that are not in the snapshot. It deletes them if prune is
 // set, and otherwise lists them as kept.
 func (s *Server) pruneOthers(ctx context.Context, content *snapshotContent, prune, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
-	for _, kind := range object.Kinds() {
+	var kinds []object.Kind // custom kinds first, because deleting a definition deletes its objects
+	for _, def := range s.Store.Definitions().Current().All() {
+		kinds = append(kinds, def.Kind())
+	}
+	for _, kind := range append(kinds, object.Kinds()...) {
 		if !kind.Manifest {
 			continue
 		}
@@ -304,7 +320,8 @@ func (s *Server) pruneOthers(ctx context.Context, content *snapshotContent, prun
 				continue
 			}
 			if !dry {
-				if _, err := s.Store.Delete(ctx, kind, row.Key.Namespace, row.Key.Name, -1); err != nil {
+				_, err := s.Store.Delete(ctx, kind, row.Key.Namespace, row.Key.Name, -1)
+				if _, exists := s.Cfg.Consensus.Store().Get(row.Key); err != nil && exists { // otherwise it was deleted with its owner
 					return fmt.Errorf("delete %s: %w", row.Key, err)
 				}
 			}
