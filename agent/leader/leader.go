@@ -106,6 +106,8 @@ type Config struct {
 	// recovery, disks may record volume owners that the log does not. If nil, the cluster is
 	// assumed never to have been recovered.
 	Recovered func() bool
+	// Admitter admits the Pods, Jobs and claims that controllers create. If nil, no webhook is called.
+	Admitter controller.Admitter
 	// AgentGrace is how long an agent may be down on a running host before its Pods are replaced.
 	// The default is 30s.
 	AgentGrace time.Duration
@@ -160,7 +162,7 @@ type leadership struct {
 func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	t := controller.NewTerm(controller.Config{
 		Name: l.cfg.Name, Consensus: l.cfg.Consensus, Load: l.cfg.Load, Now: l.cfg.Now,
-		UID: l.cfg.UID, Sealer: l.cfg.Sealer, Random: l.cfg.Random, Format: l.cfg.Format,
+		UID: l.cfg.UID, Sealer: l.cfg.Sealer, Random: l.cfg.Random, Format: l.cfg.Format, Admitter: l.cfg.Admitter,
 	}, log)
 	owners := workload.Planners{}
 	gc := gc.New(t, owners)

@@ -128,7 +128,8 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 	}
 	out.stopped = core.PodStopped(p)
 	out.Account = core.AwaitedAccount(p)
-	out.ownShape = awaited(p) != "" || p.Generation > 1
+	// Of the Pods of a Revision, only those that passed through webhooks have a generateName.
+	out.ownShape = awaited(p) != "" || p.Generation > 1 || p.GenerateName != ""
 	if out.OwnerKind == object.KindRevision && !out.ownShape { // a Revision's template is immutable, but LimitRanges can change
 		out.Shape = shape(out.Owner, quota.PodUsage(&p.Spec))
 	}

@@ -35,6 +35,8 @@ type Config struct {
 	Sealer object.Sealer // encrypts Secrets; nil if there are none
 	Random func() uint64
 	Format func() uint32 // stored format that all nodes support; nil means the newest
+	// Admitter admits the Pods, Jobs and claims that controllers create. If nil, no webhook is called.
+	Admitter Admitter
 }
 
 // A Term holds the state that controllers share during one leadership term.
@@ -45,6 +47,7 @@ type Term struct {
 	Cache        *cache.Cache
 	Events       *recorder
 	authorizer   *authz.Authorizer
+	drafts       *drafts
 	turn         chan struct{} // held while planning and writing; see TakeTurn
 	loadsUpdated time.Time     // last update of node loads in the view
 }
@@ -52,12 +55,16 @@ type Term struct {
 func NewTerm(cfg Config, log *slog.Logger) *Term {
 	t := &Term{Config: cfg, Log: log, Store: cfg.Consensus.Store(), Cache: cache.New(log, cfg.Now), turn: make(chan struct{}, 1)}
 	t.Events = newRecorder(t)
+	t.drafts = newDrafts(t)
 	t.authorizer = authz.New(cfg.Consensus.Store)
 	return t
 }
 
-// Close releases the term's watches. The controllers must have stopped.
-func (t *Term) Close() { t.authorizer.Close() }
+// Close cancels the term's webhook calls and releases its watches. The controllers must have stopped.
+func (t *Term) Close() {
+	t.drafts.close()
+	t.authorizer.Close()
+}
 
 // Format returns the newest stored format that all nodes support. Writing a newer format is unsafe:
 // a node with an older build may become the leader, and would reject user changes to objects with
@@ -93,6 +100,9 @@ func (t *Term) Commit(ctx context.Context, ops []*logv1.Op) (uint64, error) {
 		return 0, nil
 	}
 	index, err := t.Consensus.Commit(ctx, &logv1.Txn{Ops: ops})
+	if !IsConflict(err) { // after any other error, the transaction may still be applied
+		t.drafts.consume(ops)
+	}
 	if err != nil || !cached {
 		return index, err
 	}

@@ -249,6 +249,30 @@ func (c *Controller) sync(ctx context.Context, keys []state.Key) error {
 // plan reads a CronJob and its Jobs and plans its next step. It returns nil if the CronJob is
 // deleted.
 func (c *Controller) plan(key state.Key, others []*logv1.Op) (*plan, error) {
+	p, err := c.load(key, others)
+	if p == nil || err != nil {
+		return nil, err
+	}
+	admission := c.NewAdmission(c.queue, key, controller.AboutObject(p.cron))
+	defer admission.End()
+	p.refusal = admission.LastRefusal()
+	p.admit = func(j *batchv1.Job) *batchv1.Job {
+		admitted, _ := admission.Object(j, "cronjob-controller").(*batchv1.Job)
+		return admitted
+	}
+	if err := p.decide(); !errors.Is(err, errNotAdmitted) {
+		return p, err
+	}
+	// Plan again without the run, so that the run stays due and replaces no Job yet.
+	if p, err = c.load(key, others); p == nil || err != nil {
+		return nil, err
+	}
+	p.onHold = true
+	return p, p.decide()
+}
+
+// load returns an empty plan for a CronJob, or nil if the CronJob is deleted.
+func (c *Controller) load(key state.Key, others []*logv1.Op) (*plan, error) {
 	row, ok := c.Store.Get(key)
 	if !ok {
 		return nil, nil
@@ -275,5 +299,5 @@ func (c *Controller) plan(key state.Key, others []*logv1.Op) (*plan, error) {
 			p.jobs = append(p.jobs, &run{job: j, version: row.Version, finished: batch.FinishedCondition(j).Type != "", manual: j.Annotations[batch.AnnotationInstantiate] != ""})
 		}
 	}
-	return p, p.decide()
+	return p, nil
 }

@@ -3,6 +3,7 @@ package cronjob
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -21,8 +22,14 @@ import (
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
+// errNotAdmitted means that the due Job waits for admission webhooks, or that they refused it.
+var errNotAdmitted = errors.New("the Job is not admitted")
+
 // start creates the Job that is due, or records why it was not created.
 func (p *plan) start() error {
+	if p.onHold {
+		return nil
+	}
 	r := &p.record
 	if text := batch.ScheduleText(p.cron); r.Schedule != text {
 		from := p.now // times before the schedule changed do not count as missed
@@ -99,6 +106,8 @@ func (p *plan) takeDue() time.Time {
 	r, why := &p.record, batch.WhyNoLeader
 	if r.Suspended {
 		why = batch.WhySuspended
+	} else if p.refusal != "" {
+		why = "its Job was not admitted"
 	}
 	r.Suspended = false
 	p.skipHandled()
@@ -255,6 +264,11 @@ func (p *plan) replace(r *run, why string) {
 func (p *plan) create(at time.Time) error {
 	j := p.newJob(at)
 	batch.InheritLabels(j)
+	if p.admit != nil {
+		if j = p.admit(j); j == nil {
+			return errNotAdmitted
+		}
+	}
 	op, err := object.Put(j, 0)
 	if err != nil {
 		return err

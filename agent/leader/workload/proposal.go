@@ -2,6 +2,7 @@ package workload
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,10 +20,26 @@ import (
 // Proposal is one step of one workload, ready to be committed.
 type Proposal struct {
 	Ops          []*logv1.Op
-	RequeueAfter time.Duration      // requeue after this delay, if nonzero
-	Events       []controller.Event // recorded after the commit
-	About        controller.Subject // the workload
-	Scheduled    []scheduling.Pod   // new Pods that were assigned a node
+	RequeueAfter time.Duration        // requeue after this delay, if nonzero
+	Events       []controller.Event   // recorded after the commit
+	About        controller.Subject   // the workload
+	Scheduled    []scheduling.Pod     // new Pods that were assigned a node
+	Admission    controller.Admission // passes the new objects through webhooks
+}
+
+// EndAdmission completes the proposal's Admission. A workload that needs more Pods than fit in one
+// step is normally requeued at once, which would be a busy loop while it waits for webhooks.
+func (p *Proposal) EndAdmission() {
+	p.Admission.End()
+	if p.Admission.Waiting && p.RequeueAfter > 0 && p.RequeueAfter <= time.Millisecond {
+		p.RequeueAfter = time.Second
+	}
+}
+
+// HasClaims reports whether any of the Pods uses a claim. The scheduler binds such Pods together
+// with their claims, so their workload must not choose nodes for them.
+func HasClaims(pods []scheduling.Pod) bool {
+	return slices.ContainsFunc(pods, func(p scheduling.Pod) bool { return len(p.Shape.Claims) > 0 })
 }
 
 // AddEvent adds an Event to record after the proposal is committed.

@@ -99,6 +99,8 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 			return err
 		}
 	}
+	admission := c.NewAdmission(c.queue, key, controller.AboutObject(pod))
+	defer admission.End()
 	retry := false
 	for i := range pod.Spec.Volumes {
 		if v := &pod.Spec.Volumes[i]; pod.DeletionTimestamp == nil && !core.PodFinished(pod) {
@@ -106,7 +108,7 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 			if v.Ephemeral != nil {
 				create = c.createEphemeralClaim
 			}
-			created, err := create(ctx, pod, v)
+			created, err := create(ctx, &admission, pod, v)
 			if err != nil {
 				return err
 			}
@@ -160,7 +162,7 @@ func (c *Controller) deleteOrphans(key state.Key, uid types.UID) (ops []*logv1.O
 
 // createEphemeralClaim creates the claim of an ephemeral volume unless the claim exists. If the
 // claim cannot be created yet, it returns false and records an event on the Pod.
-func (c *Controller) createEphemeralClaim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) (created bool, err error) {
+func (c *Controller) createEphemeralClaim(ctx context.Context, admission *controller.Admission, pod *corev1.Pod, v *corev1.Volume) (created bool, err error) {
 	template := v.Ephemeral.VolumeClaimTemplate
 	name := core.ClaimOf(pod, v)
 	if row, ok := c.Store.Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: name}); ok {
@@ -170,7 +172,7 @@ func (c *Controller) createEphemeralClaim(ctx context.Context, pod *corev1.Pod, 
 		}
 		return c.refuse(pod, name, "a claim with this name already exists and does not belong to the Pod")
 	}
-	return c.create(ctx, pod, &corev1.PersistentVolumeClaim{
+	return c.create(ctx, admission, pod, &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: name, Labels: template.Labels, Annotations: template.Annotations, OwnerReferences: []metav1.OwnerReference{object.ControllerRef(pod)},
 		},
@@ -184,10 +186,15 @@ func (c *Controller) refuse(pod *corev1.Pod, claim, why string) (created bool, e
 	return false, nil
 }
 
-// create stores a new claim in the Pod's namespace, unless a quota or a LimitRange forbids it.
-func (c *Controller) create(ctx context.Context, pod *corev1.Pod, claim *corev1.PersistentVolumeClaim) (created bool, err error) {
+// create stores a new claim in the Pod's namespace, unless a webhook, a quota or a LimitRange holds
+// it back.
+func (c *Controller) create(ctx context.Context, admission *controller.Admission, pod *corev1.Pod, claim *corev1.PersistentVolumeClaim) (created bool, err error) {
 	claim.Namespace, claim.UID, claim.CreationTimestamp, claim.Generation = pod.Namespace, types.UID(c.UID()), controller.Stamp(c.Now()), 1
 	claim.Status.Phase = corev1.ClaimPending
+	claim, admitted := admission.Object(claim, "ephemeral-volume-controller").(*corev1.PersistentVolumeClaim)
+	if !admitted {
+		return false, nil
+	}
 	c.Cache.Lock()
 	ranges, _ := c.Cache.Limits(pod.Namespace)
 	c.Cache.Unlock()

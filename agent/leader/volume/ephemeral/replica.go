@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/mountopts"
@@ -15,7 +16,7 @@ import (
 // createReplicaClaim creates the claim of a per-replica volume as a copy of the claim of replica 0.
 // The claim has no owner, so that the next Pod with the same index can use it. createReplicaClaim
 // returns false if the caller should retry.
-func (c *Controller) createReplicaClaim(ctx context.Context, pod *corev1.Pod, v *corev1.Volume) (done bool, err error) {
+func (c *Controller) createReplicaClaim(ctx context.Context, admission *controller.Admission, pod *corev1.Pod, v *corev1.Volume) (done bool, err error) {
 	index := mountopts.Replica(pod.Annotations)
 	if index == 0 || v.PersistentVolumeClaim == nil {
 		return true, nil
@@ -41,7 +42,7 @@ func (c *Controller) createReplicaClaim(ctx context.Context, pod *corev1.Pod, v 
 		}
 	}
 	annotations[mountopts.AnnotationReplica] = pod.Annotations[mountopts.AnnotationReplica]
-	return c.create(ctx, pod, &corev1.PersistentVolumeClaim{
+	return c.create(ctx, admission, pod, &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Name: key.Name, Labels: model.Labels, Annotations: annotations},
 		Spec: corev1.PersistentVolumeClaimSpec{
 			AccessModes: model.Spec.AccessModes, Resources: model.Spec.Resources,

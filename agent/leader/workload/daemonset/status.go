@@ -102,6 +102,9 @@ func (u *update) conditions() []appsv1.DaemonSetCondition {
 	if u.running != u.revisions.Desired {
 		add(apps.DaemonSetProgressing, corev1.ConditionFalse, object.ReasonRolledBack, u.rolledBackText())
 	}
+	if why := u.out.Admission.Refusal; why != "" {
+		add(appsv1.DaemonSetConditionType(appsv1.ReplicaSetReplicaFailure), corev1.ConditionTrue, controller.ReasonFailedCreate, why)
+	}
 	var offline, lost, kept []string
 	outdated, keptReason := false, apps.ReasonKeptCurrent
 	for _, s := range u.nodes {

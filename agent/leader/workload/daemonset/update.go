@@ -45,6 +45,8 @@ type update struct {
 
 // write plans the next step and adds it to the proposal.
 func (u *update) write() error {
+	u.out.Admission = u.NewAdmission(u.Queue, u.row.Key, u.out.About)
+	defer u.out.EndAdmission()
 	var err error
 	if u.revisions, err = workload.LoadRevisions(u.Term, u.set, &u.set.Spec.Template, u.now); err != nil {
 		return err
@@ -249,11 +251,17 @@ func (u *update) markDownBefore(node string) {
 // pending, with the reason in its status.
 func (u *update) createPods() error {
 	u.UpdateLoads()
-	for _, c := range u.step.create {
+	planned := u.step.create
+	u.step.create = nil
+	for _, c := range planned {
 		rev := u.revisions.Named(c.revision).Revision
 		p := newPod(u.set, rev, c.node, u.Random(), u.UID(), u.now)
 		u.Cache.SetLimits(p)
 		u.ApplyAccount(p, u.set)
+		if p = u.out.Admission.Pod(p, u.set); p == nil {
+			continue
+		}
+		u.step.create = append(u.step.create, c)
 		request := placement.Pod{Key: p.Namespace + "/" + p.Name, Owner: u.row.UID, Shape: cache.ShapeFor(p), Labels: &placement.Labels{Namespace: u.set.Namespace, Set: p.Labels}}
 		request.Shape.Pin = c.node
 		if len(request.Shape.Claims) == 0 { // otherwise the scheduler binds the Pod together with its claims

@@ -275,7 +275,7 @@ func (e *rollout) noRollbackText() string {
 // other Pods are unavailable.
 func (e *rollout) progressText(s *appsv1.DeploymentStatus) string {
 	text := fmt.Sprintf("%d of %d available", s.AvailableReplicas, e.strategy.replicas)
-	if why := e.quotaReason(); why != "" {
+	if why := cmp.Or(e.out.Admission.Refusal, e.quotaReason()); why != "" {
 		text += "; " + why
 	}
 	for _, pods := range [][]*cache.Pod{e.pods.current, e.pods.base, e.pods.old} {

@@ -49,8 +49,8 @@ func (d *Controller) pinImages(key state.Key) ([]*logv1.Op, error) {
 		}
 		for _, p := range u.pods {
 			pod, err := controller.ReadPod(d.Store, p)
-			if err != nil || !object.Pin(rev, pod) {
-				continue // the Pod has changed, or not all of its containers have started
+			if err != nil || !runsTemplateImages(pod, rev) || !object.Pin(rev, pod) {
+				continue // the Pod has changed, runs other images, or not all of its containers have started
 			}
 			op, err := object.Put(rev, u.row.Version)
 			if err != nil {
@@ -61,4 +61,16 @@ func (d *Controller) pinImages(key state.Key) ([]*logv1.Op, error) {
 		}
 	}
 	return ops, nil
+}
+
+// runsTemplateImages reports whether the Pod's containers have the images that the Revision names.
+// A webhook may have replaced them.
+func runsTemplateImages(pod *corev1.Pod, rev *object.Revision) bool {
+	actual, template := slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), &rev.Spec.Template.Spec
+	for _, want := range slices.Concat(template.InitContainers, template.Containers) {
+		if !slices.ContainsFunc(actual, func(c corev1.Container) bool { return c.Name == want.Name && c.Image == want.Image }) {
+			return false
+		}
+	}
+	return true
 }

@@ -30,11 +30,12 @@ func (e *rollout) freesQuota() (keys []string) {
 }
 
 // keepQuota moves the Pod creations of the next step into this step if this step removes Pods that
-// count against a full quota. The new Pods can then take the freed quota.
-func (e *rollout) keepQuota() {
+// count against a full quota. The new Pods can then take the freed quota. keepQuota reports whether
+// it moved any.
+func (e *rollout) keepQuota() bool {
 	if !slices.ContainsFunc(e.step.remove, func(r removal) bool { return e.fillsQuota(r.pod) }) ||
 		slices.ContainsFunc(e.pods.old, func(p *cache.Pod) bool { return p.Evicted != "" }) { // replacements of evicted Pods need no quota
-		return
+		return false
 	}
 	removed := map[*cache.Pod]bool{}
 	for _, r := range e.step.remove {
@@ -53,7 +54,9 @@ func (e *rollout) keepQuota() {
 	}
 	if next := e.strategy.Plan(after, time.Now()); next.create+next.restore > e.step.create+e.step.restore {
 		e.step.create, e.step.restore = next.create, next.restore
+		return true
 	}
+	return false
 }
 
 // fillsQuota reports whether p counts against a quota that would reject one more Pod like p.

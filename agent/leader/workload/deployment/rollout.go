@@ -16,7 +16,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -117,13 +116,15 @@ func (e *rollout) write() error {
 	if e.Cache.Terminating[e.d.Namespace] {
 		return nil // its Pods are deleted with the namespace
 	}
+	e.out.Admission = e.NewAdmission(e.queue, e.row.Key, e.out.About)
+	defer e.out.EndAdmission()
 	if err := e.detectFailure(); err != nil {
 		return err
 	}
 	e.step = e.strategy.Plan(e.pods, time.Now())
 	e.removeOverQuota()
 	e.applyEvictions()
-	e.keepQuota()
+	keepsQuota := e.keepQuota()
 	e.out.RequeueAfter = e.step.requeueAfter
 	if limit := controller.PodsPerStep(e.largestObject(), e.copyBytes()); max(e.step.create, e.step.restore, len(e.step.remove)) > limit {
 		e.out.RequeueAfter = time.Nanosecond
@@ -134,13 +135,22 @@ func (e *rollout) write() error {
 	if err := e.revision(); err != nil {
 		return err
 	}
+	created := e.draft(e.target, e.step.create)
+	restored, err := e.draftRestored()
+	if err != nil {
+		return err
+	}
+	if keepsQuota && e.out.Admission.Waiting { // the removals and creations must share a transaction
+		created, restored, e.step.remove = newPods{}, newPods{}, nil
+	}
+	e.step.create, e.step.restore = len(created.pods), len(restored.pods)
 	if err := e.takeQuota(); err != nil {
 		return err
 	}
-	if err := e.create(e.target, e.step.create); err != nil {
+	if err := e.create(created); err != nil {
 		return err
 	}
-	if err := e.restore(); err != nil {
+	if err := e.create(restored); err != nil {
 		return err
 	}
 	if err := e.removePods(); err != nil {
@@ -203,30 +213,12 @@ func (e *rollout) read(rev *revision) (*object.Revision, error) {
 
 // create proposes new Pods. Pods that fit on a node are scheduled immediately, so that binding them
 // does not need a second Raft round trip.
-func (e *rollout) create(rev *object.Revision, n int) error {
-	if n == 0 {
+func (e *rollout) create(batch newPods) error {
+	rev, pods, requests := batch.rev, batch.pods, batch.requests
+	if len(pods) == 0 {
 		return nil
 	}
-	pods := make([]*corev1.Pod, n)
-	requests := make([]scheduling.Pod, len(pods))
-	var shape *scheduling.Shape
-	var labels *scheduling.Labels
-	for i := range pods {
-		pods[i] = NewPod(rev, e.Random(), e.UID(), e.now)
-		e.Cache.SetLimits(pods[i])
-		e.ApplyAccount(pods[i], e.d)
-		if i == 0 {
-			shape, labels = cache.ShapeFor(pods[i]), &scheduling.Labels{Namespace: rev.Namespace, Set: pods[i].Labels}
-		}
-		requests[i] = scheduling.Pod{Key: pods[i].Namespace + "/" + pods[i].Name, Owner: string(rev.UID), Shape: shape, Labels: labels}
-	}
-	e.assignReplicaClaims(pods)
-	e.recordReplaced(pods)
-	for i, p := range pods {
-		old := object.Replaces(p)
-		requests[i].Replacement = old != nil && old.Reason == string(corev1.DisruptionTarget)
-	}
-	if len(shape.Claims) > 0 {
+	if workload.HasClaims(requests) {
 		return e.createUnplaced(rev, pods)
 	}
 	e.UpdateLoads()
@@ -246,7 +238,7 @@ func (e *rollout) create(rev *object.Revision, n int) error {
 		e.out.Scheduled = append(e.out.Scheduled, requests[i])
 		e.out.AddEvent(controller.AboutObject(pods[i]), corev1.EventTypeNormal, "Scheduled", "assigned to %s", c.Node)
 	}
-	e.recordCreated(rev, n)
+	e.recordCreated(rev, len(pods))
 	return nil
 }
 
@@ -297,18 +289,6 @@ func (e *rollout) podsAfterStep() int {
 // restored returns the revision that keeps Pods running alongside the current revision: the base
 // revision or the proven revision.
 func (e *rollout) restored() *revision { return cmp.Or(e.base, e.proven) }
-
-// restore proposes Pods of the restored revision.
-func (e *rollout) restore() error {
-	if e.step.restore == 0 {
-		return nil
-	}
-	rev, err := e.read(e.restored())
-	if err != nil {
-		return err
-	}
-	return e.create(rev, e.step.restore)
-}
 
 func (e *rollout) removePods() error {
 	byReason := map[string]int{}

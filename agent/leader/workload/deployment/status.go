@@ -29,6 +29,7 @@ func (e *rollout) status() time.Duration {
 		requeueAfter = nextAvailable
 	}
 	e.missingConfig(&s)
+	e.reportRefusal(&s)
 	e.markHealthy(&s)
 	cur, before := e.stage(&s)
 	e.reached = cur.reached(before)

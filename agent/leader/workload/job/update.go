@@ -43,6 +43,8 @@ type update struct {
 
 // write plans the next step and adds it to the proposal.
 func (u *update) write() error {
+	u.out.Admission = u.NewAdmission(u.Queue, u.row.Key, u.out.About)
+	defer u.out.EndAdmission()
 	u.since = u.elapsed
 	if err := u.load(); err != nil {
 		return err
@@ -54,6 +56,7 @@ func (u *update) write() error {
 		}
 		u.requeueIn(time.Second)
 	}
+	planned := len(u.create)
 	if limit := u.PodsAtOnce(u.row); len(u.create) > limit || len(u.stop) > limit {
 		u.requeueIn(0)
 		u.create, u.stop = u.create[:min(len(u.create), limit)], u.stop[:min(len(u.stop), limit)]
@@ -63,6 +66,9 @@ func (u *update) write() error {
 	}
 	if err := u.createPods(); err != nil {
 		return err
+	}
+	if u.out.Admission.Waiting { // the plan has counted all new Pods as active
+		u.job.Status.Active -= int32(planned - len(u.create)) //nolint:gosec // bounded by parallelism
 	}
 	if err := u.markCounted(); err != nil {
 		return err
@@ -202,17 +208,26 @@ func (u *update) createPods() error {
 	if len(u.create) == 0 {
 		return nil
 	}
-	pods := make([]*corev1.Pod, len(u.create))
-	requests := make([]scheduling.Pod, len(pods))
-	for i, index := range u.create {
-		pods[i] = newPod(u.job, index, u.record.Indexes[index].N, u.Random(), u.UID(), u.now)
-		u.Cache.SetLimits(pods[i])
-		u.ApplyAccount(pods[i], u.job)
-		requests[i] = scheduling.Pod{Key: pods[i].Namespace + "/" + pods[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(pods[i]), Labels: &scheduling.Labels{Namespace: u.job.Namespace, Set: pods[i].Labels}}
+	pods := make([]*corev1.Pod, 0, len(u.create))
+	requests := make([]scheduling.Pod, 0, len(u.create))
+	planned := u.create
+	u.create = nil
+	for _, index := range planned {
+		p := newPod(u.job, index, u.record.Indexes[index].N, u.Random(), u.UID(), u.now)
+		u.Cache.SetLimits(p)
+		u.ApplyAccount(p, u.job)
+		if p = u.out.Admission.Pod(p, u.job); p == nil {
+			continue
+		}
+		u.create, pods = append(u.create, index), append(pods, p)
+		requests = append(requests, scheduling.Pod{Key: p.Namespace + "/" + p.Name, Owner: u.row.UID, Shape: cache.ShapeFor(p), Labels: &scheduling.Labels{Namespace: u.job.Namespace, Set: p.Labels}})
+	}
+	if len(pods) == 0 {
+		return nil
 	}
 	u.UpdateLoads()
 	choices := make([]scheduling.Choice, len(pods))
-	if len(requests[0].Shape.Claims) == 0 { // otherwise the scheduler binds the Pods together with their claims
+	if !workload.HasClaims(requests) {
 		choices = scheduling.Choose(u.Cache.View, requests)
 	}
 	for i, c := range choices {

@@ -46,6 +46,8 @@ type update struct {
 
 // write plans the next step and adds it to the proposal.
 func (u *update) write() error {
+	u.out.Admission = u.NewAdmission(u.Queue, u.row.Key, u.out.About)
+	defer u.out.EndAdmission()
 	u.hash = object.TemplateHash(u.set.Template)
 	u.strategy = strategy{int(u.set.Desired), time.Duration(u.set.MinReady) * time.Second}
 	for _, p := range u.Cache.ByOwner[u.row.UID].Sorted() {
@@ -175,25 +177,38 @@ func (u *update) createPods() error {
 			evicted = append(evicted, p)
 		}
 	}
-	pods, requests := make([]*corev1.Pod, u.step.create), make([]scheduling.Pod, u.step.create)
-	var shape *scheduling.Shape
-	for i := range pods {
-		pods[i] = u.newPod()
-		u.Cache.SetLimits(pods[i])
-		u.ApplyAccount(pods[i], u.set.Object)
+	pods, requests := make([]*corev1.Pod, 0, u.step.create), make([]scheduling.Pod, 0, u.step.create)
+	var shared *scheduling.Shape // of the Pods that no webhook has seen
+	for i := range u.step.create {
+		draft := u.newPod()
+		u.Cache.SetLimits(draft)
+		u.ApplyAccount(draft, u.set.Object)
 		if i == 0 {
-			shape = cache.ShapeFor(pods[i])
+			shared = cache.ShapeFor(draft)
 		}
-		requests[i] = scheduling.Pod{Key: pods[i].Namespace + "/" + pods[i].Name, Owner: u.row.UID, Shape: shape, Labels: &scheduling.Labels{Namespace: pods[i].Namespace, Set: pods[i].Labels}}
 		if i < len(evicted) {
 			old := evicted[i]
-			object.RecordReplacedPod(pods[i], object.ReplacedPod{Pod: old.Key.Name, Node: old.Node, Reason: string(corev1.DisruptionTarget), Why: old.Evicted})
-			requests[i].Replacement = true
+			object.RecordReplacedPod(draft, object.ReplacedPod{Pod: old.Key.Name, Node: old.Node, Reason: string(corev1.DisruptionTarget), Why: old.Evicted})
 		}
+		p, shape := u.out.Admission.Pod(draft, u.set.Object), shared
+		if p == nil {
+			continue
+		}
+		if p != draft {
+			shape = cache.ShapeFor(p)
+		}
+		pods = append(pods, p)
+		requests = append(requests, scheduling.Pod{
+			Key: p.Namespace + "/" + p.Name, Owner: u.row.UID, Shape: shape, Replacement: i < len(evicted),
+			Labels: &scheduling.Labels{Namespace: p.Namespace, Set: p.Labels},
+		})
+	}
+	if len(pods) == 0 {
+		return nil
 	}
 	u.UpdateLoads()
 	choices := make([]scheduling.Choice, len(pods))
-	if len(shape.Claims) == 0 { // otherwise the scheduler binds the Pods together with their claims
+	if !workload.HasClaims(requests) {
 		choices = scheduling.Choose(u.Cache.View, requests)
 	}
 	for i, c := range choices {
@@ -263,6 +278,10 @@ func (u *update) writeStatus(clash []*cache.Pod) error {
 	}
 	if outdated > 0 {
 		add(apps.ReplicasOutdated, fmt.Sprintf("%s created from an earlier template", controller.PodsText(outdated)))
+	}
+	if why := u.out.Admission.Refusal; why != "" {
+		add(appsv1.ReplicaSetReplicaFailure, why)
+		s.Conditions[len(s.Conditions)-1].Reason = controller.ReasonFailedCreate
 	}
 	if len(clash) > 0 {
 		add(apps.ReplicasClash, u.reportClash(clash))

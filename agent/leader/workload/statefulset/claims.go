@@ -20,9 +20,9 @@ import (
 )
 
 // syncClaims proposes creating the missing claims of an ordinal and expanding the existing claims.
-// It reports whether all claims will exist after the step; a quota or LimitRange may reject some.
-// Unless their template names one, the claims have no owner, so
-// they outlive their Pod and the StatefulSet.
+// It reports whether all claims will exist after the step; a quota, LimitRange or webhook may hold
+// some back. Unless their template names one, the claims have no owner, so they
+// outlive their Pod and the StatefulSet.
 func (u *update) syncClaims(ordinal int) (allExist bool, err error) {
 	allExist = true
 	for i := range u.set.Spec.VolumeClaimTemplates {
@@ -42,6 +42,11 @@ func (u *update) syncClaims(ordinal int) (allExist bool, err error) {
 				},
 				Spec:   *template.Spec.DeepCopy(),
 				Status: corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimPending},
+			}
+			claim, admitted := u.out.Admission.Object(claim, "statefulset-controller").(*corev1.PersistentVolumeClaim)
+			if !admitted {
+				allExist = false
+				continue
 			}
 			allowed, err := u.putClaim(claim, 0)
 			if err != nil {

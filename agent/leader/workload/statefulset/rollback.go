@@ -1,6 +1,7 @@
 package statefulset
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -124,7 +125,7 @@ func (u *update) rolledBackText() string {
 }
 
 // conditions returns the StatefulSet's conditions. They report a rollback, an update that fits on
-// no node, and a rejected claim.
+// no node, and a rejected claim or Pod.
 func (u *update) conditions() []appsv1.StatefulSetCondition {
 	old := u.set.Status.Conditions
 	out := slices.DeleteFunc(slices.Clone(old), func(c appsv1.StatefulSetCondition) bool {
@@ -142,8 +143,8 @@ func (u *update) conditions() []appsv1.StatefulSetCondition {
 	} else if u.held != "" {
 		add(appsv1.StatefulSetCondition{Type: apps.StatefulSetProgressing, Status: corev1.ConditionFalse, Reason: apps.ReasonNoRoom, Message: u.held})
 	}
-	if u.forbidden != "" {
-		add(appsv1.StatefulSetCondition{Type: apps.StatefulSetReplicaFailure, Status: corev1.ConditionTrue, Reason: "FailedCreate", Message: u.forbidden})
+	if why := cmp.Or(u.forbidden, u.out.Admission.Refusal); why != "" {
+		add(appsv1.StatefulSetCondition{Type: apps.StatefulSetReplicaFailure, Status: corev1.ConditionTrue, Reason: "FailedCreate", Message: why})
 	}
 	return out
 }

@@ -51,6 +51,8 @@ type update struct {
 
 // write plans the next step and adds it to the proposal.
 func (u *update) write() error {
+	u.out.Admission = u.NewAdmission(u.Queue, u.row.Key, u.out.About)
+	defer u.out.EndAdmission()
 	if err := u.loadRevisions(); err != nil {
 		return err
 	}
@@ -197,26 +199,30 @@ func (u *update) createPods() error {
 			ready = append(ready, c)
 		}
 	}
-	u.step.create = ready
-	if len(u.step.create) == 0 {
-		return nil
-	}
-	pods := make([]*corev1.Pod, len(u.step.create))
-	requests := make([]scheduling.Pod, len(pods))
-	for i, c := range u.step.create {
+	u.step.create = nil
+	pods := make([]*corev1.Pod, 0, len(ready))
+	requests := make([]scheduling.Pod, 0, len(ready))
+	for _, c := range ready {
+		rev := u.revisions[slices.IndexFunc(u.revisions, func(r *revision) bool { return r.obj.Name == c.revision })]
+		p := newPod(u.set, rev.obj, c.ordinal, u.UID(), u.now)
+		u.Cache.SetLimits(p)
+		u.ApplyAccount(p, u.set)
+		if p = u.out.Admission.Pod(p, u.set); p == nil {
+			continue
+		}
 		if err := u.reportStaleData(c.ordinal); err != nil {
 			return err
 		}
-		rev := u.revisions[slices.IndexFunc(u.revisions, func(r *revision) bool { return r.obj.Name == c.revision })]
-		pods[i] = newPod(u.set, rev.obj, c.ordinal, u.UID(), u.now)
-		u.Cache.SetLimits(pods[i])
-		u.ApplyAccount(pods[i], u.set)
-		u.recordPod(rev, string(pods[i].UID))
-		requests[i] = scheduling.Pod{Key: pods[i].Namespace + "/" + pods[i].Name, Owner: u.row.UID, Shape: cache.ShapeFor(pods[i]), Labels: &scheduling.Labels{Namespace: u.set.Namespace, Set: pods[i].Labels}}
+		u.recordPod(rev, string(p.UID))
+		u.step.create, pods = append(u.step.create, c), append(pods, p)
+		requests = append(requests, scheduling.Pod{Key: p.Namespace + "/" + p.Name, Owner: u.row.UID, Shape: cache.ShapeFor(p), Labels: &scheduling.Labels{Namespace: u.set.Namespace, Set: p.Labels}})
+	}
+	if len(pods) == 0 {
+		return nil
 	}
 	u.UpdateLoads()
 	choices := make([]scheduling.Choice, len(pods))
-	if len(requests[0].Shape.Claims) == 0 { // otherwise the scheduler binds the Pods together with their claims
+	if !workload.HasClaims(requests) {
 		u.Cache.View.Without(workload.PlacedKeys(u.gone), func() { choices = scheduling.Choose(u.Cache.View, requests) })
 	}
 	for i, c := range choices {
