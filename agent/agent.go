@@ -310,6 +310,7 @@ func (a *Agent) assemble() error {
 	a.leader = leader.New(leader.Config{
 		Name: a.cfg.Name, Consensus: a.raft, Voting: a.raft, Prober: prober{a}, Answers: prober{a}.Answers, Preparer: voter, Sampler: podUsage{a}, VolumeUsage: volumeUsageClient{a}, Backups: dueBackups{a},
 		ClusterBackups: scheduledBackups{a},
+		Admitter:       admitter{a},
 		Activity:       use,
 		Objects:        func() *store.Store { return a.api.Store },
 		CA:             a.id.CA(),
