@@ -120,8 +120,11 @@ func (r *Registry) toStored(ctx context.Context, call conversion.Caller, d *Defi
 	if err != nil {
 		return nil, err
 	}
-	// Kubernetes applies these defaults on every read. They include those of a status that was dropped.
-	s.Default(u)
+	// SchemaID promises that the whole object conforms to this schema. That includes a status that was
+	// dropped, and the parts that come from an old object, which may have been read under another schema.
+	if err := s.normalize(u); err != nil {
+		return nil, err
+	}
 	stored, err := object.CustomFrom(d.Name, u)
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package crd
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -46,6 +47,16 @@ func SetStatus(c *apiextensionsv1.CustomResourceDefinition, others *Set, now tim
 	set(approval)
 }
 
+// Terminate marks a definition as deleted, and adds the finalizer that keeps it until its objects are
+// deleted.
+func Terminate(c *apiextensionsv1.CustomResourceDefinition, now time.Time) {
+	c.DeletionTimestamp, c.DeletionGracePeriodSeconds = new(metav1.NewTime(now.UTC().Truncate(time.Second))), new(int64)
+	if !slices.Contains(c.Finalizers, apiextensionsv1.CustomResourceCleanupFinalizer) {
+		c.Finalizers = append(c.Finalizers, apiextensionsv1.CustomResourceCleanupFinalizer)
+	}
+	setCondition(c, condition{Type: apiextensionsv1.Terminating, Status: apiextensionsv1.ConditionTrue, Reason: "InstanceDeletionInProgress", Message: "CustomResource deletion is in progress"}, now)
+}
+
 func setCondition(c *apiextensionsv1.CustomResourceDefinition, next condition, now time.Time) {
 	next.LastTransitionTime = metav1.NewTime(now.UTC().Truncate(time.Second))
 	old := apihelpers.FindCRDCondition(c, next.Type)
@@ -61,16 +72,29 @@ func setCondition(c *apiextensionsv1.CustomResourceDefinition, next condition, n
 
 // acceptNames returns the names that a definition may use, and the last conflict, if any. A
 // conflicting name keeps its accepted value.
+//
+// Definitions with a conflict reserve the names that they wait for, the oldest first. The leader can
+// therefore accept such a name without racing with a client that creates another definition.
 func (s *Set) acceptNames(name, group string, want, have *apiextensionsv1.CustomResourceDefinitionNames) (apiextensionsv1.CustomResourceDefinitionNames, *condition) {
 	resources, kinds := map[string]bool{}, map[string]bool{}
+	use := func(names *apiextensionsv1.CustomResourceDefinitionNames) {
+		for _, resource := range append([]string{names.Plural, names.Singular}, names.ShortNames...) {
+			resources[resource] = true
+		}
+		kinds[names.Kind], kinds[names.ListKind] = true, true
+	}
+	var waiting *Definition
+	if i := slices.IndexFunc(s.stored, func(d *Definition) bool { return d.Name == name && d.Conflicting }); i >= 0 {
+		waiting = s.stored[i]
+	}
 	for _, d := range slices.Concat(s.stored, s.all) {
 		if d.Group != group || d.Name == name {
 			continue
 		}
-		for _, resource := range append([]string{d.Names.Plural, d.Names.Singular}, d.Names.ShortNames...) {
-			resources[resource] = true
+		use(&d.Names)
+		if d.Conflicting && (waiting == nil || cmp.Or(d.Created.Compare(waiting.Created), cmp.Compare(d.Name, name)) < 0) {
+			use(&d.requested)
 		}
-		kinds[d.Names.Kind], kinds[d.Names.ListKind] = true, true
 	}
 	var conflict *condition
 	free := func(reason string, used map[string]bool, requested string, accepted ...string) bool {

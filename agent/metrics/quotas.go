@@ -47,6 +47,9 @@ func (s *sink) quotas(store *state.Store, all map[string][]object.Object) {
 
 // countUsage returns a namespace's usage of one quota resource. It does not decode Secrets.
 func countUsage(store *state.Store, all map[string][]object.Object, c quota.Count, namespace string) (n int64) {
+	if c.Group != "" { // the kind of a custom row is PLURAL.GROUP
+		store.Read(func(v state.View) { n = int64(v.Count(c.Plural+"."+c.Group, namespace, "")) })
+	}
 	for name, kind := range object.KindsByName {
 		switch {
 		case !c.Counts(kind):

@@ -262,7 +262,7 @@ func TestKindsOmitsInternal(t *testing.T) {
 			t.Errorf("%s is internal", k.Name)
 		}
 	}
-	if want := []string{"pods", "deployments", "statefulsets", "daemonsets", "replicasets", "replicationcontrollers", "jobs", "cronjobs", "revisions", "services", "endpoints", "endpointslices", "networkpolicies", "addresspools", "poddisruptionbudgets", "ingresses", "ingressclasses", "routers", "tlscertificates", "horizontalpodautoscalers", "resourcequotas", "limitranges", "configmaps", "secrets", "persistentvolumeclaims", "persistentvolumes", "storageclasses", "priorityclasses", "serviceaccounts", "roles", "clusterroles", "rolebindings", "clusterrolebindings", "leases", "nodes", "namespaces", "events", "images", "mutatingwebhookconfigurations", "validatingwebhookconfigurations", "validatingadmissionpolicies", "validatingadmissionpolicybindings"}; !slices.Equal(names, want) {
+	if want := []string{"pods", "deployments", "statefulsets", "daemonsets", "replicasets", "replicationcontrollers", "jobs", "cronjobs", "revisions", "services", "endpoints", "endpointslices", "networkpolicies", "addresspools", "poddisruptionbudgets", "ingresses", "ingressclasses", "routers", "tlscertificates", "horizontalpodautoscalers", "resourcequotas", "limitranges", "configmaps", "secrets", "persistentvolumeclaims", "persistentvolumes", "storageclasses", "priorityclasses", "serviceaccounts", "roles", "clusterroles", "rolebindings", "clusterrolebindings", "leases", "customresourcedefinitions", "nodes", "namespaces", "events", "images", "mutatingwebhookconfigurations", "validatingwebhookconfigurations", "validatingadmissionpolicies", "validatingadmissionpolicybindings"}; !slices.Equal(names, want) {
 		t.Errorf("Kinds() = %v, want %v", names, want)
 	}
 	if k, ok := KindNamed(KindAuthority); !ok || k.Plural != "authorities" {
@@ -272,7 +272,6 @@ func TestKindsOmitsInternal(t *testing.T) {
 
 func TestUnsupportedAcceptsAliases(t *testing.T) {
 	for word, want := range map[string]string{
-		"crd":               "CustomResourceDefinition",
 		"tlsroutes.gateway": "TLSRoute", "tcproutes": "TCPRoute",
 	} {
 		msg, hint, ok := Unsupported(word)

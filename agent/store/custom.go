@@ -33,6 +33,14 @@ func (s *Store) writeExtension(ctx context.Context, by Writer, req WriteRequest)
 	if err := checkSystemNamespace(by, object.KeyOf(req.Object)); err != nil {
 		return Result{}, err
 	}
+	if _, ok := req.Object.(*apiextensionsv1.CustomResourceDefinition); ok {
+		select {
+		case s.definitionTurn <- struct{}{}:
+			defer func() { <-s.definitionTurn }()
+		case <-ctx.Done():
+			return Result{}, context.Cause(ctx)
+		}
+	}
 	var out Result
 	index, err := s.Commit(ctx, func() (*logv1.Txn, error) {
 		op, err := s.planExtension(by, req, &out)

@@ -166,6 +166,8 @@ func (s *Store) deleteOp(row *state.Row, grace int64) (*logv1.Op, error) {
 		return deletePod(row, grace, s.cfg.Now())
 	case kind.Deletion == object.DeleteContents:
 		return deleteNamespace(row, s.cfg.Now())
+	case kind.Name == object.KindCustomResourceDefinition:
+		return deleteDefinition(row, s.cfg.Now())
 	case kind.Name == object.KindPersistentVolumeClaim:
 		return s.deleteClaim(row)
 	case kind.Name == object.KindPersistentVolume:

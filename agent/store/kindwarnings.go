@@ -64,7 +64,7 @@ func (s *Store) warnIneffective(set *applySet) {
 	nodes := s.nodeLabels()
 	for i, obj := range set.out.Objects {
 		if r := &set.out.Results[i]; r.Action != manifest.Unchanged {
-			r.Warnings = append(r.Warnings, ineffective(obj, nodes)...)
+			r.Warnings = append(r.Warnings, s.ineffective(obj, nodes)...)
 		}
 	}
 }
@@ -84,11 +84,11 @@ func (s *Store) nodeLabels() podspec.NodeLabels {
 	return func(yield func(map[string]string) bool) { slices.Values(read())(yield) }
 }
 
-func ineffective(obj object.Object, nodes podspec.NodeLabels) (out []string) {
+func (s *Store) ineffective(obj object.Object, nodes podspec.NodeLabels) (out []string) {
 	if template, hasTemplate := object.PodTemplateOf(obj); hasTemplate {
 		out = slices.Concat(podspec.MisspelledLabels(template.Spec, nodes), podspec.MissingTopology(template.Spec, nodes), warnMillibytes(template.Spec))
 	} else if q, ok := obj.(*corev1.ResourceQuota); ok {
-		out = warnUnknownCounts(q)
+		out = s.warnUnknownCounts(q)
 	}
 	for i := range out {
 		out[i] = object.KindOf(obj).Singular + "/" + obj.GetName() + ": " + out[i]
@@ -111,10 +111,13 @@ func warnMillibytes(spec *corev1.PodSpec) (out []string) {
 }
 
 // warnUnknownCounts warns about quota entries that do not count any namespaced kind.
-func warnUnknownCounts(q *corev1.ResourceQuota) (out []string) {
+func (s *Store) warnUnknownCounts(q *corev1.ResourceQuota) (out []string) {
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
 		count, counts := quota.CountOf(name)
 		if !counts || slices.ContainsFunc(object.Kinds(), func(k object.Kind) bool { return k.Namespaced && count.Counts(&k) }) {
+			continue
+		}
+		if def := s.definitions.Current().Named(count.Plural + "." + count.Group); def != nil && def.Namespaced {
 			continue
 		}
 		text := string(name) + " has no effect because there is no namespaced resource with that name"

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/object"
@@ -11,14 +12,24 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// OwnerKeys is like [object.OwnerKeys], but also returns nil for a built-in role, binding or
-// PriorityClass. These objects always exist, although they have no row.
-func OwnerKeys(ref *metav1.OwnerReference, namespace string) []state.Key {
+// OwnerKeys is like [object.OwnerKeys], but includes custom kinds. It returns nil for a built-in
+// role, binding or PriorityClass. These objects always exist, although they have no row.
+func (s *Store) OwnerKeys(ref *metav1.OwnerReference, namespace string) []state.Key {
 	keys := object.OwnerKeys(ref, namespace)
 	if slices.ContainsFunc(keys, isBuiltin) {
 		return nil
 	}
-	return keys
+	if len(keys) > 0 {
+		return keys
+	}
+	switch def := s.definitions.Current().ForKind(schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind()); {
+	case def == nil, def.Namespaced && namespace == "":
+		return nil
+	case def.Namespaced:
+		return []state.Key{{Kind: def.Name, Namespace: namespace, Name: ref.Name}}
+	default:
+		return []state.Key{{Kind: def.Name, Name: ref.Name}}
+	}
 }
 
 func isBuiltin(key state.Key) bool {
@@ -49,7 +60,7 @@ func (s *Store) checkOwnersExist(w *write) error {
 			row, ok := s.state().Get(key)
 			return ok && row.UID == string(ref.UID)
 		}
-		keys := OwnerKeys(&ref, w.next.GetNamespace())
+		keys := s.OwnerKeys(&ref, w.next.GetNamespace())
 		if len(keys) == 0 || existing[string(ref.UID)] || slices.ContainsFunc(keys, isOwner) {
 			continue
 		}

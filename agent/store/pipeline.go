@@ -96,6 +96,7 @@ var validations = []step{
 	{anyKind, unlessRestoring((*Store).checkOwnersExist)},
 	{kinds(object.KindCustomResourceDefinition), (*Store).admitDefinition},
 	{kinds(object.KindMutatingWebhookConfiguration, object.KindValidatingWebhookConfiguration), (*Store).checkMatchConditions},
+	{func(k *object.Kind) bool { return object.IsCustom(k.Name) }, unlessRestoring((*Store).checkCustomVersion)},
 	{withPods, unlessFinalizing(func(s *Store, w *write) error { return s.checkPodSecurity(w.by, w.next, w.set) })},
 	{withPods, unlessRestoring(func(s *Store, w *write) error { return s.checkRouterHostPorts(w.next, w.before, w.set) })},
 	{kinds(object.KindPod, object.KindPersistentVolumeClaim), unlessRestoring(func(s *Store, w *write) error { return s.checkLimits(w.next, w.before, w.set) })},
@@ -175,5 +176,8 @@ func (s *Store) runSteps(w *write, phases ...[]step) (*logv1.Op, error) {
 	if err != nil {
 		return nil, err
 	}
-	return op, checkRowSize(w, op)
+	if err := checkRowSize(w, op); err != nil {
+		return nil, err
+	}
+	return op, s.checkCapacity(w, op)
 }

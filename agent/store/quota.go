@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
@@ -47,6 +48,11 @@ func (s *Store) WithUsage(row *state.Row) *state.Row {
 // countedRows returns the rows in a namespace that a quota entry counts.
 func countedRows(store *state.Store, c quota.Count, namespace string) map[state.Key]*state.Row {
 	out := map[state.Key]*state.Row{}
+	if c.Group != "" { // the kind of a custom row is PLURAL.GROUP
+		for _, row := range store.List(c.Plural+"."+c.Group, namespace, "") {
+			out[row.Key] = row
+		}
+	}
 	for name, k := range object.KindsByName {
 		if !c.Counts(k) {
 			continue
@@ -59,6 +65,14 @@ func countedRows(store *state.Store, c quota.Count, namespace string) map[state.
 		}
 	}
 	return out
+}
+
+// countedKind returns the descriptor of a built-in or custom row kind, or nil.
+func countedKind(name string) *kind.Kind {
+	if object.IsCustom(name) {
+		return object.CustomKind(name, metav1.TypeMeta{})
+	}
+	return object.KindsByName[name]
 }
 
 func sum(c quota.Count, rows map[state.Key]*state.Row) (n int64) {
@@ -112,7 +126,7 @@ func CheckCounts(store *state.Store, ops []*logv1.Op) (guards []*logv1.Op, err e
 // quotasCounting returns the quotas in a namespace that count any of the kinds.
 func quotasCounting(store *state.Store, namespace string, kinds map[string]bool) (out []*state.Row) {
 	for _, name := range slices.Sorted(maps.Keys(kinds)) {
-		k := object.KindsByName[name]
+		k := countedKind(name)
 		if k == nil {
 			continue
 		}
@@ -129,7 +143,7 @@ func quotasCounting(store *state.Store, namespace string, kinds map[string]bool)
 func checkCounts(store *state.Store, q *corev1.ResourceQuota, ops []*logv1.Op, kinds map[string]bool) (grows bool, err error) {
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
 		count, ok := quota.CountOf(name)
-		if !ok || !slices.ContainsFunc(slices.Collect(maps.Keys(kinds)), func(k string) bool { return !object.IsCustom(k) && count.Counts(object.KindsByName[k]) }) {
+		if !ok || !slices.ContainsFunc(slices.Collect(maps.Keys(kinds)), func(k string) bool { return countedKind(k) != nil && count.Counts(countedKind(k)) }) {
 			continue
 		}
 		rows := countedRows(store, count, q.Namespace)
@@ -137,7 +151,7 @@ func checkCounts(store *state.Store, q *corev1.ResourceQuota, ops []*logv1.Op, k
 		var last *kind.Kind
 		for _, op := range ops {
 			key := state.KeyOf(op.GetKey())
-			k := object.KindsByName[key.Kind]
+			k := countedKind(key.Kind)
 			switch {
 			case key.Namespace != q.Namespace || k == nil || !count.Counts(k):
 			case op.GetDelete():

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/manifest"
@@ -148,12 +147,5 @@ func (s *Store) savedOwnerKeys(item *manifest.Saved, ref *metav1.OwnerReference)
 			return []state.Key{owner.Key()}
 		}
 	}
-	namespace := item.Key().Namespace
-	if def := s.definitions.Current().ForKind(schema.FromAPIVersionAndKind(ref.APIVersion, ref.Kind).GroupKind()); def != nil {
-		if !def.Namespaced {
-			namespace = ""
-		}
-		return []state.Key{{Kind: def.Name, Namespace: namespace, Name: ref.Name}}
-	}
-	return OwnerKeys(ref, namespace)
+	return s.OwnerKeys(ref, item.Key().Namespace)
 }

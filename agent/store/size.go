@@ -31,11 +31,11 @@ const maxRow = 3 << 19
 // does not count, because it would halve the limit. ConfigMaps and Secrets only have to fit into
 // a transaction: their data is limited separately, and its encoding may be much larger.
 //
-// Earlier releases stored larger objects, so the limit applies only to the Kubernetes API and only
-// if the object grows.
+// Earlier releases stored larger objects, so the limit applies only if the object grows. Their
+// manifests must keep working, so skein's own API applies it only to custom objects and definitions.
 func checkRowSize(w *write, op *logv1.Op) error {
 	size := len(op.GetPut().GetBody())
-	if size <= maxRow || !w.by.Kubernetes || w.before != nil && size <= len(w.before.Body) {
+	if size <= maxRow || !w.by.Kubernetes && !isExtension(w.kind) || w.before != nil && size <= len(w.before.Body) {
 		return nil
 	}
 	counted, limit := size, maxRow

@@ -44,11 +44,14 @@ type Store struct {
 	serviceIPs  serviceIPs
 	eventRates  eventRates
 	quotaMu     sync.Mutex // serializes writes that increase quota usage
+	capacity    capacity
+	// definitionTurn serializes writes of CustomResourceDefinitions, so that two cannot claim one name.
+	definitionTurn chan struct{}
 }
 
 // New returns a Store.
 func New(cfg Config) *Store {
-	s := &Store{cfg: cfg}
+	s := &Store{cfg: cfg, capacity: capacity{limit: maxState}, definitionTurn: make(chan struct{}, 1)}
 	s.authorizer = authz.New(s.state)
 	s.definitions = crd.NewRegistry(s.state)
 	return s

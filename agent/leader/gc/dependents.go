@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -89,8 +90,15 @@ func (g *Collector) plan(row *state.Row) ([]*logv1.Op, error) {
 			return nil, err
 		}
 		return g.removeFinalizer(row, metav1.FinalizerDeleteDependents)
+	case row.Key.Kind == object.KindCustomResourceDefinition && deletedWith(meta, apiextensionsv1.CustomResourceCleanupFinalizer):
+		return g.emptyDefinition(row)
 	case meta.GetDeletionTimestamp() != nil || hasOwnCollector(meta):
 		return nil, nil
+	}
+	if definition, ok := meta.(*apiextensionsv1.CustomResourceDefinition); ok {
+		if ops, err := g.acceptNames(row, definition); err != nil || len(ops) > 0 {
+			return ops, err
+		}
 	}
 	return g.checkOwners(row, meta)
 }
@@ -123,7 +131,7 @@ func (g *Collector) checkOwners(row *state.Row, meta metav1.Object) ([]*logv1.Op
 	waiting := false
 	refs := meta.GetOwnerReferences()
 	for _, ref := range refs {
-		keys := store.OwnerKeys(&ref, row.Key.Namespace)
+		keys := g.objects.OwnerKeys(&ref, row.Key.Namespace)
 		var owner *state.Row
 		for _, key := range keys {
 			if found, ok := g.Store.Get(key); !ok {

@@ -1,5 +1,5 @@
-// Package gc deletes objects that are no longer needed: orphans, terminating namespaces, old
-// Events, expired tokens and unused Images.
+// Package gc deletes objects that are no longer needed: orphans, terminating namespaces and
+// CustomResourceDefinitions, old Events, expired tokens and unused Images.
 package gc
 
 import (

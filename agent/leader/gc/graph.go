@@ -29,6 +29,7 @@ func (g *Collector) Follow(ctx context.Context) error {
 			return err
 		}
 		rows.apply(batch, g.suspects.Add)
+		g.suspectNameConflicts(batch)
 		if g.suspects.Len() > 0 || g.inTerminatingNamespace(batch) {
 			g.queue.Add(controller.Everything)
 		}
@@ -55,6 +56,11 @@ func (g *graph) apply(batch state.Batch, suspect func(state.Key)) {
 				dependents(old)
 			}
 			g.waitingOwners(old, seen, suspect)
+			if object.IsCustom(key.Kind) && (row == nil || object.Finalizing(row) && !object.Finalizing(old)) {
+				if definition := g.byKey[definitionKey(key.Kind)]; definition != nil && object.Finalizing(definition) {
+					suspect(definition.Key)
+				}
+			}
 		}
 		if row != nil {
 			g.byKey[key], g.byUID[row.UID] = row, row

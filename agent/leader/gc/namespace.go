@@ -62,6 +62,9 @@ func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
 		case item.Key.Kind == object.KindEndpointSlice && hasPods: // the endpoints controller deletes these and records the time
 		case len(ops) < 2*controller.MaxPods && bytes < controller.MaxPodBytes:
 			op := object.Remove(item, g.Now())
+			if g.lacksDefinition(item) {
+				op = object.Delete(item.Key, item.Version) //nolint:forbidigo // no client can reach the object to remove its finalizers
+			}
 			if op.GetDelete() {
 				removed++
 			}
