@@ -50,7 +50,7 @@ func (k *UntypedKind) Create(desired *unstructured.Unstructured, alone bool) (*u
 
 // Apply merges desired into a copy of live. It also returns the values of other managers that the
 // result overwrites. As with [Confirm], earlier updates lose the fields that desired declares.
-func (k *UntypedKind) Apply(live, desired *unstructured.Unstructured) (*unstructured.Unstructured, []Conflict, error) {
+func (k *UntypedKind) Apply(live, desired *unstructured.Unstructured, w Writer) (*unstructured.Unstructured, []Conflict, error) {
 	live = live.DeepCopy()
 	entries := live.GetManagedFields()
 	if i := slices.IndexFunc(entries, func(e metav1.ManagedFieldsEntry) bool { return e.Manager == managerCreate }); i >= 0 && manifestEntry(entries) == nil {
@@ -65,7 +65,7 @@ func (k *UntypedKind) Apply(live, desired *unstructured.Unstructured) (*unstruct
 	if err != nil {
 		return nil, nil, err
 	}
-	return next, conflicts, takeDeclared(next)
+	return next, conflicts, w.takeDeclared(next)
 }
 
 func (k *UntypedKind) merge(live, desired *unstructured.Unstructured, manager string) (*unstructured.Unstructured, error) {
@@ -159,9 +159,9 @@ func manifestEntry(entries []metav1.ManagedFieldsEntry) *metav1.ManagedFieldsEnt
 	return nil
 }
 
-// takeDeclared removes the fields of the manifest from the entries of skein's other commands. The
-// entries of controllers are kept, so that an unchanged manifest causes no write.
-func takeDeclared(obj *unstructured.Unstructured) error {
+// takeDeclared removes the fields of the manifest from the entries of skein's other commands and of
+// w itself. The entries of controllers are kept, so that an unchanged manifest causes no write.
+func (w Writer) takeDeclared(obj *unstructured.Unstructured) error {
 	entries := obj.GetManagedFields()
 	own := manifestEntry(entries)
 	if own == nil {
@@ -170,7 +170,7 @@ func takeDeclared(obj *unstructured.Unstructured) error {
 	declared := parseFields(own)
 	var kept []metav1.ManagedFieldsEntry
 	for _, e := range entries {
-		if e.Operation == update && isCommand(e.Manager) && e.APIVersion == own.APIVersion {
+		if e.Operation == update && (isCommand(e.Manager) || e.Manager == w.name()) && e.APIVersion == own.APIVersion {
 			rest := parseFields(&e).Difference(declared)
 			if rest.Empty() {
 				continue

@@ -224,7 +224,7 @@ func (s *Store) prepareManifest(ctx context.Context, by Writer, def *crd.Definit
 	if err == nil && w.live == nil {
 		next, err = w.fields.Create(desired, m.Alone)
 	} else if err == nil {
-		next, conflicts, err = w.fields.Apply(w.live, desired)
+		next, conflicts, err = w.fields.Apply(w.live, desired, s.manager(by, true))
 	}
 	if err == nil {
 		err = s.finishUntyped(ctx, w, next)
