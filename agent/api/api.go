@@ -74,9 +74,22 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	return s
 }
 
-// maxMessage is the maximum size of an RPC message in bytes. It is above the 16 MiB limit on
-// manifests, so that an oversized manifest gets the more helpful error for that limit.
-const maxMessage = 18 << 20
+// Maximum sizes of an RPC message in bytes.
+const (
+	maxMessage = 8 << 20
+	// maxManifestMessage is above the 16 MiB limit on manifests, so that an oversized manifest gets
+	// the more helpful error for that limit.
+	maxManifestMessage = 18 << 20
+)
+
+// clientReadLimit sets the size limit for the requests of a client procedure.
+func clientReadLimit(spec connect.Spec) []connecthttp.Option {
+	limit := maxMessage
+	if spec.Procedure == skeinv1connect.ClusterServiceApplyProcedure || spec.Procedure == skeinv1connect.ClusterServiceDeleteProcedure {
+		limit = maxManifestMessage
+	}
+	return []connecthttp.Option{connecthttp.WithReadMaxBytes(limit)}
+}
 
 // ClientHandler returns the handler for the client port. Callers authenticate with a bearer token.
 func (s *Server) ClientHandler() http.Handler {
@@ -94,7 +107,7 @@ func (s *Server) handler(authenticate func(*http.Request) (backend.Caller, error
 	mux := http.NewServeMux()
 	server := connect.NewServer(s.translated, authorized(s.Server))
 	s.registerClientServices(server)
-	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
+	connecthttp.Mount(mux, server, connecthttp.WithConditionalOptions(clientReadLimit), connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
 	mux.HandleFunc("/", s.root)
 	mux.Handle(websession.PathDashboard, s.dashboard)
 	for _, p := range s.pages {
@@ -140,7 +153,7 @@ func (s *Server) NodeHandler() http.Handler {
 	forwarded := http.NewServeMux()
 	clientServer := connect.NewServer(s.translated, authorized(s.Server))
 	s.registerClientServices(clientServer)
-	connecthttp.Mount(forwarded, clientServer, connecthttp.WithReadMaxBytes(maxMessage), connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
+	connecthttp.Mount(forwarded, clientServer, connecthttp.WithConditionalOptions(clientReadLimit), connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
 	mux.Handle("/"+skeinv1connect.ClusterServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.InsideServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.ImageServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))

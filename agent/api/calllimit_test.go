@@ -57,11 +57,15 @@ func TestOversizedMessageIsRejected(t *testing.T) {
 		t.Skip("slow; skipped with -short")
 	}
 	w := apitest.New(t)
-	_, err := w.Apply(string(make([]byte, api.MaxMessage+1)))
+	_, err := w.Apply(string(make([]byte, api.MaxManifestMessage+1)))
 	if connect.CodeOf(err) != connect.CodeResourceExhausted {
 		t.Errorf("oversized message: got %v, want ResourceExhausted", err)
 	}
-	_, err = w.Apply(apitest.WebManifest + "#" + string(make([]byte, 5<<20)))
+	_, err = w.Root.Patch(t.Context(), &skeinv1.PatchRequest{MergePatch: make([]byte, api.MaxMessage+1)})
+	if connect.CodeOf(err) != connect.CodeResourceExhausted {
+		t.Errorf("oversized message without a manifest: got %v, want ResourceExhausted", err)
+	}
+	_, err = w.Apply(apitest.WebManifest + "#" + string(make([]byte, 17<<20)))
 	apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
 	if rows := w.Consensus.Store().List(object.KindDeployment, "", ""); len(rows) != 0 {
 		t.Errorf("%d Deployments were created, want 0", len(rows))

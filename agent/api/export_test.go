@@ -7,12 +7,13 @@ import (
 )
 
 const (
-	RoleCacheTTL      = roleCacheTTL
-	RoleCacheMaxStale = roleCacheMaxStale
-	MaxCalls          = maxCalls
-	MaxMessage        = maxMessage
-	MaxTunnels        = maxTunnels
-	PathCaller        = pathCaller
+	RoleCacheTTL       = roleCacheTTL
+	RoleCacheMaxStale  = roleCacheMaxStale
+	MaxCalls           = maxCalls
+	MaxMessage         = maxMessage
+	MaxManifestMessage = maxManifestMessage
+	MaxTunnels         = maxTunnels
+	PathCaller         = pathCaller
 )
 
 type CallLimit = callLimit

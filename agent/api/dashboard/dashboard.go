@@ -102,7 +102,7 @@ func (s *server) sameBuild(next http.HandlerFunc) http.HandlerFunc {
 		r.Body = http.MaxBytesReader(w, r.Body, maxForm)
 		switch err := r.ParseForm(); {
 		case err != nil:
-			http.Error(w, "Cannot read the request: "+err.Error()+". A manifest may have at most 4 MiB.", http.StatusBadRequest)
+			http.Error(w, "Cannot read the request: "+err.Error()+". The dashboard accepts manifests of up to 4 MiB.", http.StatusBadRequest)
 		case r.Form.Get("build") != s.build:
 			http.Error(w, "skein was upgraded after this page was loaded. Nothing was changed. Reload the page.", http.StatusConflict)
 		default:
