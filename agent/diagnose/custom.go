@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/crd/builtin"
 	"github.com/skein-dev/skein/agent/crd/health"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
@@ -79,10 +80,13 @@ func customProblem(row *state.Row) *Problem {
 }
 
 // customProblems returns the problems of the custom objects and the definitions that list returns.
+// It omits the Gateway API kinds, whose conditions have a meaning of their own.
 func (dg *Diagnoser) customProblems(list func(kind string) []*state.Row) []Problem {
-	rows := list(object.KindCustomResourceDefinition)
+	rows := slices.Clone(list(object.KindCustomResourceDefinition))
 	for _, def := range dg.Store.Definitions().Current().All() {
-		rows = append(slices.Clip(rows), list(def.Name)...)
+		if !slices.Contains(builtin.Names(), def.Name) {
+			rows = append(rows, list(def.Name)...)
+		}
 	}
 	problems := dg.custom.problems(dg.Cfg.Consensus.Store(), rows)
 	for i := range problems {

@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"errors"
 	"strings"
 
 	"connectrpc.com/connect/v2"
@@ -49,7 +50,8 @@ func (s *Server) LookupAnyKind(word string) (object.Kind, error) {
 	if customErr == nil {
 		return def.Kind(), nil
 	}
-	if e, _ := customErr.(*Error); e.hint != "" && object.Nearest(word) == "" { //nolint:errorlint // it was just created
+	_, _, unsupported := object.Unsupported(word)
+	if e, ok := errors.AsType[*Error](customErr); ok && e.hint != "" && !unsupported && object.Nearest(word) == "" {
 		return kind, customErr
 	}
 	return kind, err
