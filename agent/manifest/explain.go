@@ -66,31 +66,30 @@ func ExplainFields(kind object.Kind, path []string, all bool) (string, error) { 
 	if elem := elemType(typ); len(path) > 0 && elem.Kind() == reflect.Struct && !isLeaf(elem) {
 		b.WriteString(wrap(swaggerDoc(elem)[""], "    "))
 	}
-	if fields := fieldList(elemType(typ), rules, all, "  "); fields != "" {
+	if fields := fieldList(elemType(typ), rules, all, nil); fields != "" {
 		b.WriteString("\nFIELDS:\n" + fields)
 	}
 	return b.String(), nil
 }
 
 // fieldList lists the fields of a struct, each followed by its description or, if all is set, by
-// its subfields.
-func fieldList(t reflect.Type, rules *schema.Field, all bool, indent string) string { //nolint:revive // see ExplainFields
-	if t.Kind() != reflect.Struct || isLeaf(t) {
+// its subfields. It does not expand a type inside itself, such as a nested JSON schema.
+func fieldList(t reflect.Type, rules *schema.Field, all bool, parents []reflect.Type) string { //nolint:revive // see ExplainFields
+	if t.Kind() != reflect.Struct || isLeaf(t) || slices.Contains(parents, t) {
 		return ""
 	}
+	parents = append(parents, t)
+	indent := strings.Repeat("  ", len(parents))
 	m, docs := membersOf(t), swaggerDoc(t)
 	var b strings.Builder
 	for _, name := range slices.Sorted(slices.Values(m.names)) {
-		if len(indent) > 60 { // stop at recursive types, such as JSON schemas
-			break
-		}
 		elem, rule := m.types[name], childRules(rules, name)
 		fmt.Fprintf(&b, "%s%s\t<%s>%s\n", indent, name, typeName(elem), supportMark(rule))
 		switch {
 		case !all:
 			b.WriteString(wrap(docs[name], indent+"  ") + "\n")
 		case rule == nil || rule.Verdict != schema.NotYet && rule.Verdict != schema.Never:
-			b.WriteString(fieldList(elemType(elem), rule, all, indent+"  "))
+			b.WriteString(fieldList(elemType(elem), rule, all, parents))
 		}
 	}
 	return b.String()

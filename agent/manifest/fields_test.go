@@ -24,7 +24,7 @@ func walkFields(t *testing.T, path string, typ reflect.Type, f *schema.Field) {
 		typ = typ.Elem()
 	}
 	if f.Verdict != schema.Nested {
-		if f.Verdict == schema.Accepted && !isLeaf(typ) && !(typ.Kind() == reflect.Map && isLeaf(typ.Elem())) {
+		if f.Verdict == schema.Accepted && !f.Open && !isLeaf(typ) && !(typ.Kind() == reflect.Map && isLeaf(typ.Elem())) {
 			t.Errorf("%s is accepted as a whole; give each of its fields a verdict", path)
 		}
 		if len(f.Children) > 0 {

@@ -136,7 +136,7 @@ func TestManifestErrors(t *testing.T) {
 		{"replicas: 3", "replicas: 99999999999"},
 		{"replicas: 3", "replicas: -1"},
 		{"kind: Deployment", "kind: Deploymnt"},
-		{"kind: Deployment", "kind: Gateway"},
+		{"kind: Deployment", "kind: TCPRoute"},
 		{"kind: Deployment", "kind: Node"},
 		{"apps/v1", "extensions/v1"},
 		{"apiVersion: apps/v1\n", ""},
