@@ -121,8 +121,11 @@ func TestBrowserAccessibility(t *testing.T) {
 	if err != nil {
 		t.Fatalf(`read axe-core: %v; run "make browser-test"`, err)
 	}
-	b := newBrowser(t, populated(t).user("admin", ""))
+	b := newBrowser(t, withDatabases(populated(t)).user("admin", ""))
 	for _, tt := range []struct{ page, script, text string }{
+		{"resources", "", "example.test"},
+		{databasesPage, "", "ledger"},
+		{ordersPage, "", "not Ready"},
 		{"", "", "40Mi"},
 		{vaultPage, "", "peak 730m"},
 		{webPage, `document.querySelector("#action-scale").click()`, "Equivalent command"},
