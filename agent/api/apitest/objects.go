@@ -32,6 +32,7 @@ spec:
 
 // MinimalManifests holds a manifest for each writable kind. %[1]s is the object's name.
 var MinimalManifests = map[string]string{
+	object.KindCustomResourceDefinition:       "{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: %[1]ss.example.test}, spec: {group: example.test, scope: Namespaced, names: {kind: K%[1]s, plural: %[1]ss}, versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]}}",
 	object.KindMutatingWebhookConfiguration:   "{apiVersion: admissionregistration.k8s.io/v1, kind: MutatingWebhookConfiguration, metadata: {name: %[1]s}}",
 	object.KindValidatingWebhookConfiguration: "{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration, metadata: {name: %[1]s}}",
 

@@ -32,6 +32,9 @@ func TestWriteCostIsIndependentOfObjectCount(t *testing.T) {
 		if kind == object.KindRouter || testing.Short() && kind != object.KindService { // there is only one Router
 			return
 		}
+		if kind == object.KindCustomResourceDefinition { // each change builds a new set of all definitions
+			return
+		}
 		w := apitest.Start(t)
 		cost := func() uint64 {
 			w.ApplyMany(t, kind, "warm", 2, 1)
