@@ -25,8 +25,10 @@ func (s *Saved) IsExtension() bool {
 // copyExtension returns a copy of the saved object. Its host claims are those of old, which may be
 // nil; the store decides which of the saved claims apply.
 func (s *Saved) copyExtension(old metav1.Object) object.Object {
-	next := s.Kind.New()
-	s.Kind.DeepCopy(s.original, next)
+	next := clone(s.original)
+	if c, ok := next.(*object.Custom); ok {
+		c.SchemaID = "" // readers prune and default it by the current schema
+	}
 	next.SetResourceVersion("")
 	next.SetOwnerReferences(nil)
 	annotations := map[string]string{}
@@ -71,7 +73,6 @@ func (s *Saved) updateExtension(old object.Object) (object.Object, string, error
 				next.Content["status"] = live.Content["status"]
 			}
 		}
-		next.SchemaID = ""
 	}
 	action, err := finishUpdate(next, old)
 	if action == Configured {

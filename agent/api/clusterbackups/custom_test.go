@@ -230,3 +230,24 @@ func TestRestoreGatewayClaims(t *testing.T) {
 		t.Errorf("the warnings do not name the lost host: %q", got)
 	}
 }
+
+// The webhook rejects every write, because its Service does not exist.
+func TestRestoreDoesNotNeedWebhooks(t *testing.T) {
+	old := startOperated(t)
+	old.MustApply(`{apiVersion: admissionregistration.k8s.io/v1, kind: MutatingWebhookConfiguration, metadata: {name: injector},
+ webhooks: [{name: inject.db.test, admissionReviewVersions: [v1], sideEffects: None, clientConfig: {service: {namespace: shop, name: missing}},
+  rules: [{apiGroups: ["*"], apiVersions: ["*"], operations: ["*"], resources: ["*"]}]}]}`)
+	b, w := old.mustExport("shop"), start(t)
+	out := w.restoreAll(b, "", false)
+	if last := out.GetApplied()[len(out.GetApplied())-1]; last.GetObject().GetName() != "injector" {
+		t.Errorf("the last object is %v, want the webhook configuration", last)
+	}
+	if got := strings.Join(out.GetWarnings(), "\n"); !strings.Contains(got, `"injector" is restored last`) {
+		t.Errorf("the warnings do not name the webhook configuration: %q", got)
+	}
+	w.Put(database("main", 2))
+	w.mustRestore(b, &request{Phase: workloads, Replace: true})
+	if got := w.get(databases, "main").(*object.Custom).Content; !cmp.Equal(got, database("main", 1<<60+1).Content) {
+		t.Errorf("after a restore with the webhook in place, the database is %v", got)
+	}
+}

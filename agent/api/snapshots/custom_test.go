@@ -3,6 +3,7 @@ package snapshots_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -62,5 +63,18 @@ func TestSnapshotRestoresCustomObjects(t *testing.T) {
 	restore(&skeinv1.RestoreSnapshotRequest{Prune: true}, "one configured", "two deleted", "three deleted", "widgets.b.test deleted")
 	if rows := w.Consensus.Store().List(key.Kind, "", ""); len(rows) != 1 || rows[0].UID != saved.UID {
 		t.Errorf("got the widgets %v, want only the saved one", rows)
+	}
+}
+
+func TestRestoreKeepsWinnerOfNameConflict(t *testing.T) {
+	t.Parallel()
+	old, w := apitest.Start(t), apitest.Start(t)
+	old.MustApply(widgetDefinition("a.test") + widget("a.test", "one", 1))
+	old.MustApply(strings.ReplaceAll(widgetDefinition("a.test"), "widgets", "gadgets"))
+	if _, err := w.RestoreSnapshot(old.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	if set := w.Server.Store.Definitions().Current(); set.Named("widgets.a.test") == nil || set.Named("gadgets.a.test") != nil {
+		t.Error("the definition that lost the name conflict is established, or the other one is not")
 	}
 }

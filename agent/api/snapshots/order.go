@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
+	"k8s.io/apiextensions-apiserver/pkg/apihelpers"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/crd/builtin"
@@ -27,7 +29,11 @@ const (
 )
 
 func stageOf(s *manifest.Saved, operated map[*manifest.Saved]int) stage {
-	switch s.Object.(type) {
+	switch obj := s.Object.(type) {
+	case *apiextensionsv1.CustomResourceDefinition:
+		if !apihelpers.IsCRDConditionTrue(obj, apiextensionsv1.NamesAccepted) {
+			return stageCustom // after the definition that has the names
+		}
 	case *admissionv1.MutatingWebhookConfiguration, *admissionv1.ValidatingWebhookConfiguration:
 		return stageWebhooks
 	}

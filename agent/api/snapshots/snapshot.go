@@ -240,6 +240,9 @@ const (
 func NextBatch(objects []*manifest.Saved) int {
 	size := 0
 	for i, o := range objects {
+		if o.Kind.Name == object.KindCustomResourceDefinition {
+			return max(i, 1) // alone, because validating it is slow and its names must not conflict with another's
+		}
 		size += o.Size
 		for _, d := range o.Dependents { // they get their owner reference in the same transaction
 			size += d.Size
