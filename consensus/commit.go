@@ -37,6 +37,9 @@ func (n *Node) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+	if err := n.reserved.Await(ctx, txn); err != nil {
+		return 0, err
+	}
 	term := n.leadership.Load()
 	if term == nil || !n.IsLeader() || !n.queue.add(p) {
 		return 0, ErrNotLeader

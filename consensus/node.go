@@ -122,14 +122,15 @@ func (c *Config) raft() *raft.Config {
 // Node is a member of the Raft cluster. A node that is not in a configuration yet stays idle until
 // a leader adds it.
 type Node struct {
-	cfg    Config
-	log    *slog.Logger
-	store  *state.Store
-	writes *diskWatch
-	logs   *logStore
-	gate   *transportGate
-	queue  queue
-	duties []Duty
+	cfg      Config
+	log      *slog.Logger
+	store    *state.Store
+	writes   *diskWatch
+	logs     *logStore
+	gate     *transportGate
+	queue    queue
+	reserved Reservations
+	duties   []Duty
 
 	raft            atomic.Pointer[raft.Raft]  // nil before and after Run
 	leadership      atomic.Pointer[leadership] // nil unless this node leads

@@ -19,6 +19,9 @@ import (
 type Consensus interface {
 	Store() *state.Store
 	Commit(ctx context.Context, txn *logv1.Txn) (uint64, error)
+	// Reserve delays other writes to keys until release is called. The caller must hold the turn,
+	// because a delayed controller would otherwise keep it.
+	Reserve(ctx context.Context, keys []state.Key) (exempt context.Context, release func())
 	// Confirm checks that a quorum still follows this leader.
 	Confirm(ctx context.Context) error
 }

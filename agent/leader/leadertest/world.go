@@ -45,6 +45,9 @@ type World struct {
 	term    uint64
 	stopped chan struct{} // closed when the current term has ended
 
+	reserved consensus.Reservations
+	latency  atomic.Int64 // see SetCommitLatency
+
 	// logMu is held while a transaction is applied and observed. It is taken before mu.
 	logMu     sync.Mutex
 	index     uint64
@@ -192,6 +195,12 @@ func (w *World) Settle() {
 
 // Commit applies a transaction as the Raft log would.
 func (w *World) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
+	if err := w.reserved.Await(ctx, txn); err != nil {
+		return 0, err
+	}
+	if d := w.latency.Load(); d > 0 {
+		time.Sleep(time.Duration(d))
+	}
 	if err := ctx.Err(); err != nil {
 		return 0, err
 	}
@@ -216,6 +225,14 @@ func (w *World) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
 	}
 	return w.index, nil
 }
+
+// Reserve delays other callers' writes to keys, as the Raft log would.
+func (w *World) Reserve(ctx context.Context, keys []state.Key) (exempt context.Context, release func()) {
+	return w.reserved.Reserve(ctx, keys)
+}
+
+// SetCommitLatency makes every later commit take d.
+func (w *World) SetCommitLatency(d time.Duration) { w.latency.Store(int64(d)) }
 
 // Watch adds an observer that is called after every transaction, before the next can commit.
 // Watch(nil) removes all observers.

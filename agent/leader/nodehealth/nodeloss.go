@@ -2,6 +2,7 @@ package nodehealth
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -26,37 +27,20 @@ const maxLost = 256
 // bound to other nodes. It uses a single transaction if the size allows, because each additional
 // commit would lengthen the outage.
 func (c *Monitor) declareLost(ctx context.Context, evidence map[string]string) error {
-	for attempt := 0; ; attempt++ {
-		// Repeated conflicts must not delay the verdict. After three attempts, leave the
-		// replacements to the workload controllers.
-		more, err := c.replaceSome(ctx, evidence, attempt < 3)
-		if controller.IsConflict(err) && attempt < 10 {
-			c.Cache.AwaitChange(ctx)
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		if !more {
-			return nil
-		}
-		evidence = nil // the losses are committed; replaceLost handles the remaining Pods
-		if err := c.replaceLost(ctx, controller.Everything); err != nil {
-			return err
-		}
+	more, err := c.replaceSome(ctx, evidence)
+	if err != nil || !more {
+		return err
 	}
+	return c.replaceLost(ctx, controller.Everything) // the losses are committed
 }
 
 // replaceLost handles the Pods that remain on lost or removed nodes. Pods remain if an earlier
 // leader declared the loss, if they were bound in the meantime, or if the move budget was
 // exhausted.
 func (c *Monitor) replaceLost(ctx context.Context, _ state.Key) error {
-	for attempt := 0; ; {
-		more, err := c.replaceSome(ctx, nil, true)
+	for {
+		more, err := c.replaceSome(ctx, nil)
 		switch {
-		case controller.IsConflict(err) && attempt < 5:
-			attempt++
-			c.Cache.AwaitChange(ctx)
 		case err != nil:
 			return err
 		case !more:
@@ -78,13 +62,51 @@ func (c *Monitor) replaceLost(ctx context.Context, _ state.Key) error {
 
 // replaceSome commits one transaction for the newly lost nodes in evidence and for those already
 // marked as lost. It reports whether more work remains.
-func (c *Monitor) replaceSome(ctx context.Context, evidence map[string]string, replace bool) (more bool, err error) {
+//
+// After a conflict, it reserves the rows that the transaction depends on. A client that rewrites one
+// of them in a loop would otherwise make every attempt fail.
+func (c *Monitor) replaceSome(ctx context.Context, evidence map[string]string) (more bool, err error) {
 	release, err := c.TakeTurn(ctx)
 	if err != nil {
 		return false, err
 	}
 	defer release()
-	l := &nodeLoss{Monitor: c, now: time.Now(), wall: c.Now(), deleted: map[state.Key]bool{}}
+	for attempt := 0; ; attempt++ {
+		// Repeated conflicts must not delay the verdict, so the later attempts leave the replacements
+		// to the workload controllers.
+		l := &nodeLoss{Monitor: c, now: time.Now(), wall: c.Now(), deleted: map[state.Key]bool{}, replace: attempt < 6}
+		more, err = l.commit(ctx, evidence)
+		var conflict *state.ConflictError
+		if !errors.As(err, &conflict) || attempt == 10 {
+			return more, err
+		}
+		exempt, unreserve := c.Consensus.Reserve(ctx, append(l.dependencies(), conflict.Key))
+		defer unreserve() //nolint:revive,gocritic // reservations accumulate until the last attempt
+		ctx = exempt      //nolint:fatcontext // at most ten levels
+		c.Cache.AwaitChange(ctx)
+	}
+}
+
+// dependencies returns the keys of the rows that the transaction depends on, even if planning
+// stopped early.
+func (l *nodeLoss) dependencies() []state.Key {
+	var keys []state.Key
+	for _, op := range l.ops {
+		keys = append(keys, state.KeyOf(op.GetKey()))
+	}
+	l.Cache.Lock()
+	defer l.Cache.Unlock()
+	for p := range l.reasons {
+		keys = append(keys, p.Key)
+		if owner, ok := l.owners.WorkloadOf(p); ok {
+			keys = append(keys, owner)
+		}
+	}
+	return keys
+}
+
+// commit plans and commits the transaction. The caller holds the turn.
+func (l *nodeLoss) commit(ctx context.Context, evidence map[string]string) (more bool, err error) {
 	for _, name := range slices.Sorted(maps.Keys(evidence)) {
 		if err := l.markLost(name, evidence[name]); err != nil {
 			return false, err
@@ -98,25 +120,26 @@ func (c *Monitor) replaceSome(ctx context.Context, evidence map[string]string, r
 	if err := l.endPods(); err != nil {
 		return false, err
 	}
-	if replace {
+	if l.replace {
 		if err := l.planOwners(); err != nil {
 			return false, err
 		}
 	}
-	if _, err := c.Commit(ctx, l.ops); err != nil {
+	if _, err := l.Commit(ctx, l.ops); err != nil {
 		return false, err
 	}
-	c.budget.Spend(l.moves)
+	l.budget.Spend(l.moves)
 	if len(l.exclusive) > 0 {
-		c.lost.Add(controller.Everything) // replaceLost waits for their leases
+		l.lost.Add(controller.Everything) // replaceLost waits for their leases
 	}
-	c.Events.Add(l.events...)
+	l.Events.Add(l.events...)
 	return more, nil
 }
 
 // A nodeLoss builds one replaceSome transaction.
 type nodeLoss struct {
 	*Monitor
+	replace   bool // the transaction also creates the replacements
 	now       time.Time
 	wall      time.Time // wall clock time
 	pods      []*cache.Pod
