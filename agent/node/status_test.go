@@ -24,3 +24,22 @@ func TestProbeFailingReason(t *testing.T) {
 		}
 	}
 }
+
+func TestReadinessGates(t *testing.T) {
+	const gate = "example.test/registered"
+	for status, want := range map[corev1.ConditionStatus]bool{"": false, corev1.ConditionFalse: false, corev1.ConditionTrue: true} {
+		pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c"}}, ReadinessGates: []corev1.PodReadinessGate{{ConditionType: gate}}}}
+		if status != "" {
+			pod.Status.Conditions = []corev1.PodCondition{{Type: gate, Status: status}}
+		}
+		out := &corev1.PodStatus{Phase: corev1.PodRunning, ContainerStatuses: []corev1.ContainerStatus{{Name: "c", Ready: true}}}
+		setConditions(out, view{pod: pod})
+		got := map[corev1.PodConditionType]bool{}
+		for _, c := range out.Conditions {
+			got[c.Type] = c.Status == corev1.ConditionTrue
+		}
+		if got[corev1.PodReady] != want || !got[corev1.ContainersReady] {
+			t.Errorf("gate %q: got the conditions %v, want ContainersReady, and Ready to be %t", status, got, want)
+		}
+	}
+}

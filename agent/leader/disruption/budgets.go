@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/skein-dev/skein/agent/crd"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/workload"
@@ -37,9 +38,10 @@ func (b *budget) matches(p *cache.Pod) bool { return b.selector.Matches(labels.S
 // A Controller maintains the status of PodDisruptionBudgets and marks Pods for eviction.
 type Controller struct {
 	*controller.Term
-	owners    workload.Planners
-	stale     *reconcile.Queue[state.Key] // budgets whose status needs a sync
-	evictions *reconcile.Queue[state.Key]
+	owners      workload.Planners
+	definitions *crd.Registry
+	stale       *reconcile.Queue[state.Key] // budgets whose status needs a sync
+	evictions   *reconcile.Queue[state.Key]
 
 	// These fields are guarded by the cache's lock.
 	budgets map[string]map[state.Key]*budget          // by namespace
@@ -57,6 +59,7 @@ type heldWorkload struct {
 
 func New(t *controller.Term, owners workload.Planners) *Controller {
 	d := &Controller{Term: t, owners: owners, stale: controller.NewQueue(), evictions: controller.NewQueue()}
+	d.definitions = crd.NewRegistry(t.Consensus.Store)
 	d.clear()
 	return d
 }
@@ -164,10 +167,12 @@ type budgetStatus struct{ expected, healthy, desired int }
 func (s budgetStatus) allowed() int { return max(0, s.healthy-s.desired) }
 
 // budgetStatus counts the Pods of a budget. The expected count is the desired replicas of each
-// workload, regardless of how many Pods exist, plus the active Pods that have no owner.
+// workload or scalable custom object, regardless of how many Pods exist, plus the active Pods that
+// have no owner.
 func (d *Controller) budgetStatus(b *budget) budgetStatus {
 	var s budgetStatus
-	seen, operated := map[state.Key]bool{}, false
+	absolute := b.spec.MinAvailable != nil && b.spec.MinAvailable.Type == intstr.Int
+	seen, operators, unknown := map[state.Key]bool{}, map[string]bool{}, false
 	for _, p := range d.Cache.ByNamespace[b.key.Namespace] {
 		if !b.matches(p) {
 			continue
@@ -175,9 +180,14 @@ func (d *Controller) budgetStatus(b *budget) budgetStatus {
 		if p.Active() && p.Ready {
 			s.healthy++
 		}
-		operated = operated || p.Operated
 		workload, owned := d.owners.WorkloadOf(p)
 		switch {
+		case p.Operated && !absolute:
+			if !operators[p.Owner] {
+				operators[p.Owner] = true
+				replicas, known := d.operatorReplicas(p)
+				s.expected, unknown = s.expected+replicas, unknown || !known
+			}
 		case !owned && p.Active():
 			s.expected++
 		case owned && !seen[workload]:
@@ -186,9 +196,7 @@ func (d *Controller) budgetStatus(b *budget) budgetStatus {
 		}
 	}
 	s.desired = policy.DesiredHealthy(&b.spec, s.expected)
-	// The number of Pods that an operator desires is unknown. A budget that is relative to it would
-	// shrink with each eviction, so it allows none.
-	if absolute := b.spec.MinAvailable != nil && b.spec.MinAvailable.Type == intstr.Int; operated && !absolute {
+	if unknown { // as in Kubernetes, a budget that is relative to an unknown number allows no eviction
 		s.desired = max(s.desired, s.healthy)
 	}
 	return s

@@ -1,0 +1,39 @@
+package deployment_test
+
+import (
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object/apps"
+)
+
+func TestOperatorsDeploymentsAreNotRolledBack(t *testing.T) {
+	t.Parallel()
+	owners := []metav1.OwnerReference{{APIVersion: "example.test/v1", Kind: "Shop", Name: "shop", UID: "shop"}}
+	for name, c := range map[string]struct {
+		owners      []metav1.OwnerReference
+		annotations map[string]string
+		rolledBack  bool
+	}{
+		"no owner":           {rolledBack: true},
+		"owner":              {owners: owners},
+		"marked":             {annotations: map[string]string{apps.AnnotationOperated: "true"}},
+		"owner that opts in": {owners, map[string]string{apps.AnnotationRollback: apps.RollbackAuto}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				w.Deploy("web", 2, "web:v1", leadertest.Rolling(1, 0), func(d *appsv1.Deployment) { d.OwnerReferences, d.Annotations = c.owners, c.annotations })
+				w.Settle()
+				w.Deploy("web", 2, "web:bad")
+				w.Advance(11 * time.Minute)
+				if images := podsByImage(w); images["web:v1"] != 2 || (images["web:bad"] == 0) != c.rolledBack {
+					t.Errorf("Pods by image: %v; want rolled back: %t", images, c.rolledBack)
+				}
+			})
+		})
+	}
+}
