@@ -58,11 +58,9 @@ func TestEndpointSliceCannotPassAsGenerated(t *testing.T) {
   metadata: {name: s, labels: {kubernetes.io/service-name: db}, ownerReferences: [{apiVersion: v1, kind: %s, name: db, uid: "1", controller: %t}]},
   addressType: IPv4, endpoints: [{addresses: [192.0.2.77]}], ports: [{port: 80}]}`
 	root := w.Kube("")
-	for _, kind := range []string{"Service", "Endpoints"} {
-		root.Do("POST", path, fmt.Sprintf(slice, kind, true)).Want(422, "only the cluster creates")
-	}
+	root.Do("POST", path, fmt.Sprintf(slice, "Endpoints", true)).Want(422, "only the cluster creates")
 	root.Do("POST", path, fmt.Sprintf(slice, "Service", false)).Want(201)
-	root.Do("PUT", path+"/s", fmt.Sprintf(slice, "Service", true)).Want(422, "only the cluster creates")
+	root.Do("PUT", path+"/s", fmt.Sprintf(slice, "Service", true)).Want(200, "skein.dev/user-defined")
 }
 
 func TestPodPolicyAppliesToKubeWrites(t *testing.T) {

@@ -34,7 +34,7 @@ func (s *Store) checkWriter(w *write) error {
 	if err := checkHostVolume(w.by, w.next, w.before); err != nil {
 		return err
 	}
-	if err := checkNewOwners(w.by, w.next, w.before); err != nil {
+	if err := s.checkNewOwners(w.by, w.next, w.before); err != nil {
 		return err
 	}
 	if err := checkSystemNamespace(w.by, object.KeyOf(w.next)); err != nil {

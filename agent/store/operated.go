@@ -15,17 +15,24 @@ import (
 // markOperated annotates a new workload that an operator manages or that is itself an operator; see
 // [apps.Operated]. Existing workloads are left alone, because a Deployment that changes how it reads
 // its configuration replaces its Pods.
+//
+// A workload without an owner that is created through skein's own API keeps automatic rollback. If
+// it is an operator, it still reads its configuration live, because operators write Secrets that
+// their own Pods mount.
 func (s *Store) markOperated(w *write) error {
 	if w.before != nil || w.kind.Name == object.KindPod || s.cfg.Format != nil && s.cfg.Format() < core.FormatKubernetesAPI {
 		return nil
 	}
 	template, _ := object.PodTemplateOf(w.next)
 	account := state.Key{Kind: object.KindServiceAccount, Namespace: w.next.GetNamespace(), Name: core.AccountOf(template.Spec)}
-	if !w.by.Account && len(w.next.GetOwnerReferences()) == 0 && !s.authorizer.HasBinding(account.Namespace, account.Name) &&
-		!slices.ContainsFunc(w.set, func(m manifest.Manifest) bool { return bindsAccount(m.Object, account) }) {
+	bound := s.authorizer.HasBinding(account.Namespace, account.Name) ||
+		slices.ContainsFunc(w.set, func(m manifest.Manifest) bool { return bindsAccount(m.Object, account) })
+	annotations := map[string]string{}
+	if len(w.next.GetOwnerReferences()) > 0 || w.by.Kubernetes && (w.by.Account || bound) {
+		annotations[apps.AnnotationOperated] = "true"
+	} else if !bound || w.kind.Name != object.KindDeployment {
 		return nil
 	}
-	annotations := map[string]string{apps.AnnotationOperated: "true"}
 	if w.kind.Name == object.KindDeployment {
 		annotations[object.AnnotationConfig] = object.ConfigLive
 	}

@@ -2,6 +2,7 @@ package store
 
 import (
 	"reflect"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -53,11 +54,8 @@ func checkCompare(by Writer, key state.Key, exists bool) error {
 // because the garbage collector deletes an object whose owners are gone. Kubernetes does not, and
 // operators' roles rely on that, so a ServiceAccount may adopt objects whose deletion loses no more
 // than an update could.
-func checkNewOwners(by Writer, obj object.Object, before *state.Row) error {
+func (s *Store) checkNewOwners(by Writer, obj object.Object, before *state.Row) error {
 	if before == nil || len(obj.GetOwnerReferences()) == 0 {
-		return nil
-	}
-	if by.Account && before.Key.Namespace != "" && before.Key.Kind != object.KindPersistentVolumeClaim {
 		return nil
 	}
 	old, err := object.Meta(before)
@@ -74,10 +72,37 @@ func checkNewOwners(by Writer, obj object.Object, before *state.Row) error {
 	}
 	for _, ref := range obj.GetOwnerReferences() {
 		if !known[identity(ref)] {
-			return by.can(authz.OnKey("delete", before.Key))
+			err := by.can(authz.OnKey("delete", before.Key))
+			if err != nil && by.Account && s.updateCanErase(before) {
+				return nil
+			}
+			return err
 		}
 	}
 	return nil
+}
+
+// updateCanErase reports whether updating an object can destroy as much as deleting it. That is not
+// so for cluster-scoped objects, claims, Pods, immutable configuration, and objects whose deletion
+// would cascade to other users' objects.
+func (s *Store) updateCanErase(row *state.Row) bool {
+	obj, err := object.DecodeAny(row)
+	if err != nil || row.Key.Namespace == "" {
+		return false
+	}
+	var immutable *bool
+	switch o := obj.(type) {
+	case *corev1.PersistentVolumeClaim, *corev1.Pod:
+		return false
+	case *corev1.ConfigMap:
+		immutable = o.Immutable
+	case *corev1.Secret:
+		immutable = o.Immutable
+	}
+	return (immutable == nil || !*immutable) && !slices.ContainsFunc(object.Dependents(s.state(), row), func(row *state.Row) bool {
+		dependent, err := object.DecodeAny(row)
+		return err != nil || !object.Generated(dependent)
+	})
 }
 
 // IsSystem reports whether key identifies the system namespace or an object in it. That namespace
