@@ -150,6 +150,7 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		return nil, err
 	}
 	o.add(append(lost, dg.finalizerProblems()...)...)
+	o.add(dg.webhookProblems()...)
 	if reason, err := dg.replicaProblems(len(o.Nodes) - 1); err != nil {
 		return nil, err
 	} else if reason != "" {

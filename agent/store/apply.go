@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -39,6 +40,7 @@ type applySet struct {
 	by        Writer
 	manifests []manifest.Manifest
 	untyped   map[state.Key]*untypedWrite
+	reviews   *reviews
 
 	allowed map[string][]violation // newly granted privileges, by namespace
 	given   []manifest.Manifest    // the manifests, plus the namespaces with new privileges
@@ -70,9 +72,9 @@ func (s *Store) Apply(ctx context.Context, by Writer, manifests []manifest.Manif
 // applyPrepared applies manifests in one transaction. untyped has an entry for each untyped one.
 func (s *Store) applyPrepared(ctx context.Context, by Writer, manifests []manifest.Manifest, opt ApplyOptions, untyped map[state.Key]*untypedWrite) (*Applied, error) {
 	opt.DryRun = opt.DryRun || opt.Diff
-	set := &applySet{ApplyOptions: opt, untyped: untyped, by: by, manifests: manifests, given: manifests}
+	set := &applySet{ApplyOptions: opt, untyped: untyped, by: by, manifests: manifests, given: manifests, reviews: newReviews(by, opt.DryRun, manifests)}
 	services := slices.ContainsFunc(manifests, func(m manifest.Manifest) bool { return allocates(m.Kind.Name) })
-	index, err := s.commitKinds(ctx, services, func() (*logv1.Txn, error) {
+	index, err := s.commitReviewed(ctx, set.reviews, services, func() (*logv1.Txn, error) {
 		var err error
 		if set.manifests, err = s.withSystemNamespaces(manifests); err != nil {
 			return nil, err
@@ -131,9 +133,12 @@ func (s *Store) planApply(set *applySet) error {
 			set.out.Skipped++
 			continue
 		}
-		if err := s.planNext(set, m); !rejected.add(m.Key(), err) {
+		if err := s.planNext(set, m); !errors.Is(err, errNotReviewed) && !rejected.add(m.Key(), err) {
 			return err
 		}
+	}
+	if set.reviews.waiting() {
+		return errNotReviewed
 	}
 	if retry, err := s.allow(set, rejected.violations); retry || err != nil {
 		if err != nil {
@@ -154,7 +159,10 @@ func (s *Store) planApply(set *applySet) error {
 	if err := s.writeAllowed(set); err != nil {
 		return err
 	}
-	return s.prune(set)
+	if err := s.prune(set); err != nil || !set.reviews.waiting() {
+		return err
+	}
+	return errNotReviewed
 }
 
 // planNext plans one manifest and adds the result to the set.
@@ -221,13 +229,12 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 		return nil, err
 	}
 	out := &objectPlan{}
-	action, claimed := manifest.Created, false
-	var warnings []string
+	out.result = Result{Key: key, Action: manifest.Created, Settles: settles(key.Kind)}
 	if exists {
-		if warnings, err = s.deferToAutoscaler(m, row); err != nil {
+		if out.result.Warnings, err = s.deferToAutoscaler(m, row); err != nil {
 			return nil, err
 		}
-		action, claimed, err = s.planUpdate(set.by, m, row, out)
+		err = s.planUpdate(m, row, out)
 	} else {
 		row = nil
 		out.next, err = m.Create(s.cfg.UID(), s.cfg.Now())
@@ -235,14 +242,28 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 	if err != nil {
 		return nil, err
 	}
-	if unused {
-		action = manifest.Created
+	if set.reviews != nil && out.result.Action != manifest.Unchanged {
+		if err := checkApply(set.by, key, exists); err != nil {
+			return nil, err
+		}
+		if out.next, err = s.reviewChange(set.reviews, row, out.old, out.next, &out.result); err != nil {
+			return nil, err
+		}
 	}
-	out.result = Result{Key: key, Action: action, Generation: out.next.GetGeneration(), Settles: settles(key.Kind), Warnings: warnings}
+	claimed := false
+	if exists {
+		if claimed, err = s.claimFields(set.by, m, out); err != nil {
+			return nil, err
+		}
+	}
+	if unused {
+		out.result.Action = manifest.Created
+	}
+	out.result.Generation = out.next.GetGeneration()
 	if row != nil {
 		out.result.Version = row.Version
 	}
-	if action != manifest.Unchanged || claimed {
+	if out.result.Action != manifest.Unchanged || claimed {
 		if err := checkApply(set.by, key, exists); err != nil {
 			return nil, err
 		}
@@ -251,27 +272,30 @@ func (s *Store) planObject(set *applySet, m *manifest.Manifest) (*objectPlan, er
 	return out, err
 }
 
-// planUpdate applies m to an existing object. claimed is true if the manifest took over fields that
-// another command had set to the same values. The values do not change in that case, but the next
-// manifest can change them without a conflict.
-func (s *Store) planUpdate(by Writer, m *manifest.Manifest, row *state.Row, out *objectPlan) (action string, claimed bool, err error) {
+// planUpdate applies m to an existing object.
+func (s *Store) planUpdate(m *manifest.Manifest, row *state.Row, out *objectPlan) error {
 	unsealed, err := s.Unsealed(row)
 	if err != nil {
-		return "", false, err
+		return err
 	}
 	if out.old, err = object.DecodeAny(unsealed); err != nil {
-		return "", false, err
+		return err
 	}
 	object.Default(out.old)
-	if out.next, action, err = m.Update(unsealed); err != nil {
-		return action, false, err
-	}
+	out.next, out.result.Action, err = m.Update(unsealed)
+	return err
+}
+
+// claimFields records the conflicts of an update. claimed is true if the manifest took over fields
+// that another command had set to the same values. The values do not change in that case, but the
+// next manifest can change them without a conflict.
+func (s *Store) claimFields(by Writer, m *manifest.Manifest, out *objectPlan) (claimed bool, err error) {
 	if out.conflicts, err = m.Conflicts(out.next, out.old, s.manager(by, true)); err != nil {
-		return "", false, err
+		return false, err
 	}
 	claimed, err = m.Confirm(out.next, s.manager(by, true))
 	wakeForRollout(out.old, out.next)
-	return action, claimed, err
+	return claimed, err
 }
 
 // prune adds deletions for objects that earlier manifests created, that match the selector and that
@@ -337,6 +361,16 @@ func (s *Store) eachPruned(set *applySet, kind string, f func(*state.Row, object
 func (s *Store) pruneOne(set *applySet, row *state.Row, obj object.Object) error {
 	if err := set.by.can(authz.OnKey("delete", row.Key)); err != nil {
 		return err
+	}
+	if set.reviews != nil {
+		old, err := s.decodeDeleted(row)
+		if err != nil {
+			return err
+		}
+		// planApply stops once it has collected all pending reviews.
+		if _, err := s.reviewed(set.reviews, row.Key, row.Version, old, nil); err != nil && !errors.Is(err, errNotReviewed) {
+			return err
+		}
 	}
 	txn, err := s.deleteTxn(row, -1)
 	if err != nil {

@@ -36,6 +36,7 @@ type untypedWrite struct {
 	row    *state.Row                 // nil for a new object
 	live   *unstructured.Unstructured // the object in row, in the version of the request
 
+	reviews   *reviews // nil if no webhooks are called
 	plan      objectPlan
 	committed bool // a definition that has already been stored
 }
@@ -74,7 +75,7 @@ func (s *Store) newUntypedWrite(ctx context.Context, def *crd.Definition, versio
 
 // ReadCustom returns the custom objects in rows as a client sees them in one version.
 func (s *Store) ReadCustom(ctx context.Context, def *crd.Definition, version string, rows ...*state.Row) ([]*unstructured.Unstructured, error) {
-	objs, err := s.definitions.Read(ctx, nil, def, version, rows...)
+	objs, err := s.definitions.Read(ctx, s.cfg.Call, def, version, rows...)
 	if err != nil {
 		return nil, errorf(Refused, "", "%v", err)
 	}
@@ -95,7 +96,7 @@ func (s *Store) customFields(ctx context.Context, def *crd.Definition, version s
 			return compiled.TypeConverter()
 		},
 		Convert: func(obj *unstructured.Unstructured, apiVersion string) error {
-			return s.definitions.Convert(ctx, nil, def, kubeschema.FromAPIVersionAndKind(apiVersion, "").Version, obj)
+			return s.definitions.Convert(ctx, s.cfg.Call, def, kubeschema.FromAPIVersionAndKind(apiVersion, "").Version, obj)
 		},
 	}
 }
@@ -131,8 +132,13 @@ func (s *Store) finishUntyped(ctx context.Context, w *untypedWrite, next *unstru
 		}
 		old, _ := w.plan.old.(*apiextensionsv1.CustomResourceDefinition)
 		w.plan.next = mergeDefinition(given, old, "")
+		if err := s.reviewDefinition(ctx, w); err != nil {
+			return err
+		}
 	} else {
-		prepared, err := s.definitions.Prepare(ctx, crd.Request{Definition: w.def, Object: next, Old: w.live})
+		req := crd.Request{Definition: w.def, Object: next, Old: w.live, Call: s.cfg.Call}
+		s.reviewCustom(w, &req)
+		prepared, err := s.definitions.Prepare(ctx, req)
 		if err != nil {
 			return err
 		}
@@ -190,7 +196,7 @@ func problemsOf(err error) (problems []schema.Problem) {
 }
 
 // prepareManifest merges an untyped manifest into the live object.
-func (s *Store) prepareManifest(ctx context.Context, by Writer, def *crd.Definition, m *manifest.Manifest, opt ApplyOptions) (*untypedWrite, error) {
+func (s *Store) prepareManifest(ctx context.Context, by Writer, def *crd.Definition, m *manifest.Manifest, opt ApplyOptions, r *reviews) (*untypedWrite, error) {
 	key, desired := m.Key(), m.Desired()
 	_, exists := s.state().Get(key)
 	switch err := checkCompare(by, key, exists); {
@@ -206,6 +212,9 @@ func (s *Store) prepareManifest(ctx context.Context, by Writer, def *crd.Definit
 	w, err := s.newUntypedWrite(ctx, def, desired.GroupVersionKind().Version, key)
 	if err != nil {
 		return nil, err
+	}
+	if checkApply(by, key, w.row != nil) == nil { // otherwise any change is denied below
+		w.reviews = r
 	}
 	if err := m.CheckPreconditions(w.plan.old); err != nil {
 		return nil, err
@@ -229,7 +238,9 @@ func (s *Store) prepareManifest(ctx context.Context, by Writer, def *crd.Definit
 	if err == nil {
 		err = s.finishUntyped(ctx, w, next)
 	}
-	if err != nil {
+	if errors.As(err, new(*Error)) {
+		return nil, err
+	} else if err != nil {
 		return nil, m.RejectAll(problemsOf(err))
 	}
 	if w.plan.result.Action == manifest.Configured {
@@ -244,7 +255,7 @@ func (s *Store) prepareManifest(ctx context.Context, by Writer, def *crd.Definit
 // prepareUntyped prepares the definitions among manifests, and then the custom objects, which are
 // checked against those definitions. It keeps the entries of writes that are committed.
 func (s *Store) prepareUntyped(ctx context.Context, by Writer, manifests []manifest.Manifest, opt ApplyOptions, writes map[state.Key]*untypedWrite) error {
-	pending := map[string]*crd.Definition{}
+	pending, r := map[string]*crd.Definition{}, newReviews(by, opt.DryRun || opt.Diff, manifests)
 	for _, custom := range []bool{false, true} {
 		rejected := rejections{}
 		for i := range manifests {
@@ -258,12 +269,15 @@ func (s *Store) prepareUntyped(ctx context.Context, by Writer, manifests []manif
 					return m.Reject("kind", "", "the definition of this kind is not established")
 				}
 			}
-			w, err := s.prepareManifest(ctx, by, def, m, opt)
+			w, err := s.prepareManifest(ctx, by, def, m, opt, r)
 			if err == nil && !custom && w.needsWrite() {
 				var checked Result
 				if _, err = s.planExtension(by, w.request(), &checked); err == nil {
 					pending[m.Key().Name], err = crd.Pending(checked.Object.(*apiextensionsv1.CustomResourceDefinition))
 				}
+			}
+			if refusal, ok := errors.AsType[*Error](err); ok && r != nil && refusal.Reason == Refused {
+				return err // each further object might wait for the same failing webhook
 			}
 			if writes[m.Key()] = w; !rejected.add(m.Key(), err) {
 				return err
@@ -351,6 +365,7 @@ func (s *Store) PatchUntyped(ctx context.Context, by Writer, def *crd.Definition
 		case opt.Expect != 0 && opt.Expect != w.row.Version:
 			return Result{}, &state.ConflictError{Key: key, Have: w.row.Version, Want: opt.Expect}
 		}
+		w.reviews = newReviews(by, opt.DryRun, nil)
 		if err := s.preparePatch(ctx, by, w, req); err != nil {
 			return Result{}, err
 		}
@@ -361,6 +376,7 @@ func (s *Store) PatchUntyped(ctx context.Context, by Writer, def *crd.Definition
 		request := w.request()
 		request.DryRun = opt.DryRun
 		if out, err := s.Write(ctx, by, request); !errors.As(err, new(*state.ConflictError)) {
+			out.Warnings = append(w.plan.result.Warnings, out.Warnings...)
 			return out, err
 		}
 	}
@@ -386,10 +402,10 @@ func (s *Store) preparePatch(ctx context.Context, by Writer, w *untypedWrite, re
 	if err == nil {
 		err = s.finishUntyped(ctx, w, next)
 	}
-	if err != nil {
+	if err != nil && !errors.As(err, new(*Error)) {
 		return patched.RejectAll(problemsOf(err))
 	}
-	return nil
+	return err
 }
 
 // prunableKinds returns the built-in and the custom kinds.

@@ -45,7 +45,13 @@ func (s *Store) Remove(ctx context.Context, by Writer, key state.Key, opt Delete
 	if by.Kubernetes && key.Kind == object.KindNamespace && slices.Contains([]string{DefaultNamespace, metav1.NamespaceSystem, metav1.NamespacePublic}, key.Name) {
 		return Result{}, errorf(Forbidden, "", "namespaces %q is forbidden: this namespace may not be deleted", key.Name)
 	}
-	return s.commitRemoval(ctx, key, opt)
+	warnings, err := s.reviewRemoval(ctx, by, key, opt)
+	if err != nil {
+		return Result{}, err
+	}
+	out, err := s.commitRemoval(ctx, key, opt)
+	out.Warnings = append(out.Warnings, warnings...)
+	return out, err
 }
 
 func (s *Store) commitRemoval(ctx context.Context, key state.Key, opt DeleteOptions) (Result, error) {
@@ -93,10 +99,7 @@ func (s *Store) commitRemoval(ctx context.Context, key state.Key, opt DeleteOpti
 		return out, err
 	}
 	out.Version = index
-	if unsealed, err := s.Unsealed(last); err == nil { // a Secret that cannot be decrypted can still be deleted
-		last = unsealed
-	}
-	if out.Object, err = object.DecodeAny(last); err == nil && changes {
+	if out.Object, err = s.decodeDeleted(last); err == nil && changes {
 		out.Object.SetResourceVersion(strconv.FormatUint(index, 10))
 	}
 	return out, err

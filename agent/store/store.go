@@ -12,9 +12,13 @@ import (
 	"sync"
 	"time"
 
+	"k8s.io/apiserver/pkg/authentication/user"
+
 	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/crd"
+	"github.com/skein-dev/skein/agent/crd/conversion"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/webhook"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -34,6 +38,7 @@ type Config struct {
 	Format func() uint32 // newest writable format (see object.Format); nil means no limit
 	Now    func() time.Time
 	UID    func() string
+	Call   conversion.Caller // calls conversion webhooks; may be nil
 }
 
 // A Store implements the operations on objects. Writes succeed only on the leader.
@@ -66,6 +71,9 @@ type Writer struct {
 	// where skein's default differs.
 	Kubernetes bool
 	Account    bool // the writer is a ServiceAccount, as operators are
+	// Webhooks, if not nil, admits the changes of Apply, Update and Remove on behalf of User.
+	Webhooks *webhook.Admitter
+	User     user.Info
 
 	restoring bool // set during a restore, where an object may predate the LimitRanges of its namespace
 }

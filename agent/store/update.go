@@ -29,7 +29,8 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 	if err := checkSystemNamespace(by, state.Key{Kind: kind.Name, Namespace: namespace, Name: name}); err != nil {
 		return out, nil, err
 	}
-	index, err := s.commitKinds(ctx, allocates(kind.Name), func() (*logv1.Txn, error) {
+	reviews := newReviews(by, opt.DryRun, nil)
+	index, err := s.commitReviewed(ctx, reviews, allocates(kind.Name), func() (*logv1.Txn, error) {
 		row, err := s.Get(kind, namespace, name, name)
 		if err != nil {
 			return nil, err
@@ -53,6 +54,12 @@ func (s *Store) Update(ctx context.Context, by Writer, kind object.Kind, namespa
 		old, err := object.DecodeAny(unsealed)
 		if err != nil {
 			return nil, err
+		}
+		if next, err = s.reviewChange(reviews, row, old, next, &out); err != nil {
+			return nil, err
+		}
+		if out.Object, out.Generation = next, next.GetGeneration(); out.Action == manifest.Unchanged {
+			return &logv1.Txn{}, nil
 		}
 		changedConfig = map[state.Key]bool{row.Key: !object.SameContent(old, next)}
 		wakeForRollout(old, next)

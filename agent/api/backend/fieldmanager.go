@@ -7,6 +7,7 @@ import (
 	"unicode"
 
 	"connectrpc.com/connect/v2"
+	"k8s.io/apiserver/pkg/authentication/user"
 
 	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/store"
@@ -39,7 +40,8 @@ func (s *Server) Writer(ctx context.Context) store.Writer {
 			name += " (" + verb + ")"
 		}
 	}
-	return store.Writer{Name: name, Account: strings.HasPrefix(c.User.Name, "system:serviceaccount:"), Can: func(a authz.Attributes) error {
+	u := &user.DefaultInfo{Name: c.User.Name, UID: c.User.UID, Groups: c.User.Groups, Extra: c.User.Extra}
+	return store.Writer{Name: name, Webhooks: s.Webhooks, User: u, Account: strings.HasPrefix(c.User.Name, "system:serviceaccount:"), Can: func(a authz.Attributes) error {
 		if s.Allowed(ctx, a) {
 			return nil
 		}

@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"time"
 
+	admissionv1 "k8s.io/api/admissionregistration/v1"
+
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/agent/webhook"
@@ -35,7 +37,12 @@ func New(cfg Config) *Server {
 
 // NewStore returns a Store backed by s.Cfg.
 func (s *Server) NewStore() *store.Store {
-	return store.New(store.Config{Log: s.Cfg.Consensus, Sealer: s.Cfg.Sealer, Format: s.Cfg.Format, Now: s.Cfg.Now, UID: s.Cfg.UID})
+	return store.New(store.Config{
+		Log: s.Cfg.Consensus, Sealer: s.Cfg.Sealer, Format: s.Cfg.Format, Now: s.Cfg.Now, UID: s.Cfg.UID,
+		Call: func(ctx context.Context, target admissionv1.WebhookClientConfig, request, response any) error {
+			return s.Webhooks.Call(ctx, target, request, response)
+		},
+	})
 }
 
 // Inspect reports this node's view of the network. It probes only Pod addresses.

@@ -111,6 +111,7 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 			}
 			continue
 		}
+		out.Warnings = append(out.Warnings, result.Warnings...)
 		if out.Deleted = append(out.Deleted, backend.AppliedOne(result)); warning != "" {
 			out.Warnings = append(out.Warnings, warning)
 		}

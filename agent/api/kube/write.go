@@ -48,7 +48,7 @@ func (s *Server) checkFormat() error {
 
 func (s *Server) writer(ctx context.Context) store.Writer {
 	by := s.cfg.Backend.Writer(ctx)
-	by.Kubernetes = true
+	by.Kubernetes, by.Webhooks = true, nil // the handlers call the webhooks
 	return by
 }
 

@@ -34,9 +34,11 @@ func (s *server) evict(ctx context.Context, req resource.Request, obj runtime.Ob
 	if _, err := s.pod(req); err != nil {
 		return nil, err
 	}
+	by := s.Writer(ctx)
+	by.Webhooks = nil // as in Kubernetes, webhooks see the Eviction but not the deletion
 	blocked, err := s.Cfg.Evict(ctx, podKey(req), func() (uint64, error) {
 		before, _ := s.Cfg.Consensus.Store().Get(podKey(req))
-		result, err := s.Store.Remove(ctx, s.Writer(ctx), podKey(req), opts)
+		result, err := s.Store.Remove(ctx, by, podKey(req), opts)
 		if after, _ := s.Cfg.Consensus.Store().Get(podKey(req)); opts.DryRun || after == before {
 			return 0, err
 		}

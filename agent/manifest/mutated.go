@@ -1,0 +1,36 @@
+package manifest
+
+import (
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/schema"
+)
+
+// Mutated checks the object into which webhooks have turned planned. old is the defaulted live
+// object, or nil. Mutated returns a copy to store, its action and warnings about ignored fields.
+func Mutated(mutated, planned, old object.Object) (next object.Object, action string, warnings []string, err error) {
+	c, err := FromObject(mutated, "")
+	if err != nil {
+		return nil, "", nil, err
+	}
+	next = c.object
+	keepClusterFields(next, clone(planned))
+	object.Default(next)
+	var p schema.Problems
+	if old != nil {
+		object.ValidateUpdate(next, old, &p)
+	}
+	if p.List = append(p.List, newProblems(next, planned)...); len(p.List) > 0 {
+		return nil, "", nil, c.fail(p.List)
+	}
+	if old == nil {
+		return next, Created, c.Warnings(), nil
+	}
+	// The mutation may have undone the change.
+	managers := next.GetManagedFields()
+	next.SetGeneration(old.GetGeneration())
+	next.SetManagedFields(clone(old).GetManagedFields())
+	if action, err = finishUpdate(next, old); action == Configured {
+		next.SetManagedFields(managers)
+	}
+	return next, action, c.Warnings(), err
+}
