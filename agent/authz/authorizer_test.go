@@ -138,6 +138,8 @@ func TestAggregation(t *testing.T) {
 	loop := map[string]string{"loop": "yes"}
 	f := newFixture(t,
 		role("widgets", map[string]string{aggregateTo + "view": "true"}, nil, rule("get", "x.test", "widgets")),
+		role("broad", map[string]string{aggregateTo + "edit": "true"}, nil,
+			rule("update", "x.test", "widgets"), rule("patch", "*", "nodes"), rule("create", "authentication.k8s.io", "tokenreviews")),
 		role("one", loop, loop, rule("get", "", "secrets")), role("two", loop, loop), role("leaf", loop, nil, rule("get", "", "pods")),
 		role("view", nil, nil, rule("*", "*", "*")), // stored under a built-in name by an earlier release
 		binding("a", KindClusterRole, "one"),
@@ -145,6 +147,10 @@ func TestAggregation(t *testing.T) {
 	f.check(User{Groups: []string{RoleGroup("admin", "a")}}, "get x.test:widgets a", "delete x.test:widgets a")
 	f.check(User{Groups: []string{RoleGroup("view", "a")}}, "get x.test:widgets a", "get secrets a")
 	f.check(AccountUser("a", "ci"), "get pods a", "get secrets a")
+	f.check(User{Groups: []string{RoleGroup("view", "")}},
+		"get x.test:widgets b, list gateway.networking.k8s.io:httproutes, list apiextensions.k8s.io:customresourcedefinitions", "update x.test:widgets b, get y.test:widgets b")
+	f.check(User{Groups: []string{RoleGroup("edit", "")}}, "get x.test:widgets b, update x.test:widgets b, create gateway.networking.k8s.io:gateways b",
+		"patch nodes, create authentication.k8s.io:tokenreviews, create gateway.networking.k8s.io:gatewayclasses, create apiextensions.k8s.io:customresourcedefinitions")
 }
 
 func TestMissing(t *testing.T) {

@@ -41,6 +41,8 @@ const (
 	extensionScales = "deployments/scale replicasets/scale"
 	podSessions     = "pods/attach pods/exec pods/portforward"
 	volumeData      = "persistentvolumeclaims/backups persistentvolumeclaims/data"
+	gatewayGroup    = "gateway.networking.k8s.io"
+	gatewayKinds    = "gateways grpcroutes httproutes referencegrants"
 	issuerPaths     = "/.well-known/openid-configuration /.well-known/openid-configuration/ /openid/v1/jwks /openid/v1/jwks/"
 )
 
@@ -115,6 +117,7 @@ func tokenRoles() (metrics, view, edit []rbacv1.PolicyRule) {
 		rule(readVerbs, "apps", "controllerrevisions"),
 		rule(readVerbs, "events.k8s.io", "events"),
 		rule(readVerbs, "extensions", withStatus(extensionKinds)+" "+extensionScales),
+		rule(readVerbs, gatewayGroup, withStatus("gatewayclasses")),
 		rule(readVerbs, "metrics.k8s.io", "nodes pods"),
 		rule("get", APIGroup, ResourceStatus+" routers/log"),
 	})
@@ -161,8 +164,9 @@ var builtinClusterRoles = sync.OnceValue(func() map[string]*rbacv1.ClusterRole {
 	add("system:aggregate-to-edit", "edit", kubernetesEdit()...)
 	add("system:aggregate-to-admin", "admin", kubernetesAdmin()...)
 	add("skein:aggregate-to-view", "view",
-		rule(readVerbs, "", "persistentvolumeclaims/backups"), rule(readVerbs, "metrics.k8s.io", "nodes pods"), rule(readVerbs, APIGroup, "revisions"))
-	add("skein:aggregate-to-edit", "edit", rule(allVerbs, "", volumeData), rule(readVerbs, "", "secrets/metadata"))
+		rule(readVerbs, "", "persistentvolumeclaims/backups"), rule(readVerbs, "metrics.k8s.io", "nodes pods"), rule(readVerbs, APIGroup, "revisions"),
+		rule(readVerbs, gatewayGroup, withStatus(gatewayKinds)))
+	add("skein:aggregate-to-edit", "edit", rule(allVerbs, "", volumeData), rule(readVerbs, "", "secrets/metadata"), rule(writeVerbs, gatewayGroup, gatewayKinds))
 
 	add("system:auth-delegator", "", rule("create", "authentication.k8s.io", "tokenreviews"), rule("create", "authorization.k8s.io", "subjectaccessreviews"))
 	add("system:basic-user", "",

@@ -56,6 +56,17 @@ var namespaced = sync.OnceValue(func() map[groupResource]bool {
 	return out
 })
 
+// builtinGroups holds the API groups that a CustomResourceDefinition cannot extend.
+var builtinGroups = sync.OnceValue(func() map[string]bool {
+	out := map[string]bool{"apiregistration.k8s.io": true, "authentication.k8s.io": true, "authorization.k8s.io": true, "certificates.k8s.io": true}
+	for known := range namespaced() {
+		out[known.group] = true
+	}
+	return out
+})
+
+func isCustomGroup(group string) bool { return strings.Contains(group, ".") && !builtinGroups()[group] }
+
 // outsideNamespaces reports whether only a cluster-wide binding can allow the action.
 func outsideNamespaces(a *Attributes) bool {
 	if a.Path != "" {

@@ -109,10 +109,25 @@ func newPolicy(stored map[state.Key]object.Object) *policy {
 			}
 		}
 	}
-	for name, rules := range aggregate(clusterRoles) {
+	aggregated := aggregate(clusterRoles)
+	// The cluster-wide token roles have the same access to custom resources as Kubernetes' roles.
+	for _, name := range []string{"view", "edit"} {
+		aggregated["skein:"+name] = slices.Concat(aggregated["skein:"+name], customRules(aggregated[name]))
+	}
+	for name, rules := range aggregated {
 		p.rules[state.Key{Kind: KindClusterRole, Name: name}] = rules
 	}
 	return p
+}
+
+// customRules returns the parts of rules that are about the groups of custom resources.
+func customRules(rules []rbacv1.PolicyRule) (out []rbacv1.PolicyRule) {
+	for _, r := range rules {
+		if r.APIGroups = slices.DeleteFunc(slices.Clone(r.APIGroups), func(group string) bool { return !isCustomGroup(group) }); len(r.APIGroups) > 0 {
+			out = append(out, r)
+		}
+	}
+	return out
 }
 
 func (p *policy) add(s subject, g grant) { p.grants[s] = append(p.grants[s], g) }

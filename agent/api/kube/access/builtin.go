@@ -9,7 +9,8 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// AddBuiltin makes the RBAC resources in the list show the built-in roles and bindings.
+// AddBuiltin makes the RBAC resources in the list show the built-in roles and bindings, and
+// the rules of aggregated roles.
 func AddBuiltin(s *backend.Server, resources []resource.Resource) {
 	for i := range resources {
 		if resources[i].Stored == nil {
@@ -17,6 +18,9 @@ func AddBuiltin(s *backend.Server, resources []resource.Resource) {
 		}
 		if source := &resources[i].Stored.Sources[0]; slices.Contains(authz.Selectors(), state.Selector{Kind: source.Kind}) {
 			source.Builtin = func() []*state.Row { return s.Store.Authorizer().BuiltinRows(source.Kind) }
+			if source.Kind == authz.KindClusterRole {
+				showAggregated(s, source)
+			}
 		}
 	}
 }
