@@ -11,8 +11,15 @@ import (
 // ReleaseReplicas removes spec.replicas from all managers of obj. A controller calls it when it
 // changes the replica count. No client then conflicts over a value that the controller chose, and a
 // client that stops applying the field does not reset it. The previous entries are not modified.
-func ReleaseReplicas(obj metav1.Object) {
-	replicas := fieldpath.NewSet(fieldpath.MakePathOrDie("spec", "replicas"))
+func ReleaseReplicas(obj metav1.Object) { ReleaseReplicasAt(obj, "spec", "replicas") }
+
+// ReleaseReplicasAt is like ReleaseReplicas for a replica count at another path.
+func ReleaseReplicasAt(obj metav1.Object, names ...string) {
+	var path fieldpath.Path
+	for _, name := range names {
+		path = append(path, fieldpath.PathElement{FieldName: &name})
+	}
+	replicas := fieldpath.NewSet(path)
 	var entries []metav1.ManagedFieldsEntry
 	for _, e := range obj.GetManagedFields() {
 		if fields := parseFields(&e); fields != nil && !fields.Intersection(replicas).Empty() {

@@ -15,6 +15,7 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/crd"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/workload"
@@ -37,6 +38,7 @@ type Controller struct {
 	sampler Sampler
 	owners  workload.Planners
 	queue   *reconcile.Queue[state.Key]
+	kinds   *crd.Registry
 
 	// The remaining fields are used only by reconcile.
 	autoscalers map[string]*autoscaler // by UID
@@ -58,7 +60,7 @@ type autoscaler struct {
 // New returns a Controller that gets Pod usage from sampler.
 func New(t *controller.Term, sampler Sampler, owners workload.Planners) *Controller {
 	return &Controller{
-		Term: t, sampler: sampler, owners: owners, queue: controller.NewQueue(),
+		Term: t, sampler: sampler, owners: owners, queue: controller.NewQueue(), kinds: crd.NewRegistry(func() *state.Store { return t.Store }),
 		autoscalers: map[string]*autoscaler{}, samples: newSamples(), traffic: traffic{}, requests: traffic{},
 		counts: map[string]countedPod{},
 	}
@@ -88,7 +90,7 @@ type evaluation struct {
 
 // reconcile handles all autoscalers together, so that each node is polled only once.
 func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
-	evals, errs := c.load()
+	evals, errs := c.load(ctx)
 	if len(evals) == 0 {
 		c.samples, c.traffic, c.requests = newSamples(), traffic{}, traffic{}
 		c.expireConnections(0)
@@ -111,7 +113,7 @@ func (c *Controller) reconcile(ctx context.Context, _ state.Key) error {
 }
 
 // load reads the autoscalers, sorted by name, and their targets.
-func (c *Controller) load() (evals []*evaluation, errs []error) {
+func (c *Controller) load(ctx context.Context) (evals []*evaluation, errs []error) {
 	rows := c.Store.List(object.KindHorizontalPodAutoscaler, "", "")
 	slices.SortFunc(rows, func(a, b *state.Row) int { return a.Key.Compare(b.Key) })
 	exists := map[string]bool{}
@@ -125,7 +127,7 @@ func (c *Controller) load() (evals []*evaluation, errs []error) {
 		if c.autoscalers[row.UID] == nil {
 			c.autoscalers[row.UID] = &autoscaler{}
 		}
-		evals = append(evals, &evaluation{autoscaler: c.autoscalers[row.UID], hpa: hpa, row: row, target: c.target(hpa), pods: cache.Pods{}})
+		evals = append(evals, &evaluation{autoscaler: c.autoscalers[row.UID], hpa: hpa, row: row, target: c.target(ctx, hpa), pods: cache.Pods{}})
 	}
 	for uid := range c.autoscalers {
 		if !exists[uid] {
@@ -154,14 +156,22 @@ func disableDuplicates(evals []*evaluation) {
 }
 
 // loadPods finds the ready Pods of all targets. It matches Pods by owner, because a target's
-// selector may also match other Pods.
+// selector may also match other Pods. Only a custom target's Pods are those that its selector matches.
 func (c *Controller) loadPods(evals []*evaluation) {
 	c.Cache.Lock()
 	defer c.Cache.Unlock()
 	byTarget := map[state.Key][]*evaluation{}
 	namespaces := map[string]bool{}
 	for _, e := range evals {
-		if e.target.err == nil {
+		switch {
+		case e.target.err != nil:
+		case e.target.custom != nil:
+			for _, key := range e.target.custom.pods {
+				if p := c.Cache.ByNamespace[key.Namespace][key]; p != nil && p.Ready && p.Active() {
+					e.pods[key] = p
+				}
+			}
+		default:
 			byTarget[e.target.key] = append(byTarget[e.target.key], e)
 			namespaces[e.target.key.Namespace] = true
 		}

@@ -1,11 +1,14 @@
 package autoscale
 
 import (
+	"context"
 	"fmt"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/autoscaling"
+	"github.com/skein-dev/skein/agent/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -15,14 +18,19 @@ type target struct {
 	row      *state.Row
 	object   object.Object
 	scale    **int32
+	custom   *customTarget // replaces scale for a custom object
 	replicas int32
 	err      error // why it cannot be scaled
 }
 
-func (c *Controller) target(hpa *autoscalingv2.HorizontalPodAutoscaler) target {
+func (c *Controller) target(ctx context.Context, hpa *autoscalingv2.HorizontalPodAutoscaler) target {
 	ref := hpa.Spec.ScaleTargetRef
 	t := target{key: state.Key{Kind: ref.Kind, Namespace: hpa.Namespace, Name: ref.Name}}
 	kind, known := object.KindNamed(ref.Kind)
+	if (!known || kind.Scale == nil) && autoscaling.CustomGroup(ref) != "" {
+		t.err = c.loadCustom(ctx, ref, &t)
+		return t
+	}
 	if !known || kind.Scale == nil {
 		t.err = fmt.Errorf("kind %s cannot be scaled", ref.Kind)
 		return t
@@ -42,4 +50,15 @@ func (c *Controller) target(hpa *autoscalingv2.HorizontalPodAutoscaler) target {
 		t.replicas = **t.scale
 	}
 	return t
+}
+
+// scaled returns the target's object with another replica count.
+func (c *Controller) scaled(ctx context.Context, t *target, replicas int32) (object.Object, error) {
+	if t.custom != nil {
+		return c.scaledCustom(ctx, t.custom, replicas)
+	}
+	*t.scale = &replicas
+	ownership.ReleaseReplicas(t.object)
+	t.object.SetGeneration(t.object.GetGeneration() + 1)
+	return t.object, nil
 }

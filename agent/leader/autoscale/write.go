@@ -15,7 +15,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/ownership"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -49,6 +48,10 @@ const missingMetricsGrace = 10 * time.Second
 // write updates the target's replica count and the autoscaler's status in one transaction. It
 // writes nothing if there is no significant change.
 func (c *Controller) write(ctx context.Context, e *evaluation, o outcome) error {
+	var resized object.Object
+	if o.targetErr == nil && o.decision.Replicas != e.target.replicas {
+		resized, o.targetErr = c.scaled(ctx, &e.target, o.decision.Replicas)
+	}
 	next := e.hpa.DeepCopy()
 	s := &next.Status
 	s.ObservedGeneration = &next.Generation
@@ -76,11 +79,7 @@ func (c *Controller) write(ctx context.Context, e *evaluation, o outcome) error 
 	}
 	ops := []*logv1.Op{op}
 	if scaled {
-		replicas := o.decision.Replicas
-		*e.target.scale = &replicas
-		ownership.ReleaseReplicas(e.target.object)
-		e.target.object.SetGeneration(e.target.object.GetGeneration() + 1)
-		if op, err = object.Put(e.target.object, e.target.row.Version); err != nil {
+		if op, err = object.Put(resized, e.target.row.Version); err != nil {
 			return err
 		}
 		ops = append(ops, op)

@@ -4,6 +4,7 @@ package autoscaling
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
@@ -199,6 +200,14 @@ func inferTargetType(t *autoscalingv2.MetricTarget) {
 
 const maxReplicas = 10_000
 
+// CustomGroup returns the API group of a reference if it can be that of a custom kind, or "".
+func CustomGroup(ref autoscalingv2.CrossVersionObjectReference) string {
+	if group, _, ok := strings.Cut(ref.APIVersion, "/"); ok && strings.Contains(group, ".") {
+		return group
+	}
+	return ""
+}
+
 func validateScaleTarget(p *schema.Problems, s *autoscalingv2.HorizontalPodAutoscalerSpec, workloads []*kind.Kind) {
 	var scalable []string
 	for _, k := range workloads {
@@ -211,7 +220,8 @@ func validateScaleTarget(p *schema.Problems, s *autoscalingv2.HorizontalPodAutos
 			p.Hint("spec.scaleTargetRef."+f[0], "specify the workload to scale, for example kind: Deployment and name: web", "is required")
 		}
 	}
-	if kind := s.ScaleTargetRef.Kind; kind != "" {
+	builtin := slices.ContainsFunc(workloads, func(k *kind.Kind) bool { return k.Name == s.ScaleTargetRef.Kind })
+	if kind := s.ScaleTargetRef.Kind; kind != "" && (builtin || CustomGroup(s.ScaleTargetRef) == "") {
 		p.OneOf("spec.scaleTargetRef.kind", kind, scalable...)
 	}
 }
