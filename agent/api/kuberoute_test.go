@@ -196,6 +196,21 @@ func TestKubeFollowerReadsAreConsistent(t *testing.T) {
 	c.client.Do("GET", kubeConfigMaps+"/a", "").Want(200)
 }
 
+func TestKubeFollowerKnowsNewKinds(t *testing.T) {
+	c := newKubeCluster(t)
+	c.promoteOther()
+	const dials = "/apis/example.test/v1/namespaces/default/dials"
+	c.client.Do("GET", dials, "").Want(404)
+	c.leader.Kube("").Do("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", `{metadata: {name: dials.example.test}, spec: {
+  group: example.test, scope: Namespaced, names: {plural: dials, kind: Dial},
+  versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]}}`).Want(201)
+	// The follower never receives the definition.
+	for _, path := range []string{"/apis", "/apis/example.test/v1", "/openapi/v3", dials + "?resourceVersion=0"} {
+		c.client.Do("GET", path, "").Want(200, "example.test")
+	}
+	c.client.Do("POST", dials, `{apiVersion: example.test/v1, kind: Dial, metadata: {name: a}}`).Want(201)
+}
+
 func TestKubeFollowerDoesNotForwardToFormerLeader(t *testing.T) {
 	c := newKubeCluster(t)
 	c.promoteOther()

@@ -133,3 +133,22 @@ func TestCustomOpenAPI(t *testing.T) {
 		t.Errorf("the definitions lack Dial or Pod, or have duplicates: %v", names)
 	}
 }
+
+func TestAggregatedRoleShowsItsRules(t *testing.T) {
+	k := apitest.New(t).Kube("")
+	const roles = "/apis/rbac.authorization.k8s.io/v1/clusterroles"
+	k.Do("POST", roles, `{metadata: {name: all}, aggregationRule: {clusterRoleSelectors: [{matchLabels: {part: "yes"}}]}}`).Want(201)
+	k.Do("POST", roles, `{metadata: {name: part, labels: {part: "yes"}}, rules: [{apiGroups: [example.test], resources: [dials], verbs: [get]}]}`).Want(201)
+	shown := k.Do("GET", roles+"/all", "").Want(200, `"dials"`)
+	if got, want := metadata(k.Do("PUT", roles+"/all", shown.Body).Want(200)).ResourceVersion, metadata(shown).ResourceVersion; got != want {
+		t.Errorf("writing the role back moved its version from %s to %s", want, got)
+	}
+}
+
+func TestAutoscalerAcceptsCustomTarget(t *testing.T) {
+	k := apitest.New(t).Kube("")
+	for apiVersion, code := range map[string]int{"example.test/v1": 201, "apps/v1": 422} {
+		k.Do("POST", "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers",
+			`{metadata: {generateName: a}, spec: {maxReplicas: 3, scaleTargetRef: {apiVersion: `+apiVersion+`, kind: Dial, name: a}}}`).Want(code)
+	}
+}
