@@ -70,6 +70,11 @@ func userObjects(w *apitest.World) map[string]any {
 			for _, field := range []string{"uid", "creationTimestamp", "generation", "managedFields"} {
 				delete(meta, field)
 			}
+			if kind == object.KindCustomResourceDefinition { // the restore establishes it again
+				for _, c := range doc["status"].(map[string]any)["conditions"].([]any) {
+					delete(c.(map[string]any), "lastTransitionTime")
+				}
+			}
 			out[row.Key.String()] = doc
 		}
 	})
