@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -379,6 +380,18 @@ func writtenRow(t *testing.T, text string) *state.Row {
 	return objecttest.Row(t, obj, 1)
 }
 
+func definitionRow(t *testing.T) *state.Row {
+	t.Helper()
+	return objecttest.Row(t, &apiextensionsv1.CustomResourceDefinition{
+		ObjectMeta: metav1.ObjectMeta{Name: "databases.example.test", UID: "u", CreationTimestamp: objecttest.Before(time.Hour)},
+		Spec: apiextensionsv1.CustomResourceDefinitionSpec{
+			Group: "example.test", Scope: apiextensionsv1.NamespaceScoped,
+			Names:    apiextensionsv1.CustomResourceDefinitionNames{Kind: "Database", Plural: "databases", ShortNames: []string{"db"}},
+			Versions: []apiextensionsv1.CustomResourceDefinitionVersion{{Name: "v1", Served: true, Storage: true}, {Name: "v1beta1", Served: true}},
+		},
+	}, 1)
+}
+
 func TestTables(t *testing.T) {
 	all := map[string][]*state.Row{
 		object.KindPod: podRows(t), object.KindNode: nodeRows(t), object.KindDeployment: {deploymentRow(t)}, object.KindStatefulSet: {statefulSetRow(t)}, object.KindDaemonSet: {daemonSetRow(t)}, object.KindReplicaSet: {replicaSetRow(t)}, object.KindReplicationController: {replicationControllerRow(t)}, object.KindJob: jobRows(t), object.KindCronJob: cronJobRows(t), object.KindRevision: revisionRows(t),
@@ -397,6 +410,7 @@ func TestTables(t *testing.T) {
 		object.KindTLSCertificate:                 {certificateRow(t)},
 		object.KindRouter:                         {writtenRow(t, objecttest.Router)},
 		object.KindAddressPool:                    {writtenRow(t, objecttest.AddressPool)},
+		object.KindCustomResourceDefinition:       {definitionRow(t)},
 		object.KindMutatingWebhookConfiguration:   {writtenRow(t, objecttest.MutatingWebhookConfiguration)},
 		object.KindValidatingWebhookConfiguration: {writtenRow(t, objecttest.ValidatingWebhookConfiguration)},
 		object.KindPodDisruptionBudget:            {budgetRow(t)}, object.KindHorizontalPodAutoscaler: {autoscalerRow(t)},
