@@ -91,7 +91,7 @@ func cors(f *gatewayv1.HTTPCORSFilter) *route.CORS {
 	return &route.CORS{
 		Origins: texts(f.AllowOrigins), Methods: strings.Join(texts(f.AllowMethods), ", "), Headers: strings.Join(texts(f.AllowHeaders), ", "),
 		ExposeHeaders: strings.Join(texts(f.ExposeHeaders), ", "), Credentials: ptr.Deref(f.AllowCredentials, false),
-		MaxAge: time.Duration(f.MaxAge) * time.Second,
+		MaxAge: time.Duration(f.MaxAge) * time.Second, Greedy: true,
 	}
 }
 

@@ -129,6 +129,9 @@ type CORS struct {
 	ExposeHeaders string        `json:"exposeHeaders,omitempty"`
 	Credentials   bool          `json:"credentials,omitempty"`
 	MaxAge        time.Duration `json:"maxAge,omitempty"`
+	// Greedy selects Gateway API's wildcards. A "*" in an origin matches any number of labels. With
+	// Credentials, an origin, method or header of "*" is answered with the request's value.
+	Greedy bool `json:"greedy,omitempty"`
 }
 
 // BasicAuth requires HTTP basic authentication.

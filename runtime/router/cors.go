@@ -18,12 +18,14 @@ func isPreflight(r *http.Request) bool {
 func addCORSHeaders(h http.Header, r *http.Request, c *route.CORS) {
 	h.Del("Access-Control-Allow-Origin")
 	h.Del("Access-Control-Allow-Credentials")
-	// The origin is never reflected for "*": with credentials, any site could then act as the user.
+	// Browsers ignore "*" in a request with credentials. Reflecting the origin instead lets any site
+	// act as the user, so it is only done where Gateway API requires it.
+	echo := c.Greedy && c.Credentials
 	origin := "*"
-	if !slices.Contains(c.Origins, "*") {
+	if echo || !slices.Contains(c.Origins, "*") {
 		h.Add("Vary", "Origin")
 		origin = r.Header.Get("Origin")
-		if !slices.ContainsFunc(c.Origins, func(allowed string) bool { return originMatches(allowed, origin) }) {
+		if !slices.ContainsFunc(c.Origins, func(allowed string) bool { return originMatches(allowed, origin, c.Greedy) }) {
 			return
 		}
 	}
@@ -38,15 +40,25 @@ func addCORSHeaders(h http.Header, r *http.Request, c *route.CORS) {
 		set("Access-Control-Allow-Credentials", "true")
 	}
 	if isPreflight(r) {
-		set("Access-Control-Allow-Methods", cmp.Or(c.Methods, "GET, PUT, POST, DELETE, PATCH, OPTIONS"))
-		set("Access-Control-Allow-Headers", cmp.Or(c.Headers, r.Header.Get("Access-Control-Request-Headers")))
+		methods, headers := c.Methods, c.Headers
+		if echo && methods == "*" {
+			methods = r.Header.Get("Access-Control-Request-Method")
+		}
+		if echo && headers == "*" {
+			headers = ""
+		}
+		set("Access-Control-Allow-Methods", cmp.Or(methods, "GET, PUT, POST, DELETE, PATCH, OPTIONS"))
+		set("Access-Control-Allow-Headers", cmp.Or(headers, r.Header.Get("Access-Control-Request-Headers")))
 		if c.MaxAge > 0 {
 			set("Access-Control-Max-Age", strconv.Itoa(int(c.MaxAge.Seconds())))
 		}
 	}
 }
 
-func originMatches(allowed, origin string) bool {
+func originMatches(allowed, origin string, greedy bool) bool {
+	if allowed == "*" {
+		return origin != ""
+	}
 	allowed, origin = strings.ToLower(allowed), strings.ToLower(origin)
 	scheme, domain, wildcard := strings.Cut(allowed, "*")
 	if !wildcard {
@@ -54,5 +66,8 @@ func originMatches(allowed, origin string) bool {
 	}
 	rest, hasScheme := strings.CutPrefix(origin, scheme)
 	label, hasDomain := strings.CutSuffix(rest, domain)
+	if greedy {
+		label = strings.ReplaceAll(label, ".", "")
+	}
 	return hasScheme && hasDomain && label != "" && strings.Trim(label, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
 }

@@ -4,6 +4,7 @@ package labtest
 
 import (
 	"context"
+	"debug/elf"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -184,9 +185,32 @@ func (k *kubeLab) importImage(ref string, programs ...string) {
 		for _, m := range library.FindAllStringSubmatch(k.do(k.client("ldd", k.lookPath(program))).out, -1) {
 			files[m[1]] = "/" + m[1]
 		}
+		if path := k.loader(k.lookPath(program)); path != "" {
+			files[path[1:]] = path
+		}
 	}
 	config := v1.Config{Env: []string{"PATH=/bin"}}
 	k.skein("image", "import", saveGuideImage(k.T, ref, empty.Image, guideLayer(k.T, files), config))
+}
+
+// loader returns the path of a program's dynamic loader, or "". A position-independent program
+// needs one even if it uses no libraries.
+func (k *kubeLab) loader(program string) string {
+	k.Helper()
+	f, err := elf.Open(program)
+	if err != nil {
+		k.Fatal(err)
+	}
+	defer f.Close()
+	section := f.Section(".interp")
+	if section == nil {
+		return ""
+	}
+	path, err := section.Data()
+	if err != nil {
+		k.Fatal(err)
+	}
+	return strings.TrimRight(string(path), "\x00")
 }
 
 // Unmodified Kubernetes clients work with the kubeconfig that skein writes.

@@ -100,7 +100,7 @@ func explainEndpoints(e *kind.Explanation, obj kind.Object, facts kind.Facts) {
 }
 
 var sliceRules = []schema.Rule{
-	schema.AcceptOnly("addressType", []string{"IPv4"}, "only IPv4 is supported; to point to a DNS name, use a Service of type ExternalName"),
+	schema.AcceptOnly("addressType", []string{"IPv4", "IPv6"}, "to point to a DNS name, use a Service of type ExternalName"),
 	schema.Accept("endpoints.addresses", "endpoints.hostname", "endpoints.conditions.ready", "endpoints.conditions.serving", "endpoints.conditions.terminating",
 		"ports.name", "ports.protocol", "ports.port", "ports.appProtocol"),
 	schema.ClusterSets("endpoints.nodeName", "endpoints.targetRef", "endpoints.zone", "endpoints.hints", "endpoints.deprecatedTopology"),
@@ -122,6 +122,11 @@ func defaultSlice(s *discoveryv1.EndpointSlice) {
 func validateSlice(p *schema.Problems, s *discoveryv1.EndpointSlice) {
 	if s.Labels[LabelServiceName] == "" {
 		p.Hint(schema.Keyed("metadata.labels", LabelServiceName), "set it to the name of the Service that these endpoints belong to", "is required")
+	}
+	// Dual-stack manifests have a slice for each address family, even if one stays empty.
+	if s.AddressType == discoveryv1.AddressTypeIPv6 && len(s.Endpoints) > 0 {
+		p.Hint("addressType", "use IPv4; an IPv6 slice must have no endpoints", "only IPv4 is supported")
+		return
 	}
 	if len(s.Endpoints) > maxEndpoints {
 		p.Add("endpoints", "has %d entries; the limit is %d", len(s.Endpoints), maxEndpoints)
