@@ -25,4 +25,8 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata: {name: queues}
 webhooks:
-- {name: queues.example.com, rules: [{apiGroups: [example.com], apiVersions: [v1], operations: [CREATE], resources: [queues]}]}
+- name: queues.example.com
+  clientConfig: {service: {namespace: default, name: queues}}
+  sideEffects: None
+  admissionReviewVersions: [v1]
+  rules: [{apiGroups: [example.com], apiVersions: [v1], operations: [CREATE], resources: [queues]}]
