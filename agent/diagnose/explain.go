@@ -40,6 +40,9 @@ func (dg *Diagnoser) ExplainObject(ctx context.Context, ref *skeinv1.ObjectRef) 
 	}
 	f := &facts{Diagnoser: dg, ctx: ctx}
 	if custom, ok := obj.(*object.Custom); ok {
+		if report := dg.gatewayReport(row.Key); report != nil {
+			return dg.explainHolds(f.explainGateway(report), obj), f.err
+		}
 		return dg.explainHolds(f.explainCustom(custom, row), obj), f.err
 	}
 	if explanation := f.Explain(obj); explanation != nil {

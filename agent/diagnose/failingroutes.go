@@ -9,10 +9,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/gateway"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/routestats"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -22,7 +25,22 @@ const (
 	minRouteFailures     = 3
 )
 
-type routeID struct{ namespace, ingress, service, host, path string }
+// A routeID identifies one backend of a rule.
+type routeID struct {
+	owner       state.Key    // an Ingress or a route
+	backend     route.Target // without a port
+	scope, host string
+	path        string
+}
+
+func routeOf(stats *routestats.Route) routeID {
+	scope, host := sites.SplitHostKey(stats.Host)
+	return routeID{
+		owner:   state.Key{Kind: gateway.RowKind(stats.Kind), Namespace: stats.Namespace, Name: stats.Ingress},
+		backend: route.Target{Namespace: cmp.Or(stats.ServiceNamespace, stats.Namespace), Service: stats.Service},
+		scope:   scope, host: host, path: stats.Path,
+	}
+}
 
 // routeOutcomes sums a route's recent requests over all nodes.
 type routeOutcomes struct {
@@ -37,7 +55,8 @@ func mostlyFail(requests, failures int) bool {
 }
 
 // failingRoutes describes the routes whose recent requests mostly got no response from a Service
-// that has ready endpoints. It reports one route for each Service of an Ingress.
+// that has ready endpoints. It reports one route for each Service of an Ingress, an
+// HTTPRoute or a GRPCRoute.
 func (dg *Diagnoser) failingRoutes(ctx context.Context) ([]Problem, error) {
 	if len(dg.Cfg.Consensus.Store().List(object.KindSite, "", "")) == 0 {
 		return nil, nil
@@ -55,7 +74,7 @@ func (dg *Diagnoser) failingRoutes(ctx context.Context) ([]Problem, error) {
 	var problems []Problem
 	reported := map[routeID]bool{}
 	for _, id := range ids {
-		r, service := routes[id], routeID{namespace: id.namespace, ingress: id.ingress, service: id.service}
+		r, service := routes[id], routeID{owner: id.owner, backend: id.backend}
 		where := ""
 		switch {
 		case reported[service]:
@@ -72,11 +91,11 @@ func (dg *Diagnoser) failingRoutes(ctx context.Context) ([]Problem, error) {
 			continue
 		}
 		reported[service] = true
-		key := state.Key{Kind: object.KindIngress, Namespace: id.namespace, Name: id.ingress}
-		problems = append(problems, objectProblem(key, "requests/"+id.service, fmt.Sprintf(
-			"ingress %[1]s/%[2]s: most recent requests for %[3]s%[4]s fail%[5]s, because the router gets no response from service %[6]s: "+
-				`%[7]s; check the Service's targetPort, or run "skein -n %[1]s explain ingress/%[2]s"`,
-			id.namespace, id.ingress, id.host, id.path, where, id.service, cmp.Or(r.cause, "the request failed"))))
+		key, name := id.owner, serviceName(id.backend, id.owner.Namespace)
+		problems = append(problems, objectProblem(key, "requests/"+name, fmt.Sprintf(
+			"%s: most recent requests for %s%s fail%s, because the router gets no response from service %s: "+
+				`%s; check the Service's targetPort, or run "skein -n %s explain %s/%s"`,
+			routingName(key), id.host, id.path, where, name, cmp.Or(r.cause, "the request failed"), key.Namespace, routingNoun(key), key.Name)))
 	}
 	return problems, nil
 }
@@ -89,7 +108,7 @@ func (s *routerSet) recentOutcomes() (ids []routeID, routes map[routeID]*routeOu
 			if stats.RecentRequests == 0 {
 				continue
 			}
-			id := routeID{stats.Namespace, stats.Ingress, stats.Service, stats.Host, stats.Path}
+			id := routeOf(&stats)
 			r := routes[id]
 			if r == nil {
 				r = new(routeOutcomes)
@@ -111,10 +130,12 @@ func (s *routerSet) recentOutcomes() (ids []routeID, routes map[routeID]*routeOu
 // routeHasEndpoints reports whether a route still exists and its Service has ready endpoints. A
 // Service without them is reported with its Ingress or its workload.
 func (dg *Diagnoser) routeHasEndpoints(id routeID) (bool, error) {
-	site, _ := getObject[ingress.Site](dg, state.Key{Kind: object.KindSite, Name: ingress.SiteName(id.host)})
-	svc, _ := getObject[corev1.Service](dg, state.Key{Kind: object.KindService, Namespace: id.namespace, Name: id.service})
+	site, _ := getObject[ingress.Site](dg, state.Key{Kind: object.KindSite, Name: ingress.ScopedSiteName(id.scope, id.host)})
+	svc, _ := getObject[corev1.Service](dg, state.Key{Kind: object.KindService, Namespace: id.backend.Namespace, Name: id.backend.Service})
 	if site == nil || svc == nil || !slices.ContainsFunc(site.Spec.Rules, func(r route.Rule) bool {
-		return r.Problem == "" && id == routeID{r.Namespace, r.Ingress, r.Service, id.host, r.Path}
+		return r.Problem == "" && ruleOwner(&r) == id.owner && r.Path == id.path && slices.ContainsFunc(sites.Shares(&r), func(s route.Share) bool {
+			return s.Namespace == id.backend.Namespace && s.Service == id.backend.Service
+		})
 	}) {
 		return false, nil
 	}

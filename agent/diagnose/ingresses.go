@@ -6,6 +6,7 @@ import (
 	"github.com/skein-dev/skein/agent/printer"
 	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
 )
 
 func (dg *Diagnoser) siteResolver() *sites.Resolver {
@@ -26,22 +27,30 @@ func (dg *Diagnoser) summarizeIngresses(o *Overview, ingresses []*state.Row) err
 	r, sources := dg.siteResolver(), dg.newPodSources()
 	for _, row := range ingresses {
 		report := r.Diagnose(row.Key)
-		if err := sources.summarizeBackends(o, row.Key, &report); err != nil {
+		var rules []route.Rule
+		for _, h := range report.Hosts {
+			rules = append(rules, h.Rules...)
+		}
+		if err := sources.summarizeBackends(o, row.Key, rules); err != nil {
 			return err
 		}
-		issues := report.Issues
-		if len(issues) == 0 || issues[0].Level == sites.Info {
-			continue
-		}
-		text := fmt.Sprintf("ingress %s/%s: %s", row.Key.Namespace, row.Key.Name, issues[0].Message)
-		if len(issues) > 1 && issues[1].Level == sites.Problem {
-			text += fmt.Sprintf(` (for more problems, see "skein describe ingress %s -n %s")`, row.Key.Name, row.Key.Namespace)
-		}
-		if issues[0].Level == sites.Problem {
-			o.add(objectProblem(row.Key, "health", text))
-		} else {
-			o.Notes = append(o.Notes, text)
-		}
+		summarizeIssues(o, row.Key, report.Issues)
 	}
 	return nil
+}
+
+// summarizeIssues adds the first issue of an Ingress or a Gateway API object to o.
+func summarizeIssues(o *Overview, key state.Key, issues []sites.Issue) {
+	if len(issues) == 0 || issues[0].Level == sites.Info {
+		return
+	}
+	text := routingName(key) + ": " + issues[0].Message
+	if len(issues) > 1 && issues[1].Level == sites.Problem {
+		text += fmt.Sprintf(` (for more problems, see "skein describe %s %s -n %s")`, routingNoun(key), key.Name, key.Namespace)
+	}
+	if issues[0].Level == sites.Problem {
+		o.add(objectProblem(key, "health", text))
+	} else {
+		o.Notes = append(o.Notes, text)
+	}
 }

@@ -61,6 +61,7 @@ func (dg *Diagnoser) Related(kind object.Kind, row *state.Row) printer.Related {
 			}
 		}
 	}
+	dg.relateGateway(&out, row.Key)
 	out.Warnings = append(out.Warnings, dg.holdLines(row.Key)...)
 	return out
 }

@@ -240,6 +240,7 @@ func (s *routerSet) checkTraffic(t *siteTarget, rules []route.Rule, now time.Tim
 		at               time.Time
 		node, text, path string
 		namespace, name  string
+		kind             string
 	}
 	for _, r := range s.nodes {
 		for _, loop := range r.stats.Loops {
@@ -251,10 +252,13 @@ func (s *routerSet) checkTraffic(t *siteTarget, rules []route.Rule, now time.Tim
 			if stats.Host != t.site.Host || now.Sub(stats.LastErrorTime) >= recentTraffic || stats.LastErrorTime.Before(last.at) {
 				continue
 			}
-			i := slices.IndexFunc(rules, func(rule route.Rule) bool { return rule.Path == stats.Path && rule.Ingress == stats.Ingress })
+			i := slices.IndexFunc(rules, func(rule route.Rule) bool {
+				return rule.Path == stats.Path && ruleOwner(&rule) == routeOf(&stats).owner
+			})
 			if i >= 0 && rules[i].Problem == "" {
 				last.at, last.node, last.text = stats.LastErrorTime, r.node.Name, stats.LastError
-				last.namespace, last.name, last.path = rules[i].Namespace, rules[i].Service, rules[i].Path
+				last.namespace, last.name, last.path = cmp.Or(stats.ServiceNamespace, stats.Namespace), stats.Service, rules[i].Path
+				last.kind = stats.Kind
 			}
 		}
 	}
@@ -270,6 +274,10 @@ func (s *routerSet) checkTraffic(t *siteTarget, rules []route.Rule, now time.Tim
 		check.Details = []string{fmt.Sprintf("The request arrived on %s and matched %s.", last.node, cmp.Or(last.path, "the default backend"))}
 		check.Hint = fmt.Sprintf(`check that the Pods listen on the Service's target port and use the protocol in the annotation `+
 			`%sbackend-protocol (HTTP by default); run "skein -n %s logs svc/%s" to see their logs`, ingress.NginxPrefix, last.namespace, last.name)
+		if last.kind != route.KindIngress {
+			check.Hint = fmt.Sprintf(`check that the Pods listen on the Service's target port and use the protocol in its appProtocol `+
+				`(HTTP by default); run "skein -n %s logs svc/%s" to see their logs`, last.namespace, last.name)
+		}
 	}
 }
 

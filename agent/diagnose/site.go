@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/gateway"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -51,16 +53,21 @@ type siteChecker struct {
 	routers  *routerSet
 	thorough bool
 	reports  map[state.Key]sites.Report
+	gateways map[state.Key]*gateway.Report // nil until first used
 }
 
 // A siteTarget is a host to check, together with the report that is being built for it.
 type siteTarget struct {
 	*skeinv1.SiteReport
-	tls  bool
-	path string            // decoded; empty if the target is an Ingress
-	site *ingress.SiteSpec // the Site that receives the requests; nil if there is none
+	tls     bool
+	request route.Request     // unset if the target is an Ingress
+	site    *ingress.SiteSpec // the Site that receives the requests; nil if there is none
 	// ingress is the Ingress whose rules are checked. It is unset if the target is a URL.
 	ingress state.Key
+	// owner is the Ingress or the route whose rule matches a URL.
+	owner state.Key
+	// gateway is set instead of site if the URL refers to a port that a Gateway does not share.
+	gateway *gateway.Gateway
 	// version is the log index that a router must have applied to serve the host as reported.
 	version uint64
 }
@@ -176,11 +183,19 @@ func (c *siteChecker) urlTarget(text string) (*siteTarget, error) {
 	}
 	t := &siteTarget{
 		SiteReport: &skeinv1.SiteReport{Url: text, Host: strings.Trim(route.HostName(u.Host), "[]")},
-		tls:        u.Scheme == "https", path: cmp.Or(u.Path, "/"),
+		tls:        u.Scheme == "https",
 	}
-	for _, host := range hostCandidates(t.Host) {
-		if t.site == nil {
-			t.site, _ = c.resolver.Site(host)
+	t.request = route.Request{Path: cmp.Or(u.Path, "/"), Method: http.MethodGet, Host: u.Host, RawQuery: u.RawQuery, TLS: t.tls}
+	for host, deep := range route.Hosts(t.Host) {
+		if site, _ := c.resolver.Site(host); site != nil && (!deep || site.AnyDepth) {
+			t.site, t.request.Deep = site, deep
+			break
+		}
+	}
+	standard := map[bool]string{false: "80", true: "443"}[t.tls]
+	if port := cmp.Or(u.Port(), standard); port != standard || t.site == nil {
+		if t.gateway = c.gatewayWithOwnPort(t.Host, port); t.gateway != nil {
+			t.site = nil
 		}
 	}
 	return t, nil
@@ -245,16 +260,20 @@ func (c *siteChecker) checkHost(t *siteTarget) []route.Rule {
 		c.addOwner(t, t.ingress)
 		return report.Hosts[slices.IndexFunc(report.Hosts, func(h sites.HostReport) bool { return h.Name == t.Host })].Rules
 	}
+	if t.gateway != nil {
+		addOwnPort(t)
+		return nil
+	}
 	var rules []route.Rule
 	if t.site != nil {
-		if i := route.NewMatcher(t.site.Rules).Match(t.path); i >= 0 {
+		if i := route.NewMatcher(t.site.Rules).MatchRequest(&t.request); i >= 0 {
 			rules = t.site.Rules[i : i+1]
 		}
 	}
 	result := checkProblem
 	if len(rules) > 0 {
-		result = checkWarning
-		c.addOwner(t, state.Key{Kind: object.KindIngress, Namespace: rules[0].Namespace, Name: rules[0].Ingress})
+		result, t.owner = checkWarning, ruleOwner(&rules[0])
+		c.addOwner(t, t.owner)
 	}
 	// The user may expect an Ingress that is not being served, so report those too.
 	for _, host := range hostCandidates(t.Host) {
@@ -268,6 +287,7 @@ func (c *siteChecker) checkHost(t *siteTarget) []route.Rule {
 			break
 		}
 	}
+	c.addGatewayProblems(t, result)
 	if t.site == nil && len(t.Checks) == 0 {
 		c.addUnknownHost(t)
 	}
@@ -279,9 +299,14 @@ const maxSameChecks = 10
 
 func (c *siteChecker) addUnknownHost(t *siteTarget) {
 	check := t.add("host", checkProblem, "no Ingress has a rule for %s", t.Host)
+	if len(c.resolver.Gateways().Gateways) > 0 {
+		check.Summary = "no Ingress or route has a rule for " + t.Host
+	}
 	var known []string
 	for _, row := range c.Cfg.Consensus.Store().List(object.KindSite, "", "") {
-		known = append(known, row.Key.Name)
+		if !ingress.IsScoped(row.Key.Name) {
+			known = append(known, row.Key.Name)
+		}
 	}
 	if _, err := netip.ParseAddr(t.Host); err == nil {
 		check.Hint = `run "skein get ingresses -A" to list the available hosts`
@@ -292,15 +317,24 @@ func (c *siteChecker) addUnknownHost(t *siteTarget) {
 	}
 }
 
-// addOwner reports the Ingress that serves a target, and whether the leader has stored its Site.
+// addOwner reports the Ingress or the route that serves a target, and whether the leader has
+// stored its Site.
 func (c *siteChecker) addOwner(t *siteTarget, key state.Key) {
-	check := t.add("host", checkOK, "ingress %s/%s serves %s", key.Namespace, key.Name, sites.HostText(t.site.Host))
-	for _, issue := range c.report(key).Issues {
+	check := t.add("host", checkOK, "%s serves %s", routingName(key), sites.HostText(t.site.Host))
+	var issues []sites.Issue
+	if key.Kind == object.KindIngress {
+		issues = c.report(key).Issues
+	} else {
+		issues = c.gatewayIssues(key)
+	}
+	for _, issue := range issues {
 		if issue.Level == sites.Info && issue.Reason != sites.ReasonHostConflict && issue.Reason != sites.ReasonInvalidTLSSecret {
 			check.Details = append(check.Details, "Note: "+issue.Message)
 		}
 	}
-	c.addUnusedSecret(t, key, check)
+	if key.Kind == object.KindIngress {
+		c.addUnusedSecret(t, key, check)
+	}
 	stored, version := getObject[ingress.Site](c.Diagnoser, state.Key{Kind: object.KindSite, Name: ingress.SiteName(t.site.Host)})
 	if t.version = version; stored == nil || !sameJSON(&stored.Spec, t.site) {
 		t.add("host", checkPending, "the leader has not applied the latest change yet")

@@ -24,24 +24,19 @@ func (c *siteChecker) checkRules(t *siteTarget, rules []route.Rule) error {
 	if len(rules) == 0 {
 		addNoRule(t)
 	}
-	var backends []*route.Rule
 	listed := map[bool]int{} // number of rules, keyed by whether they have a problem
 	for i := range rules {
 		rule := &rules[i]
 		if listed[rule.Problem != ""]++; listed[rule.Problem != ""] <= maxSameChecks {
 			addRule(t, rule)
 		}
-		sameBackend := func(other *route.Rule) bool { return other.Service == rule.Service && other.Port == rule.Port }
-		if rule.Problem == "" && rule.Options.Redirect == nil && !slices.ContainsFunc(backends, sameBackend) {
-			backends = append(backends, rule)
-		}
 	}
-	for _, rule := range backends {
-		if err := c.checkService(t, rule); err != nil {
+	for _, target := range ruleBackends(rules) {
+		if err := c.checkService(t, target); err != nil {
 			return err
 		}
-		if problem := routernet.PolicyProblem(c.Cfg.Consensus.Store(), rule.Namespace, rule.Service, rule.Port); problem != "" {
-			t.add("policy", checkProblem, "%s", problem).Hint = fmt.Sprintf(`edit the policy with "skein -n %s edit networkpolicy NAME"`, rule.Namespace)
+		if problem := routernet.PolicyProblem(c.Cfg.Consensus.Store(), target.Namespace, target.Service, target.Port); problem != "" {
+			t.add("policy", checkProblem, "%s", problem).Hint = fmt.Sprintf(`edit the policy with "skein -n %s edit networkpolicy NAME"`, target.Namespace)
 		}
 	}
 	return nil
@@ -50,11 +45,15 @@ func (c *siteChecker) checkRules(t *siteTarget, rules []route.Rule) error {
 func addNoRule(t *siteTarget) {
 	var paths []string
 	for _, rule := range t.site.Rules[:min(len(t.site.Rules), maxSameChecks)] {
-		paths = append(paths, fmt.Sprintf("%s (%s)", rule.Path, rule.Type))
+		paths = append(paths, fmt.Sprintf("%s (%s%s)", rule.Path, rule.Type, conditionText(&rule)))
 	}
-	check := t.add("rule", checkProblem, "no rule for %s matches %s, so the router responds with 404", sites.HostText(t.site.Host), route.Clean(t.path))
+	check := t.add("rule", checkProblem, "no rule for %s matches %s, so the router responds with 404", sites.HostText(t.site.Host), route.Clean(t.request.Path))
 	if len(paths) > 0 {
 		check.Details = []string{"The host's paths include " + strings.Join(paths, ", ") + "."}
+	}
+	if len(t.site.Rules) == 0 || t.site.Rules[0].Kind != route.KindIngress {
+		check.Hint = `the check assumes a GET request without headers; run "skein get httproutes -A" to list the routes`
+		return
 	}
 	check.Hint = fmt.Sprintf(`add a rule with "skein -n %s expose deploy/NAME --host %s --path PATH"`, t.site.Owner, quoteHost(t.Host))
 }
@@ -66,8 +65,12 @@ func addRule(t *siteTarget, rule *route.Rule) {
 	}
 	if rule.Problem != "" {
 		check := t.add("rule", checkProblem, "the rule for %s is unusable: %s", name, rule.Problem)
-		check.Hint = fmt.Sprintf(`run "skein -n %[1]s describe ingress/%[2]s" to see the details, or "skein -n %[1]s edit ingress/%[2]s" to change the rule`,
-			rule.Namespace, rule.Ingress)
+		check.Hint = fmt.Sprintf(`run "skein -n %[1]s describe %[2]s" to see the details, or "skein -n %[1]s edit %[2]s" to change the rule`,
+			rule.Namespace, routingNoun(ruleOwner(rule))+"/"+rule.Ingress)
+		return
+	}
+	if rule.Kind != route.KindIngress {
+		addRouteRule(t, name, rule)
 		return
 	}
 	if o.Redirect != nil {
@@ -90,9 +93,9 @@ func addRule(t *siteTarget, rule *route.Rule) {
 	}
 }
 
-// checkService checks that the Service of a rule has a ready endpoint.
-func (c *siteChecker) checkService(t *siteTarget, rule *route.Rule) error {
-	svc, _ := getObject[corev1.Service](c.Diagnoser, state.Key{Kind: object.KindService, Namespace: rule.Namespace, Name: rule.Service})
+// checkService checks that the Service of a backend has a ready endpoint.
+func (c *siteChecker) checkService(t *siteTarget, target route.Target) error {
+	svc, _ := getObject[corev1.Service](c.Diagnoser, state.Key{Kind: object.KindService, Namespace: target.Namespace, Name: target.Service})
 	if svc == nil {
 		return nil // deleted since the rule was resolved
 	}
@@ -173,30 +176,29 @@ func (p podSources) backendState(svc *corev1.Service) (b backendState, err error
 	return b, err
 }
 
-// summarizeBackends adds to o the Services of an Ingress that have no ready endpoints and no Pods
-// that could provide one. Pods that exist but are not ready are reported with their workloads.
-func (p podSources) summarizeBackends(o *Overview, key state.Key, report *sites.Report) error {
+// summarizeBackends adds to o the Services of an Ingress or a route that have no ready endpoints and
+// no Pods that could provide one. Pods that exist but are not ready are reported with their
+// workloads.
+func (p podSources) summarizeBackends(o *Overview, key state.Key, rules []route.Rule) error {
 	seen := map[string]bool{}
-	for _, h := range report.Hosts {
-		for _, rule := range h.Rules {
-			if rule.Problem != "" || rule.Options.Redirect != nil || seen[rule.Service] || rule.Namespace != key.Namespace {
-				continue
-			}
-			seen[rule.Service] = true
-			svc, _ := getObject[corev1.Service](p.Diagnoser, state.Key{Kind: object.KindService, Namespace: key.Namespace, Name: rule.Service})
-			if svc == nil {
-				continue
-			}
-			b, err := p.backendState(svc)
-			prefix := fmt.Sprintf("ingress %s/%s: requests for service %s get status 503: ", key.Namespace, key.Name, svc.Name)
-			switch {
-			case err != nil:
-				return err
-			case b.stopped != "": // the workload may have been stopped on purpose
-				o.Notes = append(o.Notes, prefix+b.stopped+" has no Pods")
-			case b.misconfig != "":
-				o.add(objectProblem(key, "backend/"+svc.Name, prefix+b.misconfig).causedBy(objectProblem(object.KeyOf(svc), "selector", "").ID))
-			}
+	for _, target := range ruleBackends(rules) {
+		if seen[target.Service] || target.Namespace != key.Namespace {
+			continue
+		}
+		seen[target.Service] = true
+		svc, _ := getObject[corev1.Service](p.Diagnoser, state.Key{Kind: object.KindService, Namespace: key.Namespace, Name: target.Service})
+		if svc == nil {
+			continue
+		}
+		b, err := p.backendState(svc)
+		prefix := fmt.Sprintf("%s: requests for service %s get status 503: ", routingName(key), svc.Name)
+		switch {
+		case err != nil:
+			return err
+		case b.stopped != "": // the workload may have been stopped on purpose
+			o.Notes = append(o.Notes, prefix+b.stopped+" has no Pods")
+		case b.misconfig != "":
+			o.add(objectProblem(key, "backend/"+svc.Name, prefix+b.misconfig).causedBy(objectProblem(object.KeyOf(svc), "selector", "").ID))
 		}
 	}
 	return nil

@@ -38,6 +38,9 @@ func (c *siteChecker) checkCertificate(t *siteTarget) error {
 			check.Result = checkProblem
 			check.Hint = fmt.Sprintf(`use http://, or request a certificate with "skein -n %s annotate ingress/%s %s=auto --overwrite"`,
 				t.site.Owner, ownerIngress(t.site), ingress.AnnotationTLS)
+			if !slices.ContainsFunc(t.site.Rules, func(r route.Rule) bool { return r.Kind == route.KindIngress }) {
+				check.Hint = "use http://, or add an HTTPS listener for this host to the Gateway"
+			}
 		}
 	}
 	redirects := slices.ContainsFunc(t.site.Rules, func(r route.Rule) bool { return r.Options.ForceHTTPS || leaf != nil && r.Options.RedirectToHTTPS })
@@ -61,7 +64,7 @@ func (c *siteChecker) checkCertificate(t *siteTarget) error {
 
 // ownerIngress returns the name of an Ingress in the namespace that owns a Site.
 func ownerIngress(site *ingress.SiteSpec) string {
-	if i := slices.IndexFunc(site.Rules, func(r route.Rule) bool { return r.Namespace == site.Owner }); i >= 0 {
+	if i := slices.IndexFunc(site.Rules, func(r route.Rule) bool { return r.Kind == route.KindIngress && r.Namespace == site.Owner }); i >= 0 {
 		return site.Rules[i].Ingress
 	}
 	return "NAME"

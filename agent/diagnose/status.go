@@ -376,6 +376,9 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 			o.Notes = append(o.Notes, health.Notes...)
 		}
 	}
+	if err := dg.summarizeGateways(o, list); err != nil {
+		return nil, err
+	}
 	o.add(dg.customProblems(list)...)
 	return perNode, nil
 }

@@ -20,15 +20,18 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"github.com/skein-dev/skein/agent/crd/builtin"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/internal/atomicfile"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // The forwarder exposes Services on the host's loopback interface: their node ports, published
-// ports and load balancer ports. While an Ingress exists, the forwarder also exposes the router's
-// ports. One watch tracks all Services, and another tracks all Ingresses.
+// ports and load balancer ports. While an Ingress or a Gateway uses the router's ports, the
+// forwarder also exposes those. There is one watch for each of the three kinds.
 const (
 	publishInterval = time.Second // retry interval for ports that are in use and agents that are down
 	publishFile     = "published.json"
@@ -70,24 +73,30 @@ func (p *publisher) run(ctx context.Context) error {
 			o.close()
 		}
 	}()
-	serviceUpdates, routerUpdates := make(chan []portForward), make(chan []portForward)
+	serviceUpdates, routerUpdates, gatewayUpdates := make(chan []portForward), make(chan []portForward), make(chan []portForward)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { p.follow(ctx, (*Lab).followServices, serviceUpdates) })
 	wg.Go(func() { p.follow(ctx, (*Lab).followIngresses, routerUpdates) })
+	wg.Go(func() { p.follow(ctx, (*Lab).followGateways, gatewayUpdates) })
 	ticker := time.NewTicker(publishInterval)
 	defer ticker.Stop()
-	var services, router []portForward
+	var services, ingresses, gateways []portForward
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case services = <-serviceUpdates:
-		case router = <-routerUpdates:
+		case ingresses = <-routerUpdates:
+		case gateways = <-gatewayUpdates:
 		case <-ticker.C:
 			if len(p.loggedErrors) == 0 {
 				continue
 			}
+		}
+		router := ingresses
+		if router == nil {
+			router = gateways
 		}
 		if err := p.set(ctx, filepath.Join(rootDir, p.name), assignPorts(slices.Concat(services, router))); err != nil {
 			p.log.Warn("cannot save published ports", "err", err)
@@ -123,6 +132,10 @@ func (l *Lab) followServices(ctx context.Context, n *node, updates chan<- []port
 
 func (l *Lab) followIngresses(ctx context.Context, n *node, updates chan<- []portForward) error {
 	return watchForwards(ctx, l, n, "ingresses", l.routerForwards, updates)
+}
+
+func (l *Lab) followGateways(ctx context.Context, n *node, updates chan<- []portForward) error {
+	return watchForwards(ctx, l, n, builtin.Gateways, l.gatewayForwards, updates)
 }
 
 // watchForwards implements a watchFunc for one kind.
@@ -283,13 +296,36 @@ func (l *Lab) routerForwards(ingresses []networkingv1.Ingress) []portForward {
 	if len(ingresses) == 0 {
 		return nil
 	}
-	out := []portForward{{Port: 80, nodePort: 80}, {Port: 443, nodePort: 443}}
+	var addresses []string
 	for i := range ingresses {
 		for _, status := range ingresses[i].Status.LoadBalancer.Ingress {
-			isNode := func(n *node) bool { return n.addr().String() == status.IP }
-			if status.IP != "" && !slices.ContainsFunc(l.Nodes, isNode) { // a pool address
-				out[0].addr, out[1].addr = net.JoinHostPort(status.IP, "80"), net.JoinHostPort(status.IP, "443")
-			}
+			addresses = append(addresses, status.IP)
+		}
+	}
+	return l.routerForwardsTo(addresses)
+}
+
+// gatewayForwards returns the forwards for the router's ports, or nil if no Gateway uses them. Only
+// such Gateways claim hosts. The other ports of Gateways have Services.
+func (l *Lab) gatewayForwards(gateways []gatewayv1.Gateway) []portForward {
+	gateways = slices.DeleteFunc(gateways, func(g gatewayv1.Gateway) bool { return g.Annotations[ingress.AnnotationClaims] == "" })
+	if len(gateways) == 0 {
+		return nil
+	}
+	var addresses []string
+	for i := range gateways {
+		for _, address := range gateways[i].Status.Addresses {
+			addresses = append(addresses, address.Value)
+		}
+	}
+	return l.routerForwardsTo(addresses)
+}
+
+func (l *Lab) routerForwardsTo(addresses []string) []portForward {
+	out := []portForward{{Port: 80, nodePort: 80}, {Port: 443, nodePort: 443}}
+	for _, ip := range addresses {
+		if ip != "" && !slices.ContainsFunc(l.Nodes, func(n *node) bool { return n.addr().String() == ip }) { // a pool address
+			out[0].addr, out[1].addr = net.JoinHostPort(ip, "80"), net.JoinHostPort(ip, "443")
 		}
 	}
 	return out

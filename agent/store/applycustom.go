@@ -144,7 +144,7 @@ func (s *Store) finishUntyped(ctx context.Context, w *untypedWrite, next *unstru
 		}
 		w.plan.next, w.plan.result.Warnings = prepared.Stored, append(w.plan.result.Warnings, prepared.Warnings...)
 	}
-	keepGatewayClaims(w.plan.next, w.plan.old)
+	keepGatewayAnnotations(w.plan.next, w.plan.old)
 	if w.row == nil {
 		keepSystemFields(w.plan.next, &metav1.ObjectMeta{UID: types.UID(s.cfg.UID()), CreationTimestamp: metav1.NewTime(s.cfg.Now().UTC().Truncate(time.Second))})
 	} else if keepSystemFields(w.plan.next, w.plan.old); sameExceptManagers(w.plan.next, w.plan.old) {

@@ -102,7 +102,7 @@ func (s *Store) planExtension(by Writer, req WriteRequest, out *Result) (*logv1.
 		old, _ := w.old.(*apiextensionsv1.CustomResourceDefinition)
 		w.next = mergeDefinition(next, old, req.Subresource)
 	}
-	keepGatewayClaims(w.next, w.old)
+	keepGatewayAnnotations(w.next, w.old)
 	out.Object, out.Generation = w.next, w.next.GetGeneration()
 	if exists {
 		encoded, err := object.Encode(w.next)

@@ -26,9 +26,17 @@ func TestUsersCannotChangeGatewayClaims(t *testing.T) {
 		"changed": {gateway("forged"), gateway("stored"), "stored"},
 		"removed": {gateway(""), gateway("stored"), "stored"},
 	} {
-		keepGatewayClaims(tt.next, tt.old)
+		keepGatewayAnnotations(tt.next, tt.old)
 		if got := tt.next.GetAnnotations()[ingress.AnnotationClaims]; got != tt.want {
 			t.Errorf("%s: got claims %q, want %q", name, got, tt.want)
 		}
+	}
+}
+
+func TestUsersCannotMarkClassAsBuiltin(t *testing.T) {
+	class := &object.Custom{Definition: builtin.GatewayClasses}
+	class.Annotations = map[string]string{object.AnnotationBuiltin: "true"}
+	if keepGatewayAnnotations(class, nil); len(class.Annotations) > 0 {
+		t.Errorf("got the annotations %v, want none", class.Annotations)
 	}
 }

@@ -9,11 +9,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/skein-dev/skein/agent/crd/builtin"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/sites"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // wakeForRollout wakes a sleeping Deployment whose template changes. The user who applies a broken
@@ -39,7 +42,9 @@ func (s *Store) warnSleep(a *autoscalingv2.HorizontalPodAutoscaler, workload obj
 		return nil, err
 	}
 	services = autoscaling.ServicesOf(d, services)
-	if !slices.ContainsFunc(services, func(svc *corev1.Service) bool { return autoscaling.CanWake(svc, ingresses) }) {
+	if !slices.ContainsFunc(services, func(svc *corev1.Service) bool {
+		return autoscaling.CanWake(svc, ingresses) || s.mayHaveRoute(object.KeyOf(svc), set)
+	}) {
 		return []string{autoscaling.NoWakerText(d)}, nil
 	}
 	var out []string
@@ -58,6 +63,14 @@ func (s *Store) warnSleep(a *autoscalingv2.HorizontalPodAutoscaler, workload obj
 	return out, nil
 }
 
+// mayHaveRoute reports whether a stored route uses a Service, or the set contains a route that could.
+func (s *Store) mayHaveRoute(service state.Key, set []manifest.Manifest) bool {
+	return slices.ContainsFunc(set, func(m manifest.Manifest) bool {
+		kind := m.Key().Kind
+		return kind == builtin.HTTPRoutes || kind == builtin.GRPCRoutes
+	}) || sites.RoutedServices(s.state(), s.cfg.Now())[service]
+}
+
 // warnUnrouted warns about request metrics of Services that the router does not use.
 func (s *Store) warnUnrouted(a *autoscalingv2.HorizontalPodAutoscaler, set []manifest.Manifest) ([]string, error) {
 	var out []string
@@ -69,7 +82,8 @@ func (s *Store) warnUnrouted(a *autoscalingv2.HorizontalPodAutoscaler, set []man
 		if err != nil {
 			return nil, err
 		}
-		if name := m.Object.DescribedObject.Name; !autoscaling.Routed(name, ingresses) {
+		name := m.Object.DescribedObject.Name
+		if !autoscaling.Routed(name, ingresses) && !s.mayHaveRoute(state.Key{Kind: object.KindService, Namespace: a.Namespace, Name: name}, set) {
 			out = append(out, fmt.Sprintf("no Ingress uses service/%s yet, so %s is 0: only requests through the router are counted",
 				name, autoscaling.RequestsPerSecond))
 		}

@@ -171,7 +171,8 @@ func TestCheckSites(t *testing.T) {
 			w.MustApply("{apiVersion: skein.dev/v1, kind: Router, metadata: {name: default}, spec: {trustedProxies: [198.51.100.0/24]}}")
 		}},
 		{name: "backend error", target: url, want: "WARNING errors: a request to service web failed", change: func(w *siteWorld) {
-			w.router.Stats = []byte(`{"routes":[{"host":"shop.test","path":"/app","ingress":"web","lastError":"refused","lastErrorTime":"` + now + `"}]}`)
+			w.router.Stats = []byte(`{"routes":[{"host":"shop.test","path":"/app","namespace":"default","ingress":"web","service":"web",` +
+				`"lastError":"refused","lastErrorTime":"` + now + `"}]}`)
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

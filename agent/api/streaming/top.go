@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/crd/builtin"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -33,9 +34,9 @@ type usageRow struct {
 	extra          []string // columns after the usage
 }
 
-// Top returns the current resource usage of nodes or Pods, or the requests for Ingresses.
+// Top returns the current resource usage of nodes or Pods, or the requests for Ingresses or routes.
 func (c *insideHandler) Top(ctx context.Context, req *skeinv1.TopRequest) (*skeinv1.TopResponse, error) {
-	kind, err := backend.LookupKind(req.GetKind())
+	kind, err := c.LookupAnyKind(req.GetKind())
 	if err != nil {
 		return nil, err
 	}
@@ -43,8 +44,8 @@ func (c *insideHandler) Top(ctx context.Context, req *skeinv1.TopRequest) (*skei
 	if err != nil {
 		return nil, backend.BadRequest("%v", err)
 	}
-	if kind.Name == object.KindIngress {
-		return c.topIngresses(ctx, req, match)
+	if kind.Name == object.KindIngress || kind.Name == builtin.HTTPRoutes || kind.Name == builtin.GRPCRoutes {
+		return c.topIngresses(ctx, kind.Name, req, match)
 	}
 	switch req.GetSortBy() {
 	case "", "cpu", "memory":

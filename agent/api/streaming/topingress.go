@@ -12,8 +12,11 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/gateway"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/sites"
+	"github.com/skein-dev/skein/internal/route"
 	"github.com/skein-dev/skein/internal/routestats"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -22,10 +25,10 @@ import (
 const requestWindow = 2 * time.Second
 
 // A routeID identifies a row of "top ingress".
-type routeID struct{ namespace, ingress, host, path, service string }
+type routeID struct{ kind, namespace, ingress, host, path, service string }
 
 func routeOf(s *routestats.Route) routeID {
-	return routeID{s.Namespace, s.Ingress, s.Host, s.Path, s.Service}
+	return routeID{gateway.RowKind(s.Kind), s.Namespace, s.Ingress, s.Host, s.Path, s.ServiceName()}
 }
 
 // routeUsage sums the requests for one route over all nodes.
@@ -36,12 +39,12 @@ type routeUsage struct {
 	latency                              [len(routestats.LatencyBuckets) + 1]uint64
 }
 
-// topIngresses measures the requests for the rules of the selected Ingresses.
-func (c *insideHandler) topIngresses(ctx context.Context, req *skeinv1.TopRequest, match func(map[string]string) bool) (*skeinv1.TopResponse, error) {
+// topIngresses measures the requests for the rules of the selected Ingresses or routes.
+func (c *insideHandler) topIngresses(ctx context.Context, kind string, req *skeinv1.TopRequest, match func(map[string]string) bool) (*skeinv1.TopResponse, error) {
 	if by := req.GetSortBy(); by != "" && by != "requests" {
 		return nil, backend.BadRequest("cannot sort by %q: must be requests", by)
 	}
-	routes, err := c.selectRoutes(req, match)
+	routes, err := c.selectRoutes(kind, req, match)
 	if err != nil {
 		return nil, err
 	}
@@ -69,18 +72,18 @@ func (c *insideHandler) topIngresses(ctx context.Context, req *skeinv1.TopReques
 	return out, nil
 }
 
-// selectRoutes returns an empty usage for each rule of the selected Ingresses.
-func (c *insideHandler) selectRoutes(req *skeinv1.TopRequest, match func(map[string]string) bool) (map[routeID]*routeUsage, error) {
+// selectRoutes returns an empty usage for each backend of each rule of the selected objects.
+func (c *insideHandler) selectRoutes(kind string, req *skeinv1.TopRequest, match func(map[string]string) bool) (map[routeID]*routeUsage, error) {
 	store, ns := c.Cfg.Consensus.Store(), backend.NamespaceOrDefault(req.GetNamespace())
 	if req.GetName() != "" {
-		if _, _, err := c.Row(&skeinv1.ObjectRef{Kind: "ingress", Namespace: ns, Name: req.GetName()}); err != nil {
+		if _, _, err := c.Row(&skeinv1.ObjectRef{Kind: kind, Namespace: ns, Name: req.GetName()}); err != nil {
 			return nil, err
 		}
 	} else if req.GetAllNamespaces() {
 		ns = ""
 	}
 	selected := map[[2]string]bool{}
-	for _, row := range store.List(object.KindIngress, ns, "") {
+	for _, row := range store.List(kind, ns, "") {
 		selected[[2]string{row.Key.Namespace, row.Key.Name}] = cmp.Or(req.GetName(), row.Key.Name) == row.Key.Name && match(object.Labels(row))
 	}
 	routes := map[routeID]*routeUsage{}
@@ -90,8 +93,16 @@ func (c *insideHandler) selectRoutes(req *skeinv1.TopRequest, match func(map[str
 			return nil, err
 		}
 		for i := range site.Spec.Rules {
-			if r := &site.Spec.Rules[i]; selected[[2]string{r.Namespace, r.Ingress}] {
-				routes[routeID{r.Namespace, r.Ingress, site.Spec.Host, r.Path, r.Service}] = &routeUsage{}
+			r := &site.Spec.Rules[i]
+			if gateway.RowKind(r.Kind) != kind || !selected[[2]string{r.Namespace, r.Ingress}] {
+				continue
+			}
+			for _, share := range sites.Shares(r) {
+				id := routeID{kind, r.Namespace, r.Ingress, route.HostKey(site.Spec.Scope, site.Spec.Host), r.Path, share.Service}
+				if share.Service != "" && share.Namespace != r.Namespace {
+					id.service = share.Namespace + "/" + share.Service
+				}
+				routes[id] = &routeUsage{}
 			}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -24,10 +25,13 @@ import (
 
 // gatewayState describes the last sync of Gateway API objects that succeeded.
 type gatewayState struct {
-	model    *gateway.Model
-	hosts    []string // on the shared ports
-	reported map[state.Key]reported
-	serving  map[string]bool // the UIDs of Gateways that have an address
+	model *gateway.Model
+	hosts []string // on the shared ports
+	// affectedBy holds the hosts whose Ingresses can affect a Gateway.
+	affectedBy map[string]bool
+	ours       map[state.Key]bool // the Gateways whose status the router maintains
+	reported   map[state.Key]reported
+	serving    map[string]bool // the UIDs of Gateways that have an address
 }
 
 // gatewaysChanged reports whether the Sites or the status of Gateway API objects may be outdated.
@@ -39,11 +43,42 @@ func (c *Controller) gatewaysChanged(changed map[state.Key]bool) bool {
 		return false
 	}
 	for key := range changed { // the Model has already checked the kinds that it depends on
-		if key.Kind != object.KindService && key.Kind != object.KindSecret && key.Kind != object.KindNamespace {
+		switch key.Kind {
+		case object.KindService, object.KindSecret, object.KindNamespace:
+		case object.KindIngress: // see affectedBy
+		default:
 			return true
 		}
 	}
-	return false
+	return changed[resync]
+}
+
+// gatewaysSynced records the Model that a successful sync has applied.
+func (c *Controller) gatewaysSynced() {
+	s := &c.gateways
+	s.model, s.hosts = c.resolver.Gateways(), c.resolver.GatewayHosts()
+	s.affectedBy, s.ours = map[string]bool{}, map[state.Key]bool{}
+	for _, g := range s.model.Gateways {
+		s.ours[g.Row.Key] = g.Ours
+		for _, h := range g.Hosts {
+			if s.affectedBy[h.Name] = true; ingress.Wildcard(h.Name) != "" {
+				s.affectedBy[ingress.Wildcard(h.Name)] = true
+			}
+		}
+	}
+}
+
+// releasedStatus returns the status for a Gateway that the router no longer serves. It equals that
+// of a new Gateway, so that another controller can take over.
+func releasedStatus(now time.Time) *gatewayv1.GatewayStatus {
+	status := &gatewayv1.GatewayStatus{}
+	for _, t := range []gatewayv1.GatewayConditionType{gatewayv1.GatewayConditionAccepted, gatewayv1.GatewayConditionProgrammed} {
+		status.Conditions = append(status.Conditions, metav1.Condition{
+			Type: string(t), Status: metav1.ConditionUnknown, Reason: string(gatewayv1.GatewayReasonPending),
+			Message: "the Gateway's class no longer belongs to the router", LastTransitionTime: controller.Stamp(now),
+		})
+	}
+	return status
 }
 
 // recordGatewayClaims records the hosts of Gateways. It runs before Sites are resolved, because a
@@ -82,10 +117,12 @@ func editCustom(ctx context.Context, out *batch, row *state.Row, edit func(*obje
 	if err != nil {
 		return err
 	}
-	if err := edit(decoded.(*object.Custom)); err != nil {
+	obj := decoded.(*object.Custom)
+	obj.SchemaID = "" // the edit is neither pruned nor defaulted
+	if err := edit(obj); err != nil {
 		return err
 	}
-	op, err := object.Put(decoded, row.Version)
+	op, err := object.Put(obj, row.Version)
 	if err != nil {
 		return err
 	}
@@ -147,7 +184,10 @@ func (c *Controller) writeAddress(ctx context.Context, out *batch, key state.Key
 // updateGateways writes the status of Gateway API objects and records their Events.
 func (c *Controller) updateGateways(ctx context.Context) error {
 	out, seen := &batch{term: c.Term}, map[state.Key]bool{}
-	serving := map[string]bool{}
+	serving, released := map[string]bool{}, map[state.Key]bool{}
+	for _, g := range c.resolver.Gateways().Gateways {
+		released[g.Row.Key] = !g.Ours && c.gateways.ours[g.Row.Key]
+	}
 	for _, report := range c.resolver.GatewayReports() {
 		key, uid := report.Row.Key, report.Row.UID
 		seen[key] = true
@@ -156,6 +196,9 @@ func (c *Controller) updateGateways(ctx context.Context) error {
 		c.gateways.reported[key] = c.recordIssues(about, c.gateways.reported[key], issues)
 		if serving[uid] = len(report.Addresses) > 0; serving[uid] && !c.gateways.serving[uid] && report.Status != nil {
 			c.Events.Eventf(about, corev1.EventTypeNormal, reasonServing, "the router serves this Gateway at %s", kind.ClipTo(strings.Join(report.Addresses, ", "), 200))
+		}
+		if released[key] {
+			report.Status = releasedStatus(c.Now())
 		}
 		if report.Status == nil {
 			continue

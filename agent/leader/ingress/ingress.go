@@ -1,6 +1,6 @@
 // Package ingress is the controller that maintains Sites, and the status and Events of Ingresses
 // and Gateway API objects. The routing decisions are made by packages sites and gateway. A change to
-// an Ingress only causes work for the hosts that it affects, and for the hosts of Gateways.
+// an Ingress only causes work for the hosts that it affects, unless a Gateway has one of them.
 package ingress
 
 import (
@@ -150,6 +150,9 @@ func (c *Controller) sync(ctx context.Context, changed map[state.Key]bool) error
 	for i := 0; i < len(hosts.list); i++ {
 		host := hosts.list[i]
 		hosts.add(c.resolver.Dependents(host)...)
+		if c.gateways.affectedBy[host] {
+			gateways, c.gateways.model = true, nil
+		}
 		spec, claimants := c.resolver.Site(host)
 		for _, key := range claimants {
 			update[key] = true
@@ -191,7 +194,7 @@ func (c *Controller) sync(ctx context.Context, changed map[state.Key]bool) error
 	if err := c.updateGateways(ctx); err != nil {
 		return err
 	}
-	c.gateways.model, c.gateways.hosts = c.resolver.Gateways(), c.resolver.GatewayHosts()
+	c.gatewaysSynced()
 	maps.DeleteFunc(c.written, func(_ string, site writtenSite) bool {
 		row, _ := c.Store.Get(site.row.Key)
 		return row != site.row

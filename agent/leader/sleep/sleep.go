@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/skein-dev/skein/agent/crd/builtin"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
@@ -24,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/reconcile"
+	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -67,6 +70,14 @@ func (c *Controller) Controller() *controller.Controller {
 	var watches cache.Watches
 	for _, name := range []string{object.KindHorizontalPodAutoscaler, object.KindDeployment, object.KindService, object.KindIngress} {
 		watches.OnRow = append(watches.OnRow, cache.RowWatch{Kind: name, Put: changed})
+	}
+	for _, name := range builtin.Names() { // a route can use a Service in any namespace
+		watches.OnRow = append(watches.OnRow, cache.RowWatch{Kind: name, Put: func(state.Key, *state.Row) error {
+			if namespaces := c.namespaces.Load(); namespaces == nil || len(*namespaces) > 0 {
+				c.queue.Add(controller.Everything)
+			}
+			return nil
+		}})
 	}
 	return &controller.Controller{Name: "sleep", Queue: c.queue, Reconcile: c.reconcile, Resync: controller.ResyncEvery, Watches: watches}
 }
@@ -154,6 +165,7 @@ func (c *Controller) load() (targets []*target, others []*autoscalingv2.Horizont
 			return nil, nil, err
 		}
 	}
+	routed := sync.OnceValue(func() map[state.Key]bool { return sites.RoutedServices(c.Store, time.Now()) })
 	seen := map[state.Key]bool{}
 	for _, hpa := range all {
 		key := state.Key{Kind: hpa.Spec.ScaleTargetRef.Kind, Namespace: hpa.Namespace, Name: hpa.Spec.ScaleTargetRef.Name}
@@ -170,7 +182,7 @@ func (c *Controller) load() (targets []*target, others []*autoscalingv2.Horizont
 		}
 		t.services = autoscaling.ServicesOf(t.Deployment, services[key.Namespace])
 		t.wakers = slices.DeleteFunc(slices.Clone(t.services), func(s *corev1.Service) bool {
-			return !autoscaling.CanWake(s, ingresses[key.Namespace])
+			return !autoscaling.CanWake(s, ingresses[key.Namespace]) && !routed()[object.KeyOf(s)]
 		})
 		targets = append(targets, t)
 	}

@@ -51,20 +51,26 @@ skein top pods -o wide           add CPU throttling and the node`,
 				},
 				Action: func(c *cli.Context) error { return top(s, c, "pods") },
 			},
-			{
-				Name: "ingress", Aliases: []string{"ingresses", "ing"}, ArgsUsage: "[INGRESS]",
-				Usage: "show the request rate, errors and latency of each host and path",
-				UsageText: `skein top ingress
-skein top ingress -A --sort-by requests  all namespaces, busiest first`,
-				Description: "Measures the requests on all nodes for two seconds. P50 and P99 are estimates of the time until the " +
-					"response header. ACTIVE counts requests in progress, including WebSockets.",
-				Flags: []cli.Flag{
-					cmdutil.SelectorFlag(), &cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces"},
-					&cli.StringFlag{Name: "sort-by", Usage: "sort by `COLUMN`, highest first: requests (default: by name)"}, header(),
-				},
-				Action: func(c *cli.Context) error { return top(s, c, "ingresses") },
-			},
+			topRequests(s, "ingress", "ingresses", []string{"ingresses", "ing"}, header()),
+			topRequests(s, "httproute", "httproutes.gateway.networking.k8s.io", []string{"httproutes"}, header()),
+			topRequests(s, "grpcroute", "grpcroutes.gateway.networking.k8s.io", []string{"grpcroutes"}, header()),
 		},
+	}
+}
+
+// topRequests returns the subcommand for a kind whose rules the router serves.
+func topRequests(s *cmdutil.Session, name, kind string, aliases []string, header cli.Flag) *cli.Command {
+	return &cli.Command{
+		Name: name, Aliases: aliases, ArgsUsage: "[" + strings.ToUpper(name) + "]",
+		Usage:     "show the request rate, errors and latency of each host and path",
+		UsageText: "skein top " + name + "\nskein top " + name + " -A --sort-by requests  all namespaces, busiest first",
+		Description: "Measures the requests on all nodes for two seconds. P50 and P99 are estimates of the time until the " +
+			"response header. ACTIVE counts requests in progress, including WebSockets.",
+		Flags: []cli.Flag{
+			cmdutil.SelectorFlag(), &cli.BoolFlag{Name: "all-namespaces", Aliases: []string{"A"}, Usage: "include all namespaces"},
+			&cli.StringFlag{Name: "sort-by", Usage: "sort by `COLUMN`, highest first: requests (default: by name)"}, header,
+		},
+		Action: func(c *cli.Context) error { return top(s, c, kind) },
 	}
 }
 
