@@ -88,12 +88,7 @@ func TestGateway(t *testing.T) {
 	}
 	l.skein("delete", "hpa/canary")
 
-	// The lab may fail to bind the port, but it must try while only a Gateway exists.
 	l.skein("delete", "ingress/shop")
-	awaitURLs("https://store.test/")
-	if status := l.do(l.command("skeind", "lab", "status", "--name", name)).out; !strings.Contains(status, "443") {
-		t.Errorf("the lab does not publish port 443:\n%s", status)
-	}
 
 	module, err := exec.CommandContext(t.Context(), "go", "list", "-m", "-f", "{{.Dir}}", "sigs.k8s.io/gateway-api").Output()
 	l.check(err)
@@ -115,4 +110,12 @@ func TestGateway(t *testing.T) {
 	})
 	l.apply(storeGateway)
 	awaitURLs("https://store.test/")
+
+	// The status lists the port even if another program on the host is using it.
+	l.await(10*time.Second, "the lab to publish port 443 without an Ingress", func() string {
+		if status := l.do(l.command("skeind", "lab", "status", "--name", name)).out; !strings.Contains(status, ":443") {
+			return status
+		}
+		return ""
+	})
 }
