@@ -158,6 +158,9 @@ func TestRolePermissions(t *testing.T) {
 	calls["ActivateBindings"] = roleCall{role: backend.RoleAdmin, call: func(c clients) error {
 		return apitest.ErrorOf(c.ActivateBindings(t.Context(), &skeinv1.ActivateBindingsRequest{}))
 	}}
+	calls["ListCustomKinds"] = roleCall{role: backend.RoleMetrics, call: func(c clients) error {
+		return apitest.ErrorOf(c.ListCustomKinds(t.Context(), &skeinv1.ListCustomKindsRequest{}))
+	}}
 	calls["ExplainFields"] = roleCall{role: backend.RoleMetrics, call: func(c clients) error {
 		return apitest.ErrorOf(c.ExplainFields(t.Context(), &skeinv1.ExplainFieldsRequest{Path: "pod.spec"}))
 	}}

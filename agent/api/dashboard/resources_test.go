@@ -75,8 +75,16 @@ func TestCustomResourcePages(t *testing.T) {
 }
 
 func TestCustomResourcePagesFollowPermissions(t *testing.T) {
-	u := withDatabases(populated(t)).user("admin", "default")
+	u := withDatabases(populated(t)).user("view", "default")
 	_, page := u.get(databasesPage)
+	wantNoText(t, page, "orders", `href="resources"`)
+
+	u.MustApply(`apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: databases, labels: {rbac.authorization.k8s.io/aggregate-to-view: "true"}}
+rules: [{apiGroups: [example.test], resources: [databases], verbs: [get, list, watch]}]
+`)
+	_, page = u.get(databasesPage)
 	wantNoText(t, page, "ledger")
 	wantText(t, page, ">orders</a>")
 	for _, path := range []string{"resources?ns=secret&kind=database", "resource?ns=secret&kind=database&name=ledger", "resource?ns=secret&kind=database&name=missing"} {
