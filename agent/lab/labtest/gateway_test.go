@@ -103,7 +103,7 @@ func TestGateway(t *testing.T) {
 		if got := l.try("get", "crds,gateways,httproutes", "-o", "name").out; strings.Contains(got, "/edge") || strings.Contains(got, "/store") {
 			return got
 		}
-		if got := l.try("get", "gatewayclasses").out; !strings.Contains(got, "skein") {
+		if got := l.try("get", "gatewayclass/skein").out; !strings.Contains(got, "True") {
 			return "the default class is missing: " + got
 		}
 		return ""
