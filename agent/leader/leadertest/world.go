@@ -199,7 +199,7 @@ func (w *World) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
 		return 0, err
 	}
 	if d := w.latency.Load(); d > 0 {
-		time.Sleep(time.Duration(d))
+		time.Sleep(time.Duration(d * int64(len(txn.GetOps()))))
 	}
 	if err := ctx.Err(); err != nil {
 		return 0, err
@@ -231,7 +231,8 @@ func (w *World) Reserve(ctx context.Context, keys []state.Key) (exempt context.C
 	return w.reserved.Reserve(ctx, keys)
 }
 
-// SetCommitLatency makes every later commit take d.
+// SetCommitLatency makes every later commit take d per operation, so that a large transaction loses
+// the race against small ones.
 func (w *World) SetCommitLatency(d time.Duration) { w.latency.Store(int64(d)) }
 
 // Watch adds an observer that is called after every transaction, before the next can commit.

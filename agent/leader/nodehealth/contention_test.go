@@ -56,13 +56,12 @@ func TestHotLoopDoesNotDelayFailover(t *testing.T) {
 				}
 				keys["all"] = slices.Concat(keys["node"], keys["owner"], keys["pods"])
 
-				w.SetCommitLatency(10 * time.Millisecond)
+				w.SetCommitLatency(4 * time.Millisecond)
 				ctx, stop := context.WithCancel(w.Ctx)
 				var writers sync.WaitGroup
 				for _, key := range keys[target] {
 					writers.Go(func() { rewrite(ctx, w, key) })
 				}
-				w.Sleep(3 * time.Millisecond) // so that the leader's commits do not tie with the writers'
 				w.PowerOff("n3")
 				w.Sleep(1200 * time.Millisecond)
 				reason, byNode := w.ReadyCondition("n3").Reason, w.AppPodsByNode("web")
