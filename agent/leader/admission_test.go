@@ -24,6 +24,8 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload/deployment"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
+	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/printer"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
@@ -278,3 +280,54 @@ func TestCronJobRunStaysDueUntilAdmitted(t *testing.T) {
 		}
 	})
 }
+
+func TestStuckJobWithAdmittedPodsIsReplaced(t *testing.T) {
+	for _, tt := range []struct {
+		name      string
+		deletePod bool
+		want      string
+	}{
+		{"first Pod", false, "app:works"},
+		{"replacement Pod", true, "app:missing"}, // the deleted Pod may have run
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			withWebhook(t, func(w *leadertest.World, hook *fakeWebhook) {
+				hook.set(2*time.Second, nil)
+				c := &batchv1.CronJob{ObjectMeta: metav1.ObjectMeta{Name: "report", Namespace: "default", UID: "cron", Generation: 1, CreationTimestamp: metav1.Now()}}
+				c.Spec.Schedule, c.Spec.ConcurrencyPolicy = "* * * * *", batchv1.ForbidConcurrent
+				c.Spec.JobTemplate.Spec.Template.Spec = corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "main", Image: "app:missing"}}}
+				object.Default(c)
+				w.Put(c)
+				w.Sleep(90 * time.Second)
+				if tt.deletePod {
+					w.Delete(object.KeyOf(w.OnlyPod()))
+				}
+				w.Sleep(time.Minute)
+				c = leadertest.Decode[batchv1.CronJob](w, leadertest.MustGet(w, object.KeyOf(c)))
+				c.Spec.JobTemplate.Spec.Template.Spec.Containers[0].Image = "app:works"
+				w.Put(c)
+				w.Sleep(20 * time.Second)
+				if got := w.OnlyPod().Spec.Containers[0].Image; got != tt.want {
+					t.Errorf("the Pod has the image %s, want %s", got, tt.want)
+				}
+			})
+		})
+	}
+}
+
+func TestRefusedStatefulSetPodIsNotBlamedOnClaim(t *testing.T) {
+	withWebhook(t, func(w *leadertest.World, hook *fakeWebhook) {
+		hook.set(0, deny)
+		w.PutStatefulSet("db", 1, "app:v1")
+		w.Sleep(5 * time.Second)
+		set := leadertest.Decode[appsv1.StatefulSet](w, w.Store.List(object.KindStatefulSet, "default", "")[0])
+		text := printer.Explain(set, noPods{}, time.Now()).String()
+		if !strings.Contains(text, "denied by policy") || strings.Contains(text, "PersistentVolumeClaim") {
+			t.Errorf("got this explanation, want the refusal and no claim:\n%s", text)
+		}
+	})
+}
+
+type noPods struct{ kind.Facts }
+
+func (noPods) Pods(object.Object) []*corev1.Pod { return nil }

@@ -1,7 +1,10 @@
 package printer
 
 import (
+	"slices"
 	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -18,5 +21,22 @@ func Explain(obj object.Object, from kind.Facts, now time.Time) *Explanation {
 	}
 	e := &Explanation{Object: k.Singular + "/" + obj.GetName(), Now: now}
 	k.Explain(e, obj, from)
+	if set, ok := obj.(*appsv1.StatefulSet); ok {
+		explainNotAdmitted(e, set)
+	}
 	return e
+}
+
+// ReasonNotAdmitted is the reason of a StatefulSet's ReplicaFailure condition if a Pod or claim did
+// not pass the admission webhooks.
+const ReasonNotAdmitted = "NotAdmitted"
+
+// explainNotAdmitted replaces the advice for a missing Pod, which assumes that a claim is blocked.
+func explainNotAdmitted(e *Explanation, set *appsv1.StatefulSet) {
+	if !slices.ContainsFunc(set.Status.Conditions, func(c appsv1.StatefulSetCondition) bool { return c.Reason == ReasonNotAdmitted }) {
+		return
+	}
+	if i := slices.IndexFunc(e.Findings, func(f kind.Finding) bool { return f.About == "claim" }); i >= 0 {
+		e.Findings[i].About, e.Findings[i].Lines = "admission", []string{"The Pod will be created once the admission webhooks allow it."}
+	}
 }

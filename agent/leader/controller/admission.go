@@ -107,7 +107,9 @@ func (a *Admission) take(r request) object.Object {
 		}
 		a.bytes += d.size
 		out := clone(d.admitted)
-		out.SetCreationTimestamp(r.draft.GetCreationTimestamp())
+		if !r.keepsTime {
+			out.SetCreationTimestamp(r.draft.GetCreationTimestamp())
+		}
 		return out
 	case i < len(g.drafts):
 	case g.backoff == 0, len(g.drafts) == 0 && !time.Now().Before(g.retryAt): // retry one at a time

@@ -51,6 +51,8 @@ type request struct {
 	draft    object.Object
 	account  string                // the controller's ServiceAccount in Kubernetes
 	selector *metav1.LabelSelector // labels that the result must have, or nil
+	// keepsTime dates the object from the plan that drafted it, not from the one that stores it.
+	keepsTime bool
 }
 
 func podRequest(pod *corev1.Pod, workload object.Object) request {
@@ -64,6 +66,8 @@ func podRequest(pod *corev1.Pod, workload object.Object) request {
 		r.account = "daemon-set-controller"
 	case *corev1.ReplicationController:
 		r.account = "replication-controller"
+	case *batchv1.Job:
+		r.keepsTime = true // a CronJob recognizes a Job's first Pods by their creation time
 	}
 	if r.selector == nil && k.Selector != nil {
 		r.selector = k.Selector(workload).DeepCopy()

@@ -57,7 +57,7 @@ func (c *Controller) hasStarted(j *batchv1.Job) bool {
 }
 
 // isStuck returns false unless all of the Job's original Pods still exist, because a deleted Pod
-// may have run. It recognizes the original Pods by their creation time: they are created in the
+// may have run. It recognizes the original Pods by their creation time: they are planned in the
 // step that sets startTime. Resuming a Job resets startTime.
 func (c *Controller) isStuck(j *batchv1.Job) bool {
 	if c.hasStarted(j) || batch.RecordOf(j).Moved > 0 || j.Generation > 1 || batch.JobCondition(j, batchv1.JobSuspended).Type != "" {

@@ -1,7 +1,6 @@
 package statefulset
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/printer"
 )
 
 const (
@@ -143,8 +143,10 @@ func (u *update) conditions() []appsv1.StatefulSetCondition {
 	} else if u.held != "" {
 		add(appsv1.StatefulSetCondition{Type: apps.StatefulSetProgressing, Status: corev1.ConditionFalse, Reason: apps.ReasonNoRoom, Message: u.held})
 	}
-	if why := cmp.Or(u.forbidden, u.out.Admission.Refusal); why != "" {
-		add(appsv1.StatefulSetCondition{Type: apps.StatefulSetReplicaFailure, Status: corev1.ConditionTrue, Reason: "FailedCreate", Message: why})
+	if u.forbidden != "" {
+		add(appsv1.StatefulSetCondition{Type: apps.StatefulSetReplicaFailure, Status: corev1.ConditionTrue, Reason: "FailedCreate", Message: u.forbidden})
+	} else if why := u.out.Admission.Refusal; why != "" {
+		add(appsv1.StatefulSetCondition{Type: apps.StatefulSetReplicaFailure, Status: corev1.ConditionTrue, Reason: printer.ReasonNotAdmitted, Message: why})
 	}
 	return out
 }
