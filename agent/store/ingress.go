@@ -160,25 +160,3 @@ func (s *Store) classWarnings(after *sites.Resolver, class *networkingv1.Ingress
 	}
 	return out
 }
-
-// SkipUnavailable removes the Ingresses and IngressClasses that cannot be written, and returns a
-// message for each. This is for compatibility: releases that do not support these kinds let any
-// user skip them on request.
-func (s *Store) SkipUnavailable(by Writer, all []manifest.Manifest) (kept []manifest.Manifest, skipped []string) {
-	for _, m := range all {
-		why := ""
-		switch {
-		case !object.Optional(m.Kind.Name):
-		case s.cfg.Format != nil && s.cfg.Format() < m.Kind.Since:
-			why = "a node is down or runs a version that does not support this kind"
-		case m.Kind.Writer == object.RoleAdmin && checkApply(by, m.Key(), false) != nil:
-			why = "writing this kind requires the admin role"
-		}
-		if why == "" {
-			kept = append(kept, m)
-		} else {
-			skipped = append(skipped, describeKey(m.Key())+" was skipped: "+why)
-		}
-	}
-	return kept, skipped
-}

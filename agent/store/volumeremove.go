@@ -19,19 +19,24 @@ import (
 type RemovedVolume struct {
 	Claim, Volume string
 	Until         time.Time // when the data will be deleted; zero means immediately
+	Warnings      []string  // from webhooks
 }
 
 // RemoveVolume deletes a claim and discards its data, so the next claim with that name starts
 // empty. The data is still retained for a while. If now is set, the data is deleted immediately,
 // together with the data of earlier claims with that name.
-func (s *Store) RemoveVolume(ctx context.Context, namespace, name string, now bool) (out RemovedVolume, err error) {
+func (s *Store) RemoveVolume(ctx context.Context, by Writer, namespace, name string, now bool) (out RemovedVolume, err error) {
+	key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name}
+	warnings, err := s.reviewRemoval(ctx, by, key, DeleteOptions{})
+	if err != nil {
+		return out, err
+	}
 	_, err = s.Commit(ctx, func() (*logv1.Txn, error) {
-		out = RemovedVolume{Claim: name}
+		out = RemovedVolume{Claim: name, Warnings: warnings}
 		if err := s.checkUnused(namespace, name); err != nil {
 			return nil, err
 		}
 		txn := &logv1.Txn{}
-		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name}
 		row, exists := s.state().Get(key)
 		if exists {
 			txn.Ops = append(txn.Ops, object.Remove(row, s.cfg.Now()))

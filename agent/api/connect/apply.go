@@ -90,6 +90,11 @@ func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest)
 		parse = manifest.ParseSupported
 	}
 	list, skipped, warnings, err = parse(req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace, c.CustomKind)
+	if err == nil {
+		var unused []string
+		list, unused = c.Store.SkipUnusedWebhooks(c.Writer(ctx), list)
+		warnings = append(warnings, unused...)
+	}
 	if err == nil && req.GetAllowUnsupported() {
 		var unavailable []string
 		list, unavailable = c.Store.SkipUnavailable(c.Writer(ctx), list)

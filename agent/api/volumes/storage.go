@@ -283,10 +283,11 @@ func (p *storageHandler) RemoveVolumes(ctx context.Context, req *skeinv1.RemoveV
 	}
 	out := &skeinv1.RemoveVolumesResponse{}
 	for _, name := range req.GetClaims() {
-		done, err := p.Store.RemoveVolume(ctx, backend.NamespaceOrDefault(req.GetNamespace()), name, req.GetNow())
+		done, err := p.Store.RemoveVolume(ctx, p.Writer(ctx), backend.NamespaceOrDefault(req.GetNamespace()), name, req.GetNow())
 		if err != nil {
 			return nil, err
 		}
+		out.Warnings = append(out.Warnings, done.Warnings...)
 		entry := &skeinv1.RemovedVolume{Claim: done.Claim, Volume: done.Volume}
 		if !done.Until.IsZero() {
 			entry.KeptUntil = done.Until.Unix()
