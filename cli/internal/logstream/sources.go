@@ -38,6 +38,9 @@ func FindSources(ctx context.Context, cluster *client.Cluster, request *skeinv1.
 	refs, selector := request.GetObjects(), request.GetLabelSelector()
 	out := Sources{pods: len(refs) > 1 || request.GetHistory() && selector != ""}
 	for _, ref := range refs {
+		if ref.GetKind() != "" && !resource.IsBuiltin(ref.GetKind()) { // a custom object does not describe its Pods
+			return Sources{pods: true, containers: true}.forContainer(request.GetContainer())
+		}
 		object, _, err := resource.Read(ctx, cluster, ref)
 		if err != nil { // a deleted workload may have had several Pods
 			return Sources{pods: request.GetHistory() && (len(refs) > 1 || resource.LookupKind(ref.GetKind()).Name != "Pod")}

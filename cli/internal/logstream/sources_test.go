@@ -54,3 +54,14 @@ func TestFindSourcesCronJob(t *testing.T) {
 		}
 	}
 }
+
+func TestFindSourcesCustomObject(t *testing.T) {
+	t.Parallel()
+	for container, want := range map[string]LogLabel{"": labelBoth, "postgres": labelPod} {
+		c := &client.Cluster{ClusterServiceClient: cronRuns{}}
+		request := &skeinv1.LogsRequest{Objects: []*skeinv1.ObjectRef{{Kind: "cluster", Name: "db"}}, Container: container}
+		if got := FindSources(t.Context(), c, request).Label(false); got != want {
+			t.Errorf("container %q: label %d, want %d", container, got, want)
+		}
+	}
+}
