@@ -251,3 +251,21 @@ func TestRestoreDoesNotNeedWebhooks(t *testing.T) {
 		t.Errorf("after a restore with the webhook in place, the database is %v", got)
 	}
 }
+
+func TestReplaceRefusesReplicatedDatabase(t *testing.T) {
+	w := startOperated(t)
+	b := w.mustExport("")
+	wal := w.claim("wal")
+	wal.OwnerReferences = w.claim("data").OwnerReferences
+	w.Put(wal)
+	for _, phase := range []skeinv1.RestorePhase{plan, prepare} {
+		if _, err := w.restore(b, &request{Phase: phase, Replace: true}); err == nil || !strings.Contains(err.Error(), "/main, because") {
+			t.Errorf("phase %v: got %v, want an error that names the database", phase, err)
+		}
+	}
+	w.mustRestore(b, &request{Phase: plan, SkipExisting: true})
+
+	// The claims of a single member are in one group and are replaced together.
+	b.groups = []*skeinv1.RestoreGroup{{Namespace: "shop", Claims: []string{"data", "wal"}}}
+	w.mustRestore(b, &request{Phase: plan, Replace: true})
+}

@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/snapshots"
@@ -156,6 +157,7 @@ func (s *Server) current(key state.Key) (claim *corev1.PersistentVolumeClaim, vo
 // data and the request specifies neither Replace nor SkipExisting.
 func (r *restore) classifyGroups() error {
 	var conflicts []string
+	operated := map[types.UID]*skeinv1.RestoreGroup{}
 	for _, g := range r.groups {
 		var withData []string
 		restored, lost := 0, 0
@@ -170,6 +172,11 @@ func (r *restore) classifyGroups() error {
 			}
 			if r.VolumeState(volume).Unrecoverable() {
 				lost++
+			}
+			if r.req.GetReplace() {
+				if err := checkOperated(claim, g, operated); err != nil {
+					return err
+				}
 			}
 			withData = append(withData, g.GetNamespace()+"/"+name)
 			if claim.Annotations[annotationRestoredFrom] == r.req.GetBackupId() {
@@ -199,6 +206,26 @@ func (r *restore) classifyGroups() error {
 	if len(conflicts) > 0 {
 		return refuse("restore only what is missing with --skip-existing or -n NAMESPACE, or overwrite with --replace (the current data is kept for seven days)",
 			"these claims already have data: %s; nothing was changed", summarize(conflicts, ", "))
+	}
+	return nil
+}
+
+// checkOperated refuses to replace the data of a custom object that has claims in several groups.
+// Groups are replaced one at a time, and a restore cannot stop an operator, so the members that
+// still run would replicate the current data to the restored ones. seen maps each custom object to
+// its first group.
+func checkOperated(claim *corev1.PersistentVolumeClaim, g *skeinv1.RestoreGroup, seen map[types.UID]*skeinv1.RestoreGroup) error {
+	for _, owner := range claim.OwnerReferences {
+		if !object.IsExtension(owner.APIVersion) {
+			continue
+		}
+		if first, ok := seen[owner.UID]; ok && first != g {
+			group, _, _ := strings.Cut(owner.APIVersion, "/")
+			name := strings.ToLower(owner.Kind) + "." + group + "/" + owner.Name
+			return refuse(fmt.Sprintf("delete it with \"skein delete %s%s\", wait until its claims are deleted, and restore again", name, backend.NamespaceFlag(claim.Namespace)),
+				"cannot replace the data of %s, because its running members would overwrite the restored ones; nothing was changed", name)
+		}
+		seen[owner.UID] = g
 	}
 	return nil
 }
