@@ -243,6 +243,21 @@ func TestServiceWebhookCanBeRepaired(t *testing.T) {
 	wantError(t, create("hook"), "not today")
 }
 
+func TestDeadWebhooksDoNotBlockEachOther(t *testing.T) {
+	f := newFixture(t)
+	f.mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusInternalServerError) })
+	f.MustApply(service)
+	f.MustApply(strings.ReplaceAll(service, "hook", "other"))
+	f.MustApply(configuration("Validating", "v", "service: {namespace: default, name: hook}, "+f.caBundle(), "deployments", ""))
+	f.MustApply(configuration("Validating", "w", "service: {namespace: default, name: other}, "+f.caBundle(), "deployments", ""))
+	f.MustApply(deployment("other"))
+
+	// A webhook that is up is not skipped for the objects of another one.
+	f.addEndpoints("n1")
+	_, err := f.Apply(strings.Replace(deployment("other"), "name: other", "name: copy", 1))
+	wantError(t, err, "500")
+}
+
 func TestApplyKeepsInjectedCABundle(t *testing.T) {
 	f := newFixture(t)
 	const path = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/m"

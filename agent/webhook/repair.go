@@ -11,20 +11,23 @@ import (
 )
 
 // repairs reports whether a request may proceed although the call of failed has failed. That is so
-// for the Service, Pods and workloads of failed itself, and for those of a webhook that has no
-// ready endpoint, because two webhooks may each match the other's Pods.
+// for the Service, Pods and workloads of failed itself. If failed has no ready endpoint, it is also
+// so for those of another webhook without one, because the two may each match the other's Pods.
 func (a *Admitter) repairs(failed *hook, r *request) bool {
 	return slices.ContainsFunc(a.hooks(), func(h *hook) bool {
 		ref := h.ClientConfig.Service
 		if ref == nil || ref.Namespace != r.GetNamespace() || !a.serves(ref, r.GetObject()) && !a.serves(ref, r.GetOldObject()) {
 			return false
 		}
-		if own := failed.ClientConfig.Service; own != nil && own.Namespace == ref.Namespace && own.Name == ref.Name {
-			return true
-		}
-		endpoints, err := a.cfg.Client.endpoints(ref)
-		return err != nil || !slices.ContainsFunc(endpoints, func(e endpoint) bool { return e.node == "" || !a.cfg.Client.cfg.NodeDown(e.node) })
+		own := failed.ClientConfig.Service
+		return own != nil && (own.Namespace == ref.Namespace && own.Name == ref.Name || a.isDown(own) && a.isDown(ref))
 	})
+}
+
+// isDown reports whether a Service has no ready endpoint on a node that is up.
+func (a *Admitter) isDown(ref *v1.ServiceReference) bool {
+	endpoints, err := a.cfg.Client.endpoints(ref)
+	return err != nil || !slices.ContainsFunc(endpoints, func(e endpoint) bool { return e.node == "" || !a.cfg.Client.cfg.NodeDown(e.node) })
 }
 
 // serves reports whether obj is the Service in ref, a Pod that it selects or a workload of such
