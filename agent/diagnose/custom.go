@@ -74,7 +74,11 @@ func customProblem(row *state.Row) *Problem {
 		return nil
 	}
 	name := strings.TrimPrefix(row.Key.Namespace+"/"+row.Key.Name, "/")
-	p := objectProblem(row.Key, "condition", strings.TrimSuffix(fmt.Sprintf("%s %s is %s: %s", strings.ToLower(report.Kind), name, c.State(), c.Detail()), ": "))
+	text := fmt.Sprintf("%s %s is %s", strings.ToLower(report.Kind), name, c.State())
+	if detail := c.Detail(); len(detail) > 0 {
+		text += ": " + detail
+	}
+	p := objectProblem(row.Key, "condition", text)
 	p.Since = c.Since()
 	return &p
 }

@@ -177,7 +177,7 @@ func (c *Controller) writeService(ctx context.Context, spec *ingress.GatewayAddr
 	}
 	result, err := c.objects.Write(ctx, writer, store.WriteRequest{Object: desiredService(spec, stored), Expect: version})
 	if refusal, ok := errors.AsType[*store.Error](err); ok {
-		return stored, fmt.Sprintf("cannot write service %s: %s", key.Name, strings.TrimSuffix(refusal.Message, "; nothing was changed")), nil
+		return stored, fmt.Sprintf("cannot write service %s: %s", key.Name, refusal.Message), nil
 	}
 	if invalid, ok := errors.AsType[*manifest.Error](err); ok {
 		return stored, fmt.Sprintf("cannot write service %s: %v", key.Name, invalid), nil
