@@ -66,8 +66,8 @@ func start(t *testing.T, httpOpen, tlsOpen bool) *cluster {
 	plain, httpPort := listen(t)
 	secure, tlsPort := listen(t)
 	c.tlsAddr = secure.Addr().String()
-	go c.router.Serve(plain)
-	go c.router.ServeTLS(secure)
+	go c.router.Serve(plain, "")
+	go c.router.ServeTLS(secure, "")
 	other, otherPort := listen(t)
 	go http.Serve(other, http.NotFoundHandler())
 	if !httpOpen {

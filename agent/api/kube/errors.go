@@ -30,8 +30,6 @@ var (
 var unservedSubresources = map[string]string{
 	"pods/ephemeralcontainers": `use "kubectl debug --copy-to" or "kubectl exec"`,
 	"pods/resize":              "change the resources in the workload's template, which replaces its Pods",
-	"pods/proxy":               `use "kubectl port-forward"`,
-	"services/proxy":           `use "kubectl port-forward"`,
 }
 
 func errUnknownResource(info *request.RequestInfo) *apierrors.StatusError {

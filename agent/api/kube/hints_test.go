@@ -18,7 +18,6 @@ func TestPodPolicyHintKeepsCapabilities(t *testing.T) {
 func TestUnservedSubresourceHint(t *testing.T) {
 	k := apitest.New(t).Kube("")
 	k.Do("PATCH", "/api/v1/namespaces/default/pods/a/ephemeralcontainers", `{}`, contentType, strategicPatch).Want(404, "kubectl debug --copy-to")
-	k.Do("GET", "/api/v1/namespaces/default/services/a:http/proxy/metrics", "").Want(404, "kubectl port-forward")
 }
 
 func TestRestartWarningOmitsChecksummedWorkloads(t *testing.T) {
