@@ -134,7 +134,7 @@ func (c *Client) post(ctx context.Context, t trust, address, host string, body [
 	if err != nil {
 		return nil, err
 	}
-	defer resp.Body.Close() //nolint:errcheck // the body is only read
+	defer resp.Body.Close()
 	if resp.StatusCode < http.StatusOK || resp.StatusCode >= http.StatusMultipleChoices {
 		excerpt, _ := io.ReadAll(io.LimitReader(resp.Body, 200)) // the status is the error
 		return nil, fmt.Errorf("the server responded with status %d: %q", resp.StatusCode, bytes.TrimSpace(excerpt))
