@@ -46,6 +46,7 @@ type Server struct {
 	kube                    *kube.Server
 	accountStreams          *callLimit
 	calls, streams, tunnels *callLimit
+	pacer                   writePacer
 	pages                   []Page
 	roles                   roleCache
 	browsers                *websession.Gate
@@ -63,6 +64,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 		Server: b, connectServer: objects.New(b, c, i), peerServer: p, streamServer: c, imageServer: i, volumeServer: v,
 		ClusterBackups: clusterbackups.New(b, i, v), Notifications: notifications.New(b),
 		calls: newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels), accountStreams: newCallLimit(maxAccountStreams),
+		pacer: newWritePacer(),
 		pages: append(pages,
 			Page{Path: peer.PathDiscovery, Leader: true, Handler: http.HandlerFunc(p.Discovery)},
 			Page{Path: peer.PathAccountKeys, Leader: true, Handler: http.HandlerFunc(p.AccountKeys)},

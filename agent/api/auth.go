@@ -23,7 +23,7 @@ import (
 // any of the body is read.
 func (s *Server) authenticated(authenticate func(*http.Request) (backend.Caller, error), classify func(*http.Request) call, next http.Handler) http.Handler {
 	errorWriter := connecthttp.NewErrorWriter()
-	bounded := withBodyTimeout(next)
+	bounded := withBodyTimeout(s.paced(next))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.WithContext(withCall(r.Context(), classify(r)))
 		reject := func(code connect.Code, text string, info *skeinv1.ErrorInfo) {

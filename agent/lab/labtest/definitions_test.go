@@ -29,10 +29,10 @@ func TestLargeDefinitionsCauseNoElection(t *testing.T) {
 	l := startLab(t, 3)
 	metrics := l.scraper("metrics")
 	term := func() string {
-		code, text := metrics.get("10.213.0.2:7373", "/metrics")
+		code, text := metrics.get("10.213.0.2:7373", "/metrics/cluster")
 		match := raftTerm.FindStringSubmatch(text)
 		if match == nil {
-			t.Fatalf("GET /metrics: got status %d and no Raft term", code)
+			t.Fatalf("GET /metrics/cluster: got status %d and no Raft term", code)
 		}
 		return match[1]
 	}

@@ -5,11 +5,10 @@
 package skeinv1connect
 
 import (
-	context "context"
-	sync "sync"
-
 	connect "connectrpc.com/connect/v2"
+	context "context"
 	v1 "github.com/skein-dev/skein/proto/skein/v1"
+	sync "sync"
 )
 
 const (
@@ -260,13 +259,15 @@ func (h explainServiceHandler) listRouters(ctx context.Context, _ connect.Spec, 
 	return stream.Send(res)
 }
 
-var explainPeerServicePodRecordSpec = sync.OnceValue(func() connect.Spec {
-	return connect.Spec{
-		StreamType: connect.StreamTypeUnary,
-		Schema:     v1.File_skein_v1_explain_proto.Services().ByName("ExplainPeerService").Methods().ByName("PodRecord"),
-		Procedure:  ExplainPeerServicePodRecordProcedure,
-	}
-})
+var (
+	explainPeerServicePodRecordSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_explain_proto.Services().ByName("ExplainPeerService").Methods().ByName("PodRecord"),
+			Procedure:  ExplainPeerServicePodRecordProcedure,
+		}
+	})
+)
 
 // ExplainPeerServiceClient is a client for the skein.v1.ExplainPeerService service.
 type ExplainPeerServiceClient interface {
