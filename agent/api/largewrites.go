@@ -5,6 +5,8 @@ import (
 	"io"
 	"net/http"
 	"time"
+
+	"github.com/skein-dev/skein/agent/api/kube"
 )
 
 const (
@@ -54,7 +56,9 @@ func (p writePacer) serve(w http.ResponseWriter, r *http.Request, next http.Hand
 // paced passes the writes that the leader serves through its pacer.
 func (s *Server) paced(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if c := requestCall(r); c.verb == write && !c.upload && s.Cfg.Consensus.IsLeader() {
+		c := requestCall(r)
+		tooLarge := c.kube != nil && r.ContentLength > kube.MaxBody // refused without being read
+		if c.verb == write && !c.upload && !tooLarge && s.Cfg.Consensus.IsLeader() {
 			s.pacer.serve(w, r, next)
 		} else {
 			next.ServeHTTP(w, r)
