@@ -102,9 +102,11 @@ type Config struct {
 	Services netip.Prefix
 	Resolver netip.Addr   // local DNS address, for this node and its Pods only; exempt from policies
 	Nodes    []netip.Addr // node addresses, which Pods reach without masquerading
-	// Tunnel is the UDP port that receives encapsulated Pod traffic, or 0 for none. Packets to this
-	// port are dropped unless they come from Nodes.
-	Tunnel uint16
+	// Tunnel is the UDP port that receives Pod traffic over VXLAN, or 0 for none. TunnelID is the
+	// cluster's VXLAN network identifier. Packets with this identifier are dropped unless they come
+	// from Nodes. Other programs may use the port with other identifiers.
+	Tunnel   uint16
+	TunnelID uint32
 	// TunnelLink is the VXLAN interface, and Tunneled lists the Nodes whose Pods are reached
 	// through it. The network between this node and those nodes may drop packets with Pod
 	// addresses. Local Pods therefore connect to those nodes from this node's address, and this

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
@@ -154,5 +155,44 @@ func TestPodsCannotReachTheTunnelPortOfOtherNodes(t *testing.T) {
 	wantReply(t, a.ns, "udp", "192.0.2.2:4789", "192.0.2.1 to tunnel")
 	if got, err := requestDropped(t, pod, "udp", "192.0.2.2:4789"); err == nil {
 		t.Errorf("a Pod reaches the tunnel port: %q", got)
+	}
+}
+
+func TestOnlyTheClustersVXLANIsProtected(t *testing.T) {
+	t.Parallel()
+	a, b, outsider := twoNodes(t)
+	pod := a.pod("10.64.0.2")
+	serve(t, a.ns, ":4789", "tunnel")
+	cfg := a.config(nil)
+	cfg.Nodes = []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
+	a.set(a.table(), cfg)
+	const swarm = 4097
+	for name, tt := range map[string]struct {
+		from   netns.NsHandle
+		id     uint32
+		passes bool
+	}{
+		"node":                      {b.ns, cfg.TunnelID, true},
+		"outsider":                  {outsider, cfg.TunnelID, false},
+		"outsider, another network": {outsider, swarm, true},
+		"Pod":                       {pod, cfg.TunnelID, false},
+		"Pod, another network":      {pod, swarm, false},
+	} {
+		conn, err := inNS(t, tt.from, func() (net.Conn, error) { return net.Dial("udp", "192.0.2.1:4789") })
+		if err != nil {
+			t.Fatal(err)
+		}
+		timeout := dropTimeout
+		if tt.passes {
+			timeout = replyTimeout
+		}
+		conn.SetDeadline(time.Now().Add(timeout))
+		if _, err := conn.Write([]byte{8, 0, 0, 0, byte(tt.id >> 16), byte(tt.id >> 8), byte(tt.id), 0}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := conn.Read(make([]byte, 64)); (err == nil) != tt.passes {
+			t.Errorf("%s: read reply: %v; want the packet to pass: %t", name, err, tt.passes)
+		}
+		conn.Close()
 	}
 }

@@ -106,11 +106,7 @@ func (l *layout) guardRules(c *nftables.Conn, cfg Config) {
 		l.resolverRules(c, cfg.Resolver.As4())
 	}
 	if cfg.Tunnel > 0 {
-		l.rule(c, l.input, l4proto(reg0), equal(byte(UDP)), dport(reg0), equal(binaryutil.BigEndian.PutUint16(cfg.Tunnel)...), saddr(reg0), notIn(l.nodes), drop())
-		// Do not forward a Pod's packets to another node's tunnel port. They may be masqueraded,
-		// and would then pass the check above on that node.
-		l.rule(c, l.forward, link(reg0), equal([]byte(podLinkPrefix)...), l4proto(reg0), equal(byte(UDP)), dport(reg0), equal(binaryutil.BigEndian.PutUint16(cfg.Tunnel)...),
-			daddr(reg0), inSet(l.nodes), drop())
+		l.tunnelRules(c, cfg)
 	}
 	l.rule(c, l.forward,
 		&expr.Ct{Key: expr.CtKeySTATE, Register: reg0}, mask(4, number(expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED)), notEqual(number(0)...), accept())
@@ -129,6 +125,20 @@ func (l *layout) guardRules(c *nftables.Conn, cfg Config) {
 			&expr.Dynset{SrcRegKey: reg0, SetName: l.conns.Name, SetID: l.conns.ID, Operation: uint32(unix.NFT_DYNSET_OP_ADD), Exprs: []expr.Any{&expr.Connlimit{Count: maxTracked, Flags: expr.NFT_CONNLIMIT_F_INV}}},
 			drop())
 	}
+}
+
+// tunnelRules lets only the cluster's nodes send packets into the cluster's VXLAN network.
+func (l *layout) tunnelRules(c *nftables.Conn, cfg Config) {
+	toPort := []expr.Any{l4proto(reg0), equal(byte(UDP)), dport(reg0), equal(binaryutil.BigEndian.PutUint16(cfg.Tunnel)...)}
+	id := &expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseTransportHeader, Offset: 12, Len: 3}
+	l.rule(c, l.input, slices.Concat(toPort, []expr.Any{id, equal(binaryutil.BigEndian.PutUint32(cfg.TunnelID)[1:]...), saddr(reg0), notIn(l.nodes), drop()})...)
+	// Pods' packets are dropped regardless of the identifier. With UDP segmentation offload, a Pod
+	// can send several datagrams as one packet, and the rules see only the first.
+	l.rule(c, l.input, slices.Concat(toPort, []expr.Any{saddr(reg0)}, within(cfg.Pods, expr.CmpOpEq), []expr.Any{drop()})...)
+	// Do not forward a Pod's packets to another node's tunnel port. They may be masqueraded, and
+	// would then pass the checks above on that node.
+	fromPod := []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: reg0}, equal([]byte(podLinkPrefix)...)}
+	l.rule(c, l.forward, slices.Concat(fromPod, toPort, []expr.Any{daddr(reg0), inSet(l.nodes), drop()})...)
 }
 
 // resolverRules lets only this node and its Pods reach the resolver's address, and lets Pods reach
