@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"errors"
 	"net/netip"
 	"slices"
 
@@ -59,9 +60,13 @@ func (t *DataPlane) updateTopology() {
 			peers = append(peers, selftest.Peer{Name: name, Addr: n.addr, Probes: n.probeAddrs(), Path: path, Mode: n.mode})
 		}
 	}
+	var err error
+	if t.MTU() == 0 && t.lastOverlayErr != "" { // with an MTU, the error concerns only some routes
+		err = errors.New(t.lastOverlayErr)
+	}
 	t.topology.Store(&selftest.Topology{
 		Local:   netprobe.Config{Addrs: self.probeAddrs(), MTU: t.MTU(), Resolver: Resolver, Domain: podspec.ClusterDomain},
-		Service: probeFrontend.Addr, Link: t.cfg.Overlay.Link(), Peers: selftest.SelectPeers(t.cfg.Address, peers),
+		Service: probeFrontend.Addr, Link: t.cfg.Overlay.Link(), Peers: selftest.SelectPeers(t.cfg.Address, peers), Err: err,
 	})
 }
 

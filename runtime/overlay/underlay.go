@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/netip"
 	"slices"
@@ -12,6 +13,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
+
+// ethernetMTU is the MTU that is assumed while the node has no uplink.
+const ethernetMTU = 1500
 
 // readUnderlay determines this node's uplink and the next hop to each peer.
 func (f *Fabric) readUnderlay(c *Config) (underlay, error) {
@@ -35,25 +39,30 @@ func (f *Fabric) readUnderlay(c *Config) (underlay, error) {
 			u.link = link
 		}
 	}
-	if u.link == "" {
+	switch {
+	case u.link != "":
+	case onLoopback:
+		if u.link, err = f.routedUplink(c); err != nil {
+			return u, err
+		}
+	case onNet(nets, c.Self.Addr):
 		// If the advertised address is in a local subnet, it is a configuration error rather than
 		// NAT. Adding the address to this node would take it from the host that owns it.
-		if !onLoopback && onNet(nets, c.Self.Addr) {
-			return u, fmt.Errorf("no interface has the advertised address %s", c.Self.Addr)
-		}
+		return u, fmt.Errorf("no interface has the advertised address %s", c.Self.Addr)
+	default:
 		index, private, err := f.uplink(c, nets)
 		if err != nil {
 			return u, err
 		}
-		if u.link = names[index]; !onLoopback {
-			u.local = private
-		}
+		u.link, u.local = names[index], private
 	}
 	link, err := f.h.LinkByName(u.link)
 	if err != nil {
 		return u, fmt.Errorf("find link %s: %w", u.link, err)
 	}
-	u.mtu = link.Attrs().MTU
+	if u.mtu = link.Attrs().MTU; u.link == loopback {
+		u.mtu = ethernetMTU // lo's own MTU is too large for a Pod's link
+	}
 	if c.Services.IsValid() {
 		if u.servicesRouted, err = f.isRouted(c.Services); err != nil {
 			return u, err
@@ -67,24 +76,66 @@ func (f *Fabric) readUnderlay(c *Config) (underlay, error) {
 	return u, nil
 }
 
+// routedUplink returns the interface through which a node whose address is on lo reaches its peers,
+// or else the rest of the network. That interface needs no address of its own. If there are
+// several, routedUplink returns the one with the smallest MTU. If there is none, it returns lo.
+func (f *Fabric) routedUplink(c *Config) (string, error) {
+	routes, err := f.routesByPrecedence()
+	if err != nil {
+		return "", err
+	}
+	var indexes []int
+	lookUp := func(target netip.Addr) {
+		if i := slices.IndexFunc(routes, func(r netlink.Route) bool { return prefix(r.Dst).Contains(target) }); i >= 0 {
+			indexes = append(indexes, routes[i].LinkIndex)
+			for _, next := range routes[i].MultiPath {
+				indexes = append(indexes, next.LinkIndex)
+			}
+		}
+	}
+	for _, p := range c.Peers {
+		lookUp(p.Addr)
+	}
+	if len(indexes) == 0 {
+		lookUp(c.Self.Addr)
+	}
+	slices.Sort(indexes)
+	name, mtu := loopback, math.MaxInt
+	for _, index := range slices.Compact(indexes) {
+		// A multipath route has the index 0, and a link may just have been deleted.
+		if link, err := f.h.LinkByIndex(index); err == nil && link.Attrs().MTU < mtu {
+			name, mtu = link.Attrs().Name, link.Attrs().MTU
+		}
+	}
+	return name, nil
+}
+
+// routesByPrecedence returns other programs' unicast routes in the main table, in the order in
+// which the kernel prefers them.
+func (f *Fabric) routesByPrecedence() ([]netlink.Route, error) {
+	routes, err := f.table()
+	routes = slices.DeleteFunc(routes, func(r netlink.Route) bool { return r.Type != unix.RTN_UNICAST || r.Protocol == Protocol })
+	slices.SortStableFunc(routes, func(a, b netlink.Route) int {
+		return cmp.Or(prefix(b.Dst).Bits()-prefix(a.Dst).Bits(), a.Priority-b.Priority)
+	})
+	return routes, err
+}
+
 // uplink returns the interface and the source address that a node behind NAT sends from. They are
 // taken from the route to the node's own public address, or else from the route to a peer. uplink
 // searches the main table, because the kernel's own lookup would find the public address on lo.
 func (f *Fabric) uplink(c *Config, nets map[int][]netip.Prefix) (index int, src netip.Addr, err error) {
-	routes, err := f.table()
+	routes, err := f.routesByPrecedence()
 	if err != nil {
 		return 0, src, err
 	}
-	slices.SortStableFunc(routes, func(a, b netlink.Route) int {
-		return cmp.Or(prefix(b.Dst).Bits()-prefix(a.Dst).Bits(), a.Priority-b.Priority)
-	})
 	for _, target := range append([]Peer{c.Self}, c.Peers...) {
 		for _, r := range routes {
 			if len(r.MultiPath) > 0 {
 				r.LinkIndex, r.Gw = r.MultiPath[0].LinkIndex, r.MultiPath[0].Gw
 			}
 			own := nets[r.LinkIndex]
-			if r.Type != unix.RTN_UNICAST || len(own) == 0 || !prefix(r.Dst).Contains(target.Addr) {
+			if len(own) == 0 || !prefix(r.Dst).Contains(target.Addr) {
 				continue
 			}
 			if src, ok := netip.AddrFromSlice(r.Src); ok {

@@ -36,6 +36,45 @@ func TestAdvertisedAddressBehindNAT(t *testing.T) {
 	}
 }
 
+func TestAdvertisedAddressOnLoopback(t *testing.T) {
+	t.Parallel()
+	a, b := host(t), host(t)
+	nodes, peers := []*testNS{a, b}, []Peer{peer(1, "192.0.2.1"), peer(2, "192.0.2.2")}
+	for i, m := range nodes {
+		m.address("lo", peers[i].Addr.String()+"/32")
+	}
+
+	set(t, Config{}, nodes[:1], peers[:1])
+	checkInSync(t, a)
+	if a.f.MTU() != 1500 {
+		t.Errorf("MTU without any interface = %d, want 1500", a.f.MTU())
+	}
+	client := a.pod("10.64.1.5", 1350)
+	must(t, client.reach("10.64.1.6", a.pod("10.64.1.6", 1350).echo(), 1300))
+
+	// The interfaces between the nodes have no addresses, and the default route is on another one.
+	cable(a, "fabric", "", b, "fabric", "")
+	router(t).attach(a, "west", "192.168.1.254/24", "192.168.1.1/24")
+	for i, m := range nodes {
+		link := m.link("fabric")
+		must(t, m.h.LinkSetMTU(link, 1400))
+		must(t, m.h.RouteAdd(&netlink.Route{Dst: ipNet(netip.PrefixFrom(peers[1-i].Addr, 32)), LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK}))
+	}
+	set(t, Config{}, nodes, peers)
+	checkInSync(t, a, b)
+	for _, m := range nodes {
+		if m.f.Link() != "fabric" || m.f.MTU() != 1350 {
+			t.Errorf("uplink = %s with Pod MTU %d, want fabric and 1350", m.f.Link(), m.f.MTU())
+		}
+	}
+	must(t, client.reach("10.64.2.7", b.pod("10.64.2.7", 1350).echo(), 1350))
+
+	must(t, a.f.Remove())
+	if left, err := a.h.AddrList(a.link("lo"), netlink.FAMILY_V4); err != nil || len(left) != 2 {
+		t.Errorf("addresses on lo after Remove = %v, %v, want 127.0.0.1 and the administrator's", left, err)
+	}
+}
+
 func TestTunnelBetweenNodesOnOneLink(t *testing.T) {
 	t.Parallel()
 	a, b := host(t), host(t)

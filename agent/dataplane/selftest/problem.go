@@ -59,6 +59,9 @@ func (t *Tester) problems(failed func(*check) bool) []Problem {
 	if !slices.ContainsFunc(t.allChecks(), failed) {
 		return nil
 	}
+	if t.topology.Err != nil {
+		return []Problem{{Reason: core.ReasonProbeSetupFailed, Text: fmt.Sprintf("Cannot set up the Pod network: %v.", t.topology.Err)}}
+	}
 	if t.setupErr != nil {
 		return []Problem{{Reason: core.ReasonProbeSetupFailed, Text: fmt.Sprintf("Cannot connect a network namespace to the Pod network: %v.", t.setupErr)}}
 	}

@@ -47,6 +47,8 @@ type Topology struct {
 	Service netip.Addr // Service address that leads to the secondary probe namespace
 	Link    string     // the interface through which the node reaches its peers
 	Peers   []Peer     // as returned by SelectPeers
+	// Err is the reason why the node's routes and forwarding could not be set up at all.
+	Err error
 }
 
 // Config configures a Tester.

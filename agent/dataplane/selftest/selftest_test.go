@@ -191,6 +191,15 @@ func TestFaultIsReportedOnceAndCleared(t *testing.T) {
 	}
 }
 
+func TestSetupErrorIsReportedInsteadOfAGuess(t *testing.T) {
+	t.Parallel()
+	tester := Tester{topology: Topology{Err: errors.New("no interface has the advertised address")}}
+	got := tester.problems(func(*check) bool { return true })
+	if len(got) != 1 || got[0].Text != "Cannot set up the Pod network: no interface has the advertised address." {
+		t.Errorf("problems = %+v, want only the setup error", got)
+	}
+}
+
 func TestNoFalseAlarm(t *testing.T) {
 	t.Parallel()
 	tests := map[string]struct {
