@@ -326,7 +326,7 @@ func buildPlanted(t *testing.T, pkg string) string {
 	return program
 }
 
-// runPlanted runs one test with one bug enabled, under the same retry policy as a normal test run.
+// runPlanted runs one test with one bug enabled.
 func runPlanted(t *testing.T, program, bug, test string, seed uint64) (failed bool, output string) {
 	t.Helper()
 	dir := t.TempDir() // also holds the files that a panic leaves behind

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// A failure is a check that did not hold. Its kind determines whether the seed may be retried.
+// A failure is a check that did not hold. Every failure fails the test. Its kind determines how much
+// of the run continues; see simulate.
 type failure struct {
 	kind failureKind
 	text string
@@ -15,7 +16,7 @@ type failure struct {
 type failureKind int
 
 const (
-	// violation is a broken safety invariant or a wrong final state. It is never retried.
+	// violation is a broken safety invariant or a wrong final state.
 	violation failureKind = iota
 	// missedDeadline is a failed check of the form "X happens within time T".
 	missedDeadline

@@ -14,51 +14,6 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-type recorder struct{ errors, logs []string }
-
-func (r *recorder) Errorf(format string, args ...any) {
-	r.errors = append(r.errors, fmt.Sprintf(format, args...))
-}
-
-func (r *recorder) Logf(format string, args ...any) {
-	r.logs = append(r.logs, fmt.Sprintf(format, args...))
-}
-
-func TestOnlyMissedDeadlinesAreRetried(t *testing.T) {
-	t.Parallel()
-	// The texts are swapped on purpose: a retry must depend only on the kind.
-	broken, late := failure{violation, "timed out after 10s"}, failure{missedDeadline, "two writers"}
-	retry := []string{"RETRY after " + late.String()}
-	for _, tt := range []struct {
-		name         string
-		runs         [][]failure // the expected runs
-		errors, logs []string
-	}{
-		{"success", [][]failure{nil}, nil, nil},
-		{"violation", [][]failure{{broken}}, []string{broken.String()}, nil},
-		{"violation after a miss", [][]failure{{late, broken}}, []string{late.String(), broken.String()}, nil},
-		{"miss after a violation", [][]failure{{broken, late}}, []string{broken.String(), late.String()}, nil},
-		{"one miss", [][]failure{{late}, nil}, nil, retry},
-		{"two misses", [][]failure{{late}, {late}}, []string{late.String()}, retry},
-		{"violation in the second run", [][]failure{{late}, {broken}}, []string{broken.String()}, retry},
-	} {
-		var got recorder
-		runs := 0
-		runSeed(&got, func(attempt int) []failure {
-			if runs++; attempt != runs || runs > len(tt.runs) {
-				t.Fatalf("%s: run %d is attempt %d, want %d runs", tt.name, runs, attempt, len(tt.runs))
-			}
-			return tt.runs[runs-1]
-		})
-		if runs != len(tt.runs) {
-			t.Errorf("%s: %d runs, want %d", tt.name, runs, len(tt.runs))
-		}
-		if diff := cmp.Diff(recorder{tt.errors, tt.logs}, got, cmp.AllowUnexported(got)); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", tt.name, diff)
-		}
-	}
-}
-
 func kinds(failures []failure) (out []failureKind) {
 	for _, f := range failures {
 		out = append(out, f.kind)

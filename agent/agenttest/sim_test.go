@@ -43,10 +43,8 @@ func TestSimulation(t *testing.T) {
 			runs = 1
 		}
 	}
-	var ran, failed, retried atomic.Int64
-	t.Cleanup(func() {
-		t.Logf("%d of %d runs failed; %d were retried after a missed deadline", failed.Load(), ran.Load(), retried.Load())
-	})
+	var ran, failed atomic.Int64
+	t.Cleanup(func() { t.Logf("%d of %d runs failed", failed.Load(), ran.Load()) })
 	for i := range runs {
 		seed := cmp.Or(*seedFlag, *fromFlag+uint64(i))
 		s := fullScenario(seed)
@@ -56,18 +54,13 @@ func TestSimulation(t *testing.T) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			t.Parallel()
 			ran.Add(1)
-			runSeed(t, func(attempt int) []failure {
-				if attempt > 1 {
-					retried.Add(1)
-				}
-				failures, events := simulate(t, s)
-				if len(failures) > 0 {
-					saveTrace(t, fmt.Sprintf("seed-%d-run-%d-attempt-%d.trace", seed, i+1, attempt), events)
-				}
-				return failures
-			})
+			failures, events := simulate(t, s)
+			for _, f := range failures {
+				t.Error(f)
+			}
 			if t.Failed() {
 				failed.Add(1)
+				saveTrace(t, fmt.Sprintf("seed-%d-run-%d.trace", seed, i+1), events)
 				t.Logf("to reproduce: make sim SEED=%d", seed)
 			}
 		})
@@ -81,27 +74,6 @@ func shortScenario(seed uint64) scenario {
 		(*Cluster).rollBackBadVersion,
 		func(c *Cluster, _ *rand.Rand, work *users) { c.handOver(work) },
 	}}
-}
-
-// A reporter is the part of testing.T that runSeed uses.
-type reporter interface {
-	Errorf(format string, args ...any)
-	Logf(format string, args ...any)
-}
-
-// runSeed applies the retry policy. A run whose only failures are missed deadlines is logged and
-// repeated once. A violation in either run, or a missed deadline in the second run, fails the test.
-func runSeed(t reporter, run func(attempt int) []failure) {
-	failures := run(1)
-	if len(failures) > 0 && !hasViolation(failures) {
-		for _, f := range failures {
-			t.Logf("RETRY after %s", f)
-		}
-		failures = run(2)
-	}
-	for _, f := range failures {
-		t.Errorf("%s", f)
-	}
 }
 
 // saveTrace writes the trace of a failed run to a file.
