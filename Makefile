@@ -27,6 +27,8 @@ help: ## List the targets
 
 # Installs Debian packages that are missing.
 INSTALL := bash .ci/install-packages
+# Installs packages from conda-forge into the directory that is its first argument.
+CONDA := bash .ci/install-conda
 
 .PHONY: root
 root:
@@ -144,9 +146,13 @@ sim: ## Simulate whole clusters: RUNS seeds starting at FROM, or one SEED RUNS t
 sim-raft: ## Simulate Raft alone with RUNS seeds
 	$(TEST) -count=1 -timeout 0 ./consensus -run '^TestConsensusUnderFaults$$' -sim.seeds=$(RUNS)
 
+# listed returns a pattern that matches the names in a file, one on each line.
+listed = ^($(shell grep '^[[:alpha:]]' $(1) | paste -sd'|'))$$
+LAB_TEST := bash agent/lab/labtest/run.sh
+
 .PHONY: lab-smoke
 lab-smoke: root build ## Run the lab tests in agent/lab/labtest/smoke.txt against bin/
-	$(TEST) -count=1 -v -tags lab ./agent/lab/labtest -run "^($$(grep ^Test agent/lab/labtest/smoke.txt | paste -sd'|'))$$"
+	$(LAB_TEST) '$(call listed,agent/lab/labtest/smoke.txt)'
 
 # The scenarios mostly wait, so more of them run at once than there are processors.
 COMPOSE_TEST := $(TEST) -count=1 -timeout 1h -parallel 8 -tags lab ./cli/compose/composetest
@@ -156,19 +162,25 @@ compose-replay: root build ## Run the Compose scenarios matching RUN on a lab an
 	@$(INSTALL) busybox-static
 	$(COMPOSE_TEST) -run 'TestReplay/$(RUN)'
 
+.PHONY: compose-smoke
+compose-smoke: RUN = $(call listed,cli/compose/composetest/smoke.txt)
+compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/composetest/smoke.txt
+
 ##@ Nightly
 
-NIGHTLY := browser-test test-long test-race sim sim-bugs lab-test clients-test soak-lab fuzz package-test vm-test vagrant-validate
+# Each part takes at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
+NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts clients-test compose-replay compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test arm64-test vm-test vagrant-validate vagrant-test
+PARTS ?= $(NIGHTLY)
+PART ?= 1/1
 
 .PHONY: nightly
-nightly: ## Run everything that the gate does not, continuing after failures (several hours)
-	$(MAKE) --keep-going $(NIGHTLY)
+nightly: ## Run the nightly PARTS that have not passed on this commit (several hours for all)
+	@bash .ci/nightly $(PARTS)
 
 # The long tests of backups run against a real S3 server.
 SEAWEEDFS := $(CACHE)/seaweedfs
 $(SEAWEEDFS)/bin/weed:
-	@command -v micromamba >/dev/null || { echo 'Install micromamba: it is needed to get SeaweedFS from conda-forge.' >&2; exit 1; }
-	micromamba create -y -q -p $(SEAWEEDFS) -c conda-forge seaweedfs
+	$(CONDA) $(SEAWEEDFS) seaweedfs
 
 .PHONY: test-long
 test-long: test-deps $(SEAWEEDFS)/bin/weed ## Run the unit, kernel and long tests in random order
@@ -184,8 +196,7 @@ sim-bugs: ## Plant known bugs one at a time and check that the simulation finds 
 
 COMPOSE := $(CACHE)/docker-compose
 $(COMPOSE)/bin/docker-compose:
-	@command -v micromamba >/dev/null || { echo 'Install micromamba: it is needed to get Docker Compose from conda-forge.' >&2; exit 1; }
-	micromamba create -y -q -p $(COMPOSE) -c conda-forge docker-compose
+	$(CONDA) $(COMPOSE) docker-compose
 
 .PHONY: compose-test
 compose-test: root build $(COMPOSE)/bin/docker-compose ## Record the Compose scenarios matching RUN on Docker, then compare a lab with them
@@ -197,8 +208,7 @@ compose-test: root build $(COMPOSE)/bin/docker-compose ## Record the Compose sce
 
 KUBERNETES := $(CACHE)/kubernetes
 $(KUBERNETES)/bin/kube-apiserver:
-	@command -v micromamba >/dev/null || { echo 'Install micromamba: it is needed to get kube-apiserver from conda-forge.' >&2; exit 1; }
-	micromamba create -y -q -p $(KUBERNETES) -c conda-forge kubernetes-server=1.34 etcd
+	$(CONDA) $(KUBERNETES) kubernetes-server=1.34 etcd
 
 .PHONY: kube-test
 kube-test: $(KUBERNETES)/bin/kube-apiserver ## Record the API scenarios on kube-apiserver, then compare skein with them
@@ -208,7 +218,7 @@ kube-test: $(KUBERNETES)/bin/kube-apiserver ## Record the API scenarios on kube-
 AXE_VERSION := 4.14.1
 AXE := $(CACHE)/axe-$(AXE_VERSION)
 $(AXE)/package/axe.min.js:
-	@command -v npm >/dev/null || { echo 'Install npm: it is needed to get axe-core.' >&2; exit 1; }
+	@command -v npm >/dev/null || $(INSTALL) npm
 	mkdir -p $(AXE)
 	cd $(AXE) && npm pack --silent axe-core@$(AXE_VERSION) && tar -xzf axe-core-$(AXE_VERSION).tgz package/axe.min.js
 
@@ -222,16 +232,20 @@ images: root deps ## Build the nginx, Redis, PostgreSQL, Apache, Python and Patr
 	@$(INSTALL) mmdebstrap docker-registry
 	bash agent/lab/images/build.sh $(CACHE)/images
 
+RELEASES := $(notdir $(patsubst %/,%,$(wildcard agent/agenttest/testdata/released/*/)))
+
 .PHONY: lab-test
-lab-test: root build images ## Run all lab tests against bin/, including upgrades from each release
+lab-test: root build images $(RELEASES:%=.cache/commit/%/skeind) ## Run the lab tests matching RUN against bin/, including upgrades from each release
 	@$(INSTALL) busybox-static chromium
-	$(TEST) -count=1 -timeout 2h -tags lab ./agent/lab/...
-	$(TEST) -count=1 -tags lab ./agent/lab/labtest -run '^TestNoIngressRequestsFailDuringRollouts$$' -ingress-rounds 30
+	$(LAB_TEST) '$(or $(RUN),.)'
+
+.PHONY: lab-rollouts
+lab-rollouts: root build ## Check that no request fails during 30 rollouts and drains
+	$(LAB_TEST) '^TestNoIngressRequestsFailDuringRollouts$$' -ingress-rounds 30
 
 CLIENTS := $(CACHE)/clients
 $(CLIENTS)/bin/traefik:
-	@command -v micromamba >/dev/null || { echo 'Install micromamba: it is needed to get the Kubernetes clients from conda-forge.' >&2; exit 1; }
-	micromamba create -y -q -p $(CLIENTS) -c conda-forge kubernetes-client kubernetes-helm k9s stern prometheus \
+	$(CONDA) $(CLIENTS) kubernetes-client kubernetes-helm k9s stern prometheus \
 		opentofu terraform-provider-kubernetes python-kubernetes traefik
 
 .PHONY: clients-test
@@ -250,7 +264,7 @@ FUZZTIME ?= 30s
 
 .PHONY: fuzz
 fuzz: payload ## Run each fuzz target for FUZZTIME; failing inputs are saved in testdata
-	grep -roE --include='*_test.go' '^func Fuzz\w+' * | while IFS=': ' read -r file _ target; do \
+	grep -roE --include='*_test.go' '^func Fuzz\w+' * | sort | sed -n '$(subst /,~,$(PART))p' | while IFS=': ' read -r file _ target; do \
 		$(TEST) -tags kernel -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 10x \
 			"./$${file%/*}" </dev/null || exit 1; \
 	done
@@ -269,10 +283,22 @@ vm-test: root host-package ## Test under systemd and cgroup v2 in an emulated ma
 	@$(INSTALL) mmdebstrap qemu-system-x86 qemu-utils e2fsprogs
 	bash agent/lab/vm/run.sh
 
+.PHONY: arm64-test
+arm64-test: root ## Run a Deployment with the arm64 package in an emulated machine
+	@$(MAKE) --no-print-directory package PACKAGE_ARCHES=arm64
+	@$(INSTALL) mmdebstrap qemu-system-arm kmod cpio
+	bash agent/lab/vm/arm64.sh
+
 .PHONY: vagrant-validate
 vagrant-validate: ## Validate the Vagrantfile
 	@$(INSTALL) vagrant
 	for n in 1 3 9; do NODES=$$n VAGRANT_HOME=$(CACHE)/vagrant vagrant validate --ignore-provider; done
+
+.PHONY: vagrant-test
+vagrant-test: root host-package ## Start, upgrade and destroy NODES emulated machines with Vagrant
+	@$(INSTALL) vagrant vagrant-libvirt libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils \
+		dnsmasq-base iptables mmdebstrap e2fsprogs openssh-client
+	bash agent/lab/vm/vagrant.sh
 
 ##@ On demand
 
@@ -285,7 +311,7 @@ PROXIES := $(CACHE)/proxies
 .PHONY: bench-proxies
 bench-proxies:
 	@$(INSTALL) nghttp2-client
-	@[[ -x $(PROXIES)/bin/traefik ]] || micromamba create -y -q -p $(PROXIES) -c conda-forge caddy traefik nginx || \
+	@[[ -x $(PROXIES)/bin/traefik ]] || $(CONDA) $(PROXIES) caddy traefik nginx || \
 		echo 'The chapter "router" needs caddy, traefik and nginx. Install them, or micromamba to get them from conda-forge.' >&2
 
 .PHONY: bench
@@ -301,9 +327,3 @@ bench-packages: root deps payload ## Run the Go benchmarks of every package
 .PHONY: soak
 soak: ## Simulate new seeds until one fails
 	for ((from = $$(date +%s); ; from += 50)); do $(MAKE) --no-print-directory sim FROM=$$from RUNS=50; done
-
-.PHONY: vagrant-test
-vagrant-test: root host-package ## Start, upgrade and destroy NODES emulated machines with Vagrant
-	@$(INSTALL) vagrant vagrant-libvirt libvirt-daemon-system libvirt-clients qemu-system-x86 qemu-utils \
-		dnsmasq-base iptables mmdebstrap e2fsprogs openssh-client
-	bash agent/lab/vm/vagrant.sh

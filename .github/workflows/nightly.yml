@@ -9,7 +9,7 @@ permissions:
   contents: read
 
 jobs:
-  # The targets of "make nightly" run as separate jobs, to stay within the time limit of a job.
+  # The parts of "make nightly" run as separate jobs, to stay within the time limit of a job.
   targets:
     runs-on: ubuntu-24.04
     outputs:
@@ -22,7 +22,7 @@ jobs:
   test:
     needs: targets
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 90 # includes the builds, because the caches are empty
     strategy:
       fail-fast: false
       matrix:
@@ -37,9 +37,8 @@ jobs:
         with:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - if: matrix.target == 'test-long'
-        uses: mamba-org/setup-micromamba@v2
-      - run: make "$TARGET"
+      - uses: mamba-org/setup-micromamba@v2
+      - run: make nightly PARTS="$TARGET"
         env:
           TARGET: ${{ matrix.target }}
       - if: failure()
@@ -47,6 +46,7 @@ jobs:
         with:
           name: ${{ matrix.target }}
           path: |
+            .cache/nightly
             .cache/sim
             **/testdata/fuzz
           include-hidden-files: true

@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# run.sh PATTERN [FLAG…] runs the lab tests that match PATTERN, several at a time, because a lab
+# test mostly waits. Each test has its own process, lab name and network namespace, so the tests
+# can publish the same ports. The flags are passed to each test.
+#
+# JOBS is the number of tests that run at once. PART=K/N selects every Nth test, starting at the
+# Kth. If PASSED names a directory, the script records each test that passes there, and skips the
+# tests that are already recorded.
+set -euo pipefail
+cd "$(dirname "$0")"
+pattern=$1
+shift
+part=${PART:-1/1}
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+passed=${PASSED:-$work/passed}
+mkdir -p "$passed"
+go test -c -vet=off -ldflags '-s -w' -tags lab -o "$work/test" .
+
+# run TEST FLAG… runs one test, and prints its output if it fails.
+run() {
+	local test=$1 log=$work/$1.log
+	shift
+	[[ ! -e $passed/$test ]] || { echo "--- PASS: $test (earlier run)"; return; }
+	if SKEIN_LAB_NAME=${SKEIN_LAB_NAME:-acc}$SLOT unshare --net sh -ec 'ip link set lo up; exec "$@"' sh \
+		"$work/test" -test.v -test.timeout 40m -test.run "^$test\$" "$@" >"$log" 2>&1 </dev/null; then
+		touch "$passed/$test"
+		grep '^--- ' "$log"
+	else
+		flock "$work" cat "$log"
+	fi
+}
+export -f run
+export work passed
+
+"$work/test" -test.list "$pattern" | grep '^Test' | sed -n "${part%/*}~${part#*/}p" >"$work/tests"
+xargs -P "${JOBS:-3}" --process-slot-var SLOT -I{} bash -c 'run "$@"' run {} "$@" <"$work/tests"
+
+failed=0
+while read -r test; do
+	[[ -e $passed/$test ]] || { echo "FAIL: $test"; failed=$((failed + 1)); }
+done <"$work/tests"
+echo "$(($(wc -l <"$work/tests") - failed)) passed, $failed failed"
+((failed == 0))
