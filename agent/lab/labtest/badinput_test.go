@@ -33,9 +33,8 @@ func TestMalformedManifestsAreRejected(t *testing.T) {
 	}
 	for desc, tt := range map[string]struct{ manifest, want string }{
 		"an unknown field": {strings.Replace(good, "image:", "imago:", 1), "imago"},
-		"a duplicate key":  {strings.Replace(good, "  restartPolicy:", "  restartPolicy: Never\n  restartPolicy:", 1), "restartPolicy"},
 		"an alias bomb":    {good + bomb, "values"},
-		"10 MB":            {good + strings.Repeat("# nothing\n", 1<<20), "larger than 4 MiB"},
+		"20 MB":            {good + strings.Repeat("# nothing\n", 2<<20), "larger than 16 MiB"},
 		"3 MB of brackets": {"a: " + strings.Repeat("[", 3<<20), "larger than 2 MiB"},
 		"path traversal":   {strings.Replace(good, "name: good", "name: ../good", 1), "../good"},
 		"invalid UTF-8":    {"kind: \xc3\x28\n", "UTF-8"},

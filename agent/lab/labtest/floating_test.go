@@ -81,7 +81,7 @@ func TestLoadBalancerIsReachableOnEveryNode(t *testing.T) {
 			_ = conn.Close()
 		}
 	}
-	contains(l, "a second Service with the same port", l.try("expose", "deploy/shop", "--name", "other", "--port", "80", "--type", "LoadBalancer").err, "is waiting for an address: service default/front is using port 80/TCP")
+	contains(l, "a second Service with the same port", l.try("expose", "deploy/shop", "--name", "other", "--port", "80", "--type", "LoadBalancer").err, "is waiting for an address: service default/front uses port 80/TCP")
 	l.expectError(1, "the agent uses it", "expose", "deploy/shop", "--name", "third", "--port", "7373", "--type", "LoadBalancer")
 }
 

@@ -16,6 +16,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 passed=${PASSED:-$work/passed}
 mkdir -p "$passed"
+go mod download # some tests build programs, and their namespaces have no network
 go test -c -vet=off -ldflags '-s -w' -tags lab -o "$work/test" .
 
 # run TEST FLAG… runs one test, and prints its output if it fails.
