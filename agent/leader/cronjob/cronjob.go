@@ -246,9 +246,12 @@ func (c *Controller) sync(ctx context.Context, keys []state.Key) error {
 	return nil
 }
 
-// plan reads a CronJob and its Jobs and plans its next step. It returns nil if the CronJob is
-// deleted.
+// plan reads a CronJob and its Jobs and plans its next step. It returns nil if the CronJob or its
+// namespace is deleted.
 func (c *Controller) plan(key state.Key, others []*logv1.Op) (*plan, error) {
+	if c.Cache.IsTerminating(key.Namespace) {
+		return nil, nil
+	}
 	p, err := c.load(key, others)
 	if p == nil || err != nil {
 		return nil, err

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -42,6 +43,9 @@ func (g *Collector) collectNamespaces(ctx context.Context) error {
 }
 
 // emptyNamespace commits the next step of a namespace's deletion. Each step triggers the next one.
+//
+// The Pods stop first. Until then, the other objects stay: NetworkPolicies protect the Pods, and a
+// clean shutdown may need their configuration, Services, ServiceAccounts and role bindings.
 func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
 	release, err := g.TakeTurn(ctx)
 	if err != nil {
@@ -55,10 +59,11 @@ func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
 	var ops []*logv1.Op
 	contents := g.Store.List(state.AllKinds, name, "")
 	hasPods := slices.ContainsFunc(contents, func(item *state.Row) bool { return item.Key.Kind == object.KindPod })
+	running := slices.ContainsFunc(contents, mayRun)
 	removed, bytes := 0, 0
 	for _, item := range contents {
 		switch {
-		case item.Key.Kind == object.KindPod:
+		case running, item.Key.Kind == object.KindPod:
 		case item.Key.Kind == object.KindEndpointSlice && hasPods: // the endpoints controller deletes these and records the time
 		case len(ops) < 2*controller.MaxPods && bytes < controller.MaxPodBytes:
 			op := object.Remove(item, g.Now())
@@ -95,6 +100,19 @@ func (g *Collector) emptyNamespace(ctx context.Context, name string) error {
 	}
 	_, err = g.Commit(ctx, ops)
 	return err
+}
+
+// mayRun reports whether a row holds a Pod that may have a running container. A Pod that only a
+// finalizer holds does not count, because its operator may be waiting for another object's deletion.
+func mayRun(row *state.Row) bool {
+	if row.Key.Kind != object.KindPod {
+		return false
+	}
+	if !object.HasFinalizers(row) {
+		return true
+	}
+	pod, err := object.Decode[corev1.Pod](row)
+	return err != nil || pod.Spec.NodeName != "" && !core.PodStopped(pod)
 }
 
 // podsToStop returns up to controller.MaxPods Pods of a namespace that are not terminating yet.
