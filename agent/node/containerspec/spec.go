@@ -332,10 +332,11 @@ func applySecurity(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) e
 	}
 	if sc.RunAsNonRoot != nil && *sc.RunAsNonRoot {
 		user, _, _ := strings.Cut(spec.User, ":")
-		if user == "" || user == "0" || user == "root" {
+		uid, err := strconv.ParseUint(user, 10, 32)
+		if user == "" || user == "root" || err == nil && uid == 0 {
 			return errors.New("securityContext.runAsNonRoot is set, but the container would run as root")
 		}
-		if _, err := strconv.ParseUint(user, 10, 32); err != nil {
+		if err != nil {
 			return fmt.Errorf("securityContext.runAsNonRoot is set, but the image has the non-numeric user %q, which may "+
 				"be root: set runAsUser", user)
 		}

@@ -99,6 +99,7 @@ func TestSecurityContext(t *testing.T) {
 		"falls back to the Pod's user":        {user: "redis", pod: &corev1.PodSecurityContext{RunAsUser: ptr(int64(5))}, want: container.Spec{User: "5"}},
 		"a group alone keeps the user":        {user: "redis:redis", c: &corev1.SecurityContext{RunAsGroup: ptr(int64(8))}, want: container.Spec{User: "redis:8"}},
 		"runAsNonRoot rejects root":           {c: &corev1.SecurityContext{RunAsNonRoot: ptr(true)}, err: "would run as root"},
+		"runAsNonRoot rejects a padded 0":     {user: "00", c: &corev1.SecurityContext{RunAsNonRoot: ptr(true)}, err: "would run as root"},
 		"runAsNonRoot rejects a user name":    {user: "toor", c: &corev1.SecurityContext{RunAsNonRoot: ptr(true)}, err: "non-numeric user"},
 		"runAsNonRoot accepts a numeric user": {user: "7", c: &corev1.SecurityContext{RunAsNonRoot: ptr(true)}, want: container.Spec{User: "7"}},
 		"capabilities and a read-only root":   {c: &corev1.SecurityContext{ReadOnlyRootFilesystem: ptr(true), Capabilities: &corev1.Capabilities{Add: []corev1.Capability{"NET_ADMIN"}, Drop: []corev1.Capability{"ALL"}}}, want: container.Spec{Security: container.Security{ReadOnlyRoot: true, AddCapabilities: []string{"NET_ADMIN"}, DropCapabilities: []string{"ALL"}}}},
