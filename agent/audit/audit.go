@@ -31,6 +31,8 @@ type Entry struct {
 	Namespace    string    `json:"namespace,omitempty"`
 	Name         string    `json:"name,omitempty"`
 	Code         int       `json:"code"` // HTTP status code
+	// Violation describes how the object violates the Pod Security audit level of its namespace.
+	Violation string `json:"violation,omitempty"`
 }
 
 // Records reports whether an action belongs in the log. Leases, Events and reviews are left out,
@@ -52,6 +54,8 @@ const (
 	DefaultFileSize = 8 << 20
 	// maxField limits each text of an entry, in bytes. Denied requests can contain any text.
 	maxField = 320
+	// maxViolation is the limit for Entry.Violation.
+	maxViolation = 1024
 )
 
 // A Log is the audit log of one node. It is safe for concurrent use.
@@ -74,6 +78,7 @@ func (l *Log) Append(e Entry) error {
 			*text = strings.ToValidUTF8((*text)[:maxField], "")
 		}
 	}
+	e.Violation = strings.ToValidUTF8(e.Violation[:min(len(e.Violation), maxViolation)], "")
 	line, err := json.Marshal(e)
 	if err != nil {
 		return fmt.Errorf("encode audit entry: %w", err)

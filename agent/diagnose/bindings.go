@@ -5,12 +5,13 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/object/podsecurity"
 )
 
 // maxListedBindings limits how many inactive bindings the status names.
 const maxListedBindings = 10
 
-// bindingNotes reports the stored roles and bindings that grant nothing.
+// bindingNotes reports the stored roles, bindings and Pod Security labels that have no effect.
 func (dg *Diagnoser) bindingNotes() (notes []string) {
 	store := dg.Cfg.Consensus.Store()
 	inactive := authz.InactiveBindings(store)
@@ -21,6 +22,13 @@ func (dg *Diagnoser) bindingNotes() (notes []string) {
 	}
 	if more := len(inactive) - maxListedBindings; more > 0 {
 		notes = append(notes, fmt.Sprintf(`%d more bindings are inactive (see "skein auth activate")`, more))
+	}
+	namespaces := dg.Store.InactivePodSecurity()
+	for _, ns := range namespaces[:min(len(namespaces), maxListedBindings)] {
+		notes = append(notes, fmt.Sprintf("the Pod Security label of namespace/%s is inactive; to %s, run: skein auth activate namespace/%[1]s", ns.Name, podsecurity.Effect(ns)))
+	}
+	if more := len(namespaces) - maxListedBindings; more > 0 {
+		notes = append(notes, fmt.Sprintf(`%d more Pod Security labels are inactive (see "skein auth activate")`, more))
 	}
 	for _, kind := range []string{authz.KindClusterRole, authz.KindClusterRoleBinding} {
 		for _, row := range store.List(kind, "", "") {

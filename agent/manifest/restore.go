@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/ownership"
@@ -75,6 +76,9 @@ func FromSnapshot(row *state.Row) (*Saved, error) {
 	list, err := Parse("the snapshot", text, row.Key.Namespace)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", row.Key, err)
+	}
+	if ns, ok := obj.(*corev1.Namespace); ok { // the admission of the namespace's workloads depends on it
+		podsecurity.SetActive(list[0].Object.(*corev1.Namespace), podsecurity.IsActive(ns))
 	}
 	return &Saved{Manifest: list[0], Size: len(row.Body), lastApplied: obj.GetAnnotations()[object.AnnotationApplied], original: obj}, nil
 }

@@ -7,26 +7,27 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
-// SamePolicies reports whether two versions of an object grant the same privileges. Only Namespaces
-// grant privileges; nil grants none.
-func SamePolicies(a, b Object) bool {
+// SamePolicies reports whether two versions of a namespace grant the same privileges. A nil
+// namespace grants none.
+func SamePolicies(a, b *corev1.Namespace) bool {
 	for _, key := range core.Policies {
 		if policyOf(a, key) != policyOf(b, key) {
 			return false
 		}
 	}
-	return true
+	return podsecurity.GrantsHostAccess(a) == podsecurity.GrantsHostAccess(b)
 }
 
-func policyOf(obj Object, key string) string {
-	if ns, ok := obj.(*corev1.Namespace); ok && ns != nil {
-		return ns.Annotations[key]
+func policyOf(ns *corev1.Namespace, key string) string {
+	if ns == nil {
+		return ""
 	}
-	return ""
+	return ns.Annotations[key]
 }
 
 // DefaultCapabilities returns the capabilities that a container has unless it drops them. They
@@ -52,10 +53,13 @@ func allowedCapabilities(ns *corev1.Namespace) []string {
 type Privilege struct{ Policy, Value, Path string }
 
 // AllowedBy reports whether a namespace allows the privilege. Allowing privileged containers also
-// allows every capability.
+// allows every capability. The Pod Security level privileged allows everything.
 func (p Privilege) AllowedBy(ns *corev1.Namespace) bool {
 	if ns == nil {
 		return false
+	}
+	if podsecurity.GrantsHostAccess(ns) {
+		return true
 	}
 	if p.Policy != AnnotationCapabilities {
 		return ns.Annotations[p.Policy] == core.PolicyAllow
@@ -92,7 +96,7 @@ func IsProject(ns *corev1.Namespace) bool {
 func PoliciesOf(ns *corev1.Namespace) []string {
 	var out []string
 	for _, key := range core.Policies {
-		if ns != nil && ns.Annotations[key] == core.PolicyAllow {
+		if key != AnnotationCapabilities && (Privilege{Policy: key}).AllowedBy(ns) {
 			out = append(out, key)
 		}
 	}

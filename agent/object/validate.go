@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/rbac"
@@ -159,7 +160,7 @@ var knownAnnotations = append([]string{
 	AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames,
 	networking.AnnotationAllPorts, networking.AnnotationGatewayPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,
 	apps.AnnotationOperated, networking.AnnotationUserDefined,
-	core.AnnotationAPIToken, core.AnnotationUnused, rbac.AnnotationActive, AnnotationBuiltin, podspec.AnnotationTokenMounted,
+	core.AnnotationAPIToken, core.AnnotationUnused, rbac.AnnotationActive, podsecurity.AnnotationActive, AnnotationBuiltin, podspec.AnnotationTokenMounted,
 	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits,
 	networking.AnnotationPodAddresses, networking.AnnotationProbe, ingress.AnnotationTLS, ingress.AnnotationClaims, ingress.AnnotationRenew,
 	autoscaling.AnnotationIdleTimeout, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand,

@@ -37,10 +37,7 @@ func (s *Store) checkWriter(w *write) error {
 	if err := s.checkNewOwners(w.by, w.next, w.before); err != nil {
 		return err
 	}
-	if err := checkSystemNamespace(w.by, object.KeyOf(w.next)); err != nil {
-		return err
-	}
-	return checkPolicyChange(w.by, w.next, w.before)
+	return checkSystemNamespace(w.by, object.KeyOf(w.next))
 }
 
 // seal replaces the object to store with a copy whose Secret values are encrypted.
@@ -74,58 +71,6 @@ func (s *Store) checkFormat(obj object.Object) error {
 			feature, object.KeyOf(obj), need, current)
 	}
 	return nil
-}
-
-// checkPolicyChange requires a separate permission to change the host access that a namespace
-// grants to its Pods.
-func checkPolicyChange(by Writer, obj object.Object, before *state.Row) error {
-	ns, ok := obj.(*corev1.Namespace)
-	if !ok {
-		return nil
-	}
-	var old *corev1.Namespace
-	if before != nil {
-		var err error
-		if old, err = object.Decode[corev1.Namespace](before); err != nil {
-			return err
-		}
-	}
-	if object.SamePolicies(ns, old) {
-		return nil
-	}
-	return by.can(changePodPolicy(ns.Name))
-}
-
-// checkPodSecurity rejects Pod privileges that the namespace does not allow. The node checks again
-// before it runs the Pod.
-func (s *Store) checkPodSecurity(by Writer, obj object.Object, set []manifest.Manifest) error {
-	privileges := object.PrivilegesOf(obj)
-	if len(privileges) == 0 {
-		return nil
-	}
-	key := state.Key{Kind: object.KindNamespace, Name: obj.GetNamespace()}
-	var ns *corev1.Namespace
-	if row, ok := s.state().Get(key); ok {
-		var err error
-		if ns, err = object.Decode[corev1.Namespace](row); err != nil {
-			return err
-		}
-	}
-	for _, m := range set {
-		if given, ok := m.Object.(*corev1.Namespace); ok && m.Key() == key {
-			ns = given
-		}
-	}
-	var violations []violation
-	for _, w := range privileges {
-		if !w.AllowedBy(ns) {
-			violations = append(violations, violation{Privilege: w, key: object.KeyOf(obj), namespace: ns, kubernetes: by.Kubernetes})
-		}
-	}
-	if len(violations) == 0 {
-		return nil
-	}
-	return violationErrors(violations)[0] // all violations are in one namespace
 }
 
 // CheckNotRevisionCopy rejects changing or deleting a Revision's copy of a ConfigMap or Secret,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -28,17 +29,20 @@ type namespaceSettings struct {
 	Annotations map[string]string `json:"annotations,omitempty"`
 	// Policies are the annotations that only an administrator may set.
 	Policies map[string]string `json:"policies,omitempty"`
+	// Enforced reports whether the Pod Security enforce label was active.
+	Enforced bool `json:"enforced,omitempty"`
 }
 
 func newNamespaceSettings(ns *corev1.Namespace) namespaceSettings {
 	out := namespaceSettings{Labels: maps.Clone(ns.Labels), Annotations: map[string]string{}, Policies: map[string]string{}}
+	out.Enforced = podsecurity.IsActive(ns)
 	delete(out.Labels, corev1.LabelMetadataName)
 	size := 0
 	for key, value := range out.Labels {
 		size += len(key) + len(value)
 	}
 	if size > maxNamespaceLabels {
-		out.Labels = nil
+		maps.DeleteFunc(out.Labels, func(key, _ string) bool { return key != podsecurity.LabelEnforce })
 	}
 	for key, value := range ns.Annotations {
 		domain, _, _ := strings.Cut(key, "/")

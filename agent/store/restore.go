@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/crd/builtin"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -111,6 +112,9 @@ func (s *Store) restoreOne(by Writer, saved *manifest.Saved, prerequisites []man
 	}
 	if b, ok := authz.BindingOf(saved.Original()); ok {
 		rbac.SetActive(next, b.Active)
+	}
+	if ns, ok := next.(*corev1.Namespace); ok {
+		podsecurity.SetActive(ns, podsecurity.IsActive(saved.Original().(*corev1.Namespace)))
 	}
 	out.Warnings = append(out.Warnings, claims.restore(next, saved)...)
 	if !exists && mutatesPods(next) {

@@ -74,6 +74,9 @@ type Writer struct {
 	// Webhooks, if not nil, admits the changes of Apply, Update and Remove on behalf of User.
 	Webhooks *webhook.Admitter
 	User     user.Info
+	// Audit, if not nil, receives the violation of an object's Pod Security audit level. It is
+	// called each time the change is planned.
+	Audit func(key state.Key, violation string)
 
 	restoring bool // set during a restore, where an object may predate the LimitRanges of its namespace
 }

@@ -39,6 +39,8 @@ var warners = []warner{
 	{withPods, func(set *applySet) bool {
 		return set.edited == nil || set.out.Results[0].Key.Kind != object.KindPod && (!set.by.Kubernetes || onSpec(set))
 	}, (*Store).warnBlockedPods},
+	{withPods, onSpec, (*Store).warnPodSecurity},
+	{kinds(object.KindNamespace), always, (*Store).warnPodSecurityLabels},
 	{kinds(object.KindLimitRange), onDeclare, (*Store).warnLimitRange},
 	{withPods, always, (*Store).warnReplaced},
 	{withPods, onDeclare, (*Store).warnLabelClash},

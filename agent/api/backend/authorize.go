@@ -134,6 +134,7 @@ func (s *Server) Audit(ctx context.Context, a authz.Attributes, code int) {
 	err := s.Cfg.Audit.Append(audit.Entry{
 		Time: s.Cfg.Now().UTC(), Node: s.Cfg.Name, User: c.User.Name, Description: c.Description, Impersonator: c.Impersonator,
 		Verb: a.Verb, Group: a.Group, Resource: a.FullResource(), Namespace: a.Namespace, Name: a.Name, Code: code,
+		Violation: violationOf(ctx, a),
 	})
 	if err != nil {
 		s.Log.Error("failed to write the audit log", "user", c.User.Name, "action", a.String(), "err", err)

@@ -167,7 +167,7 @@ func (s *Server) RequireVoter(ctx context.Context) error {
 	return Errorf(connect.CodePermissionDenied, ExitDenied, "", "node %s is not a voter", name)
 }
 
-// WithCaller returns a context that carries c.
+// WithCaller returns the context for a request of c.
 func WithCaller(ctx context.Context, c Caller) context.Context {
-	return context.WithValue(ctx, callerKey{}, c)
+	return context.WithValue(context.WithValue(ctx, violationsKey{}, new(violations)), callerKey{}, c)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // HeaderVerb names the command that made a change, such as "skein scale". It is informational and
@@ -41,7 +42,8 @@ func (s *Server) Writer(ctx context.Context) store.Writer {
 		}
 	}
 	u := &user.DefaultInfo{Name: c.User.Name, UID: c.User.UID, Groups: c.User.Groups, Extra: c.User.Extra}
-	return store.Writer{Name: name, Webhooks: s.Webhooks, User: u, Account: strings.HasPrefix(c.User.Name, "system:serviceaccount:"), Can: func(a authz.Attributes) error {
+	audit := func(key state.Key, violation string) { noteViolation(ctx, key, violation) }
+	return store.Writer{Name: name, Webhooks: s.Webhooks, User: u, Audit: audit, Account: strings.HasPrefix(c.User.Name, "system:serviceaccount:"), Can: func(a authz.Attributes) error {
 		if s.Allowed(ctx, a) {
 			return nil
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -99,7 +100,8 @@ func (s *Server) reviewedActions(req *skeinv1.ReviewAccessRequest) (actions []au
 	return actions, nil
 }
 
-// ActivateBindings activates the named bindings, or all inactive ones.
+// ActivateBindings activates the named bindings and the Pod Security labels of the named
+// namespaces, or all inactive ones.
 func (c *ClusterHandler) ActivateBindings(ctx context.Context, req *skeinv1.ActivateBindingsRequest) (*skeinv1.ActivateBindingsResponse, error) {
 	var keys []state.Key
 	for _, ref := range req.GetBindings() {
@@ -118,9 +120,24 @@ func (c *ClusterHandler) ActivateBindings(ctx context.Context, req *skeinv1.Acti
 				out.Inactive = append(out.Inactive, &skeinv1.InactiveBinding{Binding: backend.RefOf(b.Key), Grants: b.Grants()})
 			}
 		}
+		for _, ns := range c.Store.InactivePodSecurity() {
+			if req.GetAll() {
+				keys = append(keys, object.KeyOf(ns))
+				continue
+			}
+			effect := podsecurity.Effect(ns)
+			if pods := c.Store.ViolatingPods(ns); pods != "" {
+				effect += ", such as " + pods
+			}
+			out.Inactive = append(out.Inactive, &skeinv1.InactiveBinding{Binding: backend.RefOf(object.KeyOf(ns)), Grants: effect})
+		}
 	}
 	for _, key := range keys {
-		changed, err := c.Store.ActivateBinding(ctx, c.Writer(ctx), key)
+		activate := c.Store.ActivateBinding
+		if key.Kind == object.KindNamespace {
+			activate = c.Store.ActivatePodSecurity
+		}
+		changed, err := activate(ctx, c.Writer(ctx), key)
 		if c.AuditResult(ctx, authz.OnKey("activate", key), err); err != nil {
 			return nil, err
 		}

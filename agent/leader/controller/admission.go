@@ -11,13 +11,14 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// An Admission passes the new objects of one plan through admission webhooks. The planner holds the
-// turn while it uses an Admission, and calls End when the plan is complete.
+// An Admission passes the new objects of one plan through admission webhooks and Pod Security. The
+// planner holds the turn while it uses an Admission, and calls End when the plan is complete.
 type Admission struct {
 	// Waiting reports whether an object was left out because it is not admitted yet or was refused.
 	Waiting bool
@@ -28,6 +29,8 @@ type Admission struct {
 	queue *reconcile.Queue[state.Key]
 	key   state.Key
 	about Subject
+
+	namespace *corev1.Namespace // read for the first Pod
 
 	asked map[*draftGroup]int // number of drafts that the plan asked for
 	start []func()            // admissions to start after the plan
@@ -41,10 +44,10 @@ func (t *Term) NewAdmission(queue *reconcile.Queue[state.Key], key state.Key, ab
 }
 
 // Pod returns the Pod to create in place of pod, or nil if the plan must leave the Pod out. It
-// returns pod itself if no webhook applies. The caller has applied LimitRanges and the
-// ServiceAccount to pod, and holds the cache's lock.
+// returns pod itself if no webhook applies and the namespace accepts it. The caller has applied
+// LimitRanges and the ServiceAccount to pod, and holds the cache's lock.
 func (a *Admission) Pod(pod *corev1.Pod, workload object.Object) *corev1.Pod {
-	if !a.matches(pod) {
+	if !a.matches(pod) && a.meetsStandard(pod) {
 		return pod
 	}
 	out, ok := a.take(podRequest(pod, workload)).(*corev1.Pod)
@@ -77,6 +80,16 @@ func (a *Admission) Object(obj object.Object, account string) object.Object {
 
 func (a *Admission) matches(obj object.Object) bool {
 	return a.term.Admitter != nil && a.term.Admitter.MatchesCreate(obj)
+}
+
+// meetsStandard reports whether a Pod meets the Pod Security level of its namespace. Term.review
+// reports why another Pod does not.
+func (a *Admission) meetsStandard(pod *corev1.Pod) bool {
+	var err error
+	if a.namespace == nil {
+		a.namespace, err = a.term.namespace(pod.Namespace)
+	}
+	return err == nil && podsecurity.Enforce(a.namespace, pod) == nil
 }
 
 // take returns a copy of an admitted object that equals the request's draft. If there is none, take

@@ -22,6 +22,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -108,7 +109,13 @@ func (t *Term) review(ctx context.Context, r request) (obj object.Object, size i
 		Name:   "system:serviceaccount:kube-system:" + r.account,
 		Groups: []string{"system:serviceaccounts", "system:serviceaccounts:kube-system", user.AllAuthenticated},
 	}
-	if obj, err = t.Admitter.AdmitCreate(ctx, by, r.draft); err != nil {
+	if obj = r.draft; t.Admitter != nil {
+		if obj, err = t.Admitter.AdmitCreate(ctx, by, r.draft); err != nil {
+			return nil, 0, err
+		}
+	}
+	ns, err := t.namespace(r.draft.GetNamespace())
+	if err != nil {
 		return nil, 0, err
 	}
 	if !equality.Semantic.DeepEqual(obj, r.draft) {
@@ -116,17 +123,31 @@ func (t *Term) review(ctx context.Context, r request) (obj object.Object, size i
 		if err := r.checkSelector(obj); err != nil {
 			return nil, 0, err
 		}
-		if err := t.validate(obj, r.draft); err != nil {
+		if err := validate(obj, r.draft, ns); err != nil {
 			return nil, 0, fmt.Errorf("after a webhook changed it: %w", err)
+		}
+	}
+	if pod, ok := obj.(*corev1.Pod); ok {
+		if err := podsecurity.Enforce(ns, pod); err != nil {
+			return nil, 0, err
 		}
 	}
 	op, err := object.Put(obj, 0)
 	return obj, len(op.GetPut().GetBody()), err
 }
 
+// namespace returns a Namespace, or nil if it does not exist.
+func (t *Term) namespace(name string) (*corev1.Namespace, error) {
+	row, ok := t.Store.Get(state.Key{Kind: object.KindNamespace, Name: name})
+	if !ok {
+		return nil, nil
+	}
+	return object.Decode[corev1.Namespace](row)
+}
+
 // validate rejects invalid fields that the draft did not have, and privileges that the namespace
 // does not allow.
-func (t *Term) validate(obj, draft object.Object) error {
+func validate(obj, draft object.Object, ns *corev1.Namespace) error {
 	var before, after schema.Problems
 	draft = clone(draft)
 	object.Default(draft) // validation requires defaults
@@ -137,18 +158,7 @@ func (t *Term) validate(obj, draft object.Object) error {
 			return fmt.Errorf("%s: %s", p.Path, p.Msg)
 		}
 	}
-	privileges := object.PrivilegesOf(obj)
-	if len(privileges) == 0 {
-		return nil
-	}
-	var ns *corev1.Namespace
-	if row, ok := t.Store.Get(state.Key{Kind: object.KindNamespace, Name: obj.GetNamespace()}); ok {
-		var err error
-		if ns, err = object.Decode[corev1.Namespace](row); err != nil {
-			return err
-		}
-	}
-	for _, p := range privileges {
+	for _, p := range object.PrivilegesOf(obj) {
 		if !p.AllowedBy(ns) {
 			return fmt.Errorf("%s: namespace %q does not allow its Pods to use %s (see the annotation %s)", p.Path, obj.GetNamespace(), p.Description(), p.Policy)
 		}

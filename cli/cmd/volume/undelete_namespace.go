@@ -22,7 +22,10 @@ type namespaceSettings struct {
 	Labels      map[string]string `json:"labels"`
 	Annotations map[string]string `json:"annotations"`
 	Policies    map[string]string `json:"policies"` // annotations that only an administrator may set
+	Enforced    bool              `json:"enforced"` // labelEnforce was active
 }
+
+const labelEnforce = "pod-security.kubernetes.io/enforce"
 
 func (v *deletedVolume) namespaceSettings() (out namespaceSettings) {
 	_ = json.Unmarshal([]byte(v.Metadata.Annotations["volume.skein.dev/namespace"]), &out) // absent if there were none
@@ -51,6 +54,12 @@ func undeleteNamespace(ctx context.Context, s *cmdutil.Session, cluster *client.
 		return err
 	}
 	fmt.Fprintf(s.Text(), "%s created\n", textutil.Sanitize(resource.FormatRef(ref)))
+
+	if level := settings.Labels[labelEnforce]; level != "" && !settings.Enforced { // setting the label would activate it
+		delete(settings.Labels, labelEnforce)
+		s.Warn([]string{fmt.Sprintf(`the inactive label %s was not restored; to enforce it, run "skein label namespace %s %s"`,
+			labelEnforce, textutil.ShellQuote(ref.GetName()), textutil.ShellQuote(labelEnforce+"="+level))})
+	}
 
 	// Restore the settings with a patch. If they were part of the applied manifest, the user's next
 	// apply would remove them.
