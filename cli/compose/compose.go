@@ -169,6 +169,7 @@ func Convert(ctx context.Context, options Options) (*Manifest, error) {
 		c.claims = claimSet{connected: options.Stored != nil, stored: stored}
 		c.scale(options.Scale)
 		c.warnUnset(settings)
+		c.warnRepeatedVariables()
 		return c
 	}
 	// The first pass finds the errors in the file before any registry is contacted.

@@ -70,6 +70,8 @@ func (p *pod) at(s types.ServiceConfig, path ...string) string {
 // add adds the container for a service.
 func (p *pod) add(s types.ServiceConfig) {
 	p.checkEnvironment(s)
+	p.checkTemplates(s)
+	p.warnOddSpaces(s)
 	p.unsetEnvironment(s)
 	p.settings(s)
 	container := object{"name": objectName(s.Name), "image": s.Image}

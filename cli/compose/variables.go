@@ -64,7 +64,8 @@ func findUnset(text string, isEnvFile bool, isSet func(string) bool) []unsetVari
 	return out
 }
 
-// warnUnset warns about every reference to a variable that is not set and has no default.
+// warnUnset warns about every reference to a variable that is not set and has no default. It
+// also adds the other warnings about env files.
 func (c *converter) warnUnset(settings *project.ProjectOptions) {
 	isSet := func(name string) bool {
 		_, ok := settings.Environment.Resolve(name)
@@ -80,26 +81,30 @@ func (c *converter) warnUnset(settings *project.ProjectOptions) {
 		}
 	}
 	seen := map[string]bool{}
-	read := func(path string, isSet func(string) bool) {
+	read := func(path, format string, isSet func(string) bool) {
 		text, err := os.ReadFile(path)
 		if err != nil || seen[path] {
 			return // compose-go reports missing required files
 		}
 		seen[path] = true
+		c.out.Warnings = append(c.out.Warnings, envFileWarnings(c.sources.displayPath(path), string(text), format)...)
+		if format == "raw" {
+			return
+		}
 		for _, u := range findUnset(string(text), true, isSet) {
 			c.warn(fmt.Sprintf("%s:%d", c.sources.displayPath(path), u.line), "%s is treated as an unset variable and removed from the value; to keep the text, "+
 				"write $%s or put the value in single quotes", u.text, u.text)
 		}
 	}
 	for _, path := range settings.EnvFiles {
-		read(path, isSet)
+		read(path, "", isSet)
 	}
 	for _, service := range c.project.Services {
 		for i, file := range service.EnvFiles {
-			if c.refuseIfFetched(file.Path, c.sources.at("services", service.Name, "env_file", strconv.Itoa(i))) || file.Format == "raw" {
+			if c.refuseIfFetched(file.Path, c.sources.at("services", service.Name, "env_file", strconv.Itoa(i))) {
 				continue
 			}
-			read(file.Path, func(name string) bool {
+			read(file.Path, file.Format, func(name string) bool {
 				_, ok := service.Environment[name]
 				return ok || isSet(name)
 			})

@@ -19,6 +19,7 @@ import (
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
 // maxData is the size limit of a ConfigMap or Secret, in bytes of keys and values.
@@ -150,6 +151,9 @@ func (b *dataBuilder) addEnvFile(path string) error {
 	}
 	if !utf8.Valid(text) {
 		return clierr.Usage("use --from-file instead", "%s is not a UTF-8 text file", path)
+	}
+	if line := textutil.LineWithLoneCR(string(text)); line > 0 {
+		b.s.Warn([]string{fmt.Sprintf("%s:%d: %s", path, line, textutil.LoneCRWarning)})
 	}
 	number := 0
 	for line := range bytes.Lines(bytes.TrimPrefix(text, []byte("\uFEFF"))) {
