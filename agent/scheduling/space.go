@@ -101,3 +101,17 @@ func (v *View) withNewVolumes(s *Shape) *Shape {
 	out.newVolumeBytes = total
 	return &out
 }
+
+// ChooseVolumes chooses a node with room for each of the claims, which get their volumes without
+// waiting for a Pod. The view is unchanged when ChooseVolumes returns.
+func ChooseVolumes(v *View, claims []string) []Choice {
+	pods := make([]Pod, len(claims))
+	for i, key := range claims {
+		pods[i] = Pod{Key: "volume of " + key, Shape: &Shape{Claims: []string{key}}}
+		if c, ok := v.claims[key]; ok {
+			v.claims[key] = Claim{Size: c.Size} // only Pods must wait for the volume
+			defer func() { v.claims[key] = c }()
+		}
+	}
+	return Choose(v, pods)
+}

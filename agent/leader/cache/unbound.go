@@ -67,7 +67,7 @@ func (c *Cache) unboundClaimView(claim *corev1.PersistentVolumeClaim) scheduling
 	case len(offer.Volumes) > 0 && (offer.Immediate || claim.Spec.VolumeName != ""):
 		return scheduling.Claim{Waits: "is about to be bound to persistentvolume " + offer.Volumes[0].Name}
 	case len(offer.Volumes) == 0 && offer.Immediate && offer.Found != nil:
-		return scheduling.Claim{Waits: "is about to be bound to a new volume"}
+		return scheduling.Claim{Waits: "is waiting for a node with room for its volume", Size: reservedBytes(claim, c.projects[claim.Namespace])}
 	case len(offer.Volumes) == 0:
 		return scheduling.Claim{Size: reservedBytes(claim, c.projects[claim.Namespace])}
 	}

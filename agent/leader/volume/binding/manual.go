@@ -169,22 +169,19 @@ func (s *syncPass) syncManual(p *Lifecycle) error {
 		}
 		bound[m.Claim] = true
 	}
+	var immediate []*corev1.PersistentVolumeClaim
 	for _, c := range unbound {
 		if bound[c] {
 			continue
 		}
 		offer := inventory.Offer(c)
 		if offer.Immediate && offer.Found != nil && offer.WaitReason == "" {
-			if offer.WaitReason, offer.Remedy, err = s.provision(c, inventory); err != nil {
-				return err
-			}
-			if offer.WaitReason == "" {
-				continue
-			}
+			immediate = append(immediate, c)
+			continue
 		}
 		p.reportUnbound(s, c, offer)
 	}
-	return nil
+	return s.provision(p, immediate, inventory)
 }
 
 // bind binds a claim to a volume.
@@ -195,19 +192,34 @@ func (s *syncPass) bind(m storage.Match) error {
 	return errors.Join(s.put(m.Volume, volumeVersion), s.put(m.Claim, claimVersion))
 }
 
-// provision creates a volume for a claim whose class binds immediately, on the node with the most
-// free capacity. If no volume can be created, it returns the reason.
-func (s *syncPass) provision(c *corev1.PersistentVolumeClaim, inventory *storage.Inventory) (waits, remedy string, err error) {
-	s.Cache.Lock()
-	choice := scheduling.Choose(s.Cache.View, []scheduling.Pod{{Key: "volume of " + c.Namespace + "/" + c.Name, Shape: &scheduling.Shape{}}})[0]
-	s.Cache.Unlock()
-	if choice.Refused != nil {
-		return "cannot provision a volume", "no node is suitable: " + choice.Refused.String(), nil
+// provision creates volumes for claims whose class binds immediately. It chooses their nodes
+// together, so that the same free space is not used twice.
+func (s *syncPass) provision(p *Lifecycle, claims []*corev1.PersistentVolumeClaim, inventory *storage.Inventory) error {
+	if len(claims) == 0 {
+		return nil
 	}
-	claimVersion := object.Version(c)
-	v, event := newVolume(s.Term, inventory, c, choice.Node, s.now)
-	s.events = append(s.events, event)
-	return "", "", errors.Join(s.put(v, 0), s.put(c, claimVersion))
+	keys := make([]string, len(claims))
+	for i, c := range claims {
+		if keys[i] = c.Namespace + "/" + c.Name; core.IsEphemeralClaim(c) {
+			keys[i] += scheduling.OwnClaim
+		}
+	}
+	s.Cache.Lock()
+	choices := scheduling.ChooseVolumes(s.Cache.View, keys)
+	s.Cache.Unlock()
+	for i, c := range claims {
+		if refused := choices[i].Refused; refused != nil {
+			p.reportUnbound(s, c, storage.Offer{WaitReason: "cannot provision a volume", Remedy: "no node is suitable: " + refused.String()})
+			continue
+		}
+		claimVersion := object.Version(c)
+		v, event := newVolume(s.Term, inventory, c, choices[i].Node, s.now)
+		s.events = append(s.events, event)
+		if err := errors.Join(s.put(v, 0), s.put(c, claimVersion)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func boundEvent(m storage.Match) controller.Event {

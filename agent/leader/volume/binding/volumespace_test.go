@@ -2,17 +2,20 @@ package binding_test
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -40,6 +43,40 @@ func TestOversizedClaimMessage(t *testing.T) {
 			t.Errorf("got message %q, want the claim's size and the most free space", why)
 		}
 	})
+}
+
+func TestVolumesDoNotOvercommitDisk(t *testing.T) {
+	for _, mode := range []storagev1.VolumeBindingMode{storagev1.VolumeBindingImmediate, storagev1.VolumeBindingWaitForFirstConsumer} {
+		for _, together := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s/together=%v", mode, together), func(t *testing.T) {
+				leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
+					w.EditNode("n1", func(n *corev1.Node) {
+						n.Status.Allocatable[corev1.ResourceEphemeralStorage] = resource.MustParse("3500Mi")
+					})
+					class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "class", UID: "c"}, Provisioner: "x", VolumeBindingMode: &mode}
+					object.Default(class)
+					w.Put(class)
+					if together {
+						w.StopLeader()
+					}
+					for _, name := range []string{"a", "b", "c", "d", "e"} {
+						putClassClaim(w, name, "class") // 1 GiB
+						w.Deploy(name, 1, "db:v1", leadertest.MountClaims(name))
+						if !together {
+							w.Settle()
+						}
+					}
+					if together {
+						w.StartLeader()
+					}
+					w.Advance(30 * time.Second)
+					if got := len(w.Store.List(object.KindPersistentVolume, "", "")); got != 3 {
+						t.Errorf("got %d volumes, want 3", got)
+					}
+				})
+			})
+		}
+	}
 }
 
 // emptyDisks reports an empty disk of this many bytes for every node.
