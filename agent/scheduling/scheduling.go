@@ -30,7 +30,7 @@ type Choice struct {
 // download.
 func Choose(v *View, pods []Pod) []Choice {
 	v.compact()
-	c := newChooser(v, pods)
+	c := newChooser(v, v.pinToAddresses(pods))
 	for class := range c.classes() {
 		c.reserveAhead(class)
 		c.place(class)

@@ -2,6 +2,7 @@ package scheduling
 
 import (
 	"maps"
+	"net/netip"
 
 	"github.com/skein-dev/skein/agent/scheduling/usage"
 )
@@ -30,6 +31,8 @@ type Node struct {
 	Load     float64  // current load from 0 to 1; 0 if unknown
 	Images   []string // local images, named as in Shape.Images
 	Ports    []Port   // reserved for the agent
+
+	Addresses []netip.Addr // the host's own addresses
 
 	NoMemoryCgroup bool // it cannot run Pods with a memory limit
 }
@@ -61,6 +64,9 @@ type Shape struct {
 	Takes    *usage.Pod // quota usage; may be nil
 	Class    string     // PriorityClass name
 	Priority *int32     // the Pod's priority when it was placed; if nil, the PriorityClass's value is used
+
+	// Address is the address to which the Pod binds a host port, if any; see [View.pinToAddresses].
+	Address netip.Addr
 
 	newVolumeBytes int64 // bytes of claims without a volume yet; see [View.withNewVolumes]
 }

@@ -211,6 +211,9 @@ func ShapeOf(spec *corev1.PodSpec) *scheduling.Shape {
 		s.Absent = "Insufficient " + strings.Join(absent, ", Insufficient ") // Kubernetes' wording, which users search for
 	}
 	s.MemoryLimit = slices.ContainsFunc(spec.Containers, hasMemoryLimit) || slices.ContainsFunc(spec.InitContainers, hasMemoryLimit)
+	if bound := podspec.BoundPorts(spec); len(bound) > 0 {
+		s.Address = bound[0].Addr()
+	}
 	s.Takes = quota.PodUsage(spec)
 	needs := podspec.Requests(spec)
 	s.CPU, s.Memory, s.Disk = needs.CPU, needs.Memory, needs.Disk
