@@ -3,11 +3,13 @@ package store
 import (
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
 
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
@@ -70,14 +72,11 @@ func (s *Store) warnIneffective(set *applySet) {
 }
 
 // nodeLabels returns an iterator over the labels of all nodes. The nodes are read once, on first
-// use. Nodes that cannot be decoded are skipped, because such a node is no reason to reject a
-// workload.
+// use.
 func (s *Store) nodeLabels() podspec.NodeLabels {
 	read := sync.OnceValue(func() (all []map[string]string) {
-		for _, row := range s.state().List(object.KindNode, "", "") {
-			if n, err := object.Decode[corev1.Node](row); err == nil {
-				all = append(all, n.Labels)
-			}
+		for _, n := range s.readableNodes() {
+			all = append(all, n.Labels)
 		}
 		return all
 	})
@@ -86,10 +85,20 @@ func (s *Store) nodeLabels() podspec.NodeLabels {
 
 func (s *Store) ineffective(obj object.Object, nodes podspec.NodeLabels) (out []string) {
 	if template, hasTemplate := object.PodTemplateOf(obj); hasTemplate {
-		out = slices.Concat(podspec.MisspelledLabels(template.Spec, nodes), podspec.MissingTopology(template.Spec, nodes), warnMillibytes(template.Spec))
-	} else if q, ok := obj.(*corev1.ResourceQuota); ok {
-		out = s.warnUnknownCounts(q)
+		out = slices.Concat(podspec.MisspelledLabels(template.Spec, nodes), podspec.MissingTopology(template.Spec, nodes), warnMillibytes(template.Spec),
+			warnRepeatedVariables(template.Spec), s.warnUnknownHostAddresses(template.Spec))
 	}
+	switch o := obj.(type) {
+	case *corev1.ResourceQuota:
+		out = s.warnUnknownCounts(o)
+	case *rbacv1.Role:
+		out = s.warnUnknownResources(o.Rules)
+	case *rbacv1.ClusterRole:
+		out = s.warnUnknownResources(o.Rules)
+	case *object.AddressPool:
+		out = s.warnReservedAddresses(o)
+	}
+	out = append(out, s.warnMissingOwners(obj)...)
 	for i := range out {
 		out[i] = object.KindOf(obj).Singular + "/" + obj.GetName() + ": " + out[i]
 	}
@@ -108,6 +117,22 @@ func warnMillibytes(spec *corev1.PodSpec) (out []string) {
 		}
 	}
 	return out
+}
+
+// warnRepeatedVariables warns about a variable that replaces an earlier one of the same name, unless
+// it has the same value or extends that value.
+func warnRepeatedVariables(spec *corev1.PodSpec) (out []string) {
+	all := slices.Concat(spec.InitContainers, spec.Containers)
+	for i := range all {
+		seen := map[string]corev1.EnvVar{}
+		for _, e := range all[i].Env {
+			if earlier, ok := seen[e.Name]; ok && !reflect.DeepEqual(earlier, e) && !strings.Contains(e.Value, "$("+e.Name+")") {
+				out = append(out, fmt.Sprintf("container %s lists the variable %s twice; the last value hides the previous definition", all[i].Name, e.Name))
+			}
+			seen[e.Name] = e
+		}
+	}
+	return slices.Compact(out)
 }
 
 // warnUnknownCounts warns about quota entries that do not count any namespaced kind.

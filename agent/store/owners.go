@@ -1,6 +1,7 @@
 package store
 
 import (
+	"fmt"
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -56,12 +57,7 @@ func (s *Store) checkOwnersExist(w *write) error {
 		}
 	}
 	for _, ref := range refs {
-		isOwner := func(key state.Key) bool {
-			row, ok := s.state().Get(key)
-			return ok && row.UID == string(ref.UID)
-		}
-		keys := s.OwnerKeys(&ref, w.next.GetNamespace())
-		if len(keys) == 0 || existing[string(ref.UID)] || slices.ContainsFunc(keys, isOwner) {
+		if existing[string(ref.UID)] || !s.ownerIsMissing(&ref, w.next.GetNamespace()) {
 			continue
 		}
 		return withField("metadata.ownerReferences", errorf(Invalid, "remove metadata.ownerReferences",
@@ -69,4 +65,28 @@ func (s *Store) checkOwnersExist(w *write) error {
 			describeKey(object.KeyOf(w.next)), ref.Kind, ref.Name, ref.UID, nothingChanged))
 	}
 	return nil
+}
+
+// ownerIsMissing reports whether the garbage collector considers an owner to be deleted.
+func (s *Store) ownerIsMissing(ref *metav1.OwnerReference, namespace string) bool {
+	keys := s.OwnerKeys(ref, namespace)
+	return len(keys) > 0 && !slices.ContainsFunc(keys, func(key state.Key) bool {
+		row, ok := s.state().Get(key)
+		return ok && row.UID == string(ref.UID)
+	})
+}
+
+// warnMissingOwners warns that the garbage collector is about to delete an object. It does not look
+// for the owner in other namespaces, which the user may not be allowed to read.
+func (s *Store) warnMissingOwners(obj object.Object) []string {
+	refs := obj.GetOwnerReferences()
+	if len(refs) == 0 || obj.GetDeletionTimestamp() != nil ||
+		slices.ContainsFunc(refs, func(ref metav1.OwnerReference) bool { return !s.ownerIsMissing(&ref, obj.GetNamespace()) }) {
+		return nil
+	}
+	text := fmt.Sprintf("it will be deleted at once, because its owner %s %q with UID %q does not exist", refs[0].Kind, refs[0].Name, refs[0].UID)
+	if obj.GetNamespace() != "" {
+		text += " in namespace " + obj.GetNamespace() + "; an owner cannot be in another namespace"
+	}
+	return []string{text}
 }

@@ -81,6 +81,9 @@ func TestOwnerReferences(t *testing.T) {
 		w.Put(config("other-namespace", configRef("elsewhere")))
 		w.Put(config("replaced-owner", replaced))
 		w.Settle()
+		if w.Events("other-namespace")["OwnerRefInvalidNamespace"] == 0 || len(w.Events("replaced-owner")) > 0 {
+			t.Errorf("got Events %v and %v, want one only for the owner in another namespace", w.Events("other-namespace"), w.Events("replaced-owner"))
+		}
 		owners := func() map[string][]string {
 			out := map[string][]string{}
 			for _, row := range w.Store.List(object.KindConfigMap, "default", "") {

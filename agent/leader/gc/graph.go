@@ -3,6 +3,7 @@ package gc
 import (
 	"context"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
@@ -16,11 +17,13 @@ type graph struct {
 	store *state.Store
 	byKey map[state.Key]*state.Row
 	byUID map[string]*state.Row
+
+	onForeignOwner func(row *state.Row, ownerUID string) // row's owner is in another namespace
 }
 
 // Follow queues work for the collector's controller until ctx is canceled.
 func (g *Collector) Follow(ctx context.Context) error {
-	rows := &graph{store: g.Store}
+	rows := &graph{store: g.Store, onForeignOwner: g.reportForeignOwner}
 	for batch, err := range state.Whole(g.Store.Follow(ctx, 0, "", []state.Selector{{Kind: state.AllKinds}})) {
 		if ctx.Err() != nil {
 			return nil
@@ -35,6 +38,26 @@ func (g *Collector) Follow(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// reportForeignOwner records an Event, because the collector treats an owner in another namespace as
+// deleted. As in Kubernetes, the Event does not name that namespace.
+func (g *Collector) reportForeignOwner(row *state.Row, ownerUID string) {
+	obj, err := object.DecodeAny(row)
+	if err != nil || row.Key.Namespace == "" || obj.GetDeletionTimestamp() != nil || hasOwnCollector(obj) {
+		return // checkOwners does not act on these objects
+	}
+	about := controller.AboutObject(obj)
+	if custom, ok := obj.(*object.Custom); ok {
+		about.Kind, about.ApiVersion = custom.Kind, custom.APIVersion
+	}
+	for _, ref := range obj.GetOwnerReferences() {
+		if string(ref.UID) == ownerUID && len(g.objects.OwnerKeys(&ref, row.Key.Namespace)) > 0 {
+			g.Events.Eventf(about, corev1.EventTypeWarning, "OwnerRefInvalidNamespace",
+				"the owner %s %q does not exist in namespace %s, so it counts as deleted; an object without other owners is deleted too",
+				ref.Kind, ref.Name, row.Key.Namespace)
+		}
+	}
 }
 
 // apply records a batch of changes and calls suspect for each object that needs a check.
@@ -81,7 +104,11 @@ func (g *graph) apply(batch state.Batch, suspect func(state.Key)) {
 		}
 		for _, uid := range object.OwnerUIDs(row) {
 			owner := g.byUID[uid]
-			if owner == nil || object.Finalizing(owner) || owner.Key.Namespace != "" && owner.Key.Namespace != row.Key.Namespace {
+			foreign := owner != nil && owner.Key.Namespace != "" && owner.Key.Namespace != row.Key.Namespace
+			if foreign {
+				g.onForeignOwner(row, uid)
+			}
+			if owner == nil || object.Finalizing(owner) || foreign {
 				suspect(row.Key)
 			}
 		}
