@@ -8,6 +8,7 @@ import (
 
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -46,9 +47,9 @@ func (a *Acks) changed() <-chan struct{} {
 	return a.advanced
 }
 
-// DrainEndpoint waits until no node sends new connections to a terminating Pod, that is, until
-// every node has acknowledged the removal, is lost or has no agent. It returns after at most
-// drainTimeout; late lists the nodes that had not acknowledged by then.
+// DrainEndpoint waits until no node sends new connections to a terminating or unready Pod, that
+// is, until every node has acknowledged the removal, is lost or has no agent. It returns after at
+// most drainTimeout; late lists the nodes that had not acknowledged by then.
 func (w *Controller) DrainEndpoint(ctx context.Context, key state.Key, uid string) (late []string, err error) {
 	timeout := time.NewTimer(drainTimeout)
 	defer timeout.Stop()
@@ -92,7 +93,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// endpointsWritten reports whether the stored EndpointSlices are up to date for a terminating Pod.
+// endpointsWritten reports whether the stored EndpointSlices are up to date for a stopping Pod.
 // index is the version of the newest slice that lists the Pod, or the log index at which the Pod
 // was removed from a slice, or 0 if the Pod was never listed. changed is closed when the result may
 // have changed.
@@ -100,8 +101,10 @@ func (w *Controller) endpointsWritten(key state.Key, uid string) (index uint64, 
 	w.Cache.Lock()
 	p, written, removed := w.Cache.Pods[key], w.writtenTo, w.removed[uid]
 	changed = w.Cache.Changed
-	if p != nil && p.Uid == uid && p.Deleting && written < p.Version {
+	stopping := p != nil && (p.Deleting || !p.Ready)
+	if stopping && p.Uid == uid && written < p.Version {
 		changed = w.written
+		w.queue.Add(controller.Everything) // a change that affects no Service does not advance writtenTo
 	}
 	var services []state.Key
 	if p != nil && p.Addr.IsValid() {
@@ -111,7 +114,7 @@ func (w *Controller) endpointsWritten(key state.Key, uid string) (index uint64, 
 	switch {
 	case p == nil || p.Uid != uid:
 		return 0, true, changed
-	case !p.Deleting, written < p.Version:
+	case !stopping, written < p.Version:
 		return 0, false, changed
 	}
 	index = removed

@@ -238,6 +238,21 @@ func TestDrainEndpointWaitsForAcks(t *testing.T) {
 	})
 }
 
+// A node that shuts down reports its Pods as not ready, and does not delete them.
+func TestDrainEndpointOfUnreadyPod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, key, writeSlices := withTerminatingPod(t)
+		l.Cache.Pods[key].Deleting, l.Cache.Pods[key].Ready = false, false
+		index := writeSlices()
+		l.acks.Set("n1", index)
+		time.AfterFunc(time.Second, func() { l.acks.Set("n2", index) })
+		start := time.Now()
+		if late, err := l.DrainEndpoint(t.Context(), key, "uid-10.64.0.1"); err != nil || late != nil || time.Since(start) != time.Second+drainDelay {
+			t.Errorf("DrainEndpoint = %v, %v after %v; want it to return after the last acknowledgement", late, err, time.Since(start))
+		}
+	})
+}
+
 func TestDrainEndpointEndsOnForcedDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, key, writeSlices := withTerminatingPod(t)
