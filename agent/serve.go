@@ -3,9 +3,12 @@ package agent
 import (
 	"context"
 	"net"
+	"slices"
 
+	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/watchdog"
+	"github.com/skein-dev/skein/consensus"
 )
 
 // serveNodes serves other agents and joining nodes.
@@ -24,9 +27,21 @@ func (a *Agent) serveClients(ctx context.Context) error {
 	return a.api.ServeClients(ctx, a.ports.Mux.Listener(identity.ProtoClient), socket)
 }
 
+// electingItself reports whether this node is the only voter and does not lead a complete cluster
+// yet. That depends on no other node, so "systemctl start" can wait for it, and the next command
+// finds a leader even on a slow host.
+func (a *Agent) electingItself() bool {
+	if bootstrap.Unseeded(a.cfg.DataDir) {
+		return true
+	}
+	members, _, err := a.raft.Members()
+	otherVoter := func(m consensus.Member) bool { return m.Voter && m.Name != a.cfg.Name }
+	return err == nil && !slices.ContainsFunc(members, otherVoter) && !a.raft.IsLeader()
+}
+
 // watchdog sends heartbeats to the shim for as long as the agent is responsive.
 func (a *Agent) watchdog(ctx context.Context) error {
-	return watchdog.Run(ctx, watchdog.Config{Notify: a.cfg.Heartbeat, Socket: a.cfg.Socket, Logger: a.log, Check: func() {
+	return watchdog.Run(ctx, watchdog.Config{Notify: a.cfg.Heartbeat, Socket: a.cfg.Socket, Starting: a.electingItself, Logger: a.log, Check: func() {
 		a.gossip.Members()
 		a.cluster.LeaderChanged()
 	}})

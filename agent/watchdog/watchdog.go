@@ -11,28 +11,34 @@ import (
 const (
 	interval      = 2 * time.Second
 	startInterval = 50 * time.Millisecond // used until the agent accepts connections
+	// startTimeout limits how long Starting delays the first notification. An agent that cannot
+	// finish starting, for example on a full disk, must still be supervised and reloadable.
+	startTimeout = 30 * time.Second
 )
 
 // Config configures the watchdog.
 type Config struct {
 	Notify func() error // notifies the shim; nil if there is no shim
 	Socket string       // path of the agent's client socket; may be empty
+	// Starting reports whether the agent cannot serve requests yet, but is about to. It may be nil.
+	Starting func() bool
 	// Check acquires the agent's central locks, so it blocks if the agent is deadlocked.
 	Check  func()
 	Logger *slog.Logger
 }
 
 // Run notifies the shim periodically until ctx is done. The first notification is sent once the
-// agent accepts client connections.
+// agent accepts client connections and has finished starting.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Notify == nil {
 		<-ctx.Done()
 		return nil
 	}
-	serving := false
+	serving, start := false, time.Now()
+	starting := func() bool { return cfg.Starting != nil && time.Since(start) < startTimeout && cfg.Starting() }
 	for {
 		next := interval
-		if serving = serving || listening(ctx, cfg.Socket); !serving {
+		if serving = serving || !starting() && listening(ctx, cfg.Socket); !serving {
 			next = startInterval
 		} else {
 			cfg.Check()

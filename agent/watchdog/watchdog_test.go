@@ -51,3 +51,20 @@ func TestNoNotificationBeforeListening(t *testing.T) {
 		}
 	})
 }
+
+func TestFirstNotificationWaitsForStart(t *testing.T) {
+	for startTime, want := range map[time.Duration]time.Duration{5 * time.Second: 5 * time.Second, time.Hour: startTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			start := time.Now()
+			Run(ctx, Config{
+				Starting: func() bool { return time.Since(start) < startTime },
+				Notify:   func() error { cancel(); return nil },
+				Check:    func() {},
+			})
+			if got := time.Since(start); got != want {
+				t.Errorf("with a start of %v, the first notification came after %v, want %v", startTime, got, want)
+			}
+		})
+	}
+}
