@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/agent"
+	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/lab"
 )
 
@@ -49,7 +50,10 @@ skeind cleanup --keep-data --yes`,
 				}
 			}
 			place := lab.Installation{DataDir: c.String("data-dir"), Cgroup: c.String("cgroup-parent"), Socket: c.String("socket"), KeepData: c.Bool("keep-data")}
-			return lab.Clean(c.Context, place, os.Stdout)
+			if err := lab.Clean(c.Context, place, os.Stdout); err != nil || place.KeepData {
+				return err
+			}
+			return bootstrap.NewDataMounts(place.DataDir).Forget()
 		},
 	}
 }

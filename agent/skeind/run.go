@@ -20,6 +20,7 @@ import (
 
 	"github.com/skein-dev/skein/agent"
 	"github.com/skein-dev/skein/agent/api/kube"
+	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/lab"
 	"github.com/skein-dev/skein/agent/node/imagegc"
 	"github.com/skein-dev/skein/agent/skeind/payload"
@@ -97,6 +98,9 @@ skeind run`,
 
 // run execs the shim. The shim then starts this program again as the agent, with the same flags.
 func run(c *cli.Context) error {
+	if err := awaitDataDisk(c); err != nil {
+		return err
+	}
 	cfg, err := config(c)
 	if err != nil {
 		return err
@@ -132,6 +136,9 @@ func run(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("extract the shim: %w", err)
 	}
+	if err := bootstrap.NewDataMounts(cfg.DataDir).Record(); err != nil { // the root file system may be read-only
+		cfg.Logger.Warn("cannot record the data disk; the agent will not wait for it at boot", "err", err)
+	}
 	// The shim inherits this process's PID.
 	commandLine := strings.Join(append([]string{self}, os.Args[1:]...), "\x00")
 	if err := atomicfile.WriteUnsynced(shim.Dir(cfg.ShimDir).PendingReload(os.Getpid()), []byte(commandLine)); err != nil {
@@ -142,6 +149,23 @@ func run(c *cli.Context) error {
 	argv := append([]string{"skeeper", cfg.ShimDir, "--", self, agentName}, os.Args[2:]...)
 	path := "/proc/self/fd/" + strconv.Itoa(int(file.Fd()))
 	return fmt.Errorf("start the shim: %w", unix.Exec(path, argv, shim.Environ()))
+}
+
+// awaitDataDisk waits until the disk that holds the data directory is mounted. It must be called
+// before anything reads that directory, because an empty one looks like a new node's.
+func awaitDataDisk(c *cli.Context) error {
+	if err := applyConfigFile(c); err != nil {
+		return err
+	}
+	mounts := bootstrap.NewDataMounts(c.String("data-dir"))
+	if c.Bool("check") {
+		return mounts.Check()
+	}
+	log, err := logger(c.String("log-level"), c.String("log-format"))
+	if err != nil {
+		return err
+	}
+	return mounts.Await(c.Context, log)
 }
 
 // All Pods on the node depend on the shim and the agent, and the failure detector uses their
