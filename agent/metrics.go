@@ -7,6 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api"
 	"github.com/skein-dev/skein/agent/metrics"
+	"github.com/skein-dev/skein/agent/node/shutdown"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -14,7 +15,8 @@ import (
 	"github.com/skein-dev/skein/runtime/network"
 )
 
-// pages returns the agent's plain HTTP endpoints: metrics, and profiles for administrators.
+// pages returns the agent's plain HTTP endpoints: metrics, profiles for administrators, and the
+// request to stop all Pods.
 func (a *Agent) pages() []api.Page {
 	s := metrics.New(metrics.Config{
 		Name: a.cfg.Name, Version: a.cfg.Version, Consensus: a.cluster.Consensus(), Peers: a.peerMetrics, Controllers: a.controllers,
@@ -37,6 +39,9 @@ func (a *Agent) pages() []api.Page {
 		{Path: metrics.PathCAdvisor, Proxied: true, Handler: s.CAdvisor()},
 		{Path: metrics.PathCluster, Leader: true, Handler: s.Cluster()},
 		{Path: metrics.PathTargets, Leader: true, Handler: s.Targets()},
+		{Path: shutdown.Path, Local: true, Handler: shutdown.Handler(func(ctx context.Context, req shutdown.Request, progress func(string)) {
+			a.node.Shutdown(ctx, req, progress)
+		})},
 	}
 	for path, h := range map[string]http.HandlerFunc{
 		"/debug/pprof/": pprof.Index, "/debug/pprof/profile": pprof.Profile, "/debug/pprof/symbol": pprof.Symbol, "/debug/pprof/trace": pprof.Trace,

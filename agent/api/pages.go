@@ -26,6 +26,7 @@ type Page struct {
 	Path    string // an http.ServeMux pattern
 	Leader  bool   // served by the leader instead of the receiving agent
 	Proxied bool   // also served by the nodes/proxy subresource of the Kubernetes API
+	Local   bool   // served only to root on the local socket
 	Handler http.Handler
 }
 
@@ -47,7 +48,7 @@ func (s *Server) classify(r *http.Request) call {
 // registerPage registers p on mux behind a permission check.
 func (s *Server) registerPage(mux *http.ServeMux, p Page) {
 	mux.HandleFunc(p.Path, func(w http.ResponseWriter, r *http.Request) {
-		ctx, err := r.Context(), s.authorizePage(r)
+		ctx, err := r.Context(), s.authorizePage(r, p)
 		if err != nil {
 			_ = connecthttp.NewErrorWriter().Write(w, r, s.Translate(ctx, p.Path, err)) // the client may have disconnected
 			return
@@ -106,9 +107,15 @@ type cachedRole struct {
 
 // authorizePage returns an error unless the caller may get the requested page. It asks a voter if
 // this agent cannot verify the token.
-func (s *Server) authorizePage(r *http.Request) error {
+func (s *Server) authorizePage(r *http.Request, p Page) error {
 	ctx, path := r.Context(), r.URL.Path
 	c := backend.CallerFrom(ctx)
+	if p.Local {
+		if c.Local && c.Impersonator == "" {
+			return nil
+		}
+		return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "permission denied for %s: %s is served only on the node's local socket", c.Name, path)
+	}
 	if !c.Unverified {
 		if s.mayGet(ctx, path) {
 			return nil

@@ -120,3 +120,14 @@ func TestRootShowsVersion(t *testing.T) {
 		t.Errorf("GET / = %q, want the version and the node", text)
 	}
 }
+
+func TestLocalPageRequiresSocket(t *testing.T) {
+	w := apitest.New(t)
+	w.Server.AddPage(api.Page{Path: "/local", Local: true, Handler: textHandler("local")})
+	if got, text := readPage(t, w.Server.ClientHandler(), "/local", createToken(w, "admin").GetToken()); got != http.StatusForbidden {
+		t.Errorf("with an administrator's token: got %d, want 403: %s", got, text)
+	}
+	if got, text := readPage(t, w.Server.SocketHandler(), "/local", ""); text != "local" {
+		t.Errorf("on the socket: got %d, want the page: %s", got, text)
+	}
+}

@@ -160,6 +160,9 @@ func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []cont
 				v.health[name] = health{}
 			}
 		}
+		if w.stopBy.Load() != nil {
+			v.health[name] = health{started: true, why: "the node is shutting down"}
+		}
 	}
 	if !w.hasSandbox && len(statuses) == 0 {
 		v.podIP = "" // the address is not in use yet, and a restarted agent may assign another

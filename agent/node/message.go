@@ -88,6 +88,13 @@ func (w *podWorker) lastLines(ctx context.Context, id container.ID, tail int64) 
 	return out
 }
 
+// reasonUnknown is the reason of a container that its host's shutdown or power loss has ended. The
+// leader does not count such an exit as a crash.
+const reasonUnknown = "Unknown"
+
+// nodeShutDown explains the exit of an interrupted container.
+const nodeShutDown = "its node was shut down"
+
 // terminated returns the terminated state of a container. The message is the agent's explanation,
 // if any, followed by the container's termination message.
 func (v view) terminated(s container.Status) *corev1.ContainerStateTerminated {
@@ -108,14 +115,16 @@ func (v view) terminated(s container.Status) *corev1.ContainerStateTerminated {
 		t.Reason = "OOMKilled"
 		explanation = "killed for exceeding its memory limit"
 	case s.ExitCode == -1:
-		t.Reason = "Unknown"
+		t.Reason = reasonUnknown
 		explanation = "the container exited, but its exit code was not recorded"
 		if s.Stale {
 			explanation = core.NodeRestarted
 		}
 		t.ExitCode = containerspec.UnknownCode
+	case s.Interrupted:
+		t.Reason, explanation = reasonUnknown, nodeShutDown
 	case s.Stale && s.Signal != 0: // killed by a host shutdown
-		t.Reason, explanation = "Unknown", core.NodeRestarted
+		t.Reason, explanation = reasonUnknown, core.NodeRestarted
 	case s.ExitCode != 0:
 		t.Reason = "Error"
 	}

@@ -74,7 +74,8 @@ type Network interface {
 	// CheckHostPorts returns an error if a host port that the Pod requests is in use. It is called before
 	// the Pod has any containers.
 	CheckHostPorts(pod *corev1.Pod) error
-	// Release waits until no node sends new connections to a terminating Pod.
+	// Release waits until no node sends new connections to a Pod that is terminating or has been
+	// reported as not ready.
 	Release(ctx context.Context, pod *corev1.Pod) error
 }
 
@@ -137,7 +138,12 @@ type Node struct {
 
 	volumeMeter *usage.VolumeMeter
 
-	records *records
+	records       *records
+	interruptions *interruptions // wraps the configured driver
+
+	shuttingDown atomic.Bool // no container may start; see [Node.Shutdown]
+	shutdownMu   sync.Mutex  // held during Shutdown; guards resume
+	resume       *time.Timer // ends the last shutdown
 
 	runtimeHealth *runtimeHealth
 
@@ -165,6 +171,8 @@ func New(cfg Config) *Node {
 	if cfg.LogArchive == nil {
 		cfg.LogArchive = noLogArchive{}
 	}
+	interrupted := newInterruptions(cfg.Driver, cfg.Records)
+	cfg.Driver = interrupted
 	n := &Node{
 		cfg:               cfg,
 		log:               cfg.Logger.With("component", "node"),
@@ -174,7 +182,7 @@ func New(cfg Config) *Node {
 		workers:           map[types.UID]*podWorker{},
 		containers:        map[string][]container.Status{},
 
-		addresses: podip.New(), runtimeHealth: newRuntimeHealth(),
+		addresses: podip.New(), runtimeHealth: newRuntimeHealth(), interruptions: interrupted,
 	}
 	n.meter, n.volumeMeter = usage.NewMeter(cfg.Driver.Usage), usage.NewVolumeMeter(cfg.VolumeSizes, n.log)
 	n.imageGC = imagegc.New(imagegc.Config{

@@ -69,7 +69,7 @@ func planContainer(shouldRestart func(container.Status) bool, attempts []contain
 	if last.FinishedAt.Sub(last.StartedAt) >= backoffReset {
 		s.streak = 1
 	}
-	if last.LeaseLost || last.Stale {
+	if last.LeaseLost || last.Stale || last.Interrupted {
 		s.streak = 0 // not the container's fault
 	}
 	s.kind, s.at = doStart, ended.Add(backoff(s.streak))

@@ -70,6 +70,7 @@ type podWorker struct {
 	leaseWaitStart time.Time // when the wait for a lease began; zero if not waiting
 
 	frozenUntil       atomic.Pointer[time.Time] // end of the current or last freeze
+	stopBy            atomic.Pointer[time.Time] // set once a shutdown has reached this Pod
 	containersRemoved atomic.Bool               // the containers are removed and no more will start
 }
 
@@ -154,6 +155,7 @@ func (w *podWorker) sync(ctx context.Context) (next time.Time, done bool, err er
 		}
 		w.node.reports.Forget(w.uid)
 		w.node.records.forget(w.uid)
+		w.node.interruptions.forget(w.uid)
 		return next, true, nil
 	}
 	if w.pod == nil {
@@ -166,6 +168,9 @@ func (w *podWorker) sync(ctx context.Context) (next time.Time, done bool, err er
 	}
 	if finished(pod) {
 		return next, false, w.stopFinished(ctx, pod)
+	}
+	if err := w.stopForShutdown(ctx, pod); err != nil {
+		return next, false, err
 	}
 	return w.ensure(ctx, pod)
 }

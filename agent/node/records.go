@@ -109,7 +109,7 @@ func (r *records) forget(uid types.UID) {
 	if r.dir == "" {
 		return
 	}
-	for _, path := range []string{r.path(uid), r.path(uid) + legacyTempSuffix, atomicfile.TempPath(r.path(uid)), r.marker(uid)} {
+	for _, path := range []string{r.path(uid), r.path(uid) + legacyTempSuffix, atomicfile.TempPath(r.path(uid)), r.marker(uid), filepath.Join(r.dir, string(uid)+interruptedSuffix)} {
 		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			r.log.Warn("cannot remove record of deleted pod", "uid", string(uid), "err", err)
 		}
@@ -258,7 +258,11 @@ func (w *podWorker) recordExit(ctx context.Context, run *object.Run, s container
 	run.Ended, run.ExitCode, run.Signal, run.Reason = s.FinishedAt.Truncate(time.Millisecond), int(t.ExitCode), int(t.Signal), t.Reason
 	run.Because = r.stopReasons[s.ID]
 	delete(r.stopReasons, s.ID)
-	if run.Because == "" && s.Stale && (s.ExitCode == -1 || s.Signal != 0) {
+	switch {
+	case run.Because != "":
+	case s.Interrupted:
+		run.Because = nodeShutDown
+	case s.Stale && (s.ExitCode == -1 || s.Signal != 0):
 		run.Because = core.NodeRestarted
 	}
 	r.changed = true

@@ -77,6 +77,13 @@ func (w *podWorker) prepare(ctx context.Context, pod *corev1.Pod, m containerspe
 		return action{run: func(ctx context.Context) outcome { return w.restart(ctx, pod, m, attempts[0]) }}
 	case doStart:
 	}
+	if w.node.shuttingDown.Load() {
+		w.waitingReasons[c.Name] = &waitingReason{reasonShutdown, messageShutdown}
+		return action{}
+	}
+	if why := w.waitingReasons[c.Name]; why != nil && why.reason == reasonShutdown {
+		delete(w.waitingReasons, c.Name)
+	}
 	if at, why := w.node.mayStart(pod, now); !at.IsZero() {
 		if why != "" && w.waitingReasons[c.Name] == nil {
 			w.log.Warn("pod is waiting for a leader", "why", why)
@@ -250,8 +257,11 @@ func (w *podWorker) applyOutcome(ctx context.Context, pod *corev1.Pod, out outco
 // earlier step of the start was blocked.
 var errUnwanted = errors.New("pod should no longer run")
 
-// unwanted reports whether the Pod has been deleted or has finished.
+// unwanted reports whether the Pod has been deleted or has finished, or the node is shutting down.
 func (w *podWorker) unwanted() bool {
+	if w.node.shuttingDown.Load() {
+		return true
+	}
 	pod, err := w.node.pod(w.uid)
 	return err == nil && (pod == nil || pod.DeletionTimestamp != nil || finished(pod))
 }

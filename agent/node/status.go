@@ -123,7 +123,7 @@ func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 	s.Started = &no
 	if !containerspec.Restarts(v.pod, m, last) || containerspec.StaysStopped(v.pod, m, last) || containerspec.AppsTerminated(v.pod, v.statuses) || v.expired || v.evicted != "" {
 		s.State.Terminated = v.terminated(last)
-		s.Ready = m.Role == containerspec.RoleInit && last.ExitCode == 0
+		s.Ready = m.Role == containerspec.RoleInit && last.Succeeded()
 		return s
 	}
 	s.LastTerminationState.Terminated = v.terminated(last)
@@ -153,7 +153,7 @@ func phase(v view, status corev1.PodStatus) corev1.PodPhase {
 		switch {
 		case s.State.Running != nil, stopped:
 			running++
-		case s.State.Terminated != nil && s.State.Terminated.ExitCode == 0:
+		case s.State.Terminated != nil && s.State.Terminated.ExitCode == 0 && s.State.Terminated.Reason != reasonUnknown:
 			succeeded++
 		case s.State.Terminated != nil:
 			failed++

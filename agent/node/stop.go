@@ -119,7 +119,7 @@ func (w *podWorker) release(ctx context.Context, pod *corev1.Pod) {
 		}
 	}
 	w.released = true
-	w.drainConnections(ctx, pod)
+	w.drainConnections(ctx, w.remainingGrace(pod)/4)
 }
 
 // drainTimeout limits how long a Pod may take to accept and answer pending connections. The wait is
@@ -129,8 +129,8 @@ const drainTimeout = 2 * time.Second
 // drainConnections waits until the Pod has answered its pending connections. When a process exits,
 // the kernel resets the connections that the process has not accepted yet. On a busy host, a
 // process may be slow to accept connections.
-func (w *podWorker) drainConnections(ctx context.Context, pod *corev1.Pod) {
-	ctx, cancel := context.WithTimeout(ctx, min(drainTimeout, w.remainingGrace(pod)/4))
+func (w *podWorker) drainConnections(ctx context.Context, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, min(drainTimeout, limit))
 	defer cancel()
 	if err := w.node.cfg.Driver.WaitIdle(ctx, string(w.uid)); err != nil {
 		w.log.Debug("stopping pod with pending connections", "err", err)

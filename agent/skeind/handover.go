@@ -10,18 +10,25 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connecthttp"
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/agent/node/shutdown"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
 // retryInterval is the delay between attempts while the cluster has no leader.
 const retryInterval = 200 * time.Millisecond
+
+// leaderTimeout is how long the handover retries without a response from a leader. It is short
+// because Pods that hold a lease are frozen after eight seconds without a leader, and must be
+// stopped before then.
+const leaderTimeout = 3 * time.Second
 
 // permanentCodes are the error codes that are not retried. It is not practical to list the
 // retryable codes instead, because a stream that breaks during a leader change can fail with many
@@ -34,31 +41,68 @@ var permanentCodes = []connect.Code{
 func handoverCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "handover",
-		Usage: "move this node's Pods to other nodes if the host is shutting down",
+		Usage: "move or stop this node's Pods if the host is shutting down",
 		UsageText: `# The systemd service runs this before it stops.
 skeind handover
 # Move the Pods now, with or without their volumes.
 skeind handover --now
-skeind handover --now --move-volumes`,
+skeind handover --now --move-volumes
+# Move the Pods now, and leave the others running.
+skeind handover --now --stop-timeout 0`,
+		Description: "Pods that cannot move to another node are stopped, dependents first. They start again after the " +
+			"boot, or after a minute if the host does not shut down.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "socket", Value: "/run/skein/skein.sock", Usage: "`PATH` of the agent's socket", EnvVars: []string{"SKEIN_SOCKET"}},
-			&cli.DurationFlag{Name: "timeout", Value: time.Minute, Usage: "stop waiting after `DURATION`, even if Pods remain", EnvVars: []string{"SKEIN_HANDOVER_TIMEOUT"}},
+			&cli.DurationFlag{Name: "timeout", Value: time.Minute, Usage: "wait up to `DURATION` for Pods to move; 0 moves none", EnvVars: []string{"SKEIN_HANDOVER_TIMEOUT"}},
+			&cli.DurationFlag{Name: "stop-timeout", Value: 2 * time.Minute, Usage: "stop the remaining Pods within `DURATION`; 0 stops none", EnvVars: []string{"SKEIN_HANDOVER_STOP_TIMEOUT"}},
 			&cli.BoolFlag{Name: "move-volumes", Usage: "also move persistent volumes; otherwise Pods that use them stop with the host", EnvVars: []string{"SKEIN_HANDOVER_MOVE_VOLUMES"}},
-			&cli.BoolFlag{Name: "now", Usage: "move the Pods even if the host is not shutting down"},
+			&cli.BoolFlag{Name: "now", Usage: "hand over the Pods even if the host is not shutting down"},
 		},
 		Action: func(c *cli.Context) error {
 			if !c.Bool("now") && !hostShuttingDown(c.Context, systemctl) {
 				return nil // only the service is stopping, so Pods keep running
 			}
-			if c.Duration("timeout") <= 0 {
-				return nil
+			h := handover{
+				agent: socketClient(c.String("socket")), out: c.App.Writer,
+				moveTimeout: c.Duration("timeout"), stopTimeout: c.Duration("stop-timeout"), moveVolumes: c.Bool("move-volumes"),
 			}
-			ctx, cancel := context.WithTimeout(c.Context, c.Duration("timeout"))
-			defer cancel()
-			return handOver(ctx, dialSocket(c.String("socket")), c.App.Writer, &skeinv1.DrainRequest{Shutdown: true, Volumes: c.Bool("move-volumes")})
+			return h.run(c.Context)
 		},
 	}
 }
+
+// A handover moves a node's Pods to other nodes, and stops those that stay.
+type handover struct {
+	agent       *http.Client
+	out         io.Writer
+	moveTimeout time.Duration
+	stopTimeout time.Duration
+	moveVolumes bool
+}
+
+func (h handover) run(ctx context.Context) error {
+	client := skeinv1connect.NewClusterServiceClient(connectClient(h.agent))
+	if h.stopTimeout <= 0 {
+		return h.move(ctx, client)
+	}
+	var (
+		dependents shutdown.Dependents
+		readErr    error
+		read       sync.WaitGroup
+	)
+	read.Go(func() { dependents, readErr = readDependents(ctx, client) }) // both calls are slow without a leader
+	moveErr := h.move(ctx, client)
+	read.Wait()
+	if errors.Is(moveErr, errNoAgent) {
+		return moveErr
+	}
+	if readErr != nil {
+		_, _ = fmt.Fprintf(h.out, "the Pods may not stop in the order of depends_on: %v\n", readErr)
+	}
+	return errors.Join(moveErr, stopPods(ctx, h.agent, h.out, shutdown.Request{Timeout: h.stopTimeout, Dependents: dependents}))
+}
+
+var errNoAgent = errors.New("cannot connect to the local agent")
 
 func systemctl(ctx context.Context, args ...string) string {
 	output, _ := exec.CommandContext(ctx, "systemctl", args...).Output() // the exit code is nonzero for many valid states
@@ -84,26 +128,40 @@ func dialSocket(path string) skeinv1connect.ClusterServiceClient {
 }
 
 // dialAgent returns a client for the local agent's socket.
-func dialAgent(path string) *connect.Client {
+func dialAgent(path string) *connect.Client { return connectClient(socketClient(path)) }
+
+// agentURL is the base URL of requests to the local agent.
+const agentURL = "http://agent"
+
+func connectClient(agent *http.Client) *connect.Client {
+	return connect.NewClient(connecthttp.NewTransport(agent, agentURL))
+}
+
+func socketClient(path string) *http.Client {
 	transport := &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", path)
 		},
 	}
-	return connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport}, "http://agent"))
+	return &http.Client{Transport: transport}
 }
 
-// handOver asks the cluster to move this node's Pods, and waits until they have moved. It retries
-// while there is no leader, because this node may just have given up leadership.
-func handOver(ctx context.Context, client skeinv1connect.ClusterServiceClient, out io.Writer, req *skeinv1.DrainRequest) error {
-	for {
-		done, err := followHandover(ctx, client, out, req)
-		if done {
+// move asks the cluster to move this node's Pods, and waits until they have moved. It retries
+// briefly while there is no leader, because this node may just have given up leadership.
+func (h handover) move(ctx context.Context, client skeinv1connect.ClusterServiceClient) error {
+	if h.moveTimeout <= 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.moveTimeout)
+	defer cancel()
+	for contact := time.Now(); ; {
+		responded, err := followHandover(ctx, client, h.out, &skeinv1.DrainRequest{Shutdown: true, Volumes: h.moveVolumes})
+		if err == nil {
 			return nil
 		}
 		if ctx.Err() != nil {
-			_, _ = fmt.Fprintln(out, "timed out; the remaining Pods will stop with the host")
+			_, _ = fmt.Fprintln(h.out, "timed out; the remaining Pods stay on this node")
 			return nil //nolint:nilerr // a timeout must not fail the shutdown
 		}
 		var rpcErr *connect.Error
@@ -112,7 +170,13 @@ func handOver(ctx context.Context, client skeinv1connect.ClusterServiceClient, o
 		}
 		var refused *net.OpError
 		if errors.As(err, &refused) {
-			return fmt.Errorf("cannot connect to the local agent: %w", err)
+			return fmt.Errorf("%w: %w", errNoAgent, err)
+		}
+		if responded {
+			contact = time.Now()
+		} else if time.Since(contact) > leaderTimeout {
+			_, _ = fmt.Fprintln(h.out, "no leader responds; the remaining Pods stay on this node")
+			return nil
 		}
 		select {
 		case <-ctx.Done():
@@ -121,7 +185,9 @@ func handOver(ctx context.Context, client skeinv1connect.ClusterServiceClient, o
 	}
 }
 
-func followHandover(ctx context.Context, client skeinv1connect.ClusterServiceClient, out io.Writer, req *skeinv1.DrainRequest) (done bool, err error) {
+// followHandover prints the progress of a drain. It returns an error unless the drain has ended.
+// responded is true if any progress was received.
+func followHandover(ctx context.Context, client skeinv1connect.ClusterServiceClient, out io.Writer, req *skeinv1.DrainRequest) (responded bool, err error) {
 	timeout := time.Minute
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = time.Until(deadline)
@@ -135,8 +201,9 @@ func followHandover(ctx context.Context, client skeinv1connect.ClusterServiceCli
 	for {
 		message, err := stream.Receive()
 		if err != nil {
-			return false, err
+			return responded, err
 		}
+		responded = true
 		for _, text := range []string{message.GetLine(), message.GetSummary(), message.GetError()} {
 			if text != "" {
 				_, _ = fmt.Fprintln(out, text)

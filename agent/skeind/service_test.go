@@ -8,7 +8,7 @@ import (
 func TestUnitUsesBinaryPath(t *testing.T) {
 	text := unitFor("/opt/skein/skeind")
 	for _, want := range []string{
-		"Type=notify", "KillMode=process", "Delegate=yes", "WatchdogSec=", "Restart=always",
+		"Type=notify", "KillMode=process", "Delegate=yes", "WatchdogSec=", "Restart=always", "RequiresMountsFor=/var/lib/skein\n",
 		"ExecStart=/opt/skein/skeind run\n", "ExecReload=/opt/skein/skeind reload\n", "ExecStop=/opt/skein/skeind handover\n",
 	} {
 		if !strings.Contains(text, "\n"+want) {

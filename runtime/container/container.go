@@ -181,12 +181,18 @@ type Status struct {
 	Signal    int
 	OOMKilled bool
 	LeaseLost bool // killed because the Pod's lease expired
+	// Interrupted is true if the container was stopped because the host was shutting down. It is
+	// set by the caller that stopped the container, and not by the driver.
+	Interrupted bool
 	// Stale is true if the host has rebooted since the container ran, so its sandbox no longer
 	// exists. Anything that the container prepared for the Pod's other containers may be lost.
 	Stale   bool
 	Message string // tail of the file at MessagePath; valid UTF-8, at most MaxMessage bytes
 	Labels  map[string]string
 }
+
+// Succeeded reports whether an exited container has completed its work.
+func (s Status) Succeeded() bool { return s.ExitCode == 0 && !s.Interrupted }
 
 // MaxMessage is the maximum size of a termination message in bytes, as in Kubernetes.
 const MaxMessage = 4096

@@ -73,7 +73,7 @@ func Restarts(pod *corev1.Pod, m Member, last container.Status) bool {
 	case corev1.RestartPolicyNever:
 		return false
 	case corev1.RestartPolicyOnFailure:
-		return last.ExitCode != 0
+		return !last.Succeeded()
 	default:
 		return true
 	}
@@ -109,7 +109,7 @@ func Due(members []Member, statuses []container.Status, started func(name string
 // Succeeded reports whether the container has exited successfully and does not need to run again.
 func (m Member) Succeeded(statuses []container.Status) bool {
 	return slices.ContainsFunc(statuses, func(s container.Status) bool {
-		return s.ID.Name == m.Name && s.State == container.Exited && s.ExitCode == 0 && (!s.Stale || m.once)
+		return s.ID.Name == m.Name && s.State == container.Exited && s.Succeeded() && (!s.Stale || m.once)
 	})
 }
 

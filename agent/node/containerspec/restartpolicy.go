@@ -20,7 +20,7 @@ const annotationRestart = "compose.skein.dev/restart."
 func StaysStopped(pod *corev1.Pod, m Member, last container.Status) bool {
 	// The policy applies only if the container exited by itself, not if the node stopped it or
 	// rebooted.
-	if last.State != container.Exited || last.Stale || last.LeaseLost || last.ExitCode < 0 {
+	if last.State != container.Exited || last.Stale || last.Interrupted || last.LeaseLost || last.ExitCode < 0 {
 		return false
 	}
 	if m.Role != RoleApp || pod.Spec.RestartPolicy != corev1.RestartPolicyAlways {
