@@ -12,7 +12,7 @@ ok() { echo "ok $*"; }
 fail() {
 	echo "FAIL $*"
 	echo "--- FAIL $*" >/dev/console
-	{ systemctl status --no-pager skein; journalctl -q --no-pager -u skein -n 25; skein get pods -o wide; } >/dev/console 2>&1
+	{ systemctl list-jobs --no-pager; systemctl status --no-pager -n 0 skein; journalctl -q --no-pager -u skein -n 40; skein get pods -A -o wide; } >/dev/console 2>&1
 }
 # check DESCRIPTION COMMAND... runs the command and reports whether it succeeded.
 check() {
@@ -47,6 +47,18 @@ containers() {
 ready() { [[ $(skein get pods --no-headers 2>/dev/null | awk '{split($2, r, "/")} r[1] == r[2] && $3 == "Running"' | wc -l) == "$1" ]]; }
 restarts() { skein get pods --no-headers | awk '{ n += $4 } END { print n + 0 }'; }
 group_of() { cut -d: -f3 "/proc/$1/cgroup"; }
+
+# only_skein_in_unit checks that the unit's cgroup has only the shim, the agent and the resident
+# process that starts containers.
+only_skein_in_unit() {
+	local pid code=0
+	for pid in $(</sys/fs/cgroup/system.slice/skein.service/cgroup.procs); do
+		[[ $pid == "$(main_pid)" || $pid == "$(agent_pid)" || $(readlink "/proc/$pid/exe") == /memfd:*resident* ]] && continue
+		echo "$pid $(readlink "/proc/$pid/exe") $(tr '\0' ' ' <"/proc/$pid/cmdline")"
+		code=1
+	done
+	return $code
+}
 
 install_skein() {
 	check "apt installs the package" apt-get -qq install -y --no-install-recommends $in/skein.deb
@@ -212,7 +224,7 @@ first_boot() {
 	check "the watchdog is on" same 30s "$(systemctl show -p WatchdogUSec --value skein)"
 	check "two Pods start" skein run web --image skein/demo:v1 --replicas 2 --memory 64Mi --cpu 200m --timeout 3m
 	check "the agent is in the unit's cgroup" same /system.slice/skein.service "$(group_of "$(agent_pid)")"
-	check "no container is in the unit's cgroup" same "$(main_pid) $(agent_pid)" "$(sort -n /sys/fs/cgroup/system.slice/skein.service/cgroup.procs | paste -sd' ')"
+	check "no container is in the unit's cgroup" soon 30 only_skein_in_unit
 	controllers() { local c; for c in cpu memory pids; do grep -qw $c /sys/fs/cgroup/skein/cgroup.subtree_control || return 1; done; }
 	check "controllers are enabled in the containers' cgroup" controllers
 	systemctl daemon-reload
@@ -283,10 +295,9 @@ first_boot() {
 after_boot() {
 	echo "$1" >$state/phase
 	cat /proc/sys/kernel/random/boot_id >$state/boot
-	skein get pods -o json | grep '"uid"' | sort >$state/uids
 	sync
 	case $1 in
-	reboot)
+	reboot | database)
 		echo "# systemctl reboot"
 		systemctl reboot
 		;;
@@ -298,14 +309,61 @@ after_boot() {
 	sleep 600
 }
 
-# booted LABEL checks that the service and the Pods came back after a boot.
-booted() {
+# service_up LABEL checks that the service came back after a boot.
+service_up() {
 	check "$1: the boot ID changed" differ "$(cat $state/boot)" "$(cat /proc/sys/kernel/random/boot_id)"
 	active() { [[ $(systemctl show -p ActiveState --value skein) == active ]]; }
 	check "$1: the service is up" soon 120 active
+	echo "# $1: the service started after $(($(systemctl show -p ExecMainStartTimestampMonotonic --value skein) / 1000000)) s," \
+		"and was up after $(($(systemctl show -p ActiveEnterTimestampMonotonic --value skein) / 1000000)) s"
+}
+
+# booted LABEL checks that the service and the Pods came back after a boot.
+booted() {
+	service_up "$1"
 	check "$1: both Pods run again" soon 120 ready 2
 	echo "# $1: $(cut -d' ' -f1 /proc/uptime) s after the kernel started"
 }
+
+# sql STATEMENT runs a statement from the project's app service.
+sql() { skein exec -n shop deploy/app -- psql -Atc "$1"; }
+
+# database starts PostgreSQL and a service that depends on it, and reboots the VM. PostgreSQL empties
+# an unlogged table unless it was shut down cleanly.
+database() {
+	check "database: PostgreSQL is imported" skein image import $in/postgres.tar
+	check "database: the project starts" skein apply -f $in/shop.yaml --timeout 15m
+	check "database: it accepts connections" soon 600 sql 'select 1'
+	check "database: 1000 orders are written" sql 'create unlogged table orders as select generate_series(1, 1000) as id'
+	after_boot database
+}
+
+database_after_reboot() {
+	local handover log
+	handover=$(journalctl -q -b -1 -u skein -o cat)
+	log=$(cat /var/lib/skein/persistent/*/data/log)
+	grep '^pod ' <<<"$handover" | sed 's/^/# /'
+	service_up database
+	check "database: the app stopped before PostgreSQL" same 'app db' "$(sed -n 's|^pod shop/\([a-z]*\)-.* stopped after .*|\1|p' <<<"$handover" | paste -sd' ')"
+	check "database: PostgreSQL received its image's stop signal" grep 'received fast shutdown request' <<<"$log"
+	check "database: its log has a clean shutdown" grep 'database system is shut down' <<<"$log"
+	check "database: it accepts connections again" soon 600 sql 'select 1'
+	unrecovered() { ! grep 'not properly shut down' /var/lib/skein/persistent/*/data/log; }
+	check "database: it needed no recovery" unrecovered
+	check "database: it has all orders, and the one that the app wrote while it stopped" same 1001 "$(sql 'select count(*) from orders')"
+	check "database: the project is deleted" skein delete namespace shop --timeout 5m
+}
+
+# quota_test FILESYSTEM MKFS-OPTION... runs the project quota test on a new file system. A test that
+# is skipped counts as a failure.
+quota_test() (
+	local dir=/mnt/quota-$1
+	truncate -s 512M "$dir.img" && "mkfs.$1" -q "${@:2}" "$dir.img" && mkdir "$dir" && mount -o loop,prjquota "$dir.img" "$dir" || exit
+	cd /root/src/runtime/volume || exit
+	SKEIN_TEST_QUOTA_DIR=$dir ./test -test.v -test.run='^TestKernelProjectQuota$' | tee $state/log
+	umount "$dir" && rm "$dir.img"
+	grep -q '^--- PASS: TestKernelProjectQuota ' $state/log
+)
 
 runtime_tests() {
 	mkdir -p /usr/local/bin /root/src
@@ -317,6 +375,9 @@ runtime_tests() {
 		dir=$(dirname "${dir#./}")
 		check "tests of $dir" unit_test "$dir"
 	done
+	[[ -d /root/src/runtime/volume ]] || return 0 # VM_TESTS does not include it
+	check "project quotas on XFS" quota_test xfs
+	check "project quotas on ext4" quota_test ext4 -I 256 -O quota,project
 }
 unit_test() {
 	cd "/root/src/$1" || return 1
@@ -455,6 +516,11 @@ nfs() {
 	check "nfs: the waiting Pod is deleted" skein delete pod late
 }
 
+clean_up() {
+	check "systemctl stop" systemctl stop skein
+	check "cleanup succeeds" skeind cleanup --yes --volumes
+}
+
 finish() {
 	sync
 	echo done
@@ -481,6 +547,11 @@ nfs/*)
 	nfs
 	finish
 	;;
+database/)
+	install_skein
+	check "systemctl start" systemctl start skein
+	database
+	;;
 */) first_boot ;;
 */reboot)
 	booted reboot
@@ -488,9 +559,16 @@ nfs/*)
 	;;
 */power)
 	booted "power loss"
-	nfs
-	check "systemctl stop" systemctl stop skein
-	check "cleanup succeeds" skeind cleanup --yes
+	if [[ $only == all ]]; then
+		nfs
+		database
+	fi
+	clean_up
+	finish
+	;;
+*/database)
+	database_after_reboot
+	clean_up
 	if [[ $only == all ]]; then
 		lab
 		copies

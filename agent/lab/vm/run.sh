@@ -7,8 +7,8 @@ export LC_ALL=C
 cd "$(dirname "$0")/../../.."
 here=agent/lab/vm
 cache=.cache/vm
-limit=${VM_LIMIT:-1800} # overall timeout in seconds
-only=${VM_ONLY:-all}     # or: service, lab, copy, nfs, runtime
+limit=${VM_LIMIT:-5400} # how long the VM may run, in seconds
+only=${VM_ONLY:-all}    # or: service, database, lab, copy, nfs, runtime
 
 key=$(cat $here/image.sh $here/*.service | sha256sum | cut -c1-12)
 if [[ ! -f $cache/$key/root.img ]]; then
@@ -35,14 +35,18 @@ finish() {
 trap finish EXIT
 trap 'exit 130' INT TERM
 
-# The second disk holds skein's package, a package to upgrade to, the compiled runtime tests, and
-# the programs that those tests would otherwise build.
+# The second disk holds skein's package, a package to upgrade to, a PostgreSQL image, the compiled
+# runtime tests, and the programs that those tests would otherwise build.
 in=$work/in
 mkdir -p "$in/bin" "$in/built" "$in/src"
 build() { CGO_ENABLED=0 go build -trimpath -buildvcs=false "$@"; }
 cp bin/skeind bin/skein bin/payload/{runc,resident} "$in/bin/"
 cp bin/package/skein_*_"$(dpkg --print-architecture)".deb "$in/skein.deb"
 [[ $only != all && $only != service ]] || bash $here/next.sh "$in/skein.deb" "$in/skein-next.deb"
+if [[ $only == all || $only == database ]]; then
+	bash agent/lab/images/build.sh .cache/images
+	cp .cache/images/postgres.tar $here/shop.yaml "$in/"
+fi
 tests=
 if [[ $only == all || $only == runtime ]]; then
 	build -ldflags '-s -w' -o "$in/built/skeeper" ./runtime/shim/skeeper
@@ -59,7 +63,7 @@ for dir in $tests; do
 done
 echo "${VM_RUN:-.}" >"$in/run" # pattern for -test.run
 cp $here/guest.sh $here/go "$in/"
-truncate -s 512M "$work/in.img"
+truncate -s 2G "$work/in.img"
 mke2fs -q -t ext4 -d "$in" "$work/in.img"
 rm -rf "$in"
 
@@ -68,6 +72,7 @@ rm -rf "$in"
 # cached image does not change.
 qemu-img create -q -f qcow2 -F raw -b "$PWD/$cache/$key/root.img" "$work/root.qcow2"
 mkfifo "$work/results"
+SECONDS=0
 
 # boot runs the VM until it shuts down or reboots. Each boot uses a new QEMU process, because
 # emulation is many times slower in memory that has held code before.
@@ -84,7 +89,7 @@ boot() {
 (
 	exec 4>"$work/results" # keep the pipe open across boots
 	trap 'kill "$pid" 2>/dev/null; exit 1' TERM
-	for i in 1 2 3; do
+	for i in 1 2 3 4; do
 		[[ ! -f $work/finished ]] && ((SECONDS < limit)) || break
 		boot "$i" &
 		pid=$!
@@ -94,7 +99,7 @@ boot() {
 qemu=$!
 
 # Each line is "ok DESCRIPTION", "FAIL DESCRIPTION", "# comment" or, at the end, "done".
-start=$SECONDS passed=0 failed=0 complete=
+passed=0 failed=0 complete=
 while IFS= read -r line; do
 	line=${line%$'\r'}
 	case $line in
@@ -102,9 +107,9 @@ while IFS= read -r line; do
 	'FAIL '*) failed=$((failed + 1)) ;;
 	done) complete=1; touch "$work/finished"; break ;;
 	esac
-	printf '%4d s  %s\n' "$((SECONDS - start))" "$line"
+	printf '%4d s  %s\n' "$SECONDS" "$line"
 done <"$work/results"
-printf 'vm-test: %d passed, %d failed in %d s\n' "$passed" "$failed" "$((SECONDS - start))"
+printf 'vm-test: %d passed, %d failed in %d s\n' "$passed" "$failed" "$SECONDS"
 [[ ! $complete ]] || timeout 20 tail --pid="$qemu" -f /dev/null || true # the VM is shutting down
 [[ $complete ]] || { echo "vm-test: the VM exited or timed out ($limit s) before the test finished" >&2; exit 1; }
 ((failed == 0))
