@@ -85,9 +85,17 @@ func Run(ctx context.Context, args []string, console Console) int {
 
 		Version: clientVersion(),
 	}
-	s.RawStderr = s.Stderr
+	s.RawStdout, s.RawStderr, s.Redraw = s.Stdout, s.Stderr, s.Stderr
+	if s.OutTTY {
+		filter := output.NewFilter(s.RawStdout)
+		defer filter.Reset()
+		s.Stdout = filter
+	}
 	if s.ErrTTY {
-		s.Stderr = textwrap.Writer{W: s.RawStderr, Columns: s.Columns}
+		filter := output.NewFilter(s.RawStderr)
+		defer filter.Reset()
+		s.Stderr = textwrap.Writer{W: filter, Columns: s.Columns}
+		s.Redraw = textwrap.Writer{W: s.RawStderr, Columns: s.Columns}
 	}
 	if s.OutTTY || s.ErrTTY {
 		output.EnableEscapes(console.Out, console.Err)

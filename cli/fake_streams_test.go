@@ -163,6 +163,8 @@ func (f *fake) Logs(_ context.Context, req *skeinv1.LogsRequest, stream skeinv1c
 			return nil
 		}
 		return stream.Send(line("starting", "a", 1, "first line"))
+	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "escapes":
+		return stream.Send(line("escapes", "a", 1, "\x1b]0;title\a\x1b[2J\x1b[31mred"))
 	case len(req.GetObjects()) == 1 && req.GetObjects()[0].GetName() == "failed":
 		return apiError(connect.CodeNotFound, clierr.ExitFailed, "", "no logs found for pod %q", "failed")
 	case len(req.GetObjects()) == 1 && slices.Contains([]string{"two", "initializing"}, req.GetObjects()[0].GetName()):

@@ -264,6 +264,12 @@ func TestLogsColorPerPod(t *testing.T) {
 	}
 }
 
+func TestLogsOnTerminalKeepOnlyColors(t *testing.T) {
+	if got, want := onTerminal(t, newFake(), "logs escapes").waitForExit(0), "\x1b[31mred\r\n\x1b[0m"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestAttachDetachKeys(t *testing.T) {
 	c := onTerminal(t, newFake(), "attach -it shell")
 	c.waitForText("size 100x30")

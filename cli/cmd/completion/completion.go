@@ -9,6 +9,7 @@ import (
 	"github.com/skein-dev/skein/cli/completion"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/textutil"
 )
 
 func NewCommand(s *cmdutil.Session) *cli.Command {
@@ -45,7 +46,7 @@ func NewCompleteCommand(s *cmdutil.Session) *cli.Command {
 		Hidden: true,
 		Action: func(c *cli.Context) error {
 			for _, candidate := range complete(c.Context, s, c.Args().Slice()) {
-				fmt.Fprintln(s.Stdout, candidate)
+				fmt.Fprintln(s.Stdout, textutil.Sanitize(candidate))
 			}
 			return nil
 		},

@@ -225,7 +225,7 @@ func receiveExec(s *cmdutil.Session, stream execStream) error {
 		}
 		switch message := response.GetMessage().(type) {
 		case *skeinv1.ExecResponse_Stdout:
-			_, err = s.Stdout.Write(message.Stdout)
+			_, err = s.RawStdout.Write(message.Stdout)
 		case *skeinv1.ExecResponse_Stderr:
 			_, err = s.RawStderr.Write(message.Stderr)
 		case *skeinv1.ExecResponse_ExitCode:

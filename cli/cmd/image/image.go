@@ -68,7 +68,7 @@ func importImage(s *cmdutil.Session, c *cli.Context) error {
 	}
 	meter := &upload.Meter{Progress: output.NewProgress(io.Discard, false, s.Columns), Size: size}
 	if s.ErrTTY && !c.Bool("quiet") {
-		meter.Progress = output.NewProgress(s.Stderr, true, s.Columns)
+		meter.Progress = output.NewProgress(s.Redraw, true, s.Columns)
 	}
 	err = sendChunks(file, c.String("node"), stream.Send, meter)
 	meter.Progress.Done(meter.Subject(), "")

@@ -109,7 +109,7 @@ func saveSnapshot(s *cmdutil.Session, c *cli.Context) error {
 		}
 	}
 	if name == "-" {
-		return receive(s.Stdout)
+		return receive(s.RawStdout)
 	}
 	header, rollbacks, err := Save(name, receive)
 	if err != nil {

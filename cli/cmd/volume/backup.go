@@ -158,7 +158,7 @@ func backupVolume(s *cmdutil.Session, c *cli.Context) error {
 		return receiveVolume(w, guard.wrap(stream.Receive), encrypt)
 	}
 	if dest == "-" {
-		saved, err := receive(s.Stdout)
+		saved, err := receive(s.RawStdout)
 		if err == nil {
 			warnSaved(s, c, claim, saved)
 			printSavedOthers(s.Stderr, "the backup", saved)

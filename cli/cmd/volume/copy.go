@@ -45,7 +45,7 @@ func copyVolume(s *cmdutil.Session, c *cli.Context) error {
 	defer func() { _ = stream.Close() }() // the stream has ended or is no longer needed
 	progress := output.NewProgress(io.Discard, false, s.Columns)
 	if s.ErrTTY {
-		progress = output.NewProgress(s.Stderr, true, s.Columns)
+		progress = output.NewProgress(s.Redraw, true, s.Columns)
 	}
 	failed := 0
 	for {

@@ -24,8 +24,10 @@ import (
 // Session holds the state of one CLI invocation.
 type Session struct {
 	Stdin            *os.File
-	Stdout           io.Writer // for data, written unchanged; see Text for messages
-	Stderr           io.Writer // for messages, wrapped on a terminal
+	Stdout           io.Writer // for data, filtered on a terminal; see Text for messages
+	Stderr           io.Writer // for messages, filtered and wrapped on a terminal
+	Redraw           io.Writer // like Stderr, but unfiltered; for output.Progress
+	RawStdout        io.Writer // for binary data and interactive programs, written unchanged
 	RawStderr        io.Writer // for the output of other programs, written unchanged
 	OutFile          *os.File  // the file behind Stdout, for the terminal size
 	ErrFile          *os.File  // the file behind Stderr

@@ -41,6 +41,9 @@ func (l *listing) Print(responses []*skeinv1.GetResponse, requests []*skeinv1.Ge
 		}
 		return l.printCustom(grid, l.header, document)
 	}
+	if l.Format == skeinv1.Format_FORMAT_NAME { // the names of Roles and Events may contain any character
+		document = []byte(textutil.Sanitize(string(document)))
+	}
 	_, err = l.session.Stdout.Write(textutil.EnsureNewline(document))
 	return err
 }

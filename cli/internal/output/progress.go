@@ -63,7 +63,7 @@ func (p *Progress) Done(subject, last string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.erase()
-	p.print(subject, textutil.Sanitize(last))
+	p.print(subject, last)
 	delete(p.summaries, subject)
 	delete(p.pullLines, subject)
 	p.order = slices.DeleteFunc(p.order, func(s string) bool { return s == subject })
@@ -78,7 +78,7 @@ func (p *Progress) print(subject, line string) {
 	if first, _, _ := strings.Cut(line, " "); !strings.Contains(first, "/") {
 		line = subject + ": " + line // lines about a Pod already start with its name
 	}
-	fmt.Fprintln(p.w, strings.ReplaceAll(line, "\n", "\n  "))
+	fmt.Fprintln(p.w, strings.ReplaceAll(textutil.Sanitize(line), "\n", "\n  "))
 }
 
 func (p *Progress) erase() {
@@ -106,6 +106,6 @@ func (p *Progress) draw() {
 	if len(parts) > 0 {
 		lines = append(lines, textwrap.Truncate(strings.Join(parts, " · "), max(20, p.columns()-1)))
 	}
-	fmt.Fprint(p.w, strings.Join(lines, "\n"))
+	fmt.Fprint(p.w, textutil.Sanitize(strings.Join(lines, "\n")))
 	p.drawn = len(lines)
 }

@@ -221,7 +221,7 @@ func listEntries(archive io.ReadSeeker) ([]*skeinv1.PushEntry, error) {
 func sendParts(s *cmdutil.Session, archive io.ReadSeeker, entries []*skeinv1.PushEntry, needed []int32, stream skeinv1connect.ImageServicePushImageClientStream) (int64, error) {
 	m := &Meter{Progress: output.NewProgress(io.Discard, false, s.Columns)}
 	if s.ErrTTY {
-		m.Progress = output.NewProgress(s.Stderr, true, s.Columns)
+		m.Progress = output.NewProgress(s.Redraw, true, s.Columns)
 	}
 	want := map[int]bool{}
 	for _, i := range needed {

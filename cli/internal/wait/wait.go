@@ -52,7 +52,7 @@ func New(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) (*Waiter, 
 	}
 	w := io.Discard
 	if !c.Bool("quiet") {
-		w = s.Stderr
+		w = s.Redraw
 	}
 	return &Waiter{
 		Session: s, Cluster: cluster, Timeout: timeout, Disabled: c.Bool("no-wait") || c.Bool("dry-run"), scaled: c.Command.Name == "scale",
