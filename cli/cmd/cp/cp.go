@@ -195,7 +195,7 @@ func copyOut(ctx context.Context, s *cmdutil.Session, cluster *client.Cluster, r
 		return err
 	}
 	_, statErr := os.Stat(to)
-	files, dangling, err := archive.Unpack(tar, filepath.Clean(to), archive.ContentsOnly(request.GetPath()), s.WarnSkipped)
+	files, dangling, err := archive.Unpack(tar, request.GetPath(), filepath.Clean(to), s.WarnSkipped)
 	if err != nil {
 		return err
 	}

@@ -151,13 +151,13 @@ func (p *Packer) containsTarget(file, link string) bool {
 	return err == nil
 }
 
-// Unpack extracts a tar archive that was received from a container into the destination to. The
-// archive is untrusted, so Unpack never writes outside the destination. It returns the number of
-// files and links created, and the names of dangling links.
-func Unpack(r io.Reader, to string, contents bool, warn func(string)) (files int, dangling []string, err error) {
+// Unpack extracts a tar archive of the container's path from into the destination to. The archive is
+// untrusted, so Unpack never writes outside the destination. It returns the number of files and
+// links created, and the names of dangling links.
+func Unpack(r io.Reader, from, to string, warn func(string)) (files int, dangling []string, err error) {
 	dir, first := filepath.Dir(to), filepath.Base(to)
 	if info, err := os.Stat(to); err == nil && info.IsDir() {
-		if dir, first = to, ""; contents {
+		if dir, first = to, ""; ContentsOnly(from) {
 			first = "."
 		}
 	}
@@ -166,7 +166,7 @@ func Unpack(r io.Reader, to string, contents bool, warn func(string)) (files int
 		return 0, nil, clierr.Unreadable(err)
 	}
 	defer func() { _ = root.Close() }() // no writes are pending
-	u := &unpacker{root: root, first: first, warn: warn, in: tar.NewReader(r), created: map[string]bool{}}
+	u := &unpacker{root: root, source: path.Clean(from), first: first, warn: warn, in: tar.NewReader(r), created: map[string]bool{}}
 	for range tarcopy.MaxEntries {
 		h, err := u.in.Next()
 		if errors.Is(err, io.EOF) {
@@ -185,6 +185,7 @@ func Unpack(r io.Reader, to string, contents bool, warn func(string)) (files int
 // An unpacker creates files under one directory. os.Root prevents writes outside that directory.
 type unpacker struct {
 	root    *os.Root
+	source  string // absolute path of the copied tree in the container
 	first   string // replaces the first element of each name, unless empty
 	warn    func(string)
 	in      *tar.Reader
@@ -225,7 +226,8 @@ func (u *unpacker) entry(h *tar.Header) error {
 		if !strings.Contains(path.Clean(h.Name), "/") { // copied without its target, the link would dangle or point elsewhere
 			return clierr.Failed("copy the link's target instead", "%s is a symbolic link to %s, and links are not followed", h.Name, h.Linkname)
 		}
-		if u.escapes(name, h.Linkname) {
+		target, ok := u.linkTarget(name, h)
+		if !ok {
 			u.warn(fmt.Sprintf("%s is a link that points outside the directory: %s", h.Name, h.Linkname))
 			return nil
 		}
@@ -233,7 +235,7 @@ func (u *unpacker) entry(h *tar.Header) error {
 			return err
 		}
 		u.links = append(u.links, name)
-		return u.root.Symlink(filepath.FromSlash(h.Linkname), name)
+		return u.root.Symlink(target, name)
 	}
 	u.warn(h.Name + " is not a file, directory or link")
 	return nil
@@ -250,33 +252,43 @@ func (u *unpacker) danglingLinks() []string {
 	return out
 }
 
-// escapes reports whether a symbolic link could point outside the copied tree. os.Root keeps this
-// program from following such a link, but another program could later write through it.
+// linkTarget returns the target for the local copy of the symbolic link h, whose local path is name.
+// A target that reaches the copied tree from outside, as an absolute path does, is made relative,
+// because the copy has another location. ok is false if the link could point outside the tree.
+// os.Root keeps this program from following such a link, but another program could later write
+// through it.
 //
 // The check is lexical, and another symbolic link can change the meaning of "..". A link is
 // therefore also rejected if one of its parent directories is a link, or if its target has ".."
 // after a named path element.
-func (u *unpacker) escapes(name, target string) bool {
-	to := path.Join(path.Dir(filepath.ToSlash(name)), target)
-	if path.IsAbs(target) || !filepath.IsLocal(filepath.FromSlash(to)) {
-		return true
-	}
-	if u.first != "" && u.first != "." && to != u.first && !strings.HasPrefix(to, u.first+"/") {
-		return true
-	}
+func (u *unpacker) linkTarget(name string, h *tar.Header) (target string, ok bool) {
+	target = filepath.ToSlash(h.Linkname)
 	descended := false
-	for element := range strings.SplitSeq(filepath.ToSlash(target), "/") {
+	for element := range strings.SplitSeq(target, "/") {
 		if element == ".." && descended {
-			return true
+			return "", false
 		}
 		descended = descended || element != ".." && element != "." && element != ""
 	}
 	for dir := filepath.Dir(name); dir != "."; dir = filepath.Dir(dir) {
 		if info, err := u.root.Lstat(dir); err == nil && !info.IsDir() {
-			return true
+			return "", false
 		}
 	}
-	return false
+	_, inTree, _ := strings.Cut(path.Clean(h.Name), "/")
+	dir := path.Dir(inTree)
+	if !path.IsAbs(target) {
+		if filepath.IsLocal(filepath.FromSlash(path.Join(dir, target))) {
+			return filepath.FromSlash(target), true
+		}
+		target = path.Join(u.source, dir, target)
+	}
+	to, err := filepath.Rel(filepath.FromSlash(u.source), filepath.FromSlash(target))
+	if err != nil || !filepath.IsLocal(to) {
+		return "", false
+	}
+	target, err = filepath.Rel(filepath.FromSlash(dir), to)
+	return target, err == nil
 }
 
 func (u *unpacker) clear(name string) error {

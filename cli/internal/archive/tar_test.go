@@ -47,7 +47,7 @@ func TestSymlinkSourceIsRejected(t *testing.T) {
 	}
 	dir := t.TempDir()
 	for _, to := range []string{filepath.Join(dir, "mine.conf"), dir} {
-		_, _, err := Unpack(bytes.NewReader(archive.Bytes()), to, false, func(warning string) { t.Errorf("unexpected warning: %s", warning) })
+		_, _, err := Unpack(bytes.NewReader(archive.Bytes()), "/app.conf", to, func(warning string) { t.Errorf("unexpected warning: %s", warning) })
 		if err == nil || !strings.Contains(err.Error(), "..data/app.conf") {
 			t.Errorf("to %s: got %v, want an error that names the link's target", to, err)
 		}
@@ -88,7 +88,7 @@ func TestUnpackHardLinks(t *testing.T) {
 	if err := errors.Join(os.Mkdir(to, 0o750), os.WriteFile(filepath.Join(to, "mine"), []byte("mine"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := Unpack(bytes.NewReader(containerArchive(t)), dir, false, func(warning string) { t.Errorf("unexpected warning: %s", warning) }); err != nil {
+	if _, _, err := Unpack(bytes.NewReader(containerArchive(t)), "/d", dir, func(warning string) { t.Errorf("unexpected warning: %s", warning) }); err != nil {
 		t.Fatal(err)
 	}
 	same := func(a, b string) bool {
@@ -130,17 +130,19 @@ func TestPackHardLinkOnce(t *testing.T) {
 
 func TestUnpackSkipsEscapingLinks(t *testing.T) {
 	t.Parallel()
-	links := []struct {
-		name, target string
-		created      bool
-	}{
-		{"sibling", "file", true},
-		{"sub/up", "../file", true},
-		{"sub/top", "..", true},
-		{"absolute", "/etc/passwd", false},
-		{"out", "../x", false},
-		{"through", "sub/top/../x", false},
-		{"sub/top/inside", "../../x", false},
+	links := []struct{ name, target, want string }{ // want is empty if the link is skipped
+		{"sibling", "file", "file"},
+		{"sub/up", "../file", "../file"},
+		{"sub/top", "..", ".."},
+		{"absolute-sibling", "/srv/d/file", "file"},
+		{"sub/absolute-up", "/srv/d/file", "../file"},
+		{"by-parent", "../d/file", "file"},
+		{"absolute", "/etc/passwd", ""},
+		{"similar", "/srv/d2/file", ""},
+		{"out", "../x", ""},
+		{"through", "sub/top/../x", ""},
+		{"absolute-through", "/srv/d/sub/top/../x", ""},
+		{"sub/top/inside", "../../x", ""},
 	}
 	var archive bytes.Buffer
 	w := tar.NewWriter(&archive)
@@ -152,13 +154,14 @@ func TestUnpackSkipsEscapingLinks(t *testing.T) {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	for name, to := range map[string]string{"existing directory": t.TempDir(), "new directory": filepath.Join(t.TempDir(), "out")} {
-		if _, _, err := Unpack(bytes.NewReader(archive.Bytes()), to, true, func(string) {}); err != nil {
+	for _, tt := range []struct{ from, to, tree string }{{"/srv/d/.", "", ""}, {"/srv/d/.", "new", "new"}, {"/srv/d", "", "d"}, {"/srv/d/", "new", "new"}} {
+		dir := t.TempDir()
+		if _, _, err := Unpack(bytes.NewReader(archive.Bytes()), tt.from, filepath.Join(dir, tt.to), func(string) {}); err != nil {
 			t.Fatal(err)
 		}
 		for _, l := range links {
-			if _, err := os.Readlink(filepath.Join(to, l.name)); (err == nil) != l.created {
-				t.Errorf("%s: %s -> %s: %v, want created = %v", name, l.name, l.target, err, l.created)
+			if got, _ := os.Readlink(filepath.Join(dir, tt.tree, l.name)); filepath.ToSlash(got) != l.want {
+				t.Errorf("%+v: the link %s to %s points to %q, want %q", tt, l.name, l.target, got, l.want)
 			}
 		}
 	}
