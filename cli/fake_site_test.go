@@ -39,7 +39,8 @@ func (f *fake) getSiteObject(kind string, req *skeinv1.GetRequest) (*skeinv1.Get
 }
 
 // CheckSites reports that every host works, except taken.localhost. If the request lists no hosts,
-// it reports a wildcard host, because the CLI does not probe wildcards.
+// it reports taken.localhost for the Ingress "taken", and otherwise a wildcard host, because the CLI
+// does not probe wildcards.
 func (f *fake) CheckSites(_ context.Context, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
 	if f.currentMode() == "released" {
 		return nil, connect.Errorf(connect.CodeUnimplemented, "unknown procedure")
@@ -47,6 +48,9 @@ func (f *fake) CheckSites(_ context.Context, req *skeinv1.CheckSitesRequest) (*s
 	hosts := req.GetHosts()
 	if len(hosts) == 0 {
 		hosts = []string{"*.localhost"}
+		if refs := req.GetIngresses(); len(refs) > 0 && refs[0].GetName() == "taken" {
+			hosts = []string{"taken.localhost"}
+		}
 	}
 	resp := &skeinv1.CheckSitesResponse{Addresses: []string{"127.0.0.1"}}
 	for _, host := range hosts {

@@ -169,8 +169,8 @@ func failure(report *skeinv1.SiteReport, cause *skeinv1.SiteCheck) error {
 const maxAnnounced = 20
 
 // Announce prints the URLs of the Ingresses among objects, after a brief wait for the routers. It
-// does not wait for certificates from a public CA. It never fails, because the objects are already
-// stored.
+// does not wait for certificates from a public CA. For a site that cannot work it prints a warning.
+// It never fails, because the objects are already stored.
 func Announce(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) {
 	var refs []*skeinv1.ObjectRef
 	for _, applied := range objects {
@@ -194,14 +194,20 @@ func Announce(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) {
 	}
 	var lines []string
 	for _, report := range resp.GetSites() {
-		line := "serving " + report.GetUrl()
-		if cause := worst(report.GetChecks()); cause.GetResult() >= pending {
+		line, cause := "serving "+report.GetUrl(), worst(report.GetChecks())
+		if cause.GetResult() >= pending {
 			line = strings.TrimSuffix(state(report.GetUrl(), cause), ".")
 		}
-		if !slices.Contains(lines, line) {
-			lines = append(lines, line)
-			w.Progress.Update("ingress", w.Session.Qualify(line), "")
+		if slices.Contains(lines, line) {
+			continue
 		}
+		if lines = append(lines, line); cause.GetResult() != problem {
+			w.Progress.Update("ingress", w.Session.Qualify(line), "")
+			continue
+		}
+		w.Session.Warn([]string{line})
+		hint := cmp.Or(cause.GetHint(), "skein explain "+textutil.ShellQuote(report.GetUrl()))
+		fmt.Fprintf(w.Session.Stderr, "hint: %s\n", textutil.Sanitize(w.Session.QualifyHint(hint)))
 	}
 	if resp.GetOmitted() > 0 || len(refs) > maxAnnounced {
 		w.Progress.Update("ingress", w.Session.Qualify(`run "skein get ingresses" to list the other hosts`), "")
