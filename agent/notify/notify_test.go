@@ -38,6 +38,8 @@ type world struct {
 	samples  int
 	reject   func(*delivery.Message) bool
 	received []*delivery.Message
+	// partial, if set, names the recipients that the mail server rejects.
+	partial *delivery.PartialError
 }
 
 func inWorld(t *testing.T, test func(w *world)) {
@@ -107,7 +109,13 @@ func (w *world) send(ctx context.Context, t *cluster.NotificationTarget, m *deli
 			err = errors.New("status 500")
 			return
 		}
-		w.received = append(w.received, m)
+		if w.partial != nil && slices.Equal(t.Spec.To, w.partial.Rejected) {
+			err = errors.New("all recipients are rejected")
+			return
+		}
+		if w.received = append(w.received, m); w.partial != nil {
+			err = w.partial
+		}
 	})
 	return err
 }
@@ -252,6 +260,49 @@ func TestRetries(t *testing.T) {
 		if m := w.want("firing n3", "resolved n3")[0]; len(ids) != 2 || !ids[m.ID] {
 			t.Errorf("the attempts had the IDs %v, want two that include %s", ids, m.ID)
 		}
+	})
+}
+
+func TestRejectedRecipient(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addTarget("mail", delivery.Email)
+		wantError := func(want bool) {
+			t.Helper()
+			target, err := object.Decode[cluster.NotificationTarget](w.store.List(cluster.KindNotificationTarget, "", "")[0])
+			if err != nil || (target.Status.Error != "") != want {
+				t.Errorf("got target %+v, %v; want an error in its status: %t", target, err, want)
+			}
+		}
+		w.partial = &delivery.PartialError{Rejected: []string{"closed@b.test"}}
+		stop := w.start("n1", lead)
+		w.pass(time.Hour, nodeDown)
+		w.want("firing n3")
+		stop()
+		w.start("n2", lead)
+		w.pass(time.Hour, nodeDown)
+		wantError(true)
+
+		w.with(func() { w.partial = &delivery.PartialError{Rejected: []string{"busy@b.test"}, Temporary: true} })
+		w.pass(10 * time.Minute)
+		w.want("resolved n3")
+		wantError(true)
+		w.with(func() { w.partial = nil })
+		w.pass(time.Hour)
+		w.want("resolved n3") // for the deferred recipient
+		wantError(false)
+	})
+}
+
+func TestRejectedRecipientWithoutQuorum(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addTarget("mail", delivery.Email)
+		w.partial = &delivery.PartialError{Rejected: []string{"closed@b.test"}}
+		w.start("n2", follow)
+		w.setLeader("")
+		w.pass(time.Hour)
+		w.setLeader("n2")
+		w.pass(time.Hour)
+		w.want("firing "+quorumProblem, "resolved "+quorumProblem)
 	})
 }
 

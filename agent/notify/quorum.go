@@ -123,6 +123,8 @@ func (n *Notifier) report(ctx context.Context, o *outage) (done bool) {
 			defer mu.Unlock()
 			if err != nil {
 				n.log.Warn("cannot deliver notification", "target", t.Name, "err", err)
+			}
+			if err != nil && !errors.As(err, new(*delivery.PartialError)) {
 				done = false
 				return
 			}

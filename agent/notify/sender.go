@@ -23,6 +23,8 @@ type sender struct {
 	self   string                      // the target, as the object of a problem
 	wake   chan struct{}
 	stop   context.CancelFunc
+	// deferred is used only by the sender's goroutine. It is sorted by next.
+	deferred []deferral
 
 	mu      sync.Mutex
 	tracker tracker
@@ -62,7 +64,7 @@ func (s *sender) sendMessages(ctx context.Context) {
 		status.Incidents = slices.Clone(s.tracker.incidents)
 		s.mu.Unlock()
 		due := dueMessages(status.Incidents, s.target.Spec.Label)
-		if len(due) == 0 {
+		if len(due) == 0 && failures > 0 { // the messages that failed have expired
 			status.Error, failures = "", 0
 		}
 		if !s.save(ctx) {
@@ -73,6 +75,8 @@ func (s *sender) sendMessages(ctx context.Context) {
 			select {
 			case <-ctx.Done():
 			case <-s.wake:
+			case <-s.deferralDue():
+				s.retryDeferred(ctx)
 			}
 			continue
 		}
@@ -107,10 +111,19 @@ func (s *sender) sendHeartbeats(ctx context.Context) {
 	}
 }
 
-// send makes one attempt, records its error in the target's status, and reports whether it
-// succeeded.
+// send makes one attempt, and reports whether any recipient has received the message.
 func (s *sender) send(ctx context.Context, m *delivery.Message) bool {
-	err := s.cfg.Send(ctx, s.target, m)
+	err := s.attempt(ctx, s.target, m)
+	partial, ok := errors.AsType[*delivery.PartialError](err)
+	if ok && partial.Temporary {
+		s.postpone(deferral{message: m, to: partial.Rejected})
+	}
+	return err == nil || ok
+}
+
+// attempt sends a message to t, and records the outcome in the status of the sender's target.
+func (s *sender) attempt(ctx context.Context, t *cluster.NotificationTarget, m *delivery.Message) error {
+	err := s.cfg.Send(ctx, t, m)
 	switch status := &s.target.Status; {
 	case err == nil:
 		status.Error = ""
@@ -120,7 +133,7 @@ func (s *sender) send(ctx context.Context, m *delivery.Message) bool {
 		}
 		status.Error = delivery.Line(err.Error(), maxLine)
 	}
-	return err == nil
+	return err
 }
 
 var errReplaced = errors.New("the target was removed or replaced")

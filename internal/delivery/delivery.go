@@ -136,7 +136,8 @@ func (t *Target) tlsConfig() (*tls.Config, error) {
 	return config, nil
 }
 
-// Send makes one attempt to deliver m, and returns nil if the server has accepted it.
+// Send makes one attempt to deliver m, and returns nil if the server has accepted it. It returns a
+// *PartialError if only some recipients of an email receive it.
 func (t *Target) Send(ctx context.Context, dial DialFunc, m *Message) error {
 	if err := t.Validate(); err != nil { // the Secret may have been edited
 		return err
@@ -153,6 +154,9 @@ func (t *Target) Send(ctx context.Context, dial DialFunc, m *Message) error {
 		send = t.sendMail
 	}
 	err := send(ctx, dial, u, config, m)
+	if errors.As(err, new(*PartialError)) {
+		return err
+	}
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("%s did not respond within %v", u.Host, Timeout)
 	}

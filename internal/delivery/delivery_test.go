@@ -13,6 +13,7 @@ import (
 	"net/http/httptest"
 	"net/mail"
 	"net/textproto"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -104,6 +105,10 @@ func serveSMTP(conn net.Conn, config *tls.Config) string {
 		}
 		session.WriteString(line + "\n")
 		switch verb, _, _ := strings.Cut(line, " "); {
+		case verb == "RCPT" && strings.Contains(line, "closed@"):
+			reply = "550 no such user"
+		case verb == "RCPT" && strings.Contains(line, "busy@"):
+			reply = "450 try again later"
 		case verb == "EHLO" && config != nil:
 			reply = "250-hello\r\n250 STARTTLS"
 		case verb == "EHLO":
@@ -154,6 +159,32 @@ func TestMail(t *testing.T) {
 		}
 		if tt.err == "" && (err != nil || !loggedIn || !strings.Contains(session, "RCPT TO:<c@b.test>") || !strings.Contains(session, "Run: skein explain")) {
 			t.Errorf("%s: Send() = %v, with the session:\n%s", tt.scheme, err, session)
+		}
+	}
+}
+
+func TestRejectedRecipientDoesNotStopMail(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		to, rejected []string // rejected is nil if no recipient receives the message
+		temporary    bool
+	}{
+		{to: []string{"Old <closed@b.test>", "c@b.test"}, rejected: []string{"Old <closed@b.test>"}},
+		{to: []string{"c@b.test", "busy@b.test", "closed@b.test"}, rejected: []string{"busy@b.test", "closed@b.test"}, temporary: true},
+		{to: []string{"closed@b.test", "busy@b.test"}},
+	} {
+		client, server := net.Pipe()
+		sessions := make(chan string, 1)
+		go func() { sessions <- serveSMTP(server, nil) }()
+		target := &Target{Type: Email, URL: "smtp+insecure://mail.test", From: "a@b.test", To: tt.to}
+		err := target.Send(t.Context(), func(context.Context, string, string) (net.Conn, error) { return client, nil }, untidy)
+		if err == nil || !strings.Contains(err.Error(), "closed@b.test: 550 no such user") {
+			t.Errorf("%q: Send() = %v, want the server's reason", tt.to, err)
+		}
+		partial, ok := errors.AsType[*PartialError](err)
+		if sent := strings.Contains(<-sessions, "Subject:"); sent != (tt.rejected != nil) || ok != sent ||
+			ok && (!slices.Equal(partial.Rejected, tt.rejected) || partial.Temporary != tt.temporary) {
+			t.Errorf("Send() = %#v and sent the message: %t, want %+v", err, sent, tt)
 		}
 	}
 }

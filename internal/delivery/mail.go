@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/mail"
 	"net/smtp"
+	"net/textproto"
 	"net/url"
 	"slices"
 	"strings"
@@ -65,10 +66,9 @@ func (t *Target) sendMail(ctx context.Context, dial DialFunc, u *url.URL, config
 	if err := c.Mail(from.Address); err != nil {
 		return fmt.Errorf("sender %s: %w", from.Address, err)
 	}
-	for _, address := range to {
-		if err := c.Rcpt(address.Address); err != nil {
-			return fmt.Errorf("recipient %s: %w", address.Address, err)
-		}
+	rejected, err := t.addRecipients(c, to)
+	if err != nil {
+		return err
 	}
 	w, err := c.Data()
 	if err == nil {
@@ -79,7 +79,43 @@ func (t *Target) sendMail(ctx context.Context, dial DialFunc, u *url.URL, config
 		return fmt.Errorf("send message: %w", err)
 	}
 	_ = c.Quit() // the server has accepted the message
+	if len(rejected.reasons) > 0 {
+		return rejected
+	}
 	return nil
+}
+
+// A PartialError means that a mail server accepted a message for only some of its recipients.
+// Sending the message to the same target again would repeat it for those.
+type PartialError struct {
+	// Rejected lists the other recipients, as they appear in Target.To.
+	Rejected []string
+	// Temporary is set if the server asked to retry one of them later.
+	Temporary bool
+	reasons   []string
+}
+
+func (e *PartialError) Error() string {
+	return strings.Join(e.reasons, "; ") + "; the other recipients received the message"
+}
+
+// addRecipients returns the recipients that the server rejects. It fails if the server rejects all
+// of them.
+func (t *Target) addRecipients(c *smtp.Client, to []*mail.Address) (*PartialError, error) {
+	out := &PartialError{}
+	for i, address := range to {
+		err := c.Rcpt(address.Address)
+		if reply, ok := errors.AsType[*textproto.Error](err); ok {
+			out.Rejected, out.Temporary = append(out.Rejected, t.To[i]), out.Temporary || reply.Code/100 == 4
+			out.reasons = append(out.reasons, fmt.Sprintf("recipient %s: %d %s", address.Address, reply.Code, reply.Msg))
+		} else if err != nil {
+			return nil, fmt.Errorf("recipient %s: %w", address.Address, err)
+		}
+	}
+	if len(out.Rejected) == len(to) {
+		return nil, errors.New(strings.Join(out.reasons, "; "))
+	}
+	return out, nil
 }
 
 func (t *Target) openSession(c *smtp.Client, u *url.URL, config *tls.Config, domain string) error {
