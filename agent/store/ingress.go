@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -97,7 +98,7 @@ func (c *claimRestorer) restore(obj object.Object, saved *manifest.Saved) (out [
 	return out
 }
 
-// warnIngresses adds the warnings about the Ingresses and IngressClasses of a set.
+// warnIngresses adds the warnings about the Ingresses, IngressClasses and Router of a set.
 func (s *Store) warnIngresses(set *applySet) {
 	for i, warnings := range s.ingressWarnings(set.out.Objects...) {
 		set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, warnings...)
@@ -115,6 +116,9 @@ func (s *Store) ingressWarnings(objects ...object.Object) [][]string {
 	}
 	var r *sites.Resolver
 	for i, obj := range objects {
+		if router, ok := obj.(*ingress.Router); ok {
+			out[i] = s.directoryWarnings(router.Spec.ACME.Directory)
+		}
 		key := object.KeyOf(obj)
 		if key.Kind != object.KindIngress && key.Kind != object.KindIngressClass {
 			continue
@@ -159,4 +163,29 @@ func (s *Store) classWarnings(after *sites.Resolver, class *networkingv1.Ingress
 		out = append(out, prefix+"this is the default class, so the router will not serve new Ingresses that do not specify a class")
 	}
 	return out
+}
+
+// directoryWarnings describes what a change of the Router's ACME directory does to the certificates
+// that clients trust.
+func (s *Store) directoryWarnings(directory string) []string {
+	if directory == s.resolver(nil).Router().ACME.Directory {
+		return nil
+	}
+	var hosts []string
+	for _, row := range s.state().List(object.KindTLSCertificate, "", "") {
+		c, err := object.Decode[ingress.TLSCertificate](row)
+		if err == nil && !c.Spec.Unused && c.ValidFromProduction(s.cfg.Now()) && c.Status.Directory != cmp.Or(directory, ingress.LetsEncrypt) {
+			hosts = append(hosts, c.Spec.Host)
+		}
+	}
+	if len(hosts) == 0 {
+		return nil
+	}
+	const prefix = "router/" + ingress.RouterName + ": "
+	certificates := fmt.Sprintf("%s (%s)", kind.Count(len(hosts), "valid certificate"), kind.ClipTo(strings.Join(hosts, ", "), 200))
+	if ingress.IsStaging(directory) {
+		return []string{prefix + "clients do not trust a staging CA, so the router keeps " + certificates +
+			"; renewals require switching back to the production CA"}
+	}
+	return []string{prefix + "changing the CA replaces " + certificates + " at once; clients that do not trust the new CA will reject these hosts"}
 }

@@ -25,9 +25,6 @@ import (
 	"github.com/skein-dev/skein/internal/route"
 )
 
-// LetsEncrypt is the default ACME directory.
-const LetsEncrypt = "https://acme-v02.api.letsencrypt.org/directory"
-
 // An ACME client talks to CAs. It is implemented by acmeclient.Client.
 type ACME interface {
 	Order(ctx context.Context, req *acmeclient.Request) (chain []byte, err error)
@@ -159,7 +156,7 @@ func (m *Manager) targets() (map[string]target, error) {
 		settings = router.Spec
 	}
 	if settings.ACME.Directory == "" && m.cfg.Public {
-		settings.ACME.Directory = LetsEncrypt
+		settings.ACME.Directory = ingress.LetsEncrypt
 	}
 	targets, sites := map[string]target{}, make(map[state.Key]siteRequest, len(rows))
 	for _, row := range rows {

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/agent/leader/certificate"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
@@ -67,7 +66,7 @@ func TestLabNeverUsesLetsEncrypt(t *testing.T) {
 		if w.settle(); w.cert(shop).Spec.Issuer != ingress.IssuerLocal {
 			t.Errorf("issuer = %s, want local", w.cert(shop).Spec.Issuer)
 		}
-		w.putRouter(ingress.ACME{Directory: certificate.LetsEncrypt})
+		w.putRouter(ingress.ACME{Directory: ingress.LetsEncrypt})
 		w.settle()
 		if w.wantState(shop, "RenewalFailed", "a lab cluster never contacts"); w.orders() > 0 {
 			t.Error("the CA was called, want no calls")
@@ -111,6 +110,47 @@ func TestChangingTheCAReplacesTheCertificate(t *testing.T) {
 		w.putSite(shop, ingress.IssuerLocal)
 		if w.settle(); w.cert(shop).Status.CA == "" {
 			t.Error("the certificate is not from the local CA")
+		}
+	})
+}
+
+func TestStagingReplacesNoValidCertificate(t *testing.T) {
+	run(t, func(w *world) {
+		const debugged = "new.example.com"
+		staging := ingress.ACME{Directory: "https://acme-staging-v02.api.letsencrypt.org/directory"}
+		w.putSite(shop, ingress.IssuerAuto)
+		w.settle()
+		first := w.served(shop)
+		wantKept := func(when string) {
+			t.Helper()
+			if !w.served(shop).Equal(first) {
+				t.Fatalf("%s: the valid certificate was replaced", when)
+			}
+		}
+		w.putRouter(staging)
+		w.putSite(debugged, ingress.IssuerAuto)
+		w.Sleep(day)
+		w.changeLeader()
+		w.wantState(shop, "Ready")
+		w.wantIssued(2)
+		if notes := w.cert(debugged).Health(time.Now()).Notes; len(notes) != 1 || !strings.Contains(notes[0], "do not trust") {
+			t.Errorf("notes = %q, want one about the staging certificate", notes)
+		}
+		w.putRouter(ingress.ACME{})
+		w.settle()
+		wantKept("after switching back")
+		if w.wantIssued(3); w.cert(debugged).Status.Directory != ingress.LetsEncrypt {
+			t.Error("the staging certificate was not replaced")
+		}
+
+		w.putRouter(staging)
+		w.Sleep(70 * day)
+		wantKept("after the renewal time")
+		w.wantState(shop, "RenewalFailed", "staging CA issued a certificate", "--acme-directory")
+		w.putRouter(ingress.ACME{})
+		w.settle()
+		if w.wantState(shop, "Ready"); w.served(shop).Equal(first) {
+			t.Error("the certificate was not renewed after switching back")
 		}
 	})
 }

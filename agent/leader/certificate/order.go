@@ -32,7 +32,11 @@ const (
 	maxErrorText = 600
 )
 
-var errOrderTimeout = errors.New("the CA did not complete the order within 3 minutes")
+var (
+	errOrderTimeout = errors.New("the CA did not complete the order within 3 minutes")
+	errStagingOnly  = errors.New("the staging CA issued a certificate, but the current one is kept because clients trust it; " +
+		`to renew it, select the production CA again with "skein router set --acme-directory"`)
+)
 
 // syncACME orders a certificate if one is due and the limits allow it.
 func (w *worker) syncACME(ctx context.Context, t target) (time.Duration, error) {
@@ -50,6 +54,9 @@ func (w *worker) syncACME(ctx context.Context, t target) (time.Duration, error) 
 	}
 	now := w.Now()
 	if !due(c, now) {
+		if c.KeptFromStaging(now) { // the staging CA has no renewal window for it
+			return c.Status.RenewTime.Sub(now), nil
+		}
 		if !time.Now().Before(w.nextWindow) {
 			return 0, w.refreshWindow(ctx, t)
 		}
@@ -84,7 +91,8 @@ func (w *worker) unsupportedReason(t target) string {
 }
 
 func due(c *ingress.TLSCertificate, now time.Time) bool {
-	return c.Status.Secret == "" || c.Status.Directory != c.Spec.Directory || !now.Before(c.Status.RenewTime.Time)
+	otherCA := c.Status.Directory != c.Spec.Directory && !c.KeptFromStaging(now)
+	return c.Status.Secret == "" || otherCA || !now.Before(c.Status.RenewTime.Time)
 }
 
 // acquire waits for one of the slots for talking to a CA. The caller must call release.
@@ -310,6 +318,13 @@ func (w *worker) order(ctx context.Context, t target, challengeType string) erro
 		if p.Fatal || p.Reason == ingress.TLSExpired || p.Reason == ingress.TLSNameNotCovered {
 			return fmt.Errorf("the CA returned an unusable certificate: %s", p.Message)
 		}
+	}
+	c, _, err := w.read()
+	if err != nil {
+		return err
+	}
+	if c.KeptFromStaging(w.Now()) {
+		return errStagingOnly
 	}
 	for try := 1; ; try++ {
 		err := w.save(ctx, data, func(c *ingress.TLSCertificate) { c.Status.ChallengeType = challengeType })

@@ -122,7 +122,7 @@ func pruneOrders(orders []ingress.Order, now time.Time) []ingress.Order {
 // shorter close to the certificate's expiry.
 func backoff(c *ingress.TLSCertificate, err error, now time.Time) time.Duration {
 	first, longest := 5*time.Second, time.Hour
-	if refusal := (*acmeclient.Error)(nil); errors.As(err, &refusal) && !refusal.Temporary() {
+	if refusal := (*acmeclient.Error)(nil); errors.As(err, &refusal) && !refusal.Temporary() || errors.Is(err, errStagingOnly) {
 		first, longest = time.Hour, 24*time.Hour
 	}
 	if c.Status.Secret != "" {

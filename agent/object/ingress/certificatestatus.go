@@ -91,6 +91,9 @@ func (c *TLSCertificate) clauses(now time.Time) []string {
 	if c.Spec.Unused {
 		return append(out, "no Ingress uses the certificate, so it will not be renewed")
 	}
+	if IsStaging(s.Directory) {
+		add("clients do not trust certificates from a staging CA")
+	}
 	if s.Error != "" {
 		add("the last attempt failed: %s", s.Error)
 	}
@@ -110,6 +113,8 @@ func (c *TLSCertificate) clauses(now time.Time) []string {
 	case s.Error != "" || s.Secret == "":
 	case c.overdue(now):
 		add("renewal was due on %s and has not started; only the leader renews certificates", formatTime(s.RenewTime.Time))
+	case c.KeptFromStaging(now):
+		add("the certificate is due on %s, and is not renewed while the Router names a staging CA", formatTime(s.RenewTime.Time))
 	default:
 		add("the certificate will be renewed on %s", formatTime(s.RenewTime.Time))
 	}
@@ -137,7 +142,7 @@ func (c *TLSCertificate) Health(now time.Time) kind.Health {
 	case c.Spec.Unused:
 	case s.Error != "", c.overdue(now), !valid && s.Secret != "", s.Postponed != "" && (!valid || s.Directory != c.Spec.Directory):
 		return kind.Health{Problems: report()}
-	case !valid, s.Postponed != "", c.Spec.Issuer == IssuerACME && c.OrdersLeft(now) <= 1:
+	case !valid, s.Postponed != "", IsStaging(s.Directory), c.Spec.Issuer == IssuerACME && c.OrdersLeft(now) <= 1:
 		return kind.Health{Notes: report()}
 	}
 	return kind.Health{}
