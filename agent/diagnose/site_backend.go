@@ -45,7 +45,7 @@ func (c *siteChecker) checkRules(t *siteTarget, rules []route.Rule) error {
 func addNoRule(t *siteTarget) {
 	var paths []string
 	for _, rule := range t.site.Rules[:min(len(t.site.Rules), maxSameChecks)] {
-		paths = append(paths, fmt.Sprintf("%s (%s%s)", rule.Path, rule.Type, conditionText(&rule)))
+		paths = append(paths, fmt.Sprintf("%s (%s%s)", rule.Path, rule.TypeText(), conditionText(&rule)))
 	}
 	check := t.add("rule", checkProblem, "no rule for %s matches %s, so the router responds with 404", sites.HostText(t.site.Host), route.Clean(t.request.Path))
 	if len(paths) > 0 {
@@ -61,7 +61,7 @@ func addNoRule(t *siteTarget) {
 func addRule(t *siteTarget, rule *route.Rule) {
 	name, o := sites.RuleText(t.site.Host, rule), &rule.Options
 	if rule.Type != route.Default {
-		name += " (" + string(rule.Type) + ")"
+		name += " (" + rule.TypeText() + ")"
 	}
 	if rule.Problem != "" {
 		check := t.add("rule", checkProblem, "the rule for %s is unusable: %s", name, rule.Problem)
@@ -82,7 +82,7 @@ func addRule(t *siteTarget, rule *route.Rule) {
 		set  bool
 		text string
 	}{
-		{!t.tls && (o.ForceHTTPS || o.RedirectToHTTPS && (t.site.Secret != "" || t.site.Issuer != "")), "Plain HTTP requests are redirected to HTTPS."},
+		{!t.tls && o.RequiresHTTPS(), "Plain HTTP requests are redirected to HTTPS."},
 		{len(o.AllowFrom)+len(o.DenyFrom) > 0, "The rule restricts client addresses; other clients get status 403."},
 		{o.BasicAuth != nil, "The rule requires a password."},
 		{o.Rewrite != "", "The path is rewritten to " + o.Rewrite},

@@ -43,7 +43,7 @@ func (c *siteChecker) checkCertificate(t *siteTarget) error {
 			}
 		}
 	}
-	redirects := slices.ContainsFunc(t.site.Rules, func(r route.Rule) bool { return r.Options.ForceHTTPS || leaf != nil && r.Options.RedirectToHTTPS })
+	redirects := slices.ContainsFunc(t.site.Rules, func(r route.Rule) bool { return r.Options.RequiresHTTPS() })
 	for _, check := range t.Checks[first:] {
 		if !t.tls && !redirects { // the request does not need the certificate
 			check.Result = min(check.Result, checkWarning)
@@ -138,7 +138,7 @@ func (c *siteChecker) checkIssuedCertificate(t *siteTarget) (secret string) {
 	t.version = max(t.version, version)
 	t.Acme, t.LocalCa = cert.Spec.Issuer == ingress.IssuerACME, cert.Spec.Issuer == ingress.IssuerLocal
 	// A certificate from the previous CA is served until the new CA has issued one.
-	current := cert.Valid(now) && s.Directory == cert.Spec.Directory
+	current := cert.Valid(now) && s.Directory == cert.Spec.Directory || cert.KeptFromStaging(now)
 	var check *skeinv1.SiteCheck
 	switch failure := cmp.Or(s.Postponed, s.Error); {
 	case current && failure != "":

@@ -33,7 +33,7 @@ func (d *description) ingress(ing *networkingv1.Ingress) {
 			continue
 		}
 		for _, r := range h.Rules {
-			table = append(table, []string{host, kind.OneLine(r.Path), string(r.Type), backendText(&r), kind.OneLine(r.Problem)})
+			table = append(table, []string{host, kind.OneLine(r.Path), r.TypeText(), backendText(&r), kind.OneLine(r.Problem)})
 		}
 	}
 	d.putList("TLS", certificates)

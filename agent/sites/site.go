@@ -65,6 +65,7 @@ func (r *Resolver) addIngresses(res *resolution, host string) {
 	var source *entry
 	if len(direct) > 0 {
 		r.addRules(res, spec, direct)
+		res.checkRestrictions(spec, direct)
 	} else if source = r.derive(spec, admitted); source == nil {
 		return
 	}
@@ -81,7 +82,9 @@ func (r *Resolver) addIngresses(res *resolution, host string) {
 	spec.Rules = slices.Clone(spec.Rules)
 	for i := range spec.Rules {
 		options := &spec.Rules[i].Options
-		options.RedirectToHTTPS = options.RedirectToHTTPS && hasTLS
+		// Rules without a host are also reached by address, for which there is no valid certificate.
+		// They are redirected only to protect a password.
+		options.RedirectToHTTPS = options.RedirectToHTTPS && (hasTLS || spec.Secret != "" && options.BasicAuth != nil)
 	}
 	res.spec = spec
 }
@@ -141,8 +144,12 @@ func (r *Resolver) derive(spec *ingress.SiteSpec, admitted []*entry) *entry {
 		case h.Use == ingress.Alias:
 			spec.Rules = slices.Clone(target.Rules)
 			for i := range spec.Rules { // the alias may have a certificate even if its target has none
-				if rule := &spec.Rules[i]; rule.Kind == route.KindIngress && rule.Namespace == e.key.Namespace && rule.Ingress == e.key.Name && rule.Problem == "" {
-					rule.Options.RedirectToHTTPS = e.settings.Options.RedirectToHTTPS
+				rule := &spec.Rules[i]
+				if rule.Kind != route.KindIngress || rule.Problem != "" {
+					continue
+				}
+				if source := r.entry(state.Key{Kind: e.key.Kind, Namespace: rule.Namespace, Name: rule.Ingress}); source != nil {
+					rule.Options.RedirectToHTTPS = source.settings.Options.RedirectToHTTPS
 				}
 			}
 		default:
@@ -208,6 +215,24 @@ func (r *Resolver) addRules(res *resolution, spec *ingress.SiteSpec, entries []*
 					size = res.appendRule(spec, e, &rule, size)
 				}
 				res.rules[e.key] = append(res.rules[e.key], rule)
+			}
+		}
+	}
+}
+
+// checkRestrictions records an issue for each restricted path that covers fewer requests than in
+// ingress-nginx, where one regular expression turns all paths of its host into expressions.
+func (res *resolution) checkRestrictions(spec *ingress.SiteSpec, entries []*entry) {
+	i := slices.IndexFunc(spec.Rules, func(rule route.Rule) bool { return rule.Type == route.Regexp && rule.Problem == "" })
+	if i < 0 {
+		return
+	}
+	for _, e := range entries {
+		for _, rule := range res.rules[e.key] {
+			if e.settings.Restricted() && rule.Type == route.Prefix && rule.Path != "/" && rule.Problem == "" {
+				res.add(e, Info, ReasonIgnored, "its restriction of %s is case-sensitive, although ingress-nginx would ignore case because "+
+					`ingress %s/%s has a regular expression for the host; to ignore case, set %suse-regex: "true"`,
+					RuleText(spec.Host, &rule), spec.Rules[i].Namespace, spec.Rules[i].Ingress, ingress.NginxPrefix)
 			}
 		}
 	}

@@ -191,3 +191,35 @@ func TestIgnoredAnnotationIsNamed(t *testing.T) {
 		t.Errorf("got %q, want %q", warnings, want)
 	}
 }
+
+func TestRestrictionCoversStringPrefix(t *testing.T) {
+	t.Parallel()
+	specific := func(text string) string { return strings.ReplaceAll(text, "Prefix", "ImplementationSpecific") }
+	for _, restriction := range []string{"@allowlist-source-range: 10.0.0.0/8", "@denylist-source-range: 10.0.0.0/8", "@auth-type: basic, " + ingress.NginxPrefix + "auth-secret: absent"} {
+		c := newCluster(t)
+		c.apply(ing("a/root", "x.test/"), specific(ing("a/open", "x.test/pub", "x.test/login-help")),
+			specific(ing("a/closed", "x.test/login", "x.test/dir/", restriction)), ing("a/segments", "x.test/ops", restriction))
+		rules := c.site("x.test").Rules
+		for path, want := range map[string]string{
+			"/login": "closed", "/login.php": "closed", "/login.php/x": "closed", "//login2": "closed", "/logi": "root",
+			"/login-help": "open", "/login-helper": "closed", "/dir/x": "closed", "/directory": "root",
+			"/pub/x": "open", "/publish": "root", "/ops/x": "segments", "/ops.php": "root",
+		} {
+			if got := rules[route.NewMatcher(rules).Match(path)].Ingress; got != want {
+				t.Errorf("%s: %s goes to ingress %s, want %s", restriction, path, got, want)
+			}
+		}
+	}
+}
+
+func TestCaseSensitiveRestrictionIsReported(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	closed := ing("a/closed", "x.test/admin", "@allowlist-source-range: 10.0.0.0/8")
+	if warnings := c.apply(ing("a/root", "x.test/"), closed); warnings != "" {
+		t.Errorf("without an expression: got warnings %q, want none", warnings)
+	}
+	if warnings := c.apply(ing("a/api", "x.test/v[12]", "@use-regex: 'true'"), closed); !strings.Contains(warnings, "x.test/admin is case-sensitive") {
+		t.Errorf("with an expression: got warnings %q, want one about /admin", warnings)
+	}
+}

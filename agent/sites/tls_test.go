@@ -12,7 +12,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/internal/route"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // tlsSecret returns a Secret with a certificate for *.x.test that is valid for 90 days.
@@ -90,5 +93,48 @@ func TestCertificateForAnotherName(t *testing.T) {
 	warnings := c.apply(c.tlsSecret("a", "good", time.Hour), ing("a/i", "*.x.test/", "w.x.test/", "y.test/", "+tls: [{secretName: good}]"))
 	if strings.Count(warnings, "\n") != 1 || !strings.Contains(warnings, "does not cover y.test: it is only valid for *.x.test") {
 		t.Errorf("warnings = %q, want only one, about y.test", warnings)
+	}
+}
+
+func TestPasswordRulesRedirectOnEveryHostWithTLS(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply("{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: a}, stringData: {auth: 'a:{PLAIN}b'}}",
+		ing("a/site", "x.test/", "@server-alias: alias.test", "+tls: [{hosts: [alias.test], secretName: absent}]"),
+		ing("a/admin", "x.test/admin", "own.test/admin", "/admin", "@auth-type: basic", "@auth-secret: users",
+			"+tls: [{hosts: [own.test], secretName: absent}]"),
+		ing("a/any", "/", "+tls: [{secretName: absent}]"))
+	for host, want := range map[string]bool{"own.test": true, "alias.test": true, "": true, "x.test": false} {
+		rules := c.site(host).Rules
+		if rule := rules[route.NewMatcher(rules).Match("/admin")]; rule.Options.BasicAuth == nil || rule.Options.RequiresHTTPS() != want {
+			t.Errorf("host %q: got rule %+v, want a password and a redirect: %t", host, rule, want)
+		}
+	}
+}
+
+func TestChangingTheCAWarns(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	cert := &ingress.TLSCertificate{Spec: ingress.TLSCertificateSpec{Host: "x.example.com", Issuer: ingress.IssuerACME, Directory: ingress.LetsEncrypt}}
+	cert.Name, cert.UID = cert.Spec.Host, "u"
+	cert.Status.Secret, cert.Status.Directory, cert.Status.NotAfter.Time = "ns/name", ingress.LetsEncrypt, c.now.Add(time.Hour)
+	op, err := object.Put(cert, 0)
+	if err == nil {
+		_, err = c.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct{ acme, want string }{
+		{"email: a@example.com", ""},
+		{"directory: local", "replaces 1 valid certificate"},
+		{"directory: 'https://ca.test/dir'", "replaces 1 valid certificate"},
+		{"directory: 'https://acme-staging-v02.api.letsencrypt.org/directory'", "keeps 1 valid certificate"},
+		{"directory: ''", ""},
+	} {
+		got := c.apply("{apiVersion: skein.dev/v1, kind: Router, metadata: {name: default}, spec: {acme: {" + tt.acme + "}}}")
+		if !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
+			t.Errorf("%s: got warnings %q, want %q", tt.acme, got, tt.want)
+		}
 	}
 }

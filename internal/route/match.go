@@ -18,6 +18,7 @@ type Matcher struct {
 type tier struct {
 	exact    map[string][]candidate
 	prefixes map[string][]candidate // keyed without a trailing slash, so "/" is ""
+	partial  map[string][]candidate // the subset of prefixes whose rules are Partial
 	longest  int                    // length of the longest key of prefixes
 	patterns []pattern              // longest first
 	fallback []candidate
@@ -79,7 +80,7 @@ func NewMatcher(rules []Rule) *Matcher {
 	m := &Matcher{}
 	for n, i := range order {
 		if n == 0 || rules[i].Match.Tier != rules[order[n-1]].Match.Tier {
-			m.tiers = append(m.tiers, &tier{exact: map[string][]candidate{}, prefixes: map[string][]candidate{}})
+			m.tiers = append(m.tiers, &tier{exact: map[string][]candidate{}, prefixes: map[string][]candidate{}, partial: map[string][]candidate{}})
 		}
 		if c, err := newCandidate(&rules[i], i); err == nil {
 			m.tiers[len(m.tiers)-1].add(&rules[i], c)
@@ -104,6 +105,9 @@ func (t *tier) add(r *Rule, c candidate) {
 	case Prefix:
 		key := strings.TrimSuffix(Clean(r.Path), "/")
 		t.prefixes[key] = append(t.prefixes[key], c)
+		if r.Partial {
+			t.partial[key] = append(t.partial[key], c)
+		}
 		t.longest = max(t.longest, len(key))
 	case Regexp:
 		addPattern(Compile, r.Path, len(r.Path))
@@ -142,10 +146,11 @@ func (t *tier) match(p string, r *Request) int {
 	}
 	rule, length := -1, -1
 	for end := min(len(p), t.longest); end >= 0; end-- {
+		prefixes := t.prefixes
 		if end < len(p) && p[end] != '/' {
-			continue
+			prefixes = t.partial
 		}
-		if i := first(t.prefixes[p[:end]], r); i >= 0 {
+		if i := first(prefixes[p[:end]], r); i >= 0 {
 			rule, length = i, end
 			break
 		}

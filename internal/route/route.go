@@ -35,6 +35,9 @@ const (
 type Rule struct {
 	Path string   `json:"path,omitempty"`
 	Type PathType `json:"type"`
+	// Partial makes a Prefix also match paths that continue its last segment, so that "/a" matches
+	// "/a.php". Routers of earlier releases ignore it, and match whole segments as they always did.
+	Partial bool `json:"partial,omitempty"`
 	// Kind, Namespace and Ingress identify the object that defines the rule. Ingress is the name of
 	// that object, whatever its kind.
 	Kind      string `json:"kind,omitempty"`
@@ -60,6 +63,14 @@ type Rule struct {
 // Backend returns the key of the rule's backend, in the form "namespace/service:port".
 func (r *Rule) Backend() string { return r.Namespace + "/" + r.Service + ":" + r.Port }
 
+// TypeText describes how the rule's path is compared.
+func (r *Rule) TypeText() string {
+	if r.Partial {
+		return "StringPrefix"
+	}
+	return string(r.Type)
+}
+
 // A Protocol is the protocol between the router and a backend.
 type Protocol string
 
@@ -81,9 +92,9 @@ type Options struct {
 	ReadTimeout time.Duration `json:"readTimeout,omitempty"`
 	SendTimeout time.Duration `json:"sendTimeout,omitempty"`
 
-	// RedirectToHTTPS redirects plain HTTP requests to HTTPS once the host has a certificate.
-	// ForceHTTPS redirects them even without a certificate, for hosts whose TLS is terminated by
-	// another proxy.
+	// RedirectToHTTPS and ForceHTTPS both redirect plain HTTP requests to HTTPS. The leader sets
+	// RedirectToHTTPS only for a host that requests a certificate, whether or not the certificate
+	// exists yet. ForceHTTPS is also for hosts whose TLS is terminated by another proxy.
 	RedirectToHTTPS bool      `json:"redirectToHTTPS,omitempty"`
 	ForceHTTPS      bool      `json:"forceHTTPS,omitempty"`
 	Redirect        *Redirect `json:"redirect,omitempty"`
@@ -101,6 +112,9 @@ type Options struct {
 	AllowFrom []netip.Prefix `json:"allowFrom,omitempty"`
 	DenyFrom  []netip.Prefix `json:"denyFrom,omitempty"`
 }
+
+// RequiresHTTPS reports whether plain HTTP requests are redirected to HTTPS.
+func (o *Options) RequiresHTTPS() bool { return o.RedirectToHTTPS || o.ForceHTTPS }
 
 // A Redirect responds to every request with a redirect.
 type Redirect struct {

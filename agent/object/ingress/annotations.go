@@ -29,7 +29,7 @@ const (
 
 // Settings are the parsed annotations of an Ingress.
 type Settings struct {
-	// Options apply to all rules. RedirectToHTTPS only applies to hosts with a certificate.
+	// Options apply to all rules. RedirectToHTTPS only applies to hosts with TLS.
 	Options  route.Options
 	UseRegex bool
 	Aliases  []string // further names for the first host

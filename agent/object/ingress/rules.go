@@ -111,6 +111,9 @@ func setPath(rule *route.Rule, path *networkingv1.HTTPIngressPath, s *Settings) 
 		if decoded, err := url.PathUnescape(rule.Path); err == nil { // requests are matched in decoded form
 			rule.Path = strings.ToValidUTF8(decoded, "\uFFFD")
 		}
+		// A restriction must cover all that it covers in ingress-nginx, which compares such a path as
+		// a string. Other rules match whole segments, so that they open no more paths than they name.
+		rule.Partial = specific && s.Restricted() && !strings.HasSuffix(route.Clean(rule.Path), "/")
 	}
 	for _, ref := range groupReference().FindAllString(o.Rewrite, -1) {
 		if int(ref[1]-'0') > groups {
@@ -134,10 +137,10 @@ func setInvalidRegexp(rule *route.Rule, s *Settings, err error) {
 	if prefix := literalPrefix(rule.Path); prefix != "" {
 		rule.Path, rule.Type = prefix, route.Prefix
 		// A Prefix "/adm" would leave "/admin" open, although "/adm(in|x" was meant to protect it.
-		if s.restricted() {
+		if s.Restricted() {
 			rule.Type = route.Regexp
 		}
-	} else if s.restricted() {
+	} else if s.Restricted() {
 		// Match every path. The expression keeps its length, because that is its priority.
 		rule.Path = "/|" + strings.Repeat("/", min(len(rule.Path), maxPadding))
 	}
@@ -155,8 +158,8 @@ func literalPrefix(expr string) string {
 	return ""
 }
 
-// restricted reports whether the annotations restrict access, or may have been meant to.
-func (s *Settings) restricted() bool {
+// Restricted reports whether the annotations restrict access, or may have been meant to.
+func (s *Settings) Restricted() bool {
 	o := &s.Options
 	return o.BasicAuth != nil || len(o.AllowFrom)+len(o.DenyFrom)+len(s.Errors) > 0
 }
@@ -165,7 +168,7 @@ func (s *Settings) restricted() bool {
 // its annotations, and the invalid restricted paths that would block their host.
 func Errors(ing *networkingv1.Ingress) []schema.Problem {
 	s := ParseAnnotations(ing.Namespace, ing.Annotations)
-	if !s.restricted() {
+	if !s.Restricted() {
 		return nil
 	}
 	errs := slices.Clone(s.Errors)
