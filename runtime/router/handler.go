@@ -150,7 +150,7 @@ func (x *exchange) admit() bool {
 		x.refuseUnusable()
 	case x.redirectFilter() != nil:
 		x.redirectTo(x.redirectFilter())
-	case !x.secure && (o.ForceHTTPS || o.RedirectToHTTPS && x.host.config.Certificate != ""):
+	case !x.secure && o.RequiresHTTPS():
 		x.redirectToHTTPS()
 	case o.Redirect != nil && o.Redirect.KeepURI:
 		x.redirect(o.Redirect.Code, strings.TrimSuffix(o.Redirect.URL, "/")+x.target.String())

@@ -207,7 +207,7 @@ func TestRedirects(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t, Config{})
 	f.expose(route.Options{RedirectToHTTPS: true}, f.pod(echo("a")))
-	f.want(f.get("/"), 200) // there is no certificate yet
+	f.want(f.get("/"), 308) // although there is no certificate yet
 	f.apply(Update{
 		Hosts:   map[string]*Host{site: {Rules: f.hosts[site].config.Rules, Certificate: "c"}},
 		Secrets: map[string]*Secret{"c": newCertificate(site)},
@@ -356,4 +356,16 @@ func TestContentTypeIsNotGuessed(t *testing.T) {
 		c.send("HTTP/1.1 200 OK\r\nServer: app\r\nContent-Length: 6\r\n\r\n<html>")
 	}))
 	f.want(f.get("/"), 200, "Content-Type: ", "Server: app")
+}
+
+func TestPasswordIsNotRequestedWithoutTLS(t *testing.T) {
+	inVirtualTime(t, Config{}, func(t *testing.T, f *fixture) {
+		f.setDefaultCertificate() // the host's own certificate is missing
+		f.apply(Update{Secrets: map[string]*Secret{"ns/users": {Data: map[string][]byte{"auth": []byte("a:{PLAIN}b")}}}})
+		f.expose(route.Options{RedirectToHTTPS: true, BasicAuth: &route.BasicAuth{Secret: "ns/users"}}, f.pod(echo("a")))
+		f.want(f.get("/"), 308, "WWW-Authenticate: ")
+		f.want(f.get("/", "Authorization: Basic YTpi"), 308)
+		f.want(f.get("https://"+site+"/"), 401)
+		f.want(f.get("https://"+site+"/", "Authorization: Basic YTpi"), 200)
+	})
 }
