@@ -123,6 +123,11 @@ func (b *backend) end() {
 
 // pick returns an endpoint that has not been tried, or nil.
 func (x *exchange) pick(state *backendState, tried []*endpoint) *endpoint {
+	if x.conn != nil {
+		if e := x.conn.login.endpoint(x.loginKey()); e != nil && slices.Contains(state.endpoints, e) && !slices.Contains(tried, e) {
+			return e
+		}
+	}
 	if a := x.rule.Options.Affinity; a != nil {
 		if e := affineEndpoint(x.in, a, state.endpoints); e != nil && !slices.Contains(tried, e) {
 			return e

@@ -227,7 +227,7 @@ func TestBackendConnectionsAreClosed(t *testing.T) {
 		}
 		f.expose(route.Options{}, pod)
 		f.get("/?0")
-		time.Sleep(2*time.Second - time.Millisecond)
+		time.Sleep(time.Second - time.Millisecond)
 		wantOpen("before a backend's keep-alive timeout", 0)
 	})
 }

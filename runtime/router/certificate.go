@@ -54,7 +54,7 @@ func (s *Server) compileSecret(key string, config *Secret, old *secret) *secret 
 func (s *Server) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	var own *secret
 	s.mu.RLock()
-	if h, _ := s.lookup(scopeOf(hello.Context()), route.HostName(hello.ServerName)); h != nil {
+	if h, _ := s.lookup(connOf(hello.Context()).scope, route.HostName(hello.ServerName)); h != nil {
 		own = s.secrets[h.config.Certificate]
 	}
 	fallback := s.secrets[s.settings.Load().DefaultCertificate]

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"maps"
@@ -176,6 +177,7 @@ type clientConn struct {
 	// unidentified holds the settings until the PROXY header has named the client.
 	unidentified atomic.Pointer[Settings]
 	closed       bool // guarded by set.mu
+	login        loginSlot
 }
 
 func (c *clientConn) setIdle() {
@@ -190,6 +192,16 @@ func clientConnOf(conn net.Conn) (*clientConn, bool) {
 	c, ok := conn.(*clientConn)
 	return c, ok
 }
+
+type connKey struct{}
+
+// withConn is the http.Server's ConnContext. The server accepts only clientConns.
+func withConn(ctx context.Context, conn net.Conn) context.Context {
+	c, _ := clientConnOf(conn)
+	return context.WithValue(ctx, connKey{}, c)
+}
+
+func connOf(ctx context.Context) *clientConn { return ctx.Value(connKey{}).(*clientConn) }
 
 func trackState(conn net.Conn, state http.ConnState) {
 	c, ok := clientConnOf(conn)
@@ -255,6 +267,7 @@ func (c *clientConn) Close() error {
 		c.closed = true
 		c.set.forget(c)
 	})
+	c.login.close()
 	return c.Conn.Close()
 }
 

@@ -3,16 +3,12 @@ package router
 import (
 	"crypto/tls"
 	"errors"
-	"net"
 	"net/http/httptrace"
-	"syscall"
-
-	"golang.org/x/sys/unix"
 )
 
 var errPeerClosed = errors.New("the backend closed the connection before the request was sent")
 
-// An unsentError is a failure before any part of a request was sent.
+// An unsentError is a failure before any part of a request reached the backend.
 type unsentError struct{ err error }
 
 func (e *unsentError) Error() string { return e.err.Error() }
@@ -23,8 +19,9 @@ func isUnsent(err error) bool {
 	return ok
 }
 
-// A delivery tracks whether a non-idempotent HTTP/1 request has been sent, so that it can be
-// retried safely if it has not.
+// A delivery tracks whether an HTTP/1 request has been sent, so that it can be retried safely if it
+// has not. It is needed for requests that are not idempotent, or whose body may be too large to
+// send twice.
 //
 // A backend that is stopping closes its idle connections. The transport detects this on another
 // goroutine, which runs late under load, and keeps writing requests to the closed connections until
@@ -44,27 +41,24 @@ func (d *delivery) gotConn(info httptrace.GotConnInfo) {
 	}
 	d.reused = info.Reused
 	if d.conn, _ = conn.(*backendConn); d.conn != nil {
-		d.conn.wrote.Store(false)
+		d.conn.start.Store(d.conn.written.Load())
 		d.conn.checkPeer.Store(true)
 	}
 }
 
-// unsent reports whether a failed attempt wrote nothing. It is called after the transport has
-// stopped writing.
-func (d *delivery) unsent() bool { return d.conn != nil && !d.conn.wrote.Load() }
-
-// peerClosed reports whether the kernel has received the end of the peer's stream.
-func peerClosed(conn net.Conn) (closed bool) {
-	sc, ok := conn.(syscall.Conn)
-	if !ok {
+// unsent reports whether the backend cannot have acted on a failed attempt. It is called after the
+// transport has stopped writing.
+//
+// That is the case if nothing was written, or if the backend's FIN crossed the request on the
+// network. A FIN acknowledges all data that has arrived, so one that acknowledges no part of the
+// request was sent before the request arrived. A reset proves nothing: the backend may have read the
+// request and then aborted the connection.
+func (d *delivery) unsent() bool {
+	c := d.conn
+	if c == nil {
 		return false
 	}
-	if raw, err := sc.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { // the write reports a closed descriptor
-			fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}} //nolint:gosec // a descriptor
-			n, err := unix.Poll(fds, 0)
-			closed = err == nil && n > 0
-		})
-	}
-	return closed
+	const syn = 1
+	start, acked := c.start.Load(), c.ackedAtEOF.Load()
+	return c.written.Load() == start || acked > 0 && acked <= syn+start && !c.reset.Load()
 }

@@ -36,6 +36,7 @@ type endpoint struct {
 
 	mu         sync.Mutex
 	transports map[route.Protocol]*http.Transport
+	private    map[*http.Transport]struct{} // the pools of logins
 	conns      map[*backendConn]struct{}
 	active     int
 	retired    bool
@@ -43,6 +44,7 @@ type endpoint struct {
 
 func newEndpoint(b *backend, addr netip.AddrPort) *endpoint {
 	e := &endpoint{server: b.server, addr: addr, address: addr.String(), added: time.Now()}
+	e.transports, e.private, e.conns = map[route.Protocol]*http.Transport{}, map[*http.Transport]struct{}{}, map[*backendConn]struct{}{}
 	sum := sha256.Sum256([]byte(b.key + " " + e.address))
 	e.id = hex.EncodeToString(sum[:12])
 	e.ctx, e.setDown = context.WithCancel(context.Background())
@@ -73,13 +75,24 @@ func (e *endpoint) transport(p route.Protocol) *http.Transport {
 	defer e.mu.Unlock()
 	t := e.transports[p]
 	if t == nil {
-		if e.transports == nil {
-			e.transports, e.conns = map[route.Protocol]*http.Transport{}, map[*backendConn]struct{}{}
-		}
 		t = e.newTransport(p)
 		e.transports[p] = t
 	}
 	return t
+}
+
+func (e *endpoint) addPrivate(t *http.Transport) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.private[t] = struct{}{}
+}
+
+// removePrivate closes the connections of a login's pool, each once it is idle.
+func (e *endpoint) removePrivate(t *http.Transport) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	delete(e.private, t)
+	go t.CloseIdleConnections()
 }
 
 func (e *endpoint) release() {
@@ -109,6 +122,9 @@ func (e *endpoint) retire() bool {
 	}
 	for _, t := range e.transports {
 		go t.CloseIdleConnections() // it takes e.mu, and closing a TLS connection can block
+	}
+	for t := range e.private {
+		go t.CloseIdleConnections()
 	}
 	return unused
 }
@@ -221,35 +237,4 @@ func deferPortChoice(_, _ string, c syscall.RawConn) error {
 	return c.Control(func(fd uintptr) {
 		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1) // only an optimization
 	})
-}
-
-type backendConn struct {
-	net.Conn
-	endpoint *endpoint
-	// checkPeer makes the next write fail if the backend has closed the connection.
-	checkPeer atomic.Bool
-	wrote     atomic.Bool // data was written since a delivery last cleared this flag
-}
-
-func (c *backendConn) Write(p []byte) (int, error) {
-	if c.checkPeer.Load() {
-		if peerClosed(c.Conn) {
-			return 0, errPeerClosed
-		}
-		c.checkPeer.Store(false)
-	}
-	n, err := c.Conn.Write(p)
-	if n > 0 {
-		c.wrote.Store(true)
-	}
-	return n, err
-}
-
-func (c *backendConn) CloseWrite() error { return closeWrite(c.Conn) }
-
-func (c *backendConn) Close() error {
-	c.endpoint.mu.Lock()
-	delete(c.endpoint.conns, c)
-	c.endpoint.mu.Unlock()
-	return c.Conn.Close()
 }

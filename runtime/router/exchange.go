@@ -20,6 +20,7 @@ type exchange struct {
 	settings *Settings
 	w        http.ResponseWriter
 	control  http.ResponseController
+	conn     *clientConn // nil for a mirror
 	in       *http.Request
 	body     *requestBody // nil if the request has none
 	start    time.Time
@@ -30,10 +31,8 @@ type exchange struct {
 	protoKnown bool       // a trusted proxy has reported the client's protocol
 	secure     bool       // the client used HTTPS
 
-	scope    string
 	hostName string
 	target   target
-	host     *host
 	rule     *rule
 	share    *share // set together with rule
 	backend  *backend

@@ -122,7 +122,7 @@ func (x *exchange) redirectTo(c *route.URLChange) {
 			scheme = "https"
 		}
 		if !x.protoKnown { // behind a proxy, the client does not use the listener's port
-			port = route.ScopePort(x.scope)
+			port = route.ScopePort(x.conn.scope)
 		}
 	}
 	if c.Port != 0 {

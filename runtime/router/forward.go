@@ -263,7 +263,8 @@ func (x *exchange) use(e *endpoint) {
 // send makes one attempt. It copies req, because the transport may still be using the request of an
 // earlier attempt.
 func (x *exchange) send(req *http.Request) (*http.Response, error) {
-	e, protocol := x.endpoint, x.protocol()
+	key := x.loginKey()
+	e, protocol := x.endpoint, key.protocol
 	out := *req
 	out.URL = x.urlAt(e, protocol)
 	if x.body == nil {
@@ -273,11 +274,11 @@ func (x *exchange) send(req *http.Request) (*http.Response, error) {
 		x.watchdog.await(x.watchdog.sendTimeout)
 	}
 	var d *delivery
-	if !idempotent(req.Method) && (protocol == route.HTTP || protocol == route.HTTPS) {
+	if (x.body != nil || !idempotent(req.Method)) && (protocol == route.HTTP || protocol == route.HTTPS) {
 		d = new(delivery)
 		out = *out.WithContext(httptrace.WithClientTrace(req.Context(), &httptrace.ClientTrace{GotConn: d.gotConn}))
 	}
-	res, err := e.transport(protocol).RoundTrip(&out)
+	res, err := x.conn.login.transport(key, e, out.Header).RoundTrip(&out)
 	switch {
 	case err == nil, isUnsent(err):
 	case d != nil && d.unsent() && d.reused:

@@ -22,7 +22,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 		control:  *http.NewResponseController(w),
 		in:       r,
 		start:    time.Now(),
-		scope:    scopeOf(r.Context()),
+		conn:     connOf(r.Context()),
 		hostName: route.HostName(r.Host),
 		counters: &s.unmatched,
 	}
@@ -78,7 +78,7 @@ func (x *exchange) match() int {
 	for {
 		var h *host
 		s.mu.RLock()
-		h, req.Deep = s.lookup(x.scope, x.hostName)
+		h, req.Deep = s.lookup(x.conn.scope, x.hostName)
 		s.mu.RUnlock()
 		if h == nil {
 			return http.StatusNotFound
@@ -98,12 +98,12 @@ func (x *exchange) match() int {
 		share := h.rules[i].pick()
 		s.mu.RLock()
 		b := s.backends[share.backend]
-		current, _ := s.lookup(x.scope, x.hostName)
+		current, _ := s.lookup(x.conn.scope, x.hostName)
 		s.mu.RUnlock()
 		if current != h && b == nil {
 			continue // an Update replaced the rule together with its backend
 		}
-		x.host, x.rule, x.share, x.backend, x.counters = h, &h.rules[i], share, b, share.counters
+		x.rule, x.share, x.backend, x.counters = &h.rules[i], share, b, share.counters
 		if h.bypassesRule(req, i, share.backend) {
 			return http.StatusBadRequest
 		}

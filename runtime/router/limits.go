@@ -43,10 +43,10 @@ const (
 const (
 	defaultConnectTimeout = 5 * time.Second
 	defaultBackendTimeout = time.Minute
-	// backendIdleTimeout is shorter than the shortest common keep-alive timeout, which is
-	// gunicorn's 2 s. The router must close idle connections first, because a POST fails if the
-	// backend closes a connection just as the router reuses it.
-	backendIdleTimeout     = 1500 * time.Millisecond
+	// backendIdleTimeout is well below 1 s, the shortest keep-alive timeout that most servers can be
+	// given. The router must close idle connections first, because a POST fails if the backend
+	// closes a connection between the request's arrival and reading it.
+	backendIdleTimeout     = 500 * time.Millisecond
 	maxIdlePerEndpoint     = 1024
 	maxResponseHeaderBytes = 256 << 10
 	// failureBackoff is how long other endpoints are preferred after a failure to connect.

@@ -23,6 +23,9 @@ func (x *exchange) selectMirrors(out *http.Request) {
 	if x.mirrors != nil {
 		x.mirrored = &http.Request{Method: out.Method, Host: out.Host, Header: out.Header.Clone()}
 		delete(x.mirrored.Header, "Expect")
+		if authenticatesConnection(out.Header) { // the copy is sent on a shared connection
+			delete(x.mirrored.Header, "Authorization")
+		}
 		if _, ok := out.Header["User-Agent"]; !ok {
 			x.mirrored.Header["User-Agent"] = nil // suppresses net/http's default
 		}
