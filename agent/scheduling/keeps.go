@@ -17,3 +17,9 @@ func (v *View) Accepts(node string, s *Shape) bool {
 	i, ok := v.byName[node]
 	return ok && v.nodes[i].known && v.staticFilters(&v.nodes[i], s).only()
 }
+
+// staysWithNode reports whether the shape is that of a DaemonSet's Pod, which is pinned to its node
+// in any condition. A drain would evict any other Pod again as soon as it was placed.
+func (s *Shape) staysWithNode() bool {
+	return s.Pin != "" && s.tolerates("node.kubernetes.io/unreachable")
+}

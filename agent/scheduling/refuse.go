@@ -133,7 +133,7 @@ func (v *View) staticFiltersExceptLabels(n *node, s *Shape) filterSet {
 	if !n.Ready {
 		failed |= 1 << NotReady
 	}
-	if n.Cordoned && (n.Drained && s.Pin == "" || !s.tolerates(TaintUnschedulable)) {
+	if n.Cordoned && (n.Drained && !s.staysWithNode() || !s.tolerates(TaintUnschedulable)) {
 		failed |= 1 << Cordoned
 	}
 	if (n.Unfit || n.Slow && v.slow <= v.healthy) && !s.tolerates("node.kubernetes.io/disk-pressure", "node.kubernetes.io/memory-pressure", "node.kubernetes.io/pid-pressure") {

@@ -44,3 +44,19 @@ func PinnedTo(spec *corev1.PodSpec) string {
 	}
 	return node
 }
+
+// PinToNodeName replaces the nodeName of a new Pod with equivalent scheduling rules. Storing the
+// Pod with a nodeName would bind it at once, although the node may be lost, full or not yet a member,
+// and the Pod may exceed a quota. As in Kubernetes, a cordon or a NoSchedule taint does not keep
+// the Pod off the node.
+func PinToNodeName(spec *corev1.PodSpec) {
+	if spec.NodeName == "" {
+		return
+	}
+	PinTo(spec, spec.NodeName)
+	spec.NodeName = ""
+	spec.Tolerations = append(spec.Tolerations,
+		corev1.Toleration{Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
+		corev1.Toleration{Key: corev1.TaintNodeUnschedulable, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
+	)
+}

@@ -128,8 +128,9 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 	}
 	out.stopped = core.PodStopped(p)
 	out.Account = core.AwaitedAccount(p)
-	// Of the Pods of a Revision, only those that passed through webhooks have a generateName.
-	out.ownShape = awaited(p) != "" || p.Generation > 1 || p.GenerateName != ""
+	// Of the Pods of a Revision, only those that passed through webhooks have a generateName. A
+	// pinned Pod may have siblings from an earlier release, which ignored the template's nodeName.
+	out.ownShape = awaited(p) != "" || p.Generation > 1 || p.GenerateName != "" || PinnedTo(&p.Spec) != ""
 	if out.OwnerKind == object.KindRevision && !out.ownShape { // a Revision's template is immutable, but LimitRanges can change
 		out.Shape = shape(out.Owner, quota.PodUsage(&p.Spec))
 	}

@@ -57,8 +57,13 @@ func ClaimsOf(namespace string, spec *corev1.PodSpec) []string {
 	return out
 }
 
-// ShapeIn returns the node requirements of a Pod spec in a namespace, including the Pod's claims.
+// ShapeIn returns the node requirements of the Pods of a template in a namespace, including their
+// claims.
 func ShapeIn(namespace string, spec *corev1.PodSpec) *scheduling.Shape {
+	if spec.NodeName != "" {
+		spec = spec.DeepCopy()
+		PinToNodeName(spec)
+	}
 	s := ShapeOf(spec)
 	s.Claims = ClaimsOf(namespace, spec)
 	return s

@@ -73,6 +73,7 @@ func (t *Term) Replacement(p *cache.Pod) scheduling.Pod {
 	if _, limited := t.Cache.Limits(p.Key.Namespace); limited {
 		if full, err := ReadPod(t.Store, p); err == nil { // on a conflict, the Pod is reconciled again
 			t.Cache.SetLimits(full)
+			full.Spec.NodeName = ""
 			next.Shape = cache.ShapeIn(p.Key.Namespace, &full.Spec)
 		}
 	}

@@ -225,6 +225,7 @@ func restorePod(pod, draft *corev1.Pod) {
 		pod.Spec.NodeName = draft.Spec.NodeName
 		cache.PinTo(&pod.Spec, cache.PinnedTo(&draft.Spec))
 	}
+	cache.PinToNodeName(&pod.Spec)
 	podspec.Default(&pod.Spec)
 	podspec.DefaultNewPod(&pod.Spec)
 

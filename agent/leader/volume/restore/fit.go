@@ -68,11 +68,12 @@ func (c *chooser) simulate(do func()) {
 
 // pod returns the next Pod that u would run, without its claims.
 func (c *chooser) pod(u *user) scheduling.Pod {
-	shape := c.cache.ShapeNew(c.req.Namespace, u.spec)
-	shape.Claims, shape.Takes = nil, nil
-	if !u.placed && u.spec.NodeName != "" { // set in a template
-		shape.Pin = u.spec.NodeName
+	spec := *u.spec
+	if u.placed {
+		spec.NodeName = "" // chosen by the scheduler
 	}
+	shape := c.cache.ShapeNew(c.req.Namespace, &spec)
+	shape.Claims, shape.Takes = nil, nil
 	return scheduling.Pod{Key: u.key + "/restored", Owner: u.owner, Shape: shape, Labels: &scheduling.Labels{Namespace: c.req.Namespace, Set: u.labels}, Replacement: true}
 }
 

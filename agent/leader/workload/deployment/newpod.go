@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -54,6 +55,7 @@ func NewPod(r *object.Revision, random uint64, uid string, now time.Time) *corev
 	}
 	object.UseConfigCopies(&template.Spec, r.Spec.Config)
 	podspec.DefaultNewPod(&template.Spec)
+	cache.PinToNodeName(&template.Spec)
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: object.PodName(r.Name, random), Namespace: r.Namespace, UID: types.UID(uid),

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
@@ -44,6 +45,7 @@ func newPod(j *batchv1.Job, index, failures int, random uint64, uid string, now 
 		annotations[object.AnnotationExclusive] = "true" // not replaced while it may still be running
 	}
 	podspec.DefaultNewPod(&template.Spec)
+	cache.PinToNodeName(&template.Spec)
 	if index != noIndex {
 		text := strconv.Itoa(index)
 		labels[batchv1.JobCompletionIndexAnnotation], annotations[batchv1.JobCompletionIndexAnnotation] = text, text

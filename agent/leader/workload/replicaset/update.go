@@ -233,6 +233,7 @@ func (u *update) newPod() *corev1.Pod {
 	delete(annotations, object.AnnotationImages) // present if the template was copied from a Pod
 	podLabels[appsv1.ControllerRevisionHashLabelKey] = u.hash
 	podspec.DefaultNewPod(&template.Spec)
+	cache.PinToNodeName(&template.Spec)
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: object.PodName(u.row.Key.Name, u.Random()), Namespace: u.row.Key.Namespace, UID: types.UID(u.UID()), CreationTimestamp: controller.Stamp(u.now), Generation: 1,

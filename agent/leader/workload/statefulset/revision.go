@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
@@ -157,6 +158,7 @@ func newPod(set *appsv1.StatefulSet, rev *object.Revision, ordinal int, uid stri
 	labels[appsv1.PodIndexLabel] = strconv.Itoa(ordinal)
 	labels[appsv1.ControllerRevisionHashLabelKey] = rev.Name
 	podspec.DefaultNewPod(&template.Spec)
+	cache.PinToNodeName(&template.Spec)
 	template.Spec.Hostname, template.Spec.Subdomain = name, set.Spec.ServiceName
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{
