@@ -102,17 +102,23 @@ func TestClaimRetentionWhenDeleted(t *testing.T) {
 	}
 }
 
-func TestClaimTemplateCanOnlyGrow(t *testing.T) {
+func TestOnlySizeOfClaimTemplateCanChange(t *testing.T) {
 	s := newStore()
 	text := strings.Replace(database, "WHEN", "Retain", 1)
 	for _, change := range []struct{ old, next, wantErr string }{
 		{"", "", ""},
 		{"storage: 1Gi", "storage: 2Gi", ""},
-		{"storage: 1Gi", "storage: 1Gi", "spec.volumeClaimTemplates[0].spec.resources.requests.storage"},
+		{"storage: 1Gi", "storage: 1Gi", ""},
 		{"storage: 1Gi}}", "storage: 2Gi}}, storageClassName: fast", "spec.volumeClaimTemplates[0].spec: "},
 		{"name: data", "name: files", "spec.volumeClaimTemplates[0].metadata.name"},
 	} {
-		_, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(text, change.old, change.next, 1)), ApplyOptions{})
+		out, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(text, change.old, change.next, 1)), ApplyOptions{})
+		if err == nil {
+			warned := strings.Contains(strings.Join(out.Results[0].Warnings, "\n"), "keep their size")
+			if shrinks := change.next == "storage: 1Gi"; warned != shrinks {
+				t.Errorf("%q: warnings = %q, want one about the claims' size: %t", change.next, out.Results[0].Warnings, shrinks)
+			}
+		}
 		if (err == nil) != (change.wantErr == "") || err != nil && !strings.Contains(err.Error(), change.wantErr) {
 			t.Errorf("%q instead of %q: Apply() = %v, want error %q", change.next, change.old, err, change.wantErr)
 		}

@@ -1,7 +1,9 @@
 package apps
 
 import (
+	"fmt"
 	"slices"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -84,8 +86,9 @@ func validateClaimTemplates(p *schema.Problems, s *appsv1.StatefulSet) {
 	}
 }
 
-// immutableClaimTemplates allows only one change to a claim template: a larger storage request,
-// which expands the existing claims.
+// immutableClaimTemplates allows only one change to a claim template: its storage request. A larger
+// request expands the existing claims. A smaller one leaves them as they are, so that a tool can roll
+// back the update that expanded them.
 func immutableClaimTemplates(next, old *appsv1.StatefulSet, p *schema.Problems) {
 	const hint = "delete the StatefulSet and apply it again; its claims and data are kept"
 	if len(next.Spec.VolumeClaimTemplates) != len(old.Spec.VolumeClaimTemplates) {
@@ -99,13 +102,21 @@ func immutableClaimTemplates(next, old *appsv1.StatefulSet, p *schema.Problems) 
 			p.Hint(path+".metadata.name", hint, "cannot be changed")
 			continue
 		}
-		size, oldSize := nextClaim.Spec.Resources.Requests[corev1.ResourceStorage], oldClaim.Spec.Resources.Requests[corev1.ResourceStorage]
-		if size.Cmp(oldSize) < 0 {
-			p.Hint(path+".spec.resources.requests.storage", "keep or increase the size; a claim cannot shrink", "%s is less than %s", size.String(), oldSize.String())
-		}
 		nextClaim.Spec.Resources = oldClaim.Spec.Resources
 		if !schema.SameJSON(nextClaim.Spec, oldClaim.Spec) {
-			p.Hint(path+".spec", hint, "cannot be changed, except to increase resources.requests.storage")
+			p.Hint(path+".spec", hint, "cannot be changed, except for resources.requests.storage")
 		}
 	}
+}
+
+// warnSmallerClaimTemplates warns that a lower storage request does not shrink the existing claims.
+func warnSmallerClaimTemplates(next, old *appsv1.StatefulSet, _ time.Time) (warnings []string, _ error) {
+	for i := range next.Spec.VolumeClaimTemplates {
+		claim := &next.Spec.VolumeClaimTemplates[i]
+		before, size := claimTemplate(old, claim.Name), claim.Spec.Resources.Requests.Storage()
+		if before != nil && size.Cmp(*before.Spec.Resources.Requests.Storage()) < 0 {
+			warnings = append(warnings, fmt.Sprintf("statefulset/%s: the existing claims of template %q keep their size; only new claims request %s", next.Name, claim.Name, size))
+		}
+	}
+	return warnings, nil
 }

@@ -26,7 +26,7 @@ func StatefulSetKind() *kind.Kind {
 	return kind.New(kind.Kind{
 		Name: "StatefulSet", APIVersion: "apps/v1", Short: "sts", Namespaced: true, Manifest: true, Since: kind.FormatReleased + 1,
 		Restore: kind.RestoreLast, Deletion: kind.DeleteOwned, Writer: kind.RoleEdit, Awaits: kind.Yes, OnDrain: kind.DrainReplaces,
-		Without: "Selectable Index RestoreStatus " + kind.WithoutRuns,
+		Without: "Selectable Index RestoreStatus Ended Suspend Runs WarnOnCreate",
 		Fields:  slices.Concat(statefulSetRules, claimTemplateRules, retentionRules, podspec.TemplateFields("spec.template")),
 		Pods:    kind.PodTraits{Serve: kind.Yes, RollOut: kind.Yes, Adopted: kind.No, NamedOnce: kind.Yes},
 	}, kind.Parts[appsv1.StatefulSet]{
@@ -48,7 +48,7 @@ func StatefulSetKind() *kind.Kind {
 			rollback := RolledBack(s)
 			return kind.Progress{Summary: StatefulSetText(s), Done: StatefulSetComplete(s) || rollback != "" && allAvailable(s), Failure: rollback, RolledBack: rollback != ""}
 		},
-		Explain: explainStatefulSet, NewIn: statefulSetFormat,
+		Explain: explainStatefulSet, NewIn: statefulSetFormat, WarnOnUpdate: warnSmallerClaimTemplates,
 		Selector: func(s *appsv1.StatefulSet) *metav1.LabelSelector { return s.Spec.Selector },
 	})
 }
