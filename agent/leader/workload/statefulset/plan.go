@@ -128,8 +128,9 @@ func (w strategy) removeBroken(d *step, pods map[int]*cache.Pod) {
 	}
 }
 
-// removeSurplus removes Pods outside the ordinal range, highest first. Each removal waits until the
-// previous Pod is gone and all remaining Pods are available.
+// removeSurplus removes Pods outside the ordinal range, highest first. As in Kubernetes, each
+// removal waits until the previous Pod is gone and all desired Pods are available. An unready Pod
+// also waits for the surplus Pods below it.
 func (w strategy) removeSurplus(d *step, pods map[int]*cache.Pod, now time.Time) {
 	const why = "the workload was scaled down"
 	for _, ordinal := range slices.Backward(slices.Sorted(maps.Keys(pods))) {
@@ -137,13 +138,23 @@ func (w strategy) removeSurplus(d *step, pods map[int]*cache.Pod, now time.Time)
 		if w.inRange(ordinal) {
 			continue
 		}
-		if p.Active() && (w.parallel || !p.Ready || w.allAvailable(d, pods, now)) {
+		if p.Active() && (w.parallel || w.allAvailable(d, pods, now) && (p.Ready || !unreadyBelow(ordinal, pods))) {
 			d.remove = append(d.remove, removal{p, why})
 		}
 		if !w.parallel {
 			return
 		}
 	}
+}
+
+// unreadyBelow reports whether a Pod with a lower ordinal is not ready.
+func unreadyBelow(ordinal int, pods map[int]*cache.Pod) bool {
+	for other, p := range pods {
+		if other < ordinal && !p.Ready {
+			return true
+		}
+	}
+	return false
 }
 
 // createMissing creates missing Pods, lowest ordinal first. Each creation waits until all earlier

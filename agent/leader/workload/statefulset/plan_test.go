@@ -96,6 +96,10 @@ func TestPlan(t *testing.T) {
 		{"removes the last Pod first", with(func(w *strategy) { w.replicas = 1 }), "0:v1 1:v1 2:v1", "-2"},
 		{"waits for it before removing the next", with(func(w *strategy) { w.replicas = 1 }), "0:v1 1:v1 2:v1-stopping", ""},
 		{"no scale-down while a remaining Pod is down", with(func(w *strategy) { w.replicas = 2 }), "0:v1-unready 1:v1 2:v1", ""},
+		{"nor of an unready Pod", with(func(w *strategy) { w.replicas = 2 }), "0:v1-unready 1:v1 2:v1-unready", ""},
+		{"unready Pod waits for lower surplus Pods", with(func(w *strategy) { w.replicas = 0 }), "0:v1-unready 1:v1-unready", ""},
+		{"removes the only unready Pod", with(func(w *strategy) { w.replicas = 1 }), "0:v1 1:v1 2:v1-unready", "-2"},
+		{"parallel removal of unready Pods", with(func(w *strategy) { w.replicas, w.parallel = 0, true }), "0:v1-unready 1:v1-unready", "-1 -0"},
 		{"parallel removal", with(func(w *strategy) { w.replicas, w.parallel = 1, true }), "0:v1 1:v1 2:v1", "-2 -1"},
 		{"scale to zero", with(func(w *strategy) { w.replicas = 0 }), "0:v1-unready 1:v1", "-1"},
 

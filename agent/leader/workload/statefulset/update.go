@@ -284,7 +284,7 @@ func (u *update) writeStatus() error {
 	old := u.set.Status
 	s := appsv1.StatefulSetStatus{
 		ObservedGeneration: u.set.Generation, CollisionCount: old.CollisionCount, Conditions: u.conditions(),
-		UpdateRevision: u.desired.obj.Name, CurrentRevision: cmp.Or(u.strategy.stable, u.strategy.update),
+		UpdateRevision: u.desired.obj.Name, CurrentRevision: u.currentRevision(),
 	}
 	var due step
 	for _, p := range u.pods {
@@ -309,6 +309,33 @@ func (u *update) writeStatus() error {
 	}
 	u.set.Status = s
 	return u.out.Finish(u.set, u.row)
+}
+
+// currentRevision returns the revision that the Pods are being updated from. It equals the update
+// revision only once all Pods have been replaced and are ready, also on a return to an earlier
+// revision. "kubectl rollout status" and Helm wait for that.
+func (u *update) currentRevision() string {
+	w := &u.strategy
+	switch {
+	case w.update != u.desired.obj.Name, w.replicas == 0 && len(u.pods) == 0:
+		return w.update
+	case w.stable != "":
+		return w.stable
+	}
+	ready := 0
+	for _, ordinal := range slices.Sorted(maps.Keys(u.pods)) {
+		p := u.pods[ordinal]
+		if revisionOf(p) != w.update {
+			return revisionOf(p)
+		}
+		if p.Active() && p.Ready {
+			ready++
+		}
+	}
+	if ready < w.replicas {
+		return cmp.Or(u.set.Status.CurrentRevision, w.update)
+	}
+	return w.update
 }
 
 func (u *update) countRevision(s *appsv1.StatefulSetStatus, revision string) {
