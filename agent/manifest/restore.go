@@ -243,7 +243,7 @@ func (s *Saved) restoreAnnotations(next, old object.Object) {
 			}
 		}
 	} else {
-		for _, key := range []string{apps.AnnotationOperated, networking.AnnotationUserDefined} {
+		for _, key := range []string{apps.AnnotationOperated, apps.AnnotationKubernetesRollout, networking.AnnotationUserDefined} {
 			if value := s.original.GetAnnotations()[key]; value != "" {
 				annotations[key] = value
 			}

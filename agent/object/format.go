@@ -80,6 +80,9 @@ func Format(obj Object) (format uint32, cause string, err error) {
 	if field := newMetadata(obj); field != "" && core.FormatKubernetesAPI > format {
 		format, cause = core.FormatKubernetesAPI, field
 	}
+	if obj.GetAnnotations()[apps.AnnotationKubernetesRollout] != "" && apps.FormatKubernetesRollout > format {
+		format, cause = apps.FormatKubernetesRollout, "the annotation "+apps.AnnotationKubernetesRollout
+	}
 	if k.NewIn != nil {
 		if since, path := k.NewIn(obj); since > format {
 			format, cause = since, path

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
@@ -27,6 +28,29 @@ func (*Store) markKubernetesDefaults(w *write) error {
 		annotations[object.AnnotationConfig] = object.ConfigLive
 	}
 	maps.Copy(annotations, w.next.GetAnnotations())
+	w.next.SetAnnotations(annotations)
+	return nil
+}
+
+// markRolloutSource records whether a workload's template was last written through the Kubernetes
+// API; see [apps.FollowsKubernetes]. Other changes, such as scaling, leave the record as it is.
+func (s *Store) markRolloutSource(w *write) error {
+	if w.kind.Pods.RollOut != object.Yes || s.cfg.Format != nil && s.cfg.Format() < apps.FormatKubernetesRollout {
+		return nil
+	}
+	if w.old != nil {
+		old, _ := object.PodTemplateOf(w.old)
+		if next, _ := object.PodTemplateOf(w.next); schema.SameJSON(old.Meta, next.Meta) && schema.SameJSON(old.Spec, next.Spec) {
+			return nil
+		}
+	}
+	annotations := maps.Clone(w.next.GetAnnotations())
+	if delete(annotations, apps.AnnotationKubernetesRollout); w.by.Kubernetes {
+		if annotations == nil {
+			annotations = map[string]string{}
+		}
+		annotations[apps.AnnotationKubernetesRollout] = "true"
+	}
 	w.next.SetAnnotations(annotations)
 	return nil
 }

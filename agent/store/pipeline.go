@@ -77,6 +77,7 @@ func unlessFinalizing(run func(*Store, *write) error) func(*Store, *write) error
 var mutations = []step{
 	{withPods, (*Store).markKubernetesDefaults},
 	{withPods, (*Store).markOperated},
+	{withPods, (*Store).markRolloutSource},
 	{kinds(object.KindPod), func(s *Store, w *write) error {
 		if w.before != nil {
 			return nil

@@ -84,7 +84,7 @@ func TestOperatorsWorkloads(t *testing.T) {
 		"applied":       {true, false},
 		"applied-bound": {true, true},
 		"applied-owned": {false, true},
-		"kubectl":       {true, true},
+		"kubectl":       {false, true},
 		"kubectl-bound": {false, true},
 		"by-operator":   {false, true},
 	} {
@@ -93,6 +93,32 @@ func TestOperatorsWorkloads(t *testing.T) {
 			t.Errorf("%s: rolls back: %t, live configuration: %t; want %+v", name, rollsBack, live, want)
 		}
 	}
+}
+
+func TestRollbackFollowsLastWriterOfTemplate(t *testing.T) {
+	w := apitest.New(t)
+	k := w.Kube("")
+	want := func(when string, rollsBack bool) {
+		t.Helper()
+		if got := apps.RollsBack(storedObject[appsv1.Deployment](w, object.KindDeployment, "web")); got != rollsBack {
+			t.Errorf("%s: rolls back: %t, want %t", when, got, rollsBack)
+		}
+	}
+	patch := func(body string) {
+		t.Helper()
+		k.Do("PATCH", deployments+"/web", body, "Content-Type", "application/merge-patch+json").Want(200)
+	}
+	w.MustApply(web)
+	patch(`{"metadata": {"labels": {"team": "a"}}, "spec": {"replicas": 5}}`)
+	want("after scaling through the Kubernetes API", true)
+	patch(`{"spec": {"template": {"spec": {"hostname": "one"}}}}`)
+	want("after an update through the Kubernetes API", false)
+	w.MustApply(strings.Replace(web, "replicas: 2", "replicas: 3", 1))
+	want("after scaling through skein's API", false)
+	w.MustApply(strings.Replace(web, "spec: {containers", "spec: {subdomain: two, containers", 1))
+	want("after an update through skein's API", true)
+	patch(`{"metadata": {"annotations": {"skein.dev/rollback": "auto"}}, "spec": {"template": {"spec": {"hostname": "three"}}}}`)
+	want("after opting in", true)
 }
 
 func TestAccountAdoptsWithoutPermissionToDelete(t *testing.T) {

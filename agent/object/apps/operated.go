@@ -12,8 +12,22 @@ func Operated(workload metav1.Object) bool {
 	return workload.GetAnnotations()[AnnotationOperated] != "" || len(workload.GetOwnerReferences()) > 0
 }
 
+// AnnotationKubernetesRollout is set by the cluster on a workload whose template was last written
+// through the Kubernetes API.
+const AnnotationKubernetesRollout = "skein.dev/kubernetes-rollout"
+
+// FormatKubernetesRollout is the stored format that introduced [AnnotationKubernetesRollout].
+const FormatKubernetesRollout = 13
+
+// FollowsKubernetes reports whether the tool that wrote a workload's template expects the rollout
+// to behave as in Kubernetes. Such a tool would not notice a rollback, and would report a version
+// that does not run.
+func FollowsKubernetes(workload metav1.Object) bool {
+	return Operated(workload) || workload.GetAnnotations()[AnnotationKubernetesRollout] != ""
+}
+
 // RollsBack reports whether the cluster rolls back a failed revision of a workload.
 func RollsBack(workload metav1.Object) bool {
 	setting := workload.GetAnnotations()[AnnotationRollback]
-	return setting == RollbackAuto || setting != RollbackManual && !Operated(workload)
+	return setting == RollbackAuto || setting != RollbackManual && !FollowsKubernetes(workload)
 }

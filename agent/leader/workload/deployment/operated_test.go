@@ -22,6 +22,7 @@ func TestOperatorsDeploymentsAreNotRolledBack(t *testing.T) {
 		"no owner":           {rolledBack: true},
 		"owner":              {owners: owners},
 		"marked":             {annotations: map[string]string{apps.AnnotationOperated: "true"}},
+		"Kubernetes API":     {annotations: map[string]string{apps.AnnotationKubernetesRollout: "true"}},
 		"owner that opts in": {owners, map[string]string{apps.AnnotationRollback: apps.RollbackAuto}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -36,4 +37,19 @@ func TestOperatorsDeploymentsAreNotRolledBack(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The new version of a chart may crash until a hook has migrated its database.
+func TestKubernetesRolloutOutlastsCrashes(t *testing.T) {
+	t.Parallel()
+	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+		w.Deploy("web", 1, "web:v1", annotated(apps.AnnotationKubernetesRollout, "true"))
+		w.Settle()
+		w.Deploy("web", 1, "web:late")
+		w.Advance(4 * time.Second)
+		w.WantProgress("after three crashes", apps.ReasonProgress)
+		w.Advance(time.Minute)
+		w.WantComplete("web", 1)
+		w.WantOnlyImage("web:late")
+	})
 }

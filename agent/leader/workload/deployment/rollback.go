@@ -219,12 +219,18 @@ func (e *rollout) detectFailure() error {
 	if m.healthy != nil && time.Since(e.current.healthyAt) >= trialPeriod {
 		return nil
 	}
-	// Operators' Pods may crash until something else is ready, so only the deadline applies to them.
-	deadlineOnly := apps.Operated(e.d) && !apps.RollsBack(e.d)
+	// The Pods may crash until their tool has done something else, such as a migration. As in
+	// Kubernetes, only the deadline applies to them.
+	deadlineOnly := apps.FollowsKubernetes(e.d) && !apps.RollsBack(e.d)
 	if p := e.strategy.failingPod(e.pods.current, e.current.number, m, time.Now()); p != nil && !deadlineOnly {
 		e.failure = &rolloutFailure{pod: p}
+	} else if pull := workload.RejectedPull(e.allPods(), e.targetName()); pull != nil && m.healthy == nil && !deadlineOnly {
+		e.failure = &rolloutFailure{pull: pull}
 	} else if m.healthy == nil && e.deadlineExceeded() {
-		e.failure = &rolloutFailure{pod: e.worst(e.pods.current), timedOut: true}
+		e.failure = &rolloutFailure{timedOut: true, pull: e.pendingPull()}
+		if e.failure.pull == nil {
+			e.failure.pod = e.worst(e.pods.current)
+		}
 	}
 	if e.failure == nil {
 		return nil
@@ -266,8 +272,10 @@ func (e *rollout) rollbackForbidden() string {
 		return ""
 	case e.d.Annotations[object.AnnotationRollback] == object.RollbackManual:
 		return object.AnnotationRollback + " is " + object.RollbackManual
+	case apps.Operated(e.d):
+		return "it is an operator or is managed by one"
 	}
-	return "it is an operator or is managed by one"
+	return "its template was written through the Kubernetes API"
 }
 
 // rollBack runs the fallback revision in place of the failed revision. If the fallback is still in
