@@ -169,6 +169,7 @@ func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []cont
 	}
 	_, v.expired = w.expiry(pod)
 	v.evicted = w.evicted
+	v.nextImages = w.nextImagesCondition()
 	v.blockers = containerspec.WaitsFor(containerspec.Members(pod), statuses, w.isUp(statuses))
 	status := podStatus(v)
 	w.updateRecord(ctx, pod, statuses, &status)

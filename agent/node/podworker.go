@@ -211,6 +211,7 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 		return time.Time{}, false, w.finish(ctx, pod, statuses)
 	}
 	w.retryConfig()
+	next = earlier(next, w.pullNextImages(ctx, pod))
 	if len(statuses) > 0 {
 		w.refreshVolumes(pod)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/runtime/container"
 )
@@ -26,6 +27,7 @@ type view struct {
 	evicted        string                    // eviction message; empty if not evicted
 	expired        bool                      // the active deadline has passed
 	blockers       []string                  // init containers and sidecars that block the app containers
+	nextImages     *corev1.PodCondition      // see [podWorker.nextImagesCondition]; may be nil
 	hostIP         string
 	podIP          string // empty if the Pod has no address of its own
 	now            time.Time
@@ -221,8 +223,13 @@ func setConditions(out *corev1.PodStatus, v view) {
 		c.Type, c.LastTransitionTime = t, metav1.Time{Time: now.Truncate(time.Second)}
 		out.Conditions = append(out.Conditions, c)
 	}
+	if v.nextImages != nil {
+		c := *v.nextImages
+		c.LastTransitionTime = metav1.Time{Time: now.Truncate(time.Second)}
+		out.Conditions = append(out.Conditions, c)
+	}
 	for _, c := range old.Conditions { // keep conditions set by other components, such as the scheduler
-		if c.Type != corev1.PodInitialized && c.Type != corev1.PodReady && c.Type != corev1.ContainersReady {
+		if c.Type != corev1.PodInitialized && c.Type != corev1.PodReady && c.Type != corev1.ContainersReady && !core.IsNextImagesCondition(c.Type) {
 			out.Conditions = append(out.Conditions, c)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/consensus/state"
@@ -215,7 +216,7 @@ func UseConfigCopies(spec *corev1.PodSpec, config []RevisionConfig) {
 }
 
 // SourcesOf lists the ConfigMaps and Secrets that a Pod references in its volumes, environment and
-// image pull secrets. The Pod's node may read only these.
+// image pull secrets, including those of its successor. The Pod's node may read only these.
 func SourcesOf(pod *corev1.Pod) []state.Key {
 	var out []state.Key
 	add := func(kind, name string) {
@@ -227,6 +228,11 @@ func SourcesOf(pod *corev1.Pod) []state.Key {
 	podspec.EachConfig(&pod.Spec, func(kind string, name *string, _ *bool) { add(kind, *name) })
 	for _, ref := range pod.Spec.ImagePullSecrets {
 		add(KindSecret, ref.Name)
+	}
+	if next := core.NextImagesOf(pod); next != nil {
+		for _, ref := range next.Secrets {
+			add(KindSecret, ref.Name)
+		}
 	}
 	return out
 }

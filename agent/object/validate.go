@@ -159,7 +159,7 @@ var knownAnnotations = append([]string{
 	AnnotationExclusive, AnnotationWhenIsolated, AnnotationHostPath, core.AnnotationNFS,
 	AnnotationPrivileged, AnnotationCapabilities, AnnotationPublish, networking.AnnotationNames,
 	networking.AnnotationAllPorts, networking.AnnotationGatewayPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,
-	apps.AnnotationOperated, networking.AnnotationUserDefined,
+	apps.AnnotationOperated, apps.AnnotationKubernetesRollout, core.AnnotationNextImages, networking.AnnotationUserDefined,
 	core.AnnotationAPIToken, core.AnnotationUnused, rbac.AnnotationActive, podsecurity.AnnotationActive, AnnotationBuiltin, podspec.AnnotationTokenMounted,
 	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits,
 	networking.AnnotationPodAddresses, networking.AnnotationProbe, ingress.AnnotationTLS, ingress.AnnotationClaims, ingress.AnnotationRenew,

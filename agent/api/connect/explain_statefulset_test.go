@@ -10,6 +10,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -35,4 +37,23 @@ func TestExplainFailedStatefulSetUpdate(t *testing.T) {
 	set.Status.Conditions = []appsv1.StatefulSetCondition{{Type: apps.StatefulSetProgressing, Status: corev1.ConditionFalse, Reason: object.ReasonRolledBack, Message: "revision 2 was rolled back"}}
 	w.Put(set)
 	wantExplanation(w, "sts", "db0", "revision 2 was rolled back", "skein restart sts/db0")
+}
+
+func TestExplainWaitingStatefulSet(t *testing.T) {
+	w := apitest.New(t)
+	w.ApplyMany(t, object.KindStatefulSet, "db", 1, 1)
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindStatefulSet, Namespace: "default", Name: "db0"})
+	set, err := object.Decode[appsv1.StatefulSet](row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	owned := func(p *corev1.Pod) { p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(set)} }
+	putPod(w, "db0-0", 80, false, owned)
+	putPod(w, "db0-1", 80, true, func(p *corev1.Pod) {
+		owned(p)
+		request := &core.NextImages{Images: []core.NextImage{{Image: "db:2"}}}
+		kind.SetJSONAnnotation(p, core.AnnotationNextImages, request)
+		p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{Type: request.Condition(), Status: corev1.ConditionFalse, Reason: "ErrImagePull", Message: "connection refused"})
+	})
+	wantExplanation(w, "sts", "db0", "The scale-down is waiting: pod/db0-0 is not ready", "cannot pull the new image: connection refused", "pod/db0-1 keeps running")
 }

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/internal/notify"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -187,10 +188,14 @@ func (p *pullWatcher) follow(pods []*corev1.Pod) {
 	}
 }
 
-// waitsForImage reports whether a Pod has a container that has not started yet.
+// waitsForImage reports whether a Pod has a container that has not started yet, or waits for
+// the images of its successor.
 func waitsForImage(pod *corev1.Pod) bool {
 	if pod.DeletionTimestamp != nil {
 		return false
+	}
+	if core.NextImagesOf(pod) != nil {
+		return true
 	}
 	started := 0
 	for _, s := range pod.Status.ContainerStatuses {

@@ -56,6 +56,7 @@ type Pod struct {
 	Restarts    int              // most exits of any one container, excluding external causes
 	InitRetries int              // like Restarts, for init containers, which may exit repeatedly while waiting
 	Problem     *core.PodProblem // nil if there is no known problem
+	NextPull    *core.NextPull   // nil unless its node was asked for the images of its successor
 	Eviction    eviction
 	Replaces    string // name of the Pod that this one replaced, if known
 	Cost        int32  // deletion cost; the owner removes the lowest first
@@ -170,6 +171,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 	if out.Owner != "" {
 		out.Number, _ = strconv.ParseInt(p.Annotations[object.AnnotationRevision], 10, 64) // older builds did not set it
 		out.Restarts, out.InitRetries = restartCounts(p)
+		out.NextPull = core.NextPullOf(p)
 		if !out.Ready {
 			if problem := core.ProblemOf(p); problem.Severity >= core.NotReady {
 				out.Problem = &problem

@@ -167,6 +167,7 @@ func (w *World) NodeState(name string) (power, agent bool) {
 // "bad" never becomes ready; see scripts for other behaviors.
 func (w *World) runPods(ctx context.Context, name string) {
 	started, stopping := map[types.UID]bool{}, map[types.UID]bool{}
+	pulling := map[types.UID]corev1.PodConditionType{}
 	idle := map[string]uint64{} // by UID: the version of a Pod that needs no action
 	watch := w.Store.Changed(state.Selector{Kind: object.KindPod, Index: object.NodeIndex(name)})
 	defer watch.Close()
@@ -180,6 +181,12 @@ func (w *World) runPods(ctx context.Context, name string) {
 			if err != nil {
 				w.T.Error(err)
 				return
+			}
+			if request := core.NextImagesOf(p); request == nil {
+				delete(pulling, p.UID)
+			} else if pulling[p.UID] != request.Condition() {
+				pulling[p.UID] = request.Condition()
+				go w.pullNextImages(ctx, row.Key, request)
 			}
 			var op *logv1.Op
 			switch {

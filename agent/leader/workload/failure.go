@@ -75,3 +75,14 @@ func lastLines(text string) []string {
 	}
 	return out[max(0, len(out)-maxLines):]
 }
+
+// DescribeFailure returns a one-line description of a revision's failure. f may be nil.
+func DescribeFailure(f *object.RevisionFailure) string {
+	if f == nil {
+		return "the reason is no longer known"
+	}
+	if f.Pod == "" {
+		return f.Message
+	}
+	return "pod " + f.Pod + ", " + f.Message
+}

@@ -68,7 +68,9 @@ func daemonSetHealth(d *appsv1.DaemonSet, pods func() []*corev1.Pod) kind.Health
 			text = append(text, worst.Name+": "+core.WhyNotReady(worst))
 		}
 	} else if len(text) == 0 && s.UpdatedNumberScheduled < s.DesiredNumberScheduled { // with maxSurge, old Pods stay ready while a new one fails
-		if worst := core.WorstPod(pods()); worst != nil && core.ProblemOf(worst).Severity >= core.Unschedulable {
+		if why := core.StuckPull(pods()); why != "" {
+			text = append(text, why)
+		} else if worst := core.WorstPod(pods()); worst != nil && core.ProblemOf(worst).Severity >= core.Unschedulable {
 			text = append(text, "rollout is stuck; "+worst.Name+": "+core.WhyNotReady(worst))
 		}
 	}
@@ -146,6 +148,7 @@ func explainDaemonSet(e *kind.Explanation, d *appsv1.DaemonSet, facts kind.Facts
 			explainTaint(e, d, n, pods)
 		}
 	}
+	core.ExplainPendingPull(e, pods)
 	core.ExplainWorstPod(e, pods, facts)
 	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")

@@ -59,6 +59,7 @@ func explainDeployment(e *kind.Explanation, d *appsv1.Deployment, facts kind.Fac
 		}
 	}
 	explainProgress(e, d)
+	core.ExplainPendingPull(e, pods)
 	explainMovedPods(e, pods)
 	e.Sort()
 	if missing != "" {

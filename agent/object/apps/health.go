@@ -48,6 +48,9 @@ func rolloutProblem(d *appsv1.Deployment, want int32, pods func() []*corev1.Pod)
 		}
 		return ""
 	}
+	if why := core.StuckPull(pods()); why != "" {
+		return why
+	}
 	worst := core.WorstPod(pods())
 	if worst == nil || core.ProblemOf(worst).Severity < core.Unschedulable { // the Pod is starting or stopping normally
 		return ""

@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -205,6 +206,17 @@ func statefulSetHealth(s *appsv1.StatefulSet, pods func() []*corev1.Pod) kind.He
 	if why := HeldUpdate(s); why != "" {
 		out.Problems = append(out.Problems, fmt.Sprintf("statefulset %s/%s cannot be updated: %s", s.Namespace, s.Name, why))
 	}
+	if s.Status.UpdatedReplicas < desiredUpdated(s) {
+		if why := core.StuckPull(pods()); why != "" {
+			out.Problems = append(out.Problems, fmt.Sprintf("statefulset %s/%s: %s", s.Namespace, s.Name, why))
+		}
+	}
+	if s.Status.Replicas > want {
+		if blocker := scaleDownBlocker(s, pods()); blocker != nil {
+			out.Problems = append(out.Problems, fmt.Sprintf("statefulset %s/%s cannot be scaled down until %s is ready: %s", s.Namespace, s.Name, blocker.Name, core.WhyNotReady(blocker)))
+			return out
+		}
+	}
 	if s.Status.ReadyReplicas >= want {
 		return out
 	}
@@ -242,7 +254,9 @@ func explainStatefulSet(e *kind.Explanation, s *appsv1.StatefulSet, facts kind.F
 		if failed := failedUpdate(s, pods); failed != nil {
 			rollbackNote := "The update will not be rolled back automatically, because a container of the new revision " +
 				"has run and may have changed the data."
-			if !core.Started(failed) {
+			if !RollsBack(s) {
+				rollbackNote = "Automatic rollback is disabled for this StatefulSet."
+			} else if !core.Started(failed) {
 				rollbackNote = "The update will be rolled back automatically if no container of the new revision starts within ten minutes."
 			}
 			e.Add("rollout", e.Now, fmt.Sprintf("The update is stuck: the first updated Pod, pod/%s, is not ready", failed.Name),
@@ -254,10 +268,38 @@ func explainStatefulSet(e *kind.Explanation, s *appsv1.StatefulSet, facts kind.F
 			core.ExplainStaying(e, p, facts)
 		}
 	}
+	if blocker := scaleDownBlocker(s, pods); blocker != nil {
+		e.Add("scale", e.Now, "The scale-down is waiting: pod/"+blocker.Name+" is not ready",
+			"Pods are removed in order, and only while those with lower ordinals are ready. Fix that Pod, or set podManagementPolicy to Parallel.")
+	}
+	core.ExplainPendingPull(e, pods)
 	core.ExplainWorstPod(e, pods, facts)
 	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
 	}
+}
+
+// scaleDownBlocker returns the unready Pod that keeps an ordered StatefulSet from removing its
+// highest ordinal, or nil.
+func scaleDownBlocker(s *appsv1.StatefulSet, pods []*corev1.Pod) *corev1.Pod {
+	want := int(kind.Deref(s.Spec.Replicas))
+	if s.Spec.PodManagementPolicy == appsv1.ParallelPodManagement || len(pods) <= want {
+		return nil
+	}
+	pods = slices.SortedFunc(slices.Values(pods), func(a, b *corev1.Pod) int { // by ordinal
+		return cmp.Or(cmp.Compare(len(a.Name), len(b.Name)), cmp.Compare(a.Name, b.Name))
+	})
+	last, lower := pods[len(pods)-1], pods[:len(pods)-1]
+	if last.DeletionTimestamp != nil {
+		return nil
+	}
+	if core.PodReady(last) {
+		lower = pods[:want]
+	}
+	if i := slices.IndexFunc(lower, func(p *corev1.Pod) bool { return !core.PodReady(p) }); i >= 0 {
+		return lower[i]
+	}
+	return nil
 }
 
 // failedUpdate returns the Pod of the new revision that blocks an update, or nil if the update is

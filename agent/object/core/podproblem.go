@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -159,11 +160,11 @@ func unreadyContainer(p *corev1.Pod) string {
 
 func containerProblem(p *corev1.Pod, s *corev1.ContainerStatus) PodProblem {
 	if w := s.State.Waiting; w != nil {
-		switch w.Reason {
-		case "ContainerCreating", "PodInitializing", "CrashLoopBackOff", "":
-		case ReasonStartError:
+		switch {
+		case slices.Contains([]string{"ContainerCreating", "PodInitializing", "CrashLoopBackOff", ""}, w.Reason):
+		case w.Reason == ReasonStartError:
 			return PodProblem{Severity: Fatal, Reason: w.Reason, Message: FirstLine("container " + s.Name + " cannot start: " + w.Message), Container: s.Name}
-		case "ImagePullBackOff", "InvalidImageName", ReasonNeverPulled:
+		case isFatalPull(w.Reason):
 			return PodProblem{Severity: Fatal, Reason: w.Reason, Message: FirstLine(cmp.Or(w.Message, "image "+s.Image+" cannot be pulled")), Container: s.Name}
 		default:
 			return PodProblem{Severity: Blocked, Reason: w.Reason, Message: FirstLine(cmp.Or(w.Message, "container "+s.Name+" is waiting: "+w.Reason)), Container: s.Name}

@@ -61,6 +61,8 @@ type removal struct {
 	pod    *cache.Pod
 	why    string
 	broken bool // the Pod was already failing, and another revision is replacing it
+	// stopsFirst is set if the Pod's successor can start only after the Pod has stopped.
+	stopsFirst bool
 }
 
 // revisionOf returns the name of p's Revision.
@@ -255,7 +257,7 @@ func (w strategy) makeRoom(d *step, nodes []*nodeState, now time.Time) {
 		}
 		for _, p := range s.pods {
 			if p != next && p.Active() {
-				d.remove = append(d.remove, removal{pod: p, why: "pod " + next.Key.Name + " does not fit on the node alongside it"})
+				d.remove = append(d.remove, removal{pod: p, why: "pod " + next.Key.Name + " does not fit on the node alongside it", stopsFirst: true})
 			}
 		}
 		if len(d.remove) > 0 {
@@ -296,7 +298,7 @@ func (w strategy) replaceOutdated(d *step, nodes []*nodeState, now time.Time) {
 		leaving++
 		for _, p := range s.pods {
 			if p.Active() {
-				d.remove = append(d.remove, removal{pod: p, why: "the template has changed", broken: w.isBroken(s)})
+				d.remove = append(d.remove, removal{pod: p, why: "the template has changed", broken: w.isBroken(s), stopsFirst: true})
 			}
 		}
 	}

@@ -48,21 +48,18 @@ func (u *update) chooseRevision() error {
 		return nil
 	}
 	delete(u.set.Annotations, object.AnnotationRollbackTarget)
-	p, timedOut := u.failingPod()
-	if p == nil {
-		return nil
+	failure, err := u.detectFailure()
+	if failure == nil || err != nil {
+		return err
 	}
 	fallback := u.revisions.Stable()
 	if desired.Status.Failure == nil {
-		failure, err := workload.NewFailure(u.Store, p, u.now)
-		if err != nil {
-			return err
-		}
-		if timedOut {
-			failure.Message = "not available after " + readyTimeout.String() + ": " + failure.Message
+		where := "in pod " + failure.Pod
+		if failure.Pod == "" {
+			where = "on node " + failure.Node
 		}
 		desired.Status.Failure, desired.Changed = failure, true
-		u.out.AddEvent(u.out.About, corev1.EventTypeWarning, "RevisionFailed", "revision %d failed: %s in pod %s", desired.Spec.Number, failure.Reason, failure.Pod)
+		u.out.AddEvent(u.out.About, corev1.EventTypeWarning, "RevisionFailed", "revision %d failed: %s %s", desired.Spec.Number, failure.Reason, where)
 	}
 	if fallback == nil || !apps.RollsBack(u.set) {
 		return nil
@@ -79,6 +76,23 @@ func (u *update) chooseRevision() error {
 	u.running = fallback
 	u.out.AddEvent(u.out.About, corev1.EventTypeWarning, object.ReasonRolledBack, "%s", u.rolledBackText())
 	return nil
+}
+
+// detectFailure returns why the desired revision is failing, or nil.
+func (u *update) detectFailure() (*object.RevisionFailure, error) {
+	desired := u.revisions.Desired
+	if pull := workload.RejectedPull(u.pods(), desired.Name); pull != nil && desired.Status.Healthy == nil {
+		return workload.NewPullFailure(pull, u.now), nil
+	}
+	p, timedOut := u.failingPod()
+	if p == nil {
+		return nil, nil
+	}
+	failure, err := workload.NewFailure(u.Store, p, u.now)
+	if err == nil && timedOut {
+		failure.Message = "not available after " + readyTimeout.String() + ": " + failure.Message
+	}
+	return failure, err
 }
 
 // failingPod returns a Pod that causes the desired revision to fail, or nil. Until the revision has
@@ -139,7 +153,9 @@ func (u *update) healthyFor() time.Duration {
 func (u *update) rolledBackText() string {
 	desired := u.revisions.Desired
 	text := fmt.Sprintf("revision %d was rolled back to revision %d", desired.Spec.Number, u.running.Spec.Number)
-	if f := desired.Status.Failure; f != nil {
+	if f := desired.Status.Failure; f != nil && f.Pod == "" {
+		text += ": " + f.Message
+	} else if f != nil {
 		text += ": pod " + f.Pod + " on " + f.Node + ": " + f.Message
 	}
 	return text

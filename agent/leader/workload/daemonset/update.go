@@ -74,6 +74,9 @@ func (u *update) write() error {
 	if err := u.createPods(); err != nil {
 		return err
 	}
+	if err := u.imageGate().Withdraw(u.pods()); err != nil {
+		return err
+	}
 	if err := u.writeStatus(); err != nil {
 		return err
 	}
@@ -116,10 +119,7 @@ func (u *update) loadNodes() error {
 // podsByNode groups the DaemonSet's Pods by the node that they are bound or pinned to.
 func (u *update) podsByNode() (map[string][]*cache.Pod, error) {
 	out := map[string][]*cache.Pod{}
-	for _, p := range u.Cache.ByOwner[u.row.UID].Sorted() {
-		if u.gone[p.Key] {
-			continue
-		}
+	for _, p := range u.pods() {
 		node := p.Node
 		if node == "" { // not scheduled yet
 			full, err := controller.ReadPod(u.Store, p)
@@ -192,6 +192,15 @@ func (u *update) removePods() error {
 	allowed := u.budgets.DisruptionsAllowed(u.set.Namespace)
 	var held []string
 	for _, r := range u.step.remove {
+		if r.stopsFirst {
+			next := newPod(u.set, u.running.Revision, r.pod.Node, 0, "", u.now)
+			u.ApplyAccount(next, u.set)
+			if held, err := u.imageGate().Holds(r.pod, next); err != nil {
+				return err
+			} else if held {
+				continue
+			}
+		}
 		if allowed != nil && r.pod.Active() && r.pod.Ready {
 			if blocking := allowed.BlockedBy(r.pod); len(blocking) > 0 {
 				held = blocking
@@ -209,6 +218,15 @@ func (u *update) removePods() error {
 	}
 	u.out.HeldBy(u.budgets, u.row.Key, held, func() { u.Queue.Add(u.row.Key) })
 	return nil
+}
+
+func (u *update) imageGate() workload.ImageGate {
+	return workload.ImageGate{Term: u.Term, Out: &u.out, Revision: u.running.Name, Deferred: u.gone != nil}
+}
+
+// pods returns the DaemonSet's Pods, without those that the transaction deletes.
+func (u *update) pods() []*cache.Pod {
+	return slices.DeleteFunc(u.Cache.ByOwner[u.row.UID].Sorted(), func(p *cache.Pod) bool { return u.gone[p.Key] })
 }
 
 // nodeAtFault reports whether a broken Pod is more likely explained by its node than by its

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/scheduling"
 )
@@ -66,7 +67,7 @@ func (e *rollout) progress(s *appsv1.DeploymentStatus) (c appsv1.DeploymentCondi
 		return newCondition(corev1.ConditionTrue, object.ReasonComplete, "all replicas are up to date and available"), false, 0
 	case e.failure != nil && !e.failure.timedOut:
 		return newCondition(corev1.ConditionFalse, object.ReasonRevFailed, "%d of %d available; %s; %s",
-			s.AvailableReplicas, e.strategy.replicas, describeFailure(e.healthOf(e.current).failure), e.noRollbackText()), false, 0
+			s.AvailableReplicas, e.strategy.replicas, workload.DescribeFailure(e.healthOf(e.current).failure), e.noRollbackText()), false, 0
 	}
 	progressed = e.hasProgressed(s)
 	if !e.isProgressing() { // the revision has been healthy, so missing Pods do not fail the rollout
@@ -95,8 +96,11 @@ func (e *rollout) progress(s *appsv1.DeploymentStatus) (c appsv1.DeploymentCondi
 // blockedBy returns the reason why a rollout is stalled if the new revision is not the cause. That
 // is the case if the old Pods cannot be removed yet, or if an additional Pod of the previous
 // revision would not fit on any node either. It returns "" if a scheduled Pod of the new revision
-// is not ready.
+// is not ready, or if the new revision's images are not pulled yet.
 func (e *rollout) blockedBy() string {
+	if e.pendingPull() != nil {
+		return ""
+	}
 	var waiting *cache.Pod
 	for _, p := range e.pods.current {
 		switch {
@@ -261,9 +265,9 @@ func (e *rollout) failedText() string {
 
 func (e *rollout) failureText() string {
 	if rev := e.failed(); rev != nil {
-		return describeFailure(e.healthOf(rev).failure)
+		return workload.DescribeFailure(e.healthOf(rev).failure)
 	}
-	return describeFailure(nil)
+	return workload.DescribeFailure(nil)
 }
 
 // noRollbackText explains why a failed revision is not rolled back.
@@ -277,6 +281,9 @@ func (e *rollout) progressText(s *appsv1.DeploymentStatus) string {
 	text := fmt.Sprintf("%d of %d available", s.AvailableReplicas, e.strategy.replicas)
 	if why := cmp.Or(e.out.Admission.Refusal, e.quotaReason()); why != "" {
 		text += "; " + why
+	}
+	if pull := e.pendingPull(); pull != nil {
+		return text + "; " + pull.Text()
 	}
 	for _, pods := range [][]*cache.Pod{e.pods.current, e.pods.base, e.pods.old} {
 		if p := e.worst(pods); p != nil {

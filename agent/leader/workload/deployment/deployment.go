@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/disruption"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -33,6 +34,7 @@ type Controller struct {
 	byParent    map[string]map[string]*revision // by Deployment UID
 	stages      map[string]stage                // rollout progress, by Deployment UID
 	sizes       map[string]size                 // by Deployment UID
+	pulled      map[string]*core.NextPull       // last completed pull, by Deployment UID; see preferPulled
 	config      configIndex
 }
 

@@ -11,6 +11,13 @@ import (
 // newFailure returns a record of why the current revision failed.
 func (e *rollout) newFailure(f *rolloutFailure) (*object.RevisionFailure, error) {
 	timeoutMsg := fmt.Sprintf("no progress for %s", e.progressDeadline())
+	if f.pull != nil {
+		out := workload.NewPullFailure(f.pull, e.now)
+		if f.timedOut {
+			out.Message = timeoutMsg + ": " + out.Message
+		}
+		return out, nil
+	}
 	if f.pod == nil {
 		return &object.RevisionFailure{Time: controller.Stamp(e.now), Reason: object.ReasonProgressDeadline, Message: timeoutMsg}, nil
 	}
@@ -19,15 +26,4 @@ func (e *rollout) newFailure(f *rolloutFailure) (*object.RevisionFailure, error)
 		out.Message = timeoutMsg + ": " + out.Message
 	}
 	return out, err
-}
-
-// describeFailure returns a one-line description of a revision's failure.
-func describeFailure(f *object.RevisionFailure) string {
-	if f == nil {
-		return "the reason is no longer known"
-	}
-	if f.Pod == "" {
-		return f.Message
-	}
-	return "pod " + f.Pod + ", " + f.Message
 }

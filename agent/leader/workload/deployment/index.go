@@ -7,13 +7,14 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
 func (d *Controller) clear() {
 	d.deployments, d.revisions, d.uids = map[string]state.Key{}, map[string]*revision{}, map[state.Key]string{}
 	d.byParent, d.stages, d.config = map[string]map[string]*revision{}, map[string]stage{}, newConfigs()
-	d.sizes = map[string]size{}
+	d.sizes, d.pulled = map[string]size{}, map[string]*core.NextPull{}
 }
 
 // putDeployment indexes a Deployment. row is nil if it was deleted.
@@ -36,6 +37,7 @@ func (d *Controller) removeDeployment(uid string) {
 	delete(d.deployments, uid)
 	delete(d.stages, uid)
 	delete(d.sizes, uid)
+	delete(d.pulled, uid)
 	d.budgets.Release(key)
 	d.config.setReferences(key, nil)
 }

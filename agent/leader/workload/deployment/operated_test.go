@@ -41,7 +41,6 @@ func TestOperatorsDeploymentsAreNotRolledBack(t *testing.T) {
 
 // The new version of a chart may crash until a hook has migrated its database.
 func TestKubernetesRolloutOutlastsCrashes(t *testing.T) {
-	t.Parallel()
 	leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
 		w.Deploy("web", 1, "web:v1", annotated(apps.AnnotationKubernetesRollout, "true"))
 		w.Settle()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -38,8 +39,9 @@ type revisionHealth struct {
 
 // A rolloutFailure is the cause of a revision's failure.
 type rolloutFailure struct {
-	pod      *cache.Pod // the failing Pod, or nil if no Pod is at fault
-	timedOut bool       // the progress deadline was exceeded
+	pod      *cache.Pod     // the failing Pod, or nil if no Pod is at fault
+	pull     *core.NextPull // the pull that the rollout is waiting for, or nil
+	timedOut bool           // the progress deadline was exceeded
 }
 
 // chooseRevision selects the revision to run: the one that matches the template, or the rollback

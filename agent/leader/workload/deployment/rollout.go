@@ -124,6 +124,9 @@ func (e *rollout) write() error {
 	e.step = e.strategy.Plan(e.pods, time.Now())
 	e.removeOverQuota()
 	e.applyEvictions()
+	if err := e.pullFirst(); err != nil {
+		return err
+	}
 	keepsQuota := e.keepQuota()
 	e.out.RequeueAfter = e.step.requeueAfter
 	if limit := controller.PodsPerStep(e.largestObject(), e.copyBytes()); max(e.step.create, e.step.restore, len(e.step.remove)) > limit {
@@ -154,6 +157,9 @@ func (e *rollout) write() error {
 		return err
 	}
 	if err := e.removePods(); err != nil {
+		return err
+	}
+	if err := e.imageGate().Withdraw(e.allPods()); err != nil {
 		return err
 	}
 	e.trimHistory()
@@ -222,6 +228,7 @@ func (e *rollout) create(batch newPods) error {
 		return e.createUnplaced(rev, pods)
 	}
 	e.UpdateLoads()
+	e.preferPulled(rev, &requests[0])
 	refused := 0
 	for i, c := range e.choose(requests) {
 		controller.SetScheduled(pods[i], c, e.now)

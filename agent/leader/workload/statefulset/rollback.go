@@ -3,6 +3,7 @@ package statefulset
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -28,8 +29,9 @@ const (
 	startTimeout = 10 * time.Minute
 )
 
-// rollBack runs the last healthy revision in place of the requested revision. It does so only if a
-// single Pod was ever created from the requested revision and that Pod cannot start any container.
+// rollBack runs the last healthy revision in place of the requested revision. It does so only if
+// the requested revision's image was rejected before any Pod was created from it, or if a single Pod
+// was ever created from it and that Pod cannot start any container.
 // Once a container has run, it may have written data that the older version cannot read, so the
 // decision is left to the user.
 func (u *update) rollBack() error {
@@ -57,15 +59,11 @@ func (u *update) rollBack() error {
 		}
 	}
 	fallback := u.strategy.stable
-	if fallback == "" || desired.Status.Healthy != nil || first == nil || !first.Active() || started || u.strategy.onDelete || !apps.RollsBack(u.set) {
+	if fallback == "" || desired.Status.Healthy != nil || started || u.strategy.onDelete || !apps.RollsBack(u.set) {
 		return nil
 	}
-	if left := startTimeout - time.Since(first.CreatedAt); left > 0 && (first.Problem == nil || first.Problem.Severity < core.Fatal) {
-		u.out.RequeueIn(left)
-		return nil
-	}
-	failure, err := workload.NewFailure(u.Store, first, u.now)
-	if err != nil {
+	failure, err := u.startFailure(first)
+	if failure == nil || err != nil {
 		return err
 	}
 	desired.Status.Failure, u.desired.changed = failure, true
@@ -80,6 +78,23 @@ func (u *update) rollBack() error {
 	u.runInstead(fallback)
 	u.out.AddEvent(u.out.About, corev1.EventTypeWarning, object.ReasonRolledBack, "%s", u.rolledBackText())
 	return nil
+}
+
+// startFailure returns why the requested revision cannot start, or nil if it still may. first is the
+// result of firstPod.
+func (u *update) startFailure(first *cache.Pod) (*object.RevisionFailure, error) {
+	desired := u.desired.obj
+	if pull := workload.RejectedPull(slices.Collect(maps.Values(u.pods)), desired.Name); pull != nil && desired.Annotations[annotationFirstPod] == "" {
+		return workload.NewPullFailure(pull, u.now), nil
+	}
+	if first == nil || !first.Active() {
+		return nil, nil
+	}
+	if left := startTimeout - time.Since(first.CreatedAt); left > 0 && (first.Problem == nil || first.Problem.Severity < core.Fatal) {
+		u.out.RequeueIn(left)
+		return nil, nil
+	}
+	return workload.NewFailure(u.Store, first, u.now)
 }
 
 // firstPod returns the only Pod ever created from the requested revision. It returns nil if there
@@ -119,7 +134,7 @@ func (u *update) rolledBackText() string {
 	i := slices.IndexFunc(u.revisions, func(r *revision) bool { return r.obj.Name == u.strategy.update })
 	text := fmt.Sprintf("revision %d was rolled back to revision %d because none of its containers could start", u.desired.obj.Spec.Number, u.revisions[i].obj.Spec.Number)
 	if f := u.desired.obj.Status.Failure; f != nil {
-		text += ": pod " + f.Pod + ", " + f.Message
+		text += ": " + workload.DescribeFailure(f)
 	}
 	return text
 }

@@ -86,6 +86,9 @@ func (u *update) write() error {
 	if err := u.createPods(); err != nil {
 		return err
 	}
+	if err := u.imageGate().Withdraw(slices.Collect(maps.Values(u.pods))); err != nil {
+		return err
+	}
 	u.out.Ops = append(u.out.Ops, u.guards...)
 	if err := u.writeRevisions(); err != nil {
 		return err
@@ -151,8 +154,14 @@ func (u *update) removePods() error {
 	allowance := u.budgets.DisruptionsAllowed(u.set.Namespace)
 	var held []string
 	for _, r := range u.step.remove {
-		if r.why == outdated && r.pod.Active() && r.pod.Ready && u.holdUpdate(r.pod) {
-			continue
+		if r.why == outdated && r.pod.Active() && r.pod.Ready {
+			held, err := u.holdUpdate(r.pod)
+			if err != nil {
+				return err
+			}
+			if held {
+				continue
+			}
 		}
 		if r.pod.Evicted != "" && r.pod.Active() && r.pod.Ready {
 			if refused := u.RefuseReplacement(r.pod); refused != nil {
