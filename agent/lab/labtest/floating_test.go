@@ -176,16 +176,19 @@ func dialBriefly(from place.Place, addr string) (net.Conn, error) {
 	return from.Dial(ctx, "tcp", addr)
 }
 
-// connectionsByPod counts each Pod's connections from client. client is an address in the format of
-// /proc/net/tcp6.
+// connectionsByPod counts each Pod's open connections from client. client is an address in the
+// format of /proc/net/tcp6.
 func (l *lab) connectionsByPod(client string) map[string]int {
 	l.Helper()
 	out := map[string]int{}
 	for _, p := range l.pods("app=shop") {
 		err := l.inPod(&p).Do(func() error {
 			text, err := os.ReadFile("/proc/thread-self/net/tcp6")
-			if n := strings.Count(string(text), client+":"); n > 0 {
-				out[p.Name] = n
+			for line := range strings.Lines(string(text)) {
+				// The file also lists connections that are closing. State 01 is ESTABLISHED.
+				if f := strings.Fields(line); strings.Contains(f[2], client+":") && f[3] == "01" {
+					out[p.Name]++
+				}
 			}
 			return err
 		})
