@@ -10,7 +10,7 @@ import (
 )
 
 // Pushing a new image under the same tag does not change a running revision. A rollback restores
-// the first image although no registry has it. Once the image is unused, only one node keeps it.
+// the first image although no registry has it. Once the image is unused, two nodes keep it.
 func TestRevisionPinsPushedImage(t *testing.T) {
 	l := startLab(t, 3)
 	l.skein("image", "import", visitor(t))
@@ -39,8 +39,8 @@ func TestRevisionPinsPushedImage(t *testing.T) {
 	})
 	l.skein("image", "prune")
 	for line := range strings.Lines(l.skein("image", "ls", "--no-headers")) {
-		if f := strings.Fields(line); strings.HasPrefix(line, "visitor:1 ") && f[4] != "1" {
-			t.Errorf("after a prune, %s nodes have the image, want 1: %s", f[4], line)
+		if f := strings.Fields(line); strings.HasPrefix(line, "visitor:1 ") && f[4] != "2" {
+			t.Errorf("after a prune, %s nodes have the image, want 2: %s", f[4], line)
 		}
 	}
 	contains(l, "image ls", l.skein("image", "ls"), "visitor:1 ")

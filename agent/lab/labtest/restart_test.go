@@ -106,7 +106,7 @@ func TestLogsPrevious(t *testing.T) {
 	if term := firstStatus(l.pod(pod)).LastTerminationState.Terminated; term == nil || term.ExitCode != 7 {
 		t.Errorf("last termination = %+v, want exit code 7", term)
 	}
-	contains(l, "logs -p", l.skein("logs", "-p", pod), "GET /healthz 200", "exit with code 7")
+	contains(l, "logs -p", l.skein("logs", "-p", pod), "GET /healthz 200", "exiting with code 7")
 	current := l.skein("logs", pod)
 	contains(l, "logs", current, "listening on")
 	if n := len(current); n > 200 {
