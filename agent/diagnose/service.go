@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -15,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/agent/store"
@@ -215,7 +217,8 @@ func (dg *Diagnoser) endpointProblem(svc *corev1.Service) (string, error) {
 }
 
 // PortWarnings returns warnings for Services, or their ports, that cannot have endpoints. It checks
-// the applied Services and the Services that select the applied workloads.
+// the applied Services, the backends of the applied Ingresses, and the Services that select the
+// applied workloads.
 func (dg *Diagnoser) PortWarnings(results []store.Result) ([]string, error) {
 	var out []string
 	seen, sources := map[string]bool{}, dg.newPodSources()
@@ -231,6 +234,14 @@ func (dg *Diagnoser) PortWarnings(results []store.Result) ([]string, error) {
 		return nil
 	}
 	for _, r := range results {
+		if r.Key.Kind == object.KindIngress && r.Action != manifest.Unchanged {
+			for _, svc := range dg.ingressServices(r.Key) {
+				if err := check(svc); err != nil {
+					return nil, err
+				}
+			}
+			continue
+		}
 		row, ok := dg.Cfg.Consensus.Store().Get(r.Key)
 		if !ok || r.Action == manifest.Unchanged || object.IsCustom(r.Key.Kind) || r.Key.Kind != object.KindService && object.KindsByName[r.Key.Kind].PodTemplate == nil {
 			continue
@@ -265,6 +276,20 @@ func watched(kind object.Kind, ref *skeinv1.ObjectRef) []state.Selector {
 	out = append(out, state.Selector{Kind: state.AllKinds, Namespace: podsNamespace(kind, ref), Index: object.IndexFinalizing})
 	if kind.Name == object.KindService {
 		out = append(out, state.Selector{Kind: object.KindEndpointSlice, Namespace: ref.GetNamespace()})
+	}
+	return out
+}
+
+// ingressServices returns the existing Services that an Ingress names.
+func (dg *Diagnoser) ingressServices(key state.Key) (out []*corev1.Service) {
+	ing, _ := getObject[networkingv1.Ingress](dg, key)
+	if ing == nil {
+		return nil
+	}
+	for _, name := range ingress.Services(ing) {
+		if svc, _ := getObject[corev1.Service](dg, state.Key{Kind: object.KindService, Namespace: key.Namespace, Name: name}); svc != nil {
+			out = append(out, svc)
+		}
 	}
 	return out
 }

@@ -26,6 +26,19 @@ spec:
     spec: {containers: [{name: web, image: "skein/demo:v1", ports: [{name: http, containerPort: 8080}]}]}
 `
 
+func TestApplyWarnsAboutStoredBackendOfIngress(t *testing.T) {
+	t.Parallel()
+	const site = "{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: site}, spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}}"
+	for target, want := range map[string]bool{"8080": false, "8000": true} {
+		w := apitest.Start(t)
+		w.MustApply(strings.Replace(portsManifest, "TARGET", target, 1))
+		out, err := w.Root.Apply(t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(site)})
+		if err != nil || strings.Contains(strings.Join(out.GetWarnings(), "\n"), "service/web: port 80 targets") != want {
+			t.Errorf("target port %s: got warnings %q, %v; want one about the Service: %t", target, out.GetWarnings(), err, want)
+		}
+	}
+}
+
 func TestApplyWarnsAboutUnknownTargetPort(t *testing.T) {
 	t.Parallel()
 	for target, problem := range map[string]string{

@@ -107,6 +107,24 @@ func UsesIndex(kindName, namespace, name string) string {
 	return "uses=" + kindName + "/" + namespace + "/" + name
 }
 
+// Services returns the sorted names of the Services that an Ingress has as backends.
+func Services(ing *networkingv1.Ingress) []string {
+	var out []string
+	add := func(b *networkingv1.IngressBackend) {
+		if b != nil && b.Service != nil {
+			out = append(out, b.Service.Name)
+		}
+	}
+	add(ing.Spec.DefaultBackend)
+	for _, r := range ing.Spec.Rules {
+		for _, path := range pathsOf(r) {
+			add(&path.Backend)
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
 // Index returns the index strings of an Ingress.
 func Index(ing *networkingv1.Ingress) []string {
 	var out []string
@@ -117,16 +135,8 @@ func Index(ing *networkingv1.Ingress) []string {
 			out = append(out, WildcardIndex(wildcard))
 		}
 	}
-	uses := func(b *networkingv1.IngressBackend) {
-		if b != nil && b.Service != nil {
-			out = append(out, UsesIndex("Service", ing.Namespace, b.Service.Name))
-		}
-	}
-	uses(ing.Spec.DefaultBackend)
-	for _, r := range ing.Spec.Rules {
-		for _, path := range pathsOf(r) {
-			uses(&path.Backend)
-		}
+	for _, name := range Services(ing) {
+		out = append(out, UsesIndex("Service", ing.Namespace, name))
 	}
 	for _, entry := range ing.Spec.TLS {
 		if entry.SecretName != "" {
