@@ -42,7 +42,8 @@ skein cp web-1:/srv - > srv.tar    write a tar archive`,
 		Description: "File modes and modification times are preserved, and so are links inside a copied " +
 			"directory. Symbolic links are not followed, and the source itself cannot be a symbolic " +
 			"link. Files copied into a container are owned by the container's user. Devices, pipes and " +
-			"sockets are skipped.",
+			"sockets are skipped. When you copy from a container, an absolute link into the copied " +
+			"directory becomes relative, and a link that points outside it is skipped.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "container", Aliases: []string{"c"}, Usage: "container `NAME` (default: the first container)"},
 		},
