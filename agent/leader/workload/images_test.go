@@ -85,10 +85,10 @@ func TestOldPodsRunUntilImageIsPulled(t *testing.T) {
 	t.Parallel()
 	forEachStopFirst(t, func(w *leadertest.World, c stopFirst) {
 		c.put(w, "web:slow")
-		w.Advance(leadertest.SlowPull / 2)
+		w.Sleep(leadertest.SlowPull / 2)
 		w.StopLeader()
 		w.StartLeader()
-		w.Advance(leadertest.SlowPull/2 - time.Second)
+		w.Sleep(leadertest.SlowPull/2 - time.Second)
 		wantServing(w, "web:v1", c.pods)
 		w.Advance(3 * leadertest.SlowPull)
 		wantServing(w, "web:slow", c.pods)
@@ -129,7 +129,7 @@ func TestNoPullFirstAtOlderFormat(t *testing.T) {
 		w.Configure(func(c *leader.Config) { c.Format = func() uint32 { return core.FormatNextImages - 1 } })
 		w.StartLeader()
 		c.put(w, "web:slow")
-		w.Advance(leadertest.SlowPull - time.Second)
+		w.Sleep(leadertest.SlowPull - time.Second)
 		wantServing(w, "web:slow", c.pods)
 	})
 }

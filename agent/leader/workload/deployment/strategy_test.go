@@ -2,12 +2,14 @@ package deployment
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -317,7 +319,7 @@ func TestShapeOfPodSpec(t *testing.T) {
 		Ports: []scheduling.Port{{Protocol: "TCP", Number: 9090}, {Protocol: "UDP", Number: 5353}}, Images: []string{"side:latest", "init:latest", "a:latest"},
 		Takes: quota.PodUsage(spec),
 	}
-	if diff := cmp.Diff(want, cache.ShapeOf(spec), cmp.AllowUnexported(scheduling.Shape{})); diff != "" {
+	if diff := cmp.Diff(want, cache.ShapeOf(spec), cmp.AllowUnexported(scheduling.Shape{}), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 		t.Errorf("shape (-want +got):\n%s", diff)
 	}
 	spec.HostNetwork = true
