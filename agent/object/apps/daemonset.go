@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/schema"
@@ -178,7 +179,7 @@ func updatesDaemons(d *appsv1.DaemonSet) bool {
 	return d.Spec.UpdateStrategy.Type != appsv1.OnDeleteDaemonSetStrategyType
 }
 
-func daemonSetProgress(d *appsv1.DaemonSet, _ []*corev1.Pod) kind.Progress {
+func daemonSetProgress(d *appsv1.DaemonSet, pods []*corev1.Pod) kind.Progress {
 	s := &d.Status
 	if s.ObservedGeneration < d.Generation {
 		return kind.Progress{}
@@ -186,7 +187,7 @@ func daemonSetProgress(d *appsv1.DaemonSet, _ []*corev1.Pod) kind.Progress {
 	available := s.NumberAvailable >= s.DesiredNumberScheduled
 	rollback := daemonCondition(d, DaemonSetProgressing)
 	return kind.Progress{
-		Summary: DaemonSetText(d), Failure: rollback, RolledBack: rollback != "",
+		Summary: DaemonSetText(d) + core.PullSuffix(pods), Failure: rollback, RolledBack: rollback != "",
 		Done: available && (rollback != "" || !updatesDaemons(d) || s.UpdatedNumberScheduled >= s.DesiredNumberScheduled),
 	}
 }

@@ -47,7 +47,7 @@ func StatefulSetKind() *kind.Kind {
 				return kind.Progress{Summary: StatefulSetText(s) + ", " + kind.Count(excess, "Pod") + " still stopping"}
 			}
 			rollback := RolledBack(s)
-			return kind.Progress{Summary: StatefulSetText(s), Done: StatefulSetComplete(s) || rollback != "" && allAvailable(s), Failure: rollback, RolledBack: rollback != ""}
+			return kind.Progress{Summary: StatefulSetText(s) + core.PullSuffix(pods), Done: StatefulSetComplete(s) || rollback != "" && allAvailable(s), Failure: rollback, RolledBack: rollback != ""}
 		},
 		Explain: explainStatefulSet, NewIn: statefulSetFormat, WarnOnUpdate: warnSmallerClaimTemplates,
 		Selector: func(s *appsv1.StatefulSet) *metav1.LabelSelector { return s.Spec.Selector },

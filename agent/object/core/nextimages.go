@@ -128,6 +128,15 @@ func StuckPull(pods []*corev1.Pod) string {
 	return "rollout is stuck; " + pod.Name + " keeps running because " + pull.Text()
 }
 
+// PullSuffix returns the text that follows a rollout's summary while one of the Pods waits for an
+// image, or "".
+func PullSuffix(pods []*corev1.Pod) string {
+	if _, pull := PendingPull(pods); pull != nil {
+		return "; " + pull.Text()
+	}
+	return ""
+}
+
 // ExplainPendingPull explains that one of the Pods is not replaced until an image is pulled.
 func ExplainPendingPull(e *kind.Explanation, pods []*corev1.Pod) {
 	pod, pull := PendingPull(pods)
