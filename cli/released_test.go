@@ -67,7 +67,7 @@ func TestReleasedCommandLines(t *testing.T) {
 	for release, lines := range releasedLines(t, "lines.txt", func() []string { return scriptLines(t) }) {
 		for _, line := range lines {
 			typed, want, _ := strings.Cut(line, " => ")
-			if got := parseLine(typed); honored.Replace(got) != want {
+			if got := parseLine(typed); got != want && honored.Replace(got) != want {
 				t.Errorf("%s\nis parsed as %s\nrelease %s parsed it as %s", typed, got, release, want)
 			}
 		}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/printer"
 	"github.com/skein-dev/skein/consensus"
@@ -36,8 +37,9 @@ import (
 type release string
 
 const (
-	release4  release = "cf32de1" // stored format 4
-	release11 release = "c7227f7" // stored format 11
+	release4  release = "cf32de1"  // stored format 4
+	release11 release = "c7227f7"  // stored format 11
+	release12 release = "3c9fb031" // stored format 12
 )
 
 func (r release) file(name string) string { return filepath.Join("testdata/released", string(r), name) }
@@ -129,8 +131,43 @@ func printed(t testing.TB, row *state.Row) (d document) {
 
 func TestReleasedLogDecodesLosslessly(t *testing.T) {
 	t.Parallel()
-	for release, kinds := range map[release]int{release4: 11, release11: 31} {
+	for release, kinds := range map[release]int{release4: 11, release11: 31, release12: 48} {
 		t.Run(string(release), func(t *testing.T) { release.testDecode(t, kinds) })
+	}
+}
+
+// The fixture of release 0.3.0 also has the kinds that "skein get" does not list.
+func TestReleasedLogHasInternalKinds(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	release12.unpack(t, root)
+	store := readReleased(t, filepath.Join(root, "n1")).Store
+	for _, kind := range []string{
+		object.KindEvent, object.KindImage, object.KindServiceEndpoints, object.KindResolvedNetworkPolicy, object.KindSite,
+		object.KindGatewayAddress, object.KindVolumeState, object.KindVolumeAssignment, object.KindToken, object.KindKeyring,
+		object.KindAuthority, cluster.KindBackupSchedule, cluster.KindNotificationTarget, cluster.KindNotificationSilence,
+	} {
+		rows := store.List(kind, "", "")
+		if len(rows) == 0 {
+			t.Errorf("the fixture has no %s", kind)
+		}
+		for _, row := range rows {
+			obj, err := object.DecodeAny(row)
+			if err != nil {
+				t.Fatal(err)
+			}
+			op, err := object.Put(obj, row.Version)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var want, got document
+			if err := errors.Join(json.Unmarshal(row.Body, &want), json.Unmarshal(op.GetPut().GetBody(), &got)); err != nil {
+				t.Fatal(err)
+			}
+			if diff := cmp.Diff(want, got); diff != "" {
+				t.Errorf("%s (-released +now):\n%s", row.Key, diff)
+			}
+		}
 	}
 }
 
@@ -162,6 +199,9 @@ func (r release) testDecode(t *testing.T, want int) {
 		if want["kind"] == object.KindResourceQuota { // usage is computed on request
 			delete(want, "status")
 			delete(got, "status")
+		}
+		if want["kind"] == "ReferenceGrant" { // printed in another version than the stored one
+			want["apiVersion"] = "gateway.networking.k8s.io/v1beta1"
 		}
 		if want["kind"] == object.KindSecret { // encrypted in the log
 			delete(want, "data")
@@ -267,7 +307,7 @@ func (c *Cluster) actions(manifests []byte) map[string]string {
 
 func TestUpgradeFromReleaseChangesNothing(t *testing.T) {
 	if testing.Short() {
-		t.Skip("simulates five minutes of two clusters")
+		t.Skip("simulates five minutes of each release's cluster")
 	}
 	t.Parallel()
 	added := []string{
@@ -281,7 +321,15 @@ func TestUpgradeFromReleaseChangesNothing(t *testing.T) {
 		"service/second-front", "deployment/trainer", "horizontalpodautoscaler/trainer", "deployment/client",
 		"deployment/probed",
 	}
-	for release, more := range map[release][]string{release4: nil, release11: added} {
+	addedLater := []string{
+		"lease/operator", "namespace/guarded", "deployment/unrestricted", "secret/reader-token", "configmap/held", "service/site",
+		"ingressclass/public", "router/default", "ingress/site", "gatewayclass.gateway.networking.k8s.io/edge",
+		"gateway.gateway.networking.k8s.io/edge", "httproute.gateway.networking.k8s.io/store", "grpcroute.gateway.networking.k8s.io/orders",
+		"referencegrant.gateway.networking.k8s.io/from-shop", "customresourcedefinition/widgets.example.com", "widget.example.com/small",
+		"customresourcedefinition/regions.example.com", "region.example.com/north", "mutatingwebhookconfiguration/injector",
+		"validatingwebhookconfiguration/checker", "validatingadmissionpolicy/sized", "validatingadmissionpolicybinding/sized",
+	}
+	for release, more := range map[release][]string{release4: nil, release11: added, release12: slices.Concat(added, addedLater)} {
 		t.Run(string(release), func(t *testing.T) {
 			t.Parallel()
 			release.testTakeover(t, more)

@@ -5,7 +5,7 @@ set -euo pipefail
 release=${1:?usage: make.sh RELEASE}
 here=$(cd "$(dirname "$0")" && pwd)/$release
 root=$(git -C "$here" rev-parse --show-toplevel)
-name=made port=${PORT:-7399}
+name=${LAB:-made} port=${PORT:-7399}
 work=$(mktemp -d)
 export SKEIN_CONFIG=$work/config.json
 lab() { "$work/bin/skeind" lab "$1" --name "$name" "${@:2}"; }
@@ -30,6 +30,17 @@ sed '/args: /d' "$here/manifests.yaml" | skein apply -f - # start with working v
 skein set image deploy/web web=skein/demo:v2 # roll out,
 skein rollout undo deploy/web                # undo the rollout,
 skein apply --force -f "$here/manifests.yaml" || true # and apply one that fails and is rolled back
+if [[ $release != cf32de1 && $release != c7227f7 ]]; then # objects that only commands create
+	go build -C "$root" -o "$work/outside" "${here%/*}/outside.go"
+	lab exec n1 -- "$work/outside" & # killed with the node
+	(mkdir "$work/images" && cd "$work/images" && bash "$root/agent/lab/labtest/testdata/released/files/prepare.sh" "$(go env GOARCH)")
+	skein image push app:v3 -f "$work/images/app.tar"
+	skein token create --role edit -n shop -q >/dev/null
+	skein notify add webhook http://10.213.0.1:9000/hook --after 1s
+	skein notify silence namespace/films --for 7d
+	AWS_ENDPOINT_URL=http://10.213.0.1:9000 AWS_ACCESS_KEY_ID=key AWS_SECRET_ACCESS_KEY=secret \
+		skein backup create s3://backups/shop -n shop --schedule @daily --passphrase-file <(echo correct horse battery staple)
+fi
 skein node cordon n2
 sleep 25 # wait for status reports and volume replication
 
@@ -38,6 +49,11 @@ kinds=(namespaces nodes configmaps secrets deployments revisions pods services e
 	statefulsets daemonsets replicasets replicationcontrollers jobs cronjobs horizontalpodautoscalers
 	persistentvolumeclaims persistentvolumes storageclasses resourcequotas limitranges priorityclasses
 	addresspools endpoints serviceaccounts roles clusterroles rolebindings clusterrolebindings
+)
+[[ $release == cf32de1 || $release == c7227f7 ]] || kinds+=(
+	leases ingresses ingressclasses routers tlscertificates gatewayclasses gateways httproutes grpcroutes referencegrants
+	customresourcedefinitions widgets regions mutatingwebhookconfigurations validatingwebhookconfigurations
+	validatingadmissionpolicies validatingadmissionpolicybindings
 )
 for kind in "${kinds[@]}"; do
 	skein get "$kind" -A -o json
