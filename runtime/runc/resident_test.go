@@ -9,14 +9,18 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
 	"github.com/skein-dev/skein/runtime/container"
+	"github.com/skein-dev/skein/runtime/network"
 	"github.com/skein-dev/skein/runtime/runc/server"
+	"github.com/skein-dev/skein/runtime/shim"
 )
 
 // confinements returns the security settings to compare, by name.
@@ -189,6 +193,45 @@ func TestResidentMatchesStockRunc(t *testing.T) {
 	got, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", resident))
 	if want, _ := os.Readlink("/proc/self/ns/mnt"); err != nil || got != want {
 		t.Errorf("resident process is in mount namespace %s, %v; want %s", got, err, want)
+	}
+}
+
+// A start fails in libcontainer's second stage if that stage cannot join a namespace, as happens to
+// an exec probe whose container has just exited.
+func TestFailedStartLeavesNoZombie(t *testing.T) {
+	if runUnderShim(t) {
+		return
+	}
+	s := newFixture(t)
+	s.serve()
+	running := s.start(s.newSpec("sleep"))
+	s.prepare("broken")
+	pin := s.namespaces.Path("broken", network.IPC)
+	s.must(unix.Mount(s.namespaces.Path("broken", network.UTS), pin, "", unix.MS_BIND, ""))
+	defer unix.Unmount(pin, unix.MNT_DETACH)
+	s.startWith(true, s.spec(container.ID{Pod: "broken", Name: "c"}, "sleep"), func(err error) {
+		if err == nil || !strings.Contains(err.Error(), "setns") {
+			t.Fatalf("Start() = %v, want a setns error", err)
+		}
+	})
+	resident, want := s.serverPID(), []int{s.status(running).PID}
+	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+		var children []int
+		entries, err := os.ReadDir("/proc")
+		s.must(err)
+		for _, e := range entries {
+			if pid, err := strconv.Atoi(e.Name()); err == nil {
+				if stat, err := shim.ReadStat(pid); err == nil && stat.Parent == resident {
+					children = append(children, pid)
+				}
+			}
+		}
+		if slices.Equal(children, want) {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("the resident process has the children %v, want %v", children, want)
+		}
 	}
 }
 

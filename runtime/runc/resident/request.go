@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"time"
 	"unsafe"
@@ -67,7 +68,7 @@ func (r *request) parse() error {
 // handle runs a request and sends its replies.
 func (s *server) handle(r *request) {
 	defer func() { _ = r.conn.Close() }()
-	p, err := s.dispatch(r)
+	p, err := s.dispatchOnOwnThread(r)
 	if err != nil {
 		fmt.Fprintln(r.stdio[2], err) // as runc does
 	}
@@ -86,6 +87,30 @@ func (s *server) handle(r *request) {
 	if err != nil && r.args[0] == "exec" {
 		kill(p)
 	}
+}
+
+// dispatchOnOwnThread is like dispatch, but reaps the processes that a failed start leaves behind.
+// libcontainer starts a process in three stages, all of which are children of the calling thread.
+// If a stage fails, libcontainer reaps only the first, because runc would exit anyway. The last
+// stage is in the container's PID namespace, and its zombie would keep the container from exiting.
+//
+// The thread exits afterward, and another thread inherits the started process. A thread that runs a
+// request therefore has no children other than that request's.
+func (s *server) dispatchOnOwnThread(r *request) (p *libcontainer.Process, err error) {
+	done := make(chan struct{})
+	go func() {
+		runtime.LockOSThread() // never unlocked
+		p, err = s.dispatch(r)
+		failed := err != nil
+		close(done)
+		for failed {
+			if _, err := unix.Wait4(-1, nil, unix.WALL|unix.WNOTHREAD, nil); err != nil && !errors.Is(err, unix.EINTR) {
+				return // no children are left
+			}
+		}
+	}()
+	<-done
+	return p, err
 }
 
 // dispatch starts the requested process. A panic fails only this request.
