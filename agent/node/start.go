@@ -293,6 +293,7 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	spec.ID = container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt}
 	spec.Labels[labelStreak], spec.Labels[labelImageName] = strconv.Itoa(s.streak), c.Image
 	spec.Labels[labelImage], spec.Labels[labelPodVersion] = digest, w.node.podVersion(pod)
+	defer w.releaseHostPaths(spec.ID)
 	if err := w.mountVolumes(ctx, pod, c, &spec); err != nil {
 		return reasonConfig, err
 	}

@@ -40,6 +40,8 @@ type Volumes interface {
 	Deleted(until map[string]time.Time, now time.Time) error
 	// Release unmounts what Sub, Host and Persistent mounted for a container.
 	Release(pod, container string) error
+	// ReleaseHost unmounts what Host mounted for a container. The container keeps its own mounts.
+	ReleaseHost(pod, container string) error
 	// Remove removes all mounts and ephemeral volumes of a Pod.
 	Remove(pod string) error
 	// Used returns the bytes that an emptyDir volume uses. over is true if the volume contains more
@@ -135,6 +137,16 @@ func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1
 	}
 	spec.Mounts = slices.Concat(spec.Mounts, mounts, devices)
 	return containerspec.NestMounts(pod, &single, mounts)
+}
+
+// releaseHostPaths unmounts the host paths of an attempt that has started or has failed to start.
+func (w *podWorker) releaseHostPaths(id container.ID) {
+	if w.node.cfg.Volumes == nil {
+		return
+	}
+	if err := w.node.cfg.Volumes.ReleaseHost(id.Pod, rootName(id)); err != nil {
+		w.log.Warn("cannot unmount host paths", "container", id.Name, "err", err) // retried when the container is removed
+	}
 }
 
 func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.VolumeMount, spec *container.Spec, number int, env *containerspec.Variables, options mountopts.Options) (container.Mount, error) {

@@ -215,6 +215,16 @@ func (s *Store) Release(pod, container string) error {
 	return errors.Join(errs...)
 }
 
+// ReleaseHost removes the mounts that Host created for a container, which has its own copies once it
+// has started. These mounts include everything that was mounted below their host paths. While they
+// exist, the kernel does not let any program on the host remove those mount points.
+func (s *Store) ReleaseHost(pod, container string) error {
+	if err := validateNames(pod, container); err != nil {
+		return err
+	}
+	return clearMounts(s.run(pod, hostDir, container))
+}
+
 // clearMounts unmounts every entry of dir and removes dir.
 func clearMounts(dir string) error {
 	list, err := os.ReadDir(dir)

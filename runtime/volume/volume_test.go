@@ -365,6 +365,19 @@ func TestHostPathDoesNotPinOtherMounts(t *testing.T) {
 	}
 }
 
+func TestReleasedHostPathDoesNotPinAnotherNodesMounts(t *testing.T) {
+	s, _ := open(t)
+	other, dir := open(t)
+	must(other.Empty("p1", "cache", Empty{Memory: true}))(t)
+	must(s.Host("p2", "c.0", 0, dir, HostDirectory, ""))(t)
+	if err := s.ReleaseHost("p2", "c.0"); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(other.Remove("p1"), s.Release("p2", "c.0")); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestKeepIsRootOnly(t *testing.T) {
 	s, _ := open(t)
 	long := strings.Repeat("x", 300)
