@@ -104,6 +104,7 @@ func (w *podWorker) run(ctx context.Context) {
 	defer timer.Stop()
 	var lastErr string // last logged error
 	var lastLogged time.Time
+	failures := failureReporter{worker: w}
 	for {
 		select {
 		case <-ctx.Done():
@@ -115,6 +116,7 @@ func (w *podWorker) run(ctx context.Context) {
 		if done {
 			return
 		}
+		failures.observe(ctx, err)
 		if err != nil && ctx.Err() == nil {
 			if text := err.Error(); text != lastErr || time.Since(lastLogged) >= errorLogInterval {
 				w.log.Warn("pod sync failed", "err", err)

@@ -101,6 +101,8 @@ func explainTermination(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	}
 	if p.DeletionTimestamp != nil && OnLostNode(p, facts) {
 		e.Add("lost", e.Now, "The Pod still exists: "+StoppingOnLostNode(p))
+	} else if why := CleanupFailure(p); why != "" {
+		e.Add("cleanup-failed", e.Now, "The Pod still exists: "+kind.OneLine(why))
 	}
 	disruption := PodCondition(p, corev1.DisruptionTarget)
 	switch {
