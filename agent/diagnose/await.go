@@ -215,6 +215,7 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 	if pod, ok := obj.(*corev1.Pod); ok {
 		s := podProgress(pod)
 		s.Missing = dg.missingFor(pod)
+		dg.failIfPortClosed(&s, []*corev1.Pod{pod})
 		return s, nil
 	}
 	pods, err := dg.PodsOwnedBy(row.Key.Namespace, row.UID)
@@ -228,7 +229,7 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 		case core.PodFinished(p):
 		case p.DeletionTimestamp != nil:
 			s.unready = append(s.unready, p)
-			s.Lines = append(s.Lines, dg.heldByLostNodes([]*corev1.Pod{p})...)
+			s.Lines = append(s.Lines, dg.heldByNodes([]*corev1.Pod{p})...)
 		default:
 			s.addPod(p)
 		}
@@ -247,6 +248,8 @@ func (dg *Diagnoser) progressByKind(kind *object.Kind, row *state.Row, scaled bo
 			s.ExitCode = exitRolledBack
 		}
 		s.Hint = `for details, run "skein describe ` + name + backend.NamespaceFlag(row.Key.Namespace) + "\""
+	case !scaled:
+		dg.failIfPortClosed(&s, pods)
 	}
 	return s, nil
 }
@@ -281,7 +284,7 @@ func (dg *Diagnoser) deletionProgress(kind object.Kind, ref *skeinv1.ObjectRef, 
 		remaining = []*corev1.Pod{pod}
 	}
 	remaining = slices.DeleteFunc(slices.Clone(remaining), core.PodStopped)
-	out.Lines = append(dg.heldByLostNodes(remaining), dg.holdLines(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})...)
+	out.Lines = append(dg.heldByNodes(remaining), dg.holdLines(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})...)
 	return out, nil
 }
 
@@ -298,10 +301,10 @@ func (dg *Diagnoser) podNamed(kind object.Kind, ref *skeinv1.ObjectRef) *corev1.
 	return pod
 }
 
-// heldByLostNodes describes the Pods that cannot terminate because their nodes are lost.
-func (dg *Diagnoser) heldByLostNodes(pods []*corev1.Pod) (lines []string) {
+// heldByNodes describes the Pods that cannot terminate because of their nodes.
+func (dg *Diagnoser) heldByNodes(pods []*corev1.Pod) (lines []string) {
 	for _, p := range pods {
-		if reason := dg.heldByLostNode(p); reason != "" {
+		if reason := dg.heldByNode(p); reason != "" {
 			lines = append(lines, "pod/"+p.Name+" is still terminating: "+reason)
 		}
 	}

@@ -82,6 +82,9 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 	if missing == "" { // if configuration is missing, the status describes an older revision
 		dg.rolloutOutcome(&s, rollout)
 		s.failIfStopped(rollout.Current(), pods)
+		if !req.GetScaled() {
+			dg.failIfPortClosed(&s, pods)
+		}
 	}
 	return s, nil
 }

@@ -49,6 +49,7 @@ func (dg *Diagnoser) ExplainObject(ctx context.Context, ref *skeinv1.ObjectRef) 
 		dg.explainLostData(explanation, obj)
 		f.explainDeletedClaims(explanation, obj)
 		f.explainThrottling(explanation, obj)
+		f.explainClosedPorts(explanation, obj)
 		dg.explainControllerFailure(explanation, obj)
 		return dg.explainHolds(explanation, obj), f.err
 	}

@@ -346,9 +346,13 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 				if typed.Spec.NodeName != "" && !core.PodFinished(typed) {
 					perNode[typed.Spec.NodeName]++
 				}
-				if reason := dg.heldByLostNode(typed); reason != "" {
+				if reason := dg.heldByNode(typed); reason != "" {
 					text := fmt.Sprintf("pod %s/%s is terminating: %s", typed.Namespace, typed.Name, reason)
 					o.add(objectProblem(row.Key, "terminating", text).causedBy(nodeDownID(typed.Spec.NodeName)))
+				}
+				if reason, owner := dg.closedPort(typed); reason != "" {
+					text := fmt.Sprintf("pod %s/%s: %s", typed.Namespace, typed.Name, reason)
+					o.add(objectProblem(row.Key, "port", text).causedBy(nodeDownID(owner.Name)))
 				}
 			case *corev1.Service:
 				if reason, err := sources.problem(typed); err != nil {

@@ -291,14 +291,14 @@ func (dg *Diagnoser) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) strin
 	return ""
 }
 
-// heldByLostNode explains that a Pod cannot finish terminating because its node is lost, and what
-// the user can do. It returns "" if that is not the case.
-func (dg *Diagnoser) heldByLostNode(p *corev1.Pod) string {
+// heldByNode explains that a Pod cannot finish terminating because its node is lost or cannot remove
+// it. It returns "" if that is not the case.
+func (dg *Diagnoser) heldByNode(p *corev1.Pod) string {
 	if p.DeletionTimestamp == nil || p.Spec.NodeName == "" {
 		return ""
 	}
 	if node, exists := dg.Node(p.Spec.NodeName); !exists || !core.NodeLost(node) {
-		return ""
+		return core.CleanupFailure(p)
 	}
 	return core.StoppingOnLostNode(p)
 }

@@ -174,3 +174,24 @@ func TestExplainPodWithDataOnUnschedulableNode(t *testing.T) {
 	wantText(w, text, "is not accepting Pods: its")
 	wantText(w, text, "skein volume move data-db-0")
 }
+
+func TestStatusReportsFailedCleanup(t *testing.T) {
+	w := apitest.New(t)
+	now := metav1.Now()
+	putWebPod(w, "db-0", func(p *corev1.Pod) {
+		p.Spec.NodeName, p.DeletionTimestamp = "n1", &now
+		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionFalse, Reason: core.ReasonFailedKillPod, Message: "device or resource busy"}}
+	})
+	const want = "node n1 cannot remove it and keeps trying: device or resource busy"
+	pod := &skeinv1.ObjectRef{Kind: "pod", Name: "db-0"}
+	explained, err := w.Explain("pod", "db-0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, lines := w.Await(&skeinv1.AwaitRequest{Object: pod, Gone: true, TimeoutMs: 50})
+	for name, text := range map[string]string{"status": statusText(w), "explain": explained, "wait": strings.Join(lines, "\n")} {
+		if !strings.Contains(strings.Join(strings.Fields(text), " "), want) {
+			t.Errorf("%s printed\n%s\nwant %q", name, text, want)
+		}
+	}
+}
