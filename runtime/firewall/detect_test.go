@@ -33,7 +33,7 @@ func TestDetect(t *testing.T) {
 		"ufw and Docker": {ufw + docker, commands{ufwRoutes, "ufw allow 4789/udp"}},
 		"legacy ufw":     {legacy(ufw), commands{ufwRoutes, "ufw allow 4789/udp"}},
 		"firewalld and Docker": {firewalld + docker, commands{
-			"firewall-cmd --permanent --zone=trusted --add-source=10.64.0.0/12; firewall-cmd --reload; " + dockerFix, "",
+			"firewall-cmd --permanent --zone=trusted --add-source=10.64.0.0/12; " + strings.Join(AllowClientsInFirewalld(), "; ") + "; " + dockerFix, "",
 		}},
 		"iptables rule": {"iptables -A INPUT -p udp -j REJECT", commands{"", "iptables -I INPUT -p udp --dport 4789 -j ACCEPT"}},
 		"nftables": {

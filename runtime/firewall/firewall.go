@@ -52,7 +52,7 @@ func (h Host) AllowForwarding(pods netip.Prefix) Fix {
 		case UFW:
 			return []string{fmt.Sprintf("ufw route allow from %s", pods), fmt.Sprintf("ufw route allow to %s", pods)}
 		case Firewalld:
-			return trustInFirewalld(pods)
+			return append([]string{trustInFirewalld(pods)}, AllowClientsInFirewalld()...)
 		case NFTables:
 			return []string{f.nft("ip saddr %s", pods), f.nft("ip daddr %s", pods)}
 		case Docker:
@@ -70,7 +70,7 @@ func (h Host) AllowDNS(pods netip.Prefix, resolver netip.Addr) Fix {
 		case UFW:
 			return []string{fmt.Sprintf("ufw allow from %s to %s port 53", pods, resolver)}
 		case Firewalld:
-			return trustInFirewalld(pods)
+			return []string{trustInFirewalld(pods), firewalldReload}
 		case NFTables:
 			return []string{f.nft("ip saddr %s ip daddr %s", pods, resolver)}
 		default:
@@ -117,8 +117,20 @@ func (h Host) AllowTCP(ports ...uint16) Fix {
 	})
 }
 
-func trustInFirewalld(pods netip.Prefix) []string {
-	return []string{fmt.Sprintf("firewall-cmd --permanent --zone=trusted --add-source=%s", pods), firewalldReload}
+func trustInFirewalld(pods netip.Prefix) string {
+	return fmt.Sprintf("firewall-cmd --permanent --zone=trusted --add-source=%s", pods)
+}
+
+// AllowClientsInFirewalld returns the commands that let firewalld forward packets from any address
+// to Pods, provided that the Pod range is in the zone "trusted". The zone alone allows only packets
+// from Pods.
+func AllowClientsInFirewalld() []string {
+	const policy = "firewall-cmd --permanent --policy=skein "
+	return []string{
+		"firewall-cmd --permanent --new-policy=skein",
+		policy + "--add-ingress-zone=ANY", policy + "--add-egress-zone=trusted", policy + "--set-target=ACCEPT",
+		firewalldReload,
+	}
 }
 
 func (f Filter) nft(match string, args ...any) string {
