@@ -34,6 +34,7 @@ import (
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/notify"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/readiness"
 	"github.com/skein-dev/skein/agent/routing"
 	"github.com/skein-dev/skein/agent/routing/ports"
@@ -52,6 +53,7 @@ type Agent struct {
 	log *slog.Logger
 
 	id      *identity.Identity
+	ranges  networking.Ranges
 	cluster *cluster.Cluster
 	peers   peers
 	images  *images.Images
@@ -316,7 +318,7 @@ func (a *Agent) assemble() error {
 		CA:             a.id.CA(),
 		Certificates:   a.certificateConfig(),
 		Observers:      func() func(string) []string { return a.gossip.Ring().Observers },
-		Load:           a.nodeLoad, DiskUsed: a.nodeDiskUsage, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writable, Logger: a.log,
+		Load:           a.nodeLoad, DiskUsed: a.nodeDiskUsage, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writable, Ranges: a.ranges, Logger: a.log,
 	})
 	a.api = api.New(backend.Config{
 		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.leader, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeReplicas{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.leader.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
@@ -326,7 +328,7 @@ func (a *Agent) assemble() error {
 		Audit:        audit.New(filepath.Join(a.cfg.DataDir, "audit"), audit.DefaultFileSize),
 		History:      a.history,
 		Cluster: backend.Cluster{
-			ID: a.id.ClusterID(), CA: a.id.CA(), GossipKeys: a.id.GossipKeys,
+			ID: a.id.ClusterID(), CA: a.id.CA(), Ranges: a.ranges, GossipKeys: a.id.GossipKeys,
 			Advertise: func() netip.AddrPort { return a.cfg.Advertise },
 			Epoch:     func() *skeinv1.SignedEpoch { return a.id.Generation().Proto() },
 		},
@@ -371,7 +373,7 @@ func randomNumber() uint64 {
 // so the API stops first and Raft last.
 func (a *Agent) Run(ctx context.Context) error {
 	defer a.close()
-	a.log.Info("starting agent", "node", a.cfg.Name, "addr", a.cfg.Advertise, "version", a.cfg.Version, "format", a.cfg.Format)
+	a.log.Info("starting agent", "node", a.cfg.Name, "addr", a.cfg.Advertise, "version", a.cfg.Version, "format", a.cfg.Format, "pods", a.ranges.Pods(), "services", a.ranges.Services())
 	err := runLayers(ctx,
 		together(a.ports.Mux.Run, a.disk.Run, a.volumesDisk.Run),
 		together(a.raft.Run, a.serveNodes),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto"
 	"errors"
+	"net/netip"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -11,6 +12,9 @@ import (
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/node/containerspec"
+	"github.com/skein-dev/skein/agent/node/sysinfo"
+	"github.com/skein-dev/skein/agent/object/networking"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/preflight"
 )
@@ -32,7 +36,7 @@ func identityDir(cfg Config) string { return bootstrap.IdentityDir(cfg.DataDir) 
 func (c *Config) enrollment() *bootstrap.Enrollment {
 	return &bootstrap.Enrollment{
 		DataDir: c.DataDir, Name: c.Name, Advertise: c.Advertise, Format: c.Format, Init: c.Init, Join: c.Join, Token: c.Token,
-		Now: c.Host.Now, Logger: c.Logger,
+		PodCIDR: c.PodCIDR, ServiceCIDR: c.ServiceCIDR, Pool: c.Addresses, Overlaps: c.overlaps(), Now: c.Host.Now, Logger: c.Logger,
 	}
 }
 
@@ -46,7 +50,28 @@ func (a *Agent) identify(ctx context.Context) error {
 	}
 	a.cfg.Name, a.cfg.Join = a.id.Name(), e.Join
 	a.id.SetClock(a.cfg.Host.Now)
-	return nil
+	a.ranges, err = bootstrap.RangesOf(a.id.Settings())
+	return err
+}
+
+// overlaps returns the function that describes the overlaps between the host's networks and a
+// cluster's ranges, or nil if they are not checked.
+func (c *Config) overlaps() func(networking.Ranges) ([]string, error) {
+	if c.HostNetworks == nil {
+		return nil
+	}
+	return func(ranges networking.Ranges) ([]string, error) {
+		networks, err := c.HostNetworks()
+		site := bootstrap.Site{Networks: networks, RoutesPods: c.PodNetwork == "direct"}
+		if c.RegistryDial == nil { // otherwise the node is isolated from the host's name servers
+			for _, text := range containerspec.Nameservers(sysinfo.Resolv(false)) {
+				if addr, err := netip.ParseAddr(text); err == nil {
+					site.Nameservers = append(site.Nameservers, addr)
+				}
+			}
+		}
+		return site.Overlaps(ranges), err
+	}
 }
 
 // seed writes the initial objects of a new cluster.

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/node/imagegc"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
+	"github.com/skein-dev/skein/runtime/overlay"
 	"github.com/skein-dev/skein/runtime/runc"
 )
 
@@ -48,6 +49,12 @@ type Config struct {
 	// Addresses is the initial address pool for Services in a new cluster, in AddressPool syntax.
 	Addresses []string
 	Token     string // join token
+	// PodCIDR and ServiceCIDR are the address ranges of a new cluster. Zero selects the default, or
+	// the range of the existing cluster.
+	PodCIDR, ServiceCIDR netip.Prefix
+	// HostNetworks lists the networks that the ranges must not overlap. If it is nil, overlaps are
+	// neither refused nor reported.
+	HostNetworks func() ([]overlay.HostNetwork, error)
 
 	SnapshotDir   string        // directory for cluster snapshots, written while this node is a voter; empty disables them
 	SnapshotEvery time.Duration // defaults to 1h
@@ -100,16 +107,16 @@ type UsageError = bootstrap.UsageError
 // A RemovedError reports that this node was removed from its cluster and no longer runs any Pods.
 type RemovedError = bootstrap.RemovedError
 
-// checkAddresses validates the --addresses flag.
+// checkAddresses validates the flags that configure a new cluster's addresses, each on its own.
 func (c *Config) checkAddresses() error {
-	if len(c.Addresses) == 0 {
-		return nil
-	}
-	if !c.Init {
+	if len(c.Addresses) > 0 && !c.Init {
 		return &UsageError{Text: "--addresses can only be used when creating a cluster", Hint: "to add addresses to an existing cluster, apply an AddressPool"}
 	}
-	if err := networking.CheckAddresses(c.Addresses); err != nil {
-		return &UsageError{Text: "--addresses: " + err.Error(), Hint: "use a form such as 192.0.2.7, 192.0.2.50-59 or 192.0.2.64/28"}
+	if err := networking.CheckPodRange(c.PodCIDR); c.PodCIDR.IsValid() && err != nil {
+		return &UsageError{Text: fmt.Sprintf("--pod-cidr %s %v", c.PodCIDR, err)}
+	}
+	if err := networking.CheckServiceRange(c.ServiceCIDR); c.ServiceCIDR.IsValid() && err != nil {
+		return &UsageError{Text: fmt.Sprintf("--service-cidr %s %v", c.ServiceCIDR, err)}
 	}
 	return nil
 }

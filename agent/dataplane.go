@@ -19,7 +19,6 @@ import (
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/lease"
 	"github.com/skein-dev/skein/agent/node/containerspec"
-	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/readiness"
 	"github.com/skein-dev/skein/agent/routing/ports"
@@ -71,7 +70,7 @@ func openDataPlane(cfg Config, upstreams func() []string, log *slog.Logger) (Dat
 		return DataPlane{}, errors.Join(err, table.Close())
 	}
 	names := dns.New(dns.Config{
-		Domain: podspec.ClusterDomain, Addr: netip.AddrPortFrom(dataplane.Resolver, 53), Pods: object.PodRange, Services: object.ServiceRange,
+		Domain: podspec.ClusterDomain, Addr: netip.AddrPortFrom(dataplane.Resolver, 53), Pods: cfg.PodCIDR, Services: cfg.ServiceCIDR,
 		Host: cfg.Advertise.Addr(), Upstreams: upstreams, Logger: log,
 	})
 	floatingAddrs, err := floating.Open(cfg.Advertise.Addr())
@@ -103,20 +102,13 @@ func (a *Agent) upstreams() []string {
 
 // connect creates the node's data plane.
 func (a *Agent) connect() error {
-	for kind, reserved := range map[string]netip.Prefix{"Pods": object.PodRange, "Services": object.ServiceRange} {
-		if addr := a.cfg.Advertise.Addr(); reserved.Contains(addr) {
-			return &UsageError{
-				Text: fmt.Sprintf("this node's address %s is in the range reserved for %s (%s)", addr, kind, reserved),
-				Hint: "change the host's address, or select a different one with --advertise",
-			}
-		}
-	}
 	if a.cfg.EncryptPods {
 		var err error
 		if a.tunnel, err = identity.TunnelKey(identityDir(a.cfg)); err != nil {
 			return fmt.Errorf("load Pod traffic encryption key: %w", err)
 		}
 	}
+	a.cfg.PodCIDR, a.cfg.ServiceCIDR = a.ranges.Pods(), a.ranges.Services()
 	plane, err := a.cfg.Host.DataPlane(a.cfg, a.upstreams, a.log)
 	if err != nil {
 		return err
@@ -131,7 +123,7 @@ func (a *Agent) connect() error {
 		Received:  func() (map[string][]byte, <-chan struct{}) { return a.gossip.Hints(gossip.Readiness) },
 	})
 	a.dataplane = dataplane.New(dataplane.Config{
-		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkID(a.id.ClusterID()), Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
+		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Port: a.cfg.Listen.Port(), Network: networkID(a.id.ClusterID()), Ranges: a.ranges, Mode: overlay.Mode(a.cfg.PodNetwork), Key: a.tunnel,
 		Replica: a.replica, Table: plane.Table, Overlay: plane.Overlay, Names: plane.Names, Listener: plane.Listener, Listeners: plane.Listeners, Floating: plane.Floating, LeaseAddresses: a.leaseAddresses, Links: plane.Links, Listen: plane.Listen, RepairPod: func(uid string) { a.node.Wake(uid) }, Sandboxes: a.driver.Sandboxes,
 		PortUsers: plane.PortUsers, Suspects: a.gossip.Suspects, SuspectsChanged: a.gossip.Changed, ReadinessReports: a.readinessReports,
 		Wake: a.wake, Connect: plane.Connect,

@@ -80,7 +80,7 @@ func (a *Agent) newRouterPorts(plane DataPlane) *ports.Planner {
 	return ports.New(ports.Config{
 		Node: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Store: a.replica.Store(), Ready: a.dataplane.Initialized(),
 		File: filepath.Join(a.cfg.DataDir, routerPortsFile), PortUsers: plane.PortUsers, IPv6: plane.IPv6, Firewall: plane.Firewall,
-		NodeIPs: a.dataplane.NodeIPs, Logger: a.log.With("component", "routing"),
+		NodeIPs: a.dataplane.NodeIPs, Pods: a.ranges.Pods(), Logger: a.log.With("component", "routing"),
 	})
 }
 

@@ -40,7 +40,8 @@ func (a *Agent) newSelfTest(prober Prober) (*selfTest, error) {
 		return nil, err
 	}
 	tester := selftest.New(selftest.Config{
-		Node: a.cfg.Name, Mode: mode, Prober: prober, Topology: a.dataplane.Topology, FallBack: status.FallBack, Report: status.Report, Logger: log,
+		Node: a.cfg.Name, Mode: mode, Ranges: a.ranges, Rejects: firewall.RejectedByFirewalld, Overlaps: a.cfg.overlaps(),
+		Prober: prober, Topology: a.dataplane.Topology, FallBack: status.FallBack, Report: status.Report, Logger: log,
 		Alive: func(peer string) bool {
 			alive, _ := a.gossip.Alive(peer)
 			return alive

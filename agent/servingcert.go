@@ -18,7 +18,7 @@ func (a *Agent) renewServingCertificate(ctx context.Context) error {
 	watch := store.Changed(state.Selector{Kind: object.KindNode}, state.Selector{Kind: object.KindService, Namespace: networking.APIServiceNamespace})
 	defer watch.Close()
 	return identity.NewServingRenewer(a.id, identity.ServingConfig{
-		Hosts: func() []string { return peer.ServingHosts(store, a.cfg.Name) }, Changed: watch.C(), Logger: a.log,
+		Hosts: func() []string { return peer.ServingHosts(store, a.cfg.Name, a.ranges) }, Changed: watch.C(), Logger: a.log,
 		Sign: func(ctx context.Context, key crypto.PublicKey) ([]byte, error) {
 			if a.api.IsVoter() {
 				return a.api.SignServing(ctx, a.cfg.Name, key)

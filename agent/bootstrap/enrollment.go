@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
@@ -28,6 +29,14 @@ type Enrollment struct {
 	Init  bool     // create a cluster, unless a host in Join already has one
 	Join  []string // ip:port of nodes of the cluster to join
 	Token string   // join token
+
+	// PodCIDR and ServiceCIDR are the ranges of a new cluster. If they are set, an existing cluster
+	// must have the same ones.
+	PodCIDR, ServiceCIDR netip.Prefix
+	Pool                 []string // addresses of a new cluster's AddressPool
+	// Overlaps describes the host's networks that overlap the ranges. If it is nil, overlaps are
+	// allowed.
+	Overlaps func(networking.Ranges) ([]string, error)
 
 	Dial   identity.DialFunc
 	Now    func() time.Time
@@ -49,10 +58,11 @@ func (e *Enrollment) Check() error {
 	if err := CheckFormat(e.DataDir, e.Format); err != nil {
 		return err
 	}
-	_, err := identity.Load(IdentityDir(e.DataDir))
+	id, err := identity.Load(IdentityDir(e.DataDir))
 	switch {
 	case err == nil:
-		return nil
+		_, err := e.checkMember(id.Settings())
+		return err
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	case !e.Init && len(e.Join) == 0:
@@ -60,8 +70,12 @@ func (e *Enrollment) Check() error {
 			Text: "this host is not in a cluster yet; create one or join one",
 			Hint: `use "skeind run --init" on the first node and "skeind run --join ADDRESS --token TOKEN" on the others`,
 		}
+	case e.Init && len(e.Join) > 0: // the node may join a cluster with other ranges
+		_, err := e.newRanges()
+		return err
 	case e.Init:
-		return nil
+		_, err := e.checkNewRanges()
+		return err
 	case e.Token == "":
 		return &UsageError{Text: "a token is required to join a cluster", Hint: hintToken}
 	}
@@ -90,12 +104,16 @@ func (e *Enrollment) Identity(ctx context.Context) (*identity.Identity, error) {
 // create generates the identity of a new cluster's first node. The sealed CA key is stored in a
 // file until [Seed.Write] commits it to the Raft log.
 func (e *Enrollment) create() (*identity.Identity, error) {
+	ranges, err := e.checkNewRanges()
+	if err != nil {
+		return nil, err
+	}
 	dir, now := IdentityDir(e.DataDir), e.Now()
 	key, err := identity.EnsureKey(dir, rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("create node key: %w", err)
 	}
-	ca, err := identity.NewAuthority(uuid.NewString(), now, rand.Reader)
+	ca, err := identity.NewAuthorityWithSettings(uuid.NewString(), settingsFor(ranges), now, rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("create cluster CA: %w", err)
 	}

@@ -48,7 +48,7 @@ func (e *Enrollment) joiner() (identity.Joiner, error) {
 	if err != nil {
 		return identity.Joiner{}, fmt.Errorf("create node key: %w", err)
 	}
-	return identity.Joiner{Name: e.Name, Advertise: e.Advertise.String(), Key: key, Dial: e.Dial, Now: e.Now}, nil
+	return identity.Joiner{Name: e.Name, Advertise: e.Advertise.String(), Key: key, Dial: e.Dial, Now: e.Now, Format: e.Format, Accept: e.checkJoin}, nil
 }
 
 // initialize creates a cluster, unless a host in e.Join or in the saved addresses already belongs
@@ -176,6 +176,9 @@ func (e *Enrollment) tryJoin(ctx context.Context, request joinFunc) (*skeinv1.Jo
 // permanentJoinError converts err to a UsageError if retrying the join cannot help. Otherwise it
 // returns nil.
 func permanentJoinError(err error) error {
+	if usage, ok := errors.AsType[*UsageError](err); ok {
+		return usage
+	}
 	var expired *identity.ExpiredError
 	if errors.Is(err, identity.ErrTokenMalformed) || errors.Is(err, identity.ErrTokenKind) || errors.As(err, &expired) {
 		return &UsageError{Text: "join: " + err.Error(), Hint: hintToken}

@@ -23,7 +23,7 @@ func TestAPIServiceLeadsToLocalAgent(t *testing.T) {
 }
 
 func TestEgressToAnyAgentAllowsLocalAgent(t *testing.T) {
-	m := newModel("n1")
+	m := newModel("n1", networking.Ranges{})
 	m.nodes["n1"] = node{addr: netip.MustParseAddr("192.0.2.1"), port: 7373}
 	m.nodes["n2"] = node{addr: netip.MustParseAddr("192.0.2.2"), port: 7373}
 	for _, tt := range []struct {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/lease"
+	"github.com/skein-dev/skein/agent/object/networking"
 )
 
 // sharedLink fakes a link on which another host may answer probes, and a leader that grants every
@@ -62,7 +63,7 @@ func TestNewAddressIsProbedBeforeUse(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			link := &sharedLink{other: tt.other}
-			f := newFloating(link, link.requestLeases, slog.New(slog.DiscardHandler))
+			f := newFloating(link, link.requestLeases, networking.Ranges{}, slog.New(slog.DiscardHandler))
 			f.set(addressAssignment{
 				owned:      []lease.Claim{{Addr: addr, Generation: 1}},
 				unverified: map[netip.Addr]bool{addr: tt.unverified}, unprobed: map[netip.Addr]bool{addr: tt.unprobed},

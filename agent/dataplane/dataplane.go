@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/dataplane/selftest"
 	"github.com/skein-dev/skein/agent/lease"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/routernet"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/notify"
@@ -106,6 +107,7 @@ type Config struct {
 	Address netip.Addr // this node's address
 	Port    uint16     // the agent's TCP and UDP port
 	Network uint32     // the cluster's network ID; see overlay.Config
+	Ranges  networking.Ranges
 	Mode    overlay.Mode
 	Key     *ecdh.PrivateKey // encrypts traffic to other nodes; nil disables encryption
 	Replica Replica
@@ -201,10 +203,10 @@ type DataPlane struct {
 func New(cfg Config) *DataPlane {
 	log := cfg.Logger.With("component", "dataplane")
 	return &DataPlane{
-		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, log), acks: newAcks(cfg.BeforeAck, cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), retargetSignal: notify.New(), mtuChanged: notify.New(),
+		cfg: cfg, log: log, floating: newFloating(cfg.Floating, cfg.LeaseAddresses, cfg.Ranges, log), acks: newAcks(cfg.BeforeAck, cfg.Ack, log), flushes: make(chan removedEndpoint, 4096), loopback: newLoopback(cfg.Listen), retargetSignal: notify.New(), mtuChanged: notify.New(),
 		retargeted: map[loadbalancer.Frontend][]netip.Addr{}, backends: newBackendFeed(),
 		demands: map[state.Key]*demand{}, demandChanged: notify.New(), wakes: make(chan state.Key, 256),
-		model: newModel(cfg.Node), suspect: map[string]bool{}, localPods: map[string]localPod{}, ready: make(chan struct{}),
+		model: newModel(cfg.Node, cfg.Ranges), suspect: map[string]bool{}, localPods: map[string]localPod{}, ready: make(chan struct{}),
 	}
 }
 
@@ -375,7 +377,7 @@ func (t *DataPlane) initialize(ctx context.Context) {
 	maps.DeleteFunc(t.demands, func(key state.Key, _ *demand) bool { return t.model.services[key] == nil })
 	t.peers, t.tunnels = t.returnPeers(), t.tunneled()
 	cfg := loadbalancer.Config{
-		Pods: object.PodRange, Services: object.ServiceRange, Resolver: Resolver, Tunnel: object.TunnelPort, TunnelID: t.cfg.Network, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
+		Pods: t.cfg.Ranges.Pods(), Services: t.cfg.Ranges.Services(), Resolver: Resolver, Tunnel: object.TunnelPort, TunnelID: t.cfg.Network, TunnelLink: overlay.VXLANLink, Tunneled: t.tunnels,
 		EncryptedLink: t.encryptedLink(), Nodes: t.model.addresses(), LocalPods: t.pods(), Policy: t.policy(), Peers: t.peers, Floating: t.model.floating(), Frontends: map[loadbalancer.Frontend]loadbalancer.Service{},
 		Aliases: t.aliases(), Router: routernet.LocalAddr, RouterSource: t.model.routerSource(),
 	}
@@ -530,7 +532,7 @@ func (t *DataPlane) watchGossip(ctx context.Context) error {
 // setOverlay sets up the routes and tunnels to the other nodes. The caller holds mu.
 func (t *DataPlane) setOverlay(ctx context.Context) {
 	cfg := overlay.Config{
-		Mode: t.cfg.Mode, Pods: object.PodRange, Services: object.ServiceRange, Network: t.cfg.Network, Port: object.TunnelPort,
+		Mode: t.cfg.Mode, Pods: t.cfg.Ranges.Pods(), Services: t.cfg.Ranges.Services(), Network: t.cfg.Network, Port: object.TunnelPort,
 		Resolver: Resolver, Router: routernet.LocalAddr, Self: overlay.Peer{Name: t.cfg.Node, Addr: t.cfg.Address},
 	}
 	for name, n := range t.model.nodes {
@@ -540,7 +542,7 @@ func (t *DataPlane) setOverlay(ctx context.Context) {
 		case n.addr.IsValid() && len(n.blocks) > 0:
 			peer := overlay.Peer{Name: name, Addr: n.addr, Blocks: n.blocks, Key: n.key, Tunnel: fallsBack(t.model.nodes[t.cfg.Node].mode, n.mode)}
 			if n.mode != "" {
-				peer.Probe = n.probeAddrs()[netprobe.Secondary]
+				peer.Probe = t.probeAddrs(n)[netprobe.Secondary]
 			}
 			cfg.Peers = append(cfg.Peers, peer)
 		}

@@ -22,7 +22,7 @@ import (
 func (w *fixture) externalFrontends() any {
 	var out []string
 	for f, s := range w.table.Config().Frontends {
-		if s.External || f.Addr.IsValid() && !object.ServiceRange.Contains(f.Addr) {
+		if s.External || f.Addr.IsValid() && !netip.MustParsePrefix("10.96.0.0/16").Contains(f.Addr) {
 			out = append(out, fmt.Sprintf("%s %d %v%v %v", f.Addr, f.Port, s.Endpoints, s.Sources, s.Silent))
 		}
 	}

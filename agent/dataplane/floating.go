@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/lease"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/internal/notify"
 )
 
@@ -52,10 +53,10 @@ type announcement struct {
 	count int
 }
 
-func newFloating(host Floating, requestLeases func(context.Context, []lease.Claim, []lease.Claim) ([]netip.Addr, error), log *slog.Logger) *floating {
+func newFloating(host Floating, requestLeases func(context.Context, []lease.Claim, []lease.Claim) ([]netip.Addr, error), ranges networking.Ranges, log *slog.Logger) *floating {
 	return &floating{
 		host: host, requestLeases: requestLeases, log: log, wake: notify.New(), start: time.Now(),
-		networks: hostNetworks{host: host, log: log},
+		networks: hostNetworks{host: host, ranges: ranges, log: log},
 		prober:   conflictProber{host: host, log: log, probes: map[netip.Addr]*probe{}},
 		leases:   lease.NewAddressHolder(), held: map[netip.Addr]uint64{}, announced: map[netip.Addr]announcement{},
 	}

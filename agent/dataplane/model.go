@@ -21,6 +21,7 @@ import (
 type model struct {
 	self             string       // this node's name
 	selfNode         *corev1.Node // this node's object; nil if it does not exist
+	ranges           networking.Ranges
 	nodes            map[string]node
 	services         map[state.Key]*service
 	deletedFrontends map[state.Key]map[loadbalancer.Frontend]loadbalancer.Service // frontends of deleted Services, until they are removed from the table
@@ -75,9 +76,9 @@ type modelDiff struct {
 	endpoints bool
 }
 
-func newModel(self string) *model {
+func newModel(self string, ranges networking.Ranges) *model {
 	return &model{
-		self: self, nodes: map[string]node{}, services: map[state.Key]*service{}, deletedFrontends: map[state.Key]map[loadbalancer.Frontend]loadbalancer.Service{},
+		self: self, ranges: ranges, nodes: map[string]node{}, services: map[state.Key]*service{}, deletedFrontends: map[state.Key]map[loadbalancer.Frontend]loadbalancer.Service{},
 		slices: map[state.Key]*discoveryv1.EndpointSlice{}, slicesByService: map[state.Key]map[state.Key]bool{},
 		endpointsByNode: map[string]map[state.Key]int{}, addrs: map[netip.Addr]int{}, policies: map[state.Key]*object.ResolvedNetworkPolicy{},
 		pools: map[string]*object.AddressPool{}, gateways: map[state.Key]*ingress.GatewayAddress{}, gatewayPorts: map[state.Key][]ingress.BoundPort{},
@@ -323,7 +324,7 @@ func (m *model) allowed(s *discoveryv1.EndpointSlice) *discoveryv1.EndpointSlice
 	out := *s
 	out.Endpoints = slices.DeleteFunc(slices.Clone(s.Endpoints), func(e discoveryv1.Endpoint) bool {
 		addr, ok := endpointAddr(&e)
-		return !ok || slices.Contains(nodes, addr) || object.PodRange.Contains(addr) && !slices.Contains(pods, addr.String())
+		return !ok || slices.Contains(nodes, addr) || m.ranges.Pods().Contains(addr) && !slices.Contains(pods, addr.String())
 	})
 	return &out
 }

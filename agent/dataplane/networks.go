@@ -23,8 +23,9 @@ const (
 // hostNetworks lists this host's subnets and gateways, so that pools do not allocate the addresses
 // that these reserve.
 type hostNetworks struct {
-	host Floating // nil if pool addresses are not supported
-	log  *slog.Logger
+	host   Floating // nil if pool addresses are not supported
+	ranges networking.Ranges
+	log    *slog.Logger
 
 	mu     sync.Mutex
 	cached []corev1.NodeAddress
@@ -41,7 +42,7 @@ func (h *hostNetworks) list() []corev1.NodeAddress {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.host != nil && time.Since(h.readAt) >= networksTTL {
-		if list, err := readNetworks(h.host); err != nil {
+		if list, err := readNetworks(h.host, h.ranges); err != nil {
 			h.log.Debug("cannot list subnets and gateways", "err", err)
 		} else {
 			h.cached, h.readAt = list, time.Now()
@@ -50,19 +51,19 @@ func (h *hostNetworks) list() []corev1.NodeAddress {
 	return slices.Clone(h.cached)
 }
 
-func readNetworks(host Floating) ([]corev1.NodeAddress, error) {
+func readNetworks(host Floating, ranges networking.Ranges) ([]corev1.NodeAddress, error) {
 	subnets, err := host.Subnets()
 	if err != nil {
 		return nil, err
 	}
-	gateways, err := host.Gateways(networking.PodRange)
+	gateways, err := host.Gateways(ranges.Pods())
 	if err != nil {
 		return nil, err
 	}
 	var out []corev1.NodeAddress
 	add := func(t corev1.NodeAddressType, p netip.Prefix) {
 		// A pool cannot contain these addresses anyway.
-		if a := p.Addr(); !networking.PodRange.Contains(a) && !networking.ServiceRange.Contains(a) && !a.IsLinkLocalUnicast() {
+		if a := p.Addr(); !ranges.Contains(a) && !a.IsLinkLocalUnicast() {
 			out = append(out, corev1.NodeAddress{Type: t, Address: p.String()})
 		}
 	}

@@ -101,7 +101,7 @@ func (m *model) poolListenerRules(r *object.ResolvedRule) []loadbalancer.Rule {
 // admitted removes the endpoints of s that the router must not use. The kernel enforces policies
 // too, but it drops packets, which would leave clients waiting for a timeout.
 func (m *model) admitted(s *service, endpoints []netip.AddrPort) []netip.AddrPort {
-	access := routernet.NewAccess(s.Namespace, slices.Collect(maps.Values(m.policies)))
+	access := routernet.NewAccess(s.Namespace, slices.Collect(maps.Values(m.policies)), m.ranges)
 	return slices.DeleteFunc(endpoints, func(at netip.AddrPort) bool { return access.Check(at, len(s.Spec.Selector) > 0) != nil })
 }
 

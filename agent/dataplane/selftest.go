@@ -6,19 +6,20 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/dataplane/selftest"
-	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/runtime/loadbalancer"
 	"github.com/skein-dev/skein/runtime/netprobe"
 )
 
-// probeFrontend is the Service that the self-test probes. No real Service gets its address.
-var probeFrontend = loadbalancer.Frontend{Addr: object.ServiceRange.Addr(), Protocol: loadbalancer.TCP, Port: netprobe.Port}
+// probeFrontend returns the Service that the self-test probes. No real Service gets its address.
+func (t *DataPlane) probeFrontend() loadbalancer.Frontend {
+	return loadbalancer.Frontend{Addr: t.cfg.Ranges.Services().Addr(), Protocol: loadbalancer.TCP, Port: netprobe.Port}
+}
 
 // probeAddrs returns the addresses of a node's probe namespaces, by netprobe.Endpoint.
-func (n node) probeAddrs() [2]netip.Addr {
-	primary, secondary := object.ProbeAddresses(n.blocks[0])
+func (t *DataPlane) probeAddrs(n node) [2]netip.Addr {
+	primary, secondary := t.cfg.Ranges.ProbeAddresses(n.blocks[0])
 	return [2]netip.Addr{primary, secondary}
 }
 
@@ -29,7 +30,7 @@ func (t *DataPlane) probePods() []loadbalancer.Pod {
 	if !t.cfg.SelfTest || len(self.blocks) == 0 {
 		return nil
 	}
-	addrs := self.probeAddrs()
+	addrs := t.probeAddrs(self)
 	return []loadbalancer.Pod{
 		{Addr: addrs[netprobe.Primary], Link: netprobe.Primary.Link()},
 		{Addr: addrs[netprobe.Secondary], Link: netprobe.Secondary.Link()},
@@ -40,7 +41,7 @@ func (t *DataPlane) probePods() []loadbalancer.Pod {
 func (t *DataPlane) addProbeService(frontends map[loadbalancer.Frontend]loadbalancer.Service) {
 	if pods := t.probePods(); pods != nil {
 		to := netip.AddrPortFrom(pods[netprobe.Secondary].Addr, netprobe.Port)
-		frontends[probeFrontend] = loadbalancer.Service{Endpoints: []netip.AddrPort{to}, Uncounted: true}
+		frontends[t.probeFrontend()] = loadbalancer.Service{Endpoints: []netip.AddrPort{to}, Uncounted: true}
 	}
 }
 
@@ -57,7 +58,7 @@ func (t *DataPlane) updateTopology() {
 	for name, n := range t.model.nodes {
 		if name != t.cfg.Node && n.answersProbes && n.addr.IsValid() && len(n.blocks) > 0 {
 			path, _ := t.cfg.Overlay.Path(name)
-			peers = append(peers, selftest.Peer{Name: name, Addr: n.addr, Probes: n.probeAddrs(), Path: path, Mode: n.mode})
+			peers = append(peers, selftest.Peer{Name: name, Addr: n.addr, Probes: t.probeAddrs(n), Path: path, Mode: n.mode})
 		}
 	}
 	var err error
@@ -65,8 +66,8 @@ func (t *DataPlane) updateTopology() {
 		err = errors.New(t.lastOverlayErr)
 	}
 	t.topology.Store(&selftest.Topology{
-		Local:   netprobe.Config{Addrs: self.probeAddrs(), MTU: t.MTU(), Resolver: Resolver, Domain: podspec.ClusterDomain},
-		Service: probeFrontend.Addr, Link: t.cfg.Overlay.Link(), Peers: selftest.SelectPeers(t.cfg.Address, peers), Err: err,
+		Local:   netprobe.Config{Addrs: t.probeAddrs(self), MTU: t.MTU(), Resolver: Resolver, Domain: podspec.ClusterDomain},
+		Service: t.probeFrontend().Addr, Link: t.cfg.Overlay.Link(), Peers: selftest.SelectPeers(t.cfg.Address, peers), Err: err,
 	})
 }
 

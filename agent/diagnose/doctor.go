@@ -39,6 +39,8 @@ func (dg *Diagnoser) Doctor(ctx context.Context) (*skeinv1.DoctorResponse, error
 	compareAnswers(answers, pods, out)
 	out.Summary = append(out.Summary, fmt.Sprintf("%d nodes: Service table, routes, addresses and DNS names on each, and connectivity to "+
 		"each node that has Pods (%d)", len(answers), len(pods)))
+	ranges := dg.Cfg.Cluster.Ranges
+	out.Summary = append(out.Summary, fmt.Sprintf("the Pod range %s and the Service range %s, against each node's addresses and routes", ranges.Pods(), ranges.Services()))
 	slices.SortStableFunc(out.Findings, func(a, b *skeinv1.Finding) int {
 		switch {
 		case a.GetNode() < b.GetNode():

@@ -28,8 +28,9 @@ func selfTestFindings(node string, answers map[string]*skeinv1.InspectResponse) 
 // unreachedHint returns the advice for a node that gets no answer from a Pod on peer.
 func unreachedHint(node, peer string, answers map[string]*skeinv1.InspectResponse) string {
 	involvesPeer := func(p *skeinv1.NetworkProblem) bool { return slices.Contains(p.GetPeers(), peer) }
+	blocksClients := func(p *skeinv1.NetworkProblem) bool { return p.GetReason() == core.ReasonClientsBlocked }
 	switch path := answers[node].GetPaths()[peer]; {
-	case blocksProbes(answers[peer]):
+	case blocksProbes(answers[peer]), slices.ContainsFunc(answers[peer].GetProblems(), blocksClients):
 		return "fix the problem reported for " + peer + " first"
 	case slices.ContainsFunc(answers[node].GetProblems(), involvesPeer):
 		return "fix the problem reported for " + node + " first"

@@ -3,6 +3,7 @@ package diagnose
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
@@ -174,3 +175,5 @@ func (f *facts) Leaderless(node string) *kind.Leaderless {
 	}
 	return out
 }
+
+func (f *facts) PodRange() netip.Prefix { return f.Cfg.Cluster.Ranges.Pods() }

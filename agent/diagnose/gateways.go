@@ -136,7 +136,7 @@ func (f *facts) explainGateway(report *gateway.Report) *kind.Explanation {
 			e.Add("service", e.Now, "service/"+svc.Name+" has no ready endpoints",
 				fmt.Sprintf(`For details, run "skein -n %s explain svc/%s".`, svc.Namespace, svc.Name))
 		}
-		if problem := routernet.PolicyProblem(f.Cfg.Consensus.Store(), svc.Namespace, svc.Name, target.Port); problem != "" {
+		if problem := routernet.PolicyProblem(f.Cfg.Consensus.Store(), f.Cfg.Cluster.Ranges, svc.Namespace, svc.Name, target.Port); problem != "" {
 			e.Add("policy", e.Now, "The router cannot reach service/"+svc.Name, problem)
 		}
 	}

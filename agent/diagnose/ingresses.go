@@ -15,7 +15,7 @@ func (dg *Diagnoser) siteResolver() *sites.Resolver {
 
 // relateIngress adds the rules and the issues of an Ingress to its description.
 func (dg *Diagnoser) relateIngress(out *printer.Related, key state.Key) {
-	report := dg.siteResolver().Diagnose(key)
+	report := dg.siteResolver().Diagnose(key, dg.Cfg.Cluster.Ranges)
 	out.Hosts = report.Hosts
 	for _, issue := range report.Issues {
 		out.Warnings = append(out.Warnings, issue.Message)
@@ -26,7 +26,7 @@ func (dg *Diagnoser) relateIngress(out *printer.Related, key state.Key) {
 func (dg *Diagnoser) summarizeIngresses(o *Overview, ingresses []*state.Row) error {
 	r, sources := dg.siteResolver(), dg.newPodSources()
 	for _, row := range ingresses {
-		report := r.Diagnose(row.Key)
+		report := r.Diagnose(row.Key, dg.Cfg.Cluster.Ranges)
 		var rules []route.Rule
 		for _, h := range report.Hosts {
 			rules = append(rules, h.Rules...)

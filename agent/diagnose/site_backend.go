@@ -35,7 +35,7 @@ func (c *siteChecker) checkRules(t *siteTarget, rules []route.Rule) error {
 		if err := c.checkService(t, target); err != nil {
 			return err
 		}
-		if problem := routernet.PolicyProblem(c.Cfg.Consensus.Store(), target.Namespace, target.Service, target.Port); problem != "" {
+		if problem := routernet.PolicyProblem(c.Cfg.Consensus.Store(), c.Cfg.Cluster.Ranges, target.Namespace, target.Service, target.Port); problem != "" {
 			t.add("policy", checkProblem, "%s", problem).Hint = fmt.Sprintf(`edit the policy with "skein -n %s edit networkpolicy NAME"`, target.Namespace)
 		}
 	}

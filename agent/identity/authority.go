@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"math/big"
+	"net/url"
 	"regexp"
 	"time"
 )
@@ -38,6 +39,16 @@ type Authority struct {
 
 // NewAuthority creates the CA of a new cluster, valid for ten years from now.
 func NewAuthority(clusterID string, now time.Time, rand io.Reader) (*Authority, error) {
+	return NewAuthorityWithSettings(clusterID, nil, now, rand)
+}
+
+// settingsURI is the name in the CA certificate whose query holds the cluster's settings.
+var settingsURI = url.URL{Scheme: "skein", Opaque: "settings"}
+
+// NewAuthorityWithSettings is like NewAuthority, but also records settings that never change. Like
+// the cluster ID, they are part of the certificate. Every node therefore has them before it opens
+// its store, and a joining node can verify them with its token before it is enrolled.
+func NewAuthorityWithSettings(clusterID string, settings url.Values, now time.Time, rand io.Reader) (*Authority, error) {
 	if clusterID == "" {
 		return nil, errors.New("create certificate authority: no cluster ID")
 	}
@@ -58,6 +69,11 @@ func NewAuthority(clusterID string, now time.Time, rand io.Reader) (*Authority, 
 		BasicConstraintsValid: true,
 		MaxPathLenZero:        true, // signs only node certificates, never another CA
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
+	}
+	if len(settings) > 0 {
+		uri := settingsURI
+		uri.RawQuery = settings.Encode()
+		template.URIs = []*url.URL{&uri}
 	}
 	der, err := x509.CreateCertificate(rand, template, template, key.Public(), key)
 	if err != nil {
@@ -97,6 +113,16 @@ func parseCA(der []byte) (*x509.Certificate, error) {
 		return nil, errors.New("not a certificate authority certificate")
 	}
 	return c, nil
+}
+
+// settingsOf returns the settings in a CA certificate.
+func settingsOf(ca *x509.Certificate) url.Values {
+	for _, uri := range ca.URIs {
+		if uri.Scheme == settingsURI.Scheme && uri.Opaque == settingsURI.Opaque {
+			return uri.Query()
+		}
+	}
+	return nil
 }
 
 // Certificate returns the CA certificate in DER form.

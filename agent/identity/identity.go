@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -140,6 +141,9 @@ func (id *Identity) Name() string { return id.name }
 
 // ClusterID returns the cluster ID from the CA certificate.
 func (id *Identity) ClusterID() string { return id.ca.Subject.Organization[0] }
+
+// Settings returns the settings that the cluster was created with.
+func (id *Identity) Settings() url.Values { return settingsOf(id.ca) }
 
 // CA returns the cluster's DER-encoded CA certificate.
 func (id *Identity) CA() []byte { return id.ca.Raw }

@@ -13,6 +13,8 @@ import (
 	"math/big"
 	"net"
 	"net/http"
+	"net/url"
+	"strconv"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -40,6 +42,10 @@ type Joiner struct {
 	Key       ed25519.PrivateKey
 	Dial      DialFunc
 	Now       func() time.Time // wall clock; defaults to time.Now
+	Format    uint32           // newest stored format that the node supports
+	// Accept, if not nil, is called with the cluster's settings before the node asks to join. An
+	// error ends the attempt.
+	Accept func(settings url.Values) error
 }
 
 // Join uses a token to ask the node at addr to admit this node. Both the server's certificate and
@@ -63,7 +69,7 @@ func (n Joiner) Join(ctx context.Context, addr, token string) (*skeinv1.JoinResp
 	if err != nil {
 		return nil, err
 	}
-	j := joinAttempt{addr: addr, key: n.Key, name: n.Name, advertise: n.Advertise, token: t.String(), cert: cert, ca: t.ca, now: n.Now}
+	j := joinAttempt{addr: addr, key: n.Key, name: n.Name, advertise: n.Advertise, token: t.String(), cert: cert, ca: t.ca, now: n.Now, format: n.Format, accept: n.Accept}
 	return j.exchange(ctx, n.Dial)
 }
 
@@ -86,6 +92,9 @@ type joinAttempt struct {
 	cert *tls.Certificate // proves possession of key
 	ca   [32]byte         // SHA-256 of the trusted CA
 	now  func() time.Time
+
+	format uint32
+	accept func(settings url.Values) error // may be nil
 }
 
 func (j joinAttempt) exchange(ctx context.Context, base DialFunc) (*skeinv1.JoinResponse, error) {
@@ -97,6 +106,12 @@ func (j joinAttempt) exchange(ctx context.Context, base DialFunc) (*skeinv1.Join
 	}
 	wrapped := newConn(conn, ProtoJoin, nil)
 	defer wrapped.abort() // the response is fully read or no longer needed
+	ca := conn.ConnectionState().PeerCertificates[1]
+	if j.accept != nil {
+		if err := j.accept(settingsOf(ca)); err != nil {
+			return nil, err
+		}
+	}
 	pub, err := x509.MarshalPKIXPublicKey(j.key.Public())
 	if err != nil {
 		return nil, fmt.Errorf("marshal the node's key: %w", err)
@@ -105,11 +120,11 @@ func (j joinAttempt) exchange(ctx context.Context, base DialFunc) (*skeinv1.Join
 	defer transport.CloseIdleConnections()
 	client := skeinv1connect.NewJoinServiceClient(connect.NewClient(connecthttp.NewTransport(
 		newHTTPClient(transport), "http://"+ServerName, connecthttp.WithReadMaxBytes(1<<20))))
-	res, err := client.Join(ctx, &skeinv1.JoinRequest{Token: j.token, Name: j.name, PublicKey: pub, Advertise: j.advertise})
+	res, err := client.Join(ctx, &skeinv1.JoinRequest{Token: j.token, Name: j.name, PublicKey: pub, Advertise: j.advertise, FormatVersion: strconv.FormatUint(uint64(j.format), 10)})
 	if err != nil {
 		return nil, fmt.Errorf("join via %s: %w", j.addr, err)
 	}
-	if err := j.check(res, conn.ConnectionState().PeerCertificates[1]); err != nil {
+	if err := j.check(res, ca); err != nil {
 		return nil, fmt.Errorf("join via %s: %w", j.addr, err)
 	}
 	return res, nil

@@ -97,6 +97,8 @@ func upCommand() *cli.Command {
 			&cli.IntFlag{Name: "port", Usage: "API `PORT` on 127.0.0.1 (default: 7380, or the current port)"},
 			&cli.StringFlag{Name: "pod-network", Usage: "Pod network `MODE`, as in \"skeind run\""},
 			&cli.BoolFlag{Name: "encrypt-pods", Usage: `encrypt Pod traffic, as in "skeind run"`},
+			&cli.StringFlag{Name: "pod-cidr", Usage: "address `RANGE` of Pods, as in \"skeind run\""},
+			&cli.StringFlag{Name: "service-cidr", Usage: "address `RANGE` of Services, as in \"skeind run\""},
 			&cli.StringFlag{Name: "node-prefix", Usage: "name the nodes `PREFIX`1, PREFIX2, … (default: n)"},
 			&cli.IntFlag{Name: "max-pods", Usage: "maximum `NUMBER` of Pods per node, as in \"skeind run\""},
 			&cli.StringFlag{Name: "disk", Usage: "give each node a virtual disk of this `SIZE`, such as 2G, for use with \"lab disk\""},
@@ -124,6 +126,11 @@ func upCommand() *cli.Command {
 			}
 			if c.IsSet("max-pods") {
 				o.AgentFlags = append(o.AgentFlags, "--max-pods", c.String("max-pods"))
+			}
+			for _, name := range []string{"pod-cidr", "service-cidr"} {
+				if c.IsSet(name) {
+					o.InitFlags = append(o.InitFlags, "--"+name, c.String(name))
+				}
 			}
 			if err := Up(c.Context, o); err != nil {
 				return err

@@ -23,6 +23,7 @@ type state struct {
 	Port       int        `json:"port"`            // API port on the host's loopback interface
 	Disk       int64      `json:"disk,omitempty"`  // size of each node's virtual disk in bytes; 0 for none
 	AgentFlags []string   `json:"agent,omitempty"` // extra flags for every agent
+	InitFlags  []string   `json:"init,omitempty"`  // extra flags for the agent that creates the cluster
 	Nodes      []*node    `json:"nodes"`
 	Partitions [][]string `json:"cuts,omitempty"` // groups of nodes that cannot reach each other
 

@@ -29,6 +29,7 @@ type Options struct {
 	Port       int
 	Disk       int64     // size of each node's virtual disk in bytes; default none
 	AgentFlags []string  // extra flags for every agent
+	InitFlags  []string  // extra flags for the agent that creates the cluster
 	Out        io.Writer // receives progress messages
 
 	NodePrefix  string             // prefix of node names in a new lab; empty for n1, n2, …
@@ -104,6 +105,12 @@ func (l *Lab) configure(o Options) error {
 	if len(o.AgentFlags) > 0 {
 		l.AgentFlags = o.AgentFlags
 	}
+	if len(o.InitFlags) > 0 {
+		if slices.ContainsFunc(l.Nodes, func(n *node) bool { return n.Joined }) && !slices.Equal(o.InitFlags, l.InitFlags) {
+			return usageError(`delete it first with "skeind lab down`+l.nameFlag()+"\"", "lab %q already exists with a different --pod-cidr or --service-cidr", l.Name)
+		}
+		l.InitFlags = o.InitFlags
+	}
 	if o.NAT && !l.NAT && len(l.Nodes) > 0 {
 		return usageError(`delete it first with "skeind lab down`+l.nameFlag()+"\"", "lab %q already exists without NAT", l.Name)
 	}
@@ -143,7 +150,7 @@ func (l *Lab) launch(ctx context.Context) error {
 	var first []*launch
 	if len(joined) == 0 {
 		l.printf("creating a cluster on %s", unjoined[0].Name)
-		w, err := l.start(unjoined[0], "--init")
+		w, err := l.start(unjoined[0], append([]string{"--init"}, l.InitFlags...)...)
 		if err != nil {
 			return err
 		}

@@ -58,6 +58,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/workload/statefulset"
 	"github.com/skein-dev/skein/agent/lease"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/agent/store"
@@ -116,6 +117,7 @@ type Config struct {
 	Sealer     object.Sealer // encrypts Secrets; nil if there are none
 	Random     func() uint64
 	Format     func() uint32 // stored format that all nodes support; nil means the newest
+	Ranges     networking.Ranges
 	Logger     *slog.Logger
 }
 
@@ -162,7 +164,7 @@ type leadership struct {
 func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	t := controller.NewTerm(controller.Config{
 		Name: l.cfg.Name, Consensus: l.cfg.Consensus, Load: l.cfg.Load, Now: l.cfg.Now,
-		UID: l.cfg.UID, Sealer: l.cfg.Sealer, Random: l.cfg.Random, Format: l.cfg.Format, Admitter: l.cfg.Admitter,
+		UID: l.cfg.UID, Sealer: l.cfg.Sealer, Random: l.cfg.Random, Format: l.cfg.Format, Ranges: l.cfg.Ranges, Admitter: l.cfg.Admitter,
 	}, log)
 	owners := workload.Planners{}
 	gc := gc.New(t, owners)

@@ -30,7 +30,7 @@ func TestEndpointValidation(t *testing.T) {
 	const slice = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: db-1, labels: {kubernetes.io/service-name: db}}, addressType: IPv4, endpoints: [{addresses: [ADDR]}], ports: [{port: 5432}]}"
 	const endpoints = "{apiVersion: v1, kind: Endpoints, metadata: {name: db}, subsets: [{addresses: [{ip: ADDR}], ports: [{port: 5432}]}]}"
 	for addr, want := range map[string]string{
-		"192.0.2.7": "", "127.0.0.1": "is a loopback address", "169.254.1.7": "is link-local", "10.96.0.1": "is in the Service range",
+		"192.0.2.7": "", "127.0.0.1": "is a loopback address", "169.254.1.7": "is link-local",
 		"0.0.0.0": "is not a host address", "224.0.0.1": "is a multicast or reserved address", "db.example.com": "is not an IP address", "'2001:db8::1'": "only IPv4 is supported",
 		"'::ffff:127.0.0.1'": "only IPv4 is supported",
 	} {

@@ -114,8 +114,6 @@ func TestServiceErrors(t *testing.T) {
 		{"type: NodePort\n  clusterIP: 10.96.7.7", "type: ExternalName"},
 		{"type: NodePort", "type: NodePort\n  externalName: x"},
 		{"10.96.7.7", "None"},
-		{"10.96.7.7", "10.64.0.1"},
-		{"10.96.7.7", "10.96.0.0"},
 		{"10.96.7.7", "fd00::1"},
 		{"10.96.7.7", "10.96.7.7\n  clusterIPs: [10.96.7.8]"},
 		{"10.96.7.7", "10.96.7.7\n  clusterIPs: [10.96.7.7, 10.96.7.8]"},

@@ -306,8 +306,8 @@ var NeverKinds = map[string]string{
 	"ResourceClaimTemplate":          "request cpu and memory only; devices cannot be allocated",
 	"ResourceSlice":                  "request cpu and memory only; devices cannot be allocated",
 	"DeviceClass":                    "request cpu and memory only; devices cannot be allocated",
-	"ServiceCIDR":                    "Service addresses are always allocated from 10.96.0.0/16",
-	"IPAddress":                      "Service addresses are always allocated from 10.96.0.0/16",
+	"ServiceCIDR":                    "Service addresses are allocated from the range that was set when the cluster was created",
+	"IPAddress":                      "Service addresses are allocated from the range that was set when the cluster was created",
 	"MutatingAdmissionPolicy":        "validate manifests before you apply them",
 	"MutatingAdmissionPolicyBinding": "validate manifests before you apply them",
 }

@@ -37,28 +37,8 @@ func AgentPorts(n *corev1.Node) []HostPort {
 	return out
 }
 
-// The address ranges of Pods and Services. They are reserved for the cluster; no node may have a
-// host address in them.
-var (
-	PodRange     = networking.PodRange
-	ServiceRange = networking.ServiceRange
-)
-
-// ProbeRange is the last part of PodRange. It is not assigned to nodes. It holds one address for
-// each Pod address block, which the network self-test uses.
-var ProbeRange = netip.MustParsePrefix("10.79.240.0/20")
-
-// ProbeAddresses returns the addresses of a node's two self-test namespaces, given the node's first
-// block. The primary address is the last in the block. It is never assigned to a Pod but is routed
-// like a Pod address. The secondary address is in ProbeRange, and other nodes always reach it
-// through VXLAN.
-func ProbeAddresses(block netip.Prefix) (primary, secondary netip.Addr) {
-	b, base := block.Masked().Addr().As4(), ProbeRange.Addr().As4()
-	return netip.AddrFrom4([4]byte{b[0], b[1], b[2], 255}), netip.AddrFrom4([4]byte{base[0], base[1], base[2] | b[1]&0x0f, b[2]})
-}
-
 // PodCIDRBits is the prefix length of a node's Pod address block, which holds 254 addresses.
-const PodCIDRBits = 24
+const PodCIDRBits = networking.PodCIDRBits
 
 // PodCIDRs returns the blocks from which a node's Pod addresses are allocated.
 func PodCIDRs(n *corev1.Node) []netip.Prefix {

@@ -22,6 +22,7 @@ var PodLabels = labels.Set{"app.kubernetes.io/name": "skein-router"}
 // Access decides which endpoints the router may use for the Ingresses of one namespace. The
 // decision does not depend on the node, so a request gets the same result on every node.
 type Access struct {
+	ranges  networking.Ranges
 	ingress []*object.ResolvedNetworkPolicy // the namespace's ingress policies
 	// egress holds the namespace's egress policies. It is nil unless one of them selects all Pods
 	// in the namespace.
@@ -31,8 +32,8 @@ type Access struct {
 
 // NewAccess returns the Access for a namespace. Policies that do not apply to the namespace or to
 // the router are ignored.
-func NewAccess(namespace string, policies []*object.ResolvedNetworkPolicy) Access {
-	var a Access
+func NewAccess(namespace string, policies []*object.ResolvedNetworkPolicy, ranges networking.Ranges) Access {
+	a := Access{ranges: ranges}
 	restricted := false
 	for _, p := range policies {
 		if p.Namespace == namespace && p.Spec.Ingress != nil {
@@ -68,19 +69,19 @@ type Denial struct {
 }
 
 // reserved holds the address ranges that nodes translate or that cannot belong to a host.
-var reserved = []netip.Prefix{networking.ServiceRange, netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("240.0.0.0/4")}
+var reserved = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/8"), netip.MustParsePrefix("240.0.0.0/4")}
 
 // Check returns nil if the router may use an endpoint. selected is true if the endpoint comes from
 // the Service's selector, and false if it comes from a user-managed EndpointSlice.
 func (a Access) Check(endpoint netip.AddrPort, selected bool) *Denial { //nolint:revive // selected describes the input; it is not a mode switch
 	addr := endpoint.Addr()
-	if !addr.IsGlobalUnicast() || slices.ContainsFunc(reserved, func(p netip.Prefix) bool { return p.Contains(addr) }) {
+	if !addr.IsGlobalUnicast() || a.ranges.Services().Contains(addr) || slices.ContainsFunc(reserved, func(p netip.Prefix) bool { return p.Contains(addr) }) {
 		return &Denial{Endpoint: endpoint}
 	}
 	if !allowsEgress(a.router, endpoint) {
 		return &Denial{Endpoint: endpoint, Policies: sorted(a.router), Egress: true}
 	}
-	if !selected && !networking.PodRange.Contains(addr) && !allowsEgress(a.egress, endpoint) {
+	if !selected && !a.ranges.Pods().Contains(addr) && !allowsEgress(a.egress, endpoint) {
 		return &Denial{Endpoint: endpoint, Policies: sorted(a.egress), Egress: true}
 	}
 	var isolating []*object.ResolvedNetworkPolicy

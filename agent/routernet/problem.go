@@ -21,7 +21,7 @@ import (
 
 // PolicyProblem explains why the router may not use some endpoints of a Service port, and gives the
 // rule to add. It returns "" if the router may use all of them. port is a name or a number.
-func PolicyProblem(r Reader, namespace, service, port string) string {
+func PolicyProblem(r Reader, ranges networking.Ranges, namespace, service, port string) string {
 	policies := list[object.ResolvedNetworkPolicy](r, object.KindResolvedNetworkPolicy, namespace, "")
 	if namespace != ingress.SystemNamespace {
 		policies = append(policies, list[object.ResolvedNetworkPolicy](r, object.KindResolvedNetworkPolicy, ingress.SystemNamespace, "")...)
@@ -33,7 +33,7 @@ func PolicyProblem(r Reader, namespace, service, port string) string {
 	if svc == nil {
 		return ""
 	}
-	access := NewAccess(namespace, policies)
+	access := NewAccess(namespace, policies, ranges)
 	var first *Denial
 	total, denied := 0, 0
 	for _, slice := range list[discoveryv1.EndpointSlice](r, object.KindEndpointSlice, namespace, object.LabelIndex(object.LabelServiceName, service)) {
@@ -53,7 +53,7 @@ func PolicyProblem(r Reader, namespace, service, port string) string {
 	if denied < total {
 		target = fmt.Sprintf("%d of the %d endpoints of %s", denied, total, target)
 	}
-	return describe(r, first, target)
+	return describe(r, ranges.Pods(), first, target)
 }
 
 // endpointsOf returns the endpoints in a slice for a port of its Service, except terminating ones.
@@ -92,12 +92,12 @@ func targetPort(svc *corev1.Service, slice *discoveryv1.EndpointSlice, port stri
 }
 
 // describe formats a denial. target names the blocked endpoints.
-func describe(r Reader, d *Denial, target string) string {
+func describe(r Reader, pods netip.Prefix, d *Denial, target string) string {
 	policy, port := d.Policies[0], d.Endpoint.Port()
 	if d.Egress {
 		return fmt.Sprintf("NetworkPolicy %s/%s does not allow connections to %s, so the router cannot use %s; "+
 			"add this rule to the policy's spec.egress: {to: [%s], ports: [{port: %d}]}",
-			policy.Namespace, policy.Name, d.Endpoint, target, egressPeer(d), port)
+			policy.Namespace, policy.Name, d.Endpoint, target, egressPeer(d, pods), port)
 	}
 	note := ""
 	for _, p := range d.Policies {
@@ -111,8 +111,8 @@ func describe(r Reader, d *Denial, target string) string {
 		policy.Namespace, policy.Name, port, target, note, corev1.LabelMetadataName, ingress.SystemNamespace, port)
 }
 
-func egressPeer(d *Denial) string {
-	if networking.PodRange.Contains(d.Endpoint.Addr()) {
+func egressPeer(d *Denial, pods netip.Prefix) string {
+	if pods.Contains(d.Endpoint.Addr()) {
 		return "{namespaceSelector: {}}"
 	}
 	return fmt.Sprintf("{ipBlock: {cidr: %s/32}}", d.Endpoint.Addr())

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/agent/object/networking"
 )
 
 // ProxySources returns the address ranges of the peers that must send a PROXY protocol header. A
@@ -13,14 +12,14 @@ import (
 // node's. The Pod range and the node addresses are therefore excluded from any wider range, such as
 // the 10.0.0.0/8 of a provider's network. A node address or a part of the Pod range is included
 // only if the spec lists it explicitly.
-func ProxySources(spec *ingress.RouterSpec, nodes []netip.Addr) []netip.Prefix {
+func ProxySources(spec *ingress.RouterSpec, pods netip.Prefix, nodes []netip.Addr) []netip.Prefix {
 	var out []netip.Prefix
 	for _, text := range spec.ProxyProtocol {
 		source, ok := ingress.ParseSource(text)
 		if !ok {
 			continue // validated
 		}
-		inside := []netip.Prefix{networking.PodRange}
+		inside := []netip.Prefix{pods}
 		for _, addr := range nodes {
 			inside = append(inside, netip.PrefixFrom(addr, addr.BitLen()))
 		}

@@ -27,7 +27,7 @@ func TestProxySources(t *testing.T) {
 		{"10.64.0.0/12", "10.64.0.1", true},
 		{"::/0", "2001:db8::1", true},
 	} {
-		sources := ProxySources(&ingress.RouterSpec{ProxyProtocol: []string{tt.source}}, nodes)
+		sources := ProxySources(&ingress.RouterSpec{ProxyProtocol: []string{tt.source}}, netip.MustParsePrefix("10.64.0.0/12"), nodes)
 		if got := slices.ContainsFunc(sources, func(p netip.Prefix) bool { return p.Contains(netip.MustParseAddr(tt.peer)) }); got != tt.want {
 			t.Errorf("ProxySources(%s) includes %s = %v, want %v", tt.source, tt.peer, got, tt.want)
 		}

@@ -39,10 +39,7 @@ func PoolListener(port uint16) netip.AddrPort {
 // address block. The address is shared with the self-test, which never connects to Pods. It is
 // routed like a Pod address in every network mode. Unlike with the node's own addresses, no other
 // traffic is translated to it.
-func SourceAddr(block netip.Prefix) netip.Addr {
-	primary, _ := object.ProbeAddresses(block)
-	return primary
-}
+func SourceAddr(block netip.Prefix) netip.Addr { return networking.LastAddress(block) }
 
 // A Reader reads stored objects. It is implemented by state.Store.
 type Reader interface {

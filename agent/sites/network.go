@@ -62,7 +62,7 @@ func (a *Addresses) For(report *Report) []string {
 
 // Diagnose is like Check, but also reports the backends that NetworkPolicies prevent the router
 // from reaching. These issues depend on the current Pods, so they do not affect Sites.
-func (r *Resolver) Diagnose(key state.Key) Report {
+func (r *Resolver) Diagnose(key state.Key, ranges networking.Ranges) Report {
 	report := r.check(key)
 	seen := map[string]bool{}
 	for _, h := range report.Hosts {
@@ -71,7 +71,7 @@ func (r *Resolver) Diagnose(key state.Key) Report {
 				continue
 			}
 			seen[rule.Backend()] = true
-			if why := routernet.PolicyProblem(r.store, rule.Namespace, rule.Service, rule.Port); why != "" {
+			if why := routernet.PolicyProblem(r.store, ranges, rule.Namespace, rule.Service, rule.Port); why != "" {
 				message := fmt.Sprintf("backend %s:%s: %s", rule.Service, rule.Port, why)
 				report.Issues = append(report.Issues, Issue{Problem, ReasonBlockedByPolicy, message})
 			}

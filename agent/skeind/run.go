@@ -23,8 +23,10 @@ import (
 	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/lab"
 	"github.com/skein-dev/skein/agent/node/imagegc"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/skeind/payload"
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/runtime/overlay"
 	"github.com/skein-dev/skein/runtime/runc"
 	"github.com/skein-dev/skein/runtime/runc/server"
 	"github.com/skein-dev/skein/runtime/shim"
@@ -35,6 +37,9 @@ func runFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.BoolFlag{Name: "init", Usage: "create a cluster; with --join, create one only if none of the listed nodes belongs to a cluster", EnvVars: env("INIT")},
 		&cli.StringSliceFlag{Name: "addresses", Usage: "with --init, a `RANGE` of unused addresses for Services, such as 192.0.2.50-59", EnvVars: env("ADDRESSES")},
+		&cli.StringFlag{Name: "pod-cidr", Usage: "address `RANGE` of a new cluster's Pods, from /8 to /20 (default: " + networking.Ranges{}.Pods().String() + ")", EnvVars: env("POD_CIDR")},
+		&cli.StringFlag{Name: "service-cidr", Usage: "address `RANGE` of a new cluster's Services, from /16 to /24 (default: " + networking.Ranges{}.Services().String() + ")", EnvVars: env("SERVICE_CIDR")},
+		&cli.BoolFlag{Name: "allow-cidr-overlap", Usage: "accept host addresses and routes that overlap the Pod or Service range", EnvVars: env("ALLOW_CIDR_OVERLAP")},
 		&cli.StringSliceFlag{Name: "join", Usage: "`ADDRESS` of a node in the cluster to join", EnvVars: env("JOIN")},
 		&cli.StringFlag{Name: "token", Usage: "join `TOKEN`", EnvVars: env("TOKEN")},
 		&cli.StringFlag{Name: "token-file", Usage: "read the join token from `FILE`", EnvVars: env("TOKEN_FILE")},
@@ -294,6 +299,15 @@ func config(c *cli.Context) (agent.Config, error) {
 		}
 		cfg.Format = uint32(n)
 	}
+	if cfg.PodCIDR, err = addressRange(c, "pod-cidr"); err != nil {
+		return cfg, err
+	}
+	if cfg.ServiceCIDR, err = addressRange(c, "service-cidr"); err != nil {
+		return cfg, err
+	}
+	if !c.Bool("allow-cidr-overlap") {
+		cfg.HostNetworks = overlay.HostNetworks
+	}
 	if cfg.Listen, err = address("listen", c.String("listen")); err != nil {
 		return cfg, err
 	}
@@ -348,6 +362,15 @@ func address(flag, text string) (netip.AddrPort, error) {
 		return netip.ParseAddrPort("0.0.0.0:" + port)
 	}
 	return addr, &agent.UsageError{Text: fmt.Sprintf("--%s %q: must be IP:PORT, such as 192.0.2.10:7373", flag, text)}
+}
+
+// addressRange parses a flag in CIDR notation. It returns the zero value if the flag is empty.
+func addressRange(c *cli.Context, flag string) (netip.Prefix, error) {
+	var p netip.Prefix
+	if err := p.UnmarshalText([]byte(c.String(flag))); err != nil {
+		return p, &agent.UsageError{Text: fmt.Sprintf("--%s %q: must be one IPv4 range, such as 172.28.0.0/16", flag, c.String(flag))}
+	}
+	return p, nil
 }
 
 func logger(level, format string) (*slog.Logger, error) {

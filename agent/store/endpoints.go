@@ -70,7 +70,7 @@ func (s *Store) checkManualEndpoints(obj object.Object, before *state.Row) error
 		case err != nil: // reported by validation
 		case owners[a] != "":
 			problems = append(problems, text+" belongs to "+owners[a])
-		case networking.PodRange.Contains(a) && !slices.Contains(pods, text):
+		case s.cfg.Ranges.Pods().Contains(a) && !slices.Contains(pods, text):
 			problems = append(problems, text+" is in the Pod CIDR, but no Pod in namespace "+key.Namespace+" has that address")
 		}
 	}
@@ -152,7 +152,7 @@ func (s *Store) addressOwners() (out map[netip.Addr]string, primary []netip.Addr
 func (s *Store) podAddresses(namespace string, candidates []string) ([]string, error) {
 	if !slices.ContainsFunc(candidates, func(text string) bool {
 		a, err := netip.ParseAddr(text)
-		return err == nil && networking.PodRange.Contains(a)
+		return err == nil && s.cfg.Ranges.Pods().Contains(a)
 	}) {
 		return nil, nil
 	}

@@ -130,7 +130,7 @@ func (s *Store) ingressWarnings(objects ...object.Object) [][]string {
 			out[i] = s.classWarnings(r, class)
 			continue
 		}
-		check := r.Diagnose
+		check := func(key state.Key) sites.Report { return r.Diagnose(key, s.cfg.Ranges) }
 		if newPolicy[key.Namespace] { // the new NetworkPolicy is not resolved yet, and may allow the router's traffic
 			check = r.Check
 		}

@@ -93,6 +93,7 @@ var mutations = []step{
 var validations = []step{
 	{anyKind, func(s *Store, w *write) error { return s.checkFormat(w.next) }},
 	{anyKind, (*Store).checkOwnerFormat},
+	{kinds(object.KindService, object.KindAddressPool, object.KindEndpoints, object.KindEndpointSlice), (*Store).checkRanges},
 	{anyKind, (*Store).checkWriter},
 	{kinds(object.KindNamespace), (*Store).admitNamespace},
 	{anyKind, unlessRestoring((*Store).checkOwnersExist)},

@@ -157,7 +157,12 @@ func (a *serviceIPs) dropUnavailable(svc *corev1.Service) ([]string, error) {
 		svc.Spec.LoadBalancerIP = ""
 	}
 	svc.Spec.ExternalIPs = slices.DeleteFunc(svc.Spec.ExternalIPs, unavailable)
-	if a.owner(svc.Spec.ClusterIP, self) != "" {
+	addr, err := netip.ParseAddr(svc.Spec.ClusterIP)
+	outside := err == nil && !a.ranges.IsClusterIP(addr)
+	if outside {
+		dropped = append(dropped, fmt.Sprintf("cluster IP %s, because this cluster's --service-cidr is %s", addr, a.ranges.Services()))
+	}
+	if outside || a.owner(svc.Spec.ClusterIP, self) != "" {
 		svc.Spec.ClusterIP, svc.Spec.ClusterIPs = "", nil
 	}
 	for i := range svc.Spec.Ports {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
-	"net/netip"
 	"strings"
 	"sync"
 	"time"
@@ -33,6 +32,7 @@ type serviceIPs struct {
 	behindRouter  map[state.Key]bool    // restored Services that were waiting for the router's port
 	store         func() *state.Store
 	now           func() time.Time
+	ranges        networking.Ranges
 	canAwaitPorts bool // all nodes support Services that wait for a port
 }
 
@@ -48,6 +48,7 @@ func (s *Store) commitServices(ctx context.Context, plan func() (*logv1.Txn, err
 		}
 		a.pending, a.leaving, a.hostPorts, a.store, a.now = map[string]string{}, nil, nil, s.state, s.cfg.Now
 		a.applied, a.released, a.routerYields, a.behindRouter = nil, nil, false, nil
+		a.ranges = s.cfg.Ranges
 		a.canAwaitPorts = s.cfg.Format == nil || s.cfg.Format() >= networking.FormatPortWait
 		return plan()
 	})
@@ -151,16 +152,14 @@ func searchStart(text string, n uint32) uint32 {
 func svcName(self string) string { return strings.TrimPrefix(self, "service ") }
 
 func (a *serviceIPs) freeAddress(self string) (string, error) {
-	const n = 1<<16 - 2 // excluding the first and last address
-	base := object.ServiceRange.Addr().As4()
-	for i := range uint32(n) {
-		offset := (searchStart(svcName(self), n)+i)%n + 1
-		addr := netip.AddrFrom4([4]byte{base[0], base[1], byte(offset >> 8), byte(offset)}).String()
-		if addr != networking.APIServiceAddress && a.owner(addr, self) == "" {
-			return addr, nil
+	n := a.ranges.ClusterIPs()
+	for i := range n {
+		addr := a.ranges.ClusterIP((searchStart(svcName(self), n) + i) % n)
+		if addr != a.ranges.APIAddress() && a.owner(addr.String(), self) == "" {
+			return addr.String(), nil
 		}
 	}
-	return "", errorf(Exhausted, "", "no free address in %s; nothing was changed", object.ServiceRange)
+	return "", errorf(Exhausted, "", "no free address in %s; nothing was changed", a.ranges.Services())
 }
 
 func (a *serviceIPs) freePort(self string, p *corev1.ServicePort) (int32, error) {

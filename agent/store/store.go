@@ -18,6 +18,7 @@ import (
 	"github.com/skein-dev/skein/agent/crd"
 	"github.com/skein-dev/skein/agent/crd/conversion"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/webhook"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -36,6 +37,7 @@ type Config struct {
 	Log    Log
 	Sealer object.Sealer // encrypts Secrets; if nil, Secrets are unavailable
 	Format func() uint32 // newest writable format (see object.Format); nil means no limit
+	Ranges networking.Ranges
 	Now    func() time.Time
 	UID    func() string
 	Call   conversion.Caller // calls conversion webhooks; may be nil

@@ -134,7 +134,7 @@ var decisions = []decision{
 	warn("networks.*", "enable_ipv4", "the cluster's network is IPv4").except("true"),
 	warn("networks.*", "enable_ipv6", "the cluster's network is IPv4").except("false"),
 	warn("networks.*.ipam", "driver", "the cluster assigns addresses").except("default"),
-	warn("networks.*.ipam", "config options", "services without an ipv4_address have addresses in 10.64.0.0/12 and 10.96.0.0/16, and there is no gateway address"),
+	warn("networks.*.ipam", "config options", "services without an ipv4_address have addresses in the cluster's Pod and Service ranges, and there is no gateway address"),
 
 	// Storage.
 	honor(svc, "volumes volumes_from tmpfs devices secrets configs"),

@@ -159,8 +159,6 @@ func (c *converter) checkFixedAddress(s types.ServiceConfig, key string, owners 
 		c.refuse(at, "", "ipv4_address: %s is not a unicast IPv4 address", quote(text))
 	case c.oldCluster:
 		c.warn(at, "ipv4_address is ignored until all nodes are upgraded")
-	case netip.MustParsePrefix("10.64.0.0/12").Contains(addr), netip.MustParsePrefix("10.96.0.0/16").Contains(addr):
-		c.refuse(at, "choose an address outside 10.64.0.0/12 and 10.96.0.0/16", "ipv4_address: %s is reserved for the cluster's Pods and Services", addr)
 	case taken && other != s.Name:
 		c.refuse(at, "", "ipv4_address: %s is already the address of %s", addr, other)
 	default:

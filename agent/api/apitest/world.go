@@ -26,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -138,4 +139,15 @@ func (w *World) Put(obj object.Object) {
 	if _, err := w.Consensus.Commit(w.T.Context(), &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
 		w.T.Fatal(err)
 	}
+}
+
+// UseRanges gives the cluster other Pod and Service ranges. No request may be in progress.
+func (w *World) UseRanges(pods, services string) {
+	w.T.Helper()
+	ranges, err := networking.NewRanges(netip.MustParsePrefix(pods), netip.MustParsePrefix(services))
+	if err != nil {
+		w.T.Fatal(err)
+	}
+	w.Backend.Cfg.Cluster.Ranges = ranges
+	w.Backend.Store = w.Backend.NewStore()
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/audit"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
@@ -211,6 +212,7 @@ type Throttle struct {
 type Cluster struct {
 	ID         string
 	CA         []byte // DER
+	Ranges     networking.Ranges
 	GossipKeys func() [][]byte
 	// Advertise returns the address at which other nodes reach this one.
 	Advertise func() netip.AddrPort

@@ -10,7 +10,6 @@ import (
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 
-	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/agent/webhook"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -38,7 +37,7 @@ func New(cfg Config) *Server {
 // NewStore returns a Store backed by s.Cfg.
 func (s *Server) NewStore() *store.Store {
 	return store.New(store.Config{
-		Log: s.Cfg.Consensus, Sealer: s.Cfg.Sealer, Format: s.Cfg.Format, Now: s.Cfg.Now, UID: s.Cfg.UID,
+		Log: s.Cfg.Consensus, Sealer: s.Cfg.Sealer, Format: s.Cfg.Format, Now: s.Cfg.Now, UID: s.Cfg.UID, Ranges: s.Cfg.Cluster.Ranges,
 		Call: func(ctx context.Context, target admissionv1.WebhookClientConfig, request, response any) error {
 			return s.Webhooks.Call(ctx, target, request, response)
 		},
@@ -50,7 +49,7 @@ func (s *Server) Inspect(ctx context.Context, req *skeinv1.InspectRequest) (*ske
 	pods := map[string]netip.Addr{}
 	for node, text := range req.GetPods() {
 		addr, err := netip.ParseAddr(text)
-		if err != nil || !object.PodRange.Contains(addr) {
+		if err != nil || !s.Cfg.Cluster.Ranges.Pods().Contains(addr) {
 			return nil, BadRequest("%q is not a Pod address", text)
 		}
 		pods[node] = addr

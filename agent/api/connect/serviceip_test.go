@@ -33,7 +33,7 @@ func TestServiceAddressesAndPortsAreUnique(t *testing.T) {
 	before := map[string]string{}
 	for _, s := range w.Services() {
 		addr, err := netip.ParseAddr(s.Spec.ClusterIP)
-		if err != nil || !object.ServiceRange.Contains(addr) || len(s.Spec.ClusterIPs) != 1 {
+		if err != nil || !netip.MustParsePrefix("10.96.0.0/16").Contains(addr) || len(s.Spec.ClusterIPs) != 1 {
 			t.Errorf("%s has the address %q, want exactly one address in the Service range", s.Name, s.Spec.ClusterIP)
 		}
 		keys := []string{s.Spec.ClusterIP}

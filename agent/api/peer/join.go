@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strconv"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -16,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -115,6 +117,11 @@ func (s *Server) Enroll(ctx context.Context, req *skeinv1.JoinRequest) (*skeinv1
 	advertise, err := netip.ParseAddrPort(req.GetAdvertise())
 	if err != nil {
 		return nil, backend.BadRequest("invalid address %q: %v", req.GetAdvertise(), err)
+	}
+	// Earlier releases send no format. They would route the default ranges.
+	if format, _ := strconv.ParseUint(req.GetFormatVersion(), 10, 32); req.GetToken() != "" && format < networking.FormatRanges && s.Cfg.Cluster.Ranges != (networking.Ranges{}) {
+		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "install the cluster's version of skein on this node",
+			"this version of skein does not support the address ranges of the cluster")
 	}
 	if req.GetToken() == "" {
 		err = s.attest(req.GetName(), identity.Fingerprint(key))
@@ -230,6 +237,9 @@ func (s *Server) enrollWithToken(ctx context.Context, token identity.Token, name
 			return err
 		}
 		txn.Ops = append(txn.Ops, op)
+	case s.podRangeFull():
+		return backend.Errorf(connect.CodeInvalidArgument, backend.ExitFailed, `remove a node with "skein node rm", or create a cluster with a larger --pod-cidr`,
+			"the Pod range %s has no addresses left for another node", s.Cfg.Cluster.Ranges.Pods())
 	default:
 		op, err := object.Put(NewNode(name, fingerprint, addr, s.Cfg.UID(), s.Cfg.Now()), 0)
 		if err != nil {
@@ -247,6 +257,18 @@ func (s *Server) enrollWithToken(ctx context.Context, token identity.Token, name
 		return fmt.Errorf("enroll node %s: %w", name, err)
 	}
 	return nil
+}
+
+// podRangeFull reports whether every Pod address block is assigned to a node, or is needed by a
+// node that has none yet.
+func (s *Server) podRangeFull() bool {
+	free := int(s.Cfg.Cluster.Ranges.Blocks())
+	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
+		if n, err := object.Decode[corev1.Node](row); err == nil { // other readers report the error
+			free -= max(1, len(n.Spec.PodCIDRs))
+		}
+	}
+	return free <= 0
 }
 
 // maxJoinConflicts limits the attempts to commit a join while its Node or token is being changed.

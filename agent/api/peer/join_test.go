@@ -1,7 +1,13 @@
 package peer_test
 
 import (
+	"crypto/ed25519"
+	"crypto/x509"
+	"fmt"
+	"strings"
 	"testing"
+
+	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -49,4 +55,38 @@ func FuzzEnroll(f *testing.F) {
 // peerServer returns a peer server on w's backend, for calls that bypass HTTP.
 func peerServer(w *apitest.World) *peer.Server {
 	return peer.New(w.Backend, streaming.New(w.Backend), images.New(w.Backend))
+}
+
+func TestJoinDependsOnTheRanges(t *testing.T) {
+	w := apitest.New(t)
+	token, err := w.Server.Issue(t.Context(), &skeinv1.CreateTokenRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	join := func(name, format string) error {
+		public, _, _ := ed25519.GenerateKey(nil)
+		der, _ := x509.MarshalPKIXPublicKey(public)
+		_, err := peerServer(w).Enroll(t.Context(), &skeinv1.JoinRequest{
+			Token: token.GetToken(), Name: name, PublicKey: der, Advertise: "192.0.2.2:7373", FormatVersion: format,
+		})
+		if _, enrolled := w.Backend.Node(name); enrolled != (err == nil) {
+			t.Errorf("%s: enrolled = %t after the error %v", name, enrolled, err)
+		}
+		return err
+	}
+	if err := join("old", ""); err != nil {
+		t.Errorf("an earlier release cannot join a cluster with the default ranges: %v", err)
+	}
+	w.UseRanges("172.24.16.0/20", "172.28.0.0/16")
+	if err := join("too-old", ""); !backend.HasCode(err, connect.CodeInvalidArgument) {
+		t.Errorf("an earlier release joins a cluster with other ranges: got %v, want a permanent refusal", err)
+	}
+	for i := 3; i <= 15; i++ {
+		if err := join(fmt.Sprint("n", i), "13"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := join("n16", "13"); err == nil || !strings.Contains(err.Error(), "no addresses left") {
+		t.Errorf("a node joins a full Pod range: got %v, want no addresses left", err)
+	}
 }

@@ -235,7 +235,7 @@ func (s *Server) checkPodAddress(node string, pod *corev1.Pod, status *corev1.Po
 		addr, err := netip.ParseAddr(text)
 		valid := err == nil && slices.ContainsFunc(object.PodCIDRs(n), func(b netip.Prefix) bool { return b.Contains(addr) })
 		if pod.Spec.HostNetwork { // the host's address, which may have changed
-			valid = err == nil && !object.PodRange.Contains(addr) && !object.ServiceRange.Contains(addr) && !addr.IsLoopback() && !addr.IsLinkLocalUnicast()
+			valid = err == nil && !s.Cfg.Cluster.Ranges.Contains(addr) && !addr.IsLoopback() && !addr.IsLinkLocalUnicast()
 		}
 		if !valid {
 			return backend.Errorf(connect.CodePermissionDenied, backend.ExitDenied, "", "address %q of pod %s/%s does not belong to node %s", text, pod.Namespace, pod.Name, node)

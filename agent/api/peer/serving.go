@@ -21,11 +21,11 @@ func (s *Server) SignServing(ctx context.Context, node string, key crypto.Public
 	if err != nil {
 		return nil, fmt.Errorf("open the cluster's CA: %w", err)
 	}
-	return ca.SignServing(key, node, ServingHosts(s.Cfg.Consensus.Store(), node), s.Cfg.Now())
+	return ca.SignServing(key, node, ServingHosts(s.Cfg.Consensus.Store(), node, s.Cfg.Cluster.Ranges), s.Cfg.Now())
 }
 
 // ServingHosts returns the names and addresses for a node's serving certificate.
-func ServingHosts(store *state.Store, name string) []string {
+func ServingHosts(store *state.Store, name string, ranges networking.Ranges) []string {
 	var node *corev1.Node
 	var service *corev1.Service
 	// An object that cannot be decoded contributes no hosts. Its other readers report the error.
@@ -35,7 +35,7 @@ func ServingHosts(store *state.Store, name string) []string {
 	if row, ok := store.Get(state.Key{Kind: object.KindService, Namespace: networking.APIServiceNamespace, Name: networking.APIServiceName}); ok {
 		service, _ = object.Decode[corev1.Service](row)
 	}
-	hosts := networking.APIHosts(node, service)
+	hosts := networking.APIHosts(node, service, ranges)
 	if node == nil {
 		return hosts
 	}

@@ -54,8 +54,19 @@ func newVerdict(node string, problems []Problem) Verdict {
 }
 
 // problems returns explanations for the checks that have failed, starting with the most fundamental
-// cause.
+// cause, and then the problems in the host's configuration.
 func (t *Tester) problems(failed func(*check) bool) []Problem {
+	out := t.probeProblems(failed)
+	for _, p := range t.inspected {
+		// The fix for blocked forwarding covers clients too.
+		if p.Reason != core.ReasonClientsBlocked || !t.pod.failing() {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+func (t *Tester) probeProblems(failed func(*check) bool) []Problem {
 	if !slices.ContainsFunc(t.allChecks(), failed) {
 		return nil
 	}
@@ -69,14 +80,14 @@ func (t *Tester) problems(failed func(*check) bool) []Problem {
 	var out []Problem
 	switch {
 	case failed(&t.pod):
-		out = append(out, blocked(core.ReasonForwardingBlocked, host.AllowForwarding(object.PodRange),
-			"Pods cannot reach other Pods", "forwarded packets", "no firewall was found; check for a VPN or routing rule that captures "+object.PodRange.String()))
+		out = append(out, blocked(core.ReasonForwardingBlocked, host.AllowForwarding(t.cfg.Ranges.Pods()),
+			"Pods cannot reach other Pods", "forwarded packets", "no firewall was found; check for a VPN or routing rule that captures "+t.cfg.Ranges.Pods().String()))
 	case failed(&t.service):
-		out = append(out, blocked(core.ReasonServiceUnreachable, host.AllowForwarding(object.PodRange),
-			"Pods cannot reach Services", "packets to Service addresses", "no firewall was found; check for NAT rules of another program that match "+object.ServiceRange.String()))
+		out = append(out, blocked(core.ReasonServiceUnreachable, host.AllowForwarding(t.cfg.Ranges.Pods()),
+			"Pods cannot reach Services", "packets to Service addresses", "no firewall was found; check for NAT rules of another program that match "+t.cfg.Ranges.Services().String()))
 	}
 	if resolver := t.topology.Local.Resolver; failed(&t.dns) {
-		out = append(out, blocked(core.ReasonDNSBlocked, host.AllowDNS(object.PodRange, resolver),
+		out = append(out, blocked(core.ReasonDNSBlocked, host.AllowDNS(t.cfg.Ranges.Pods(), resolver),
 			"Pods cannot resolve names", "their DNS queries to "+resolver.String(), "the agent's DNS server does not answer; check its log for another program on port 53"))
 	}
 	if !failed(&t.pod) { // peers cannot be tested while local forwarding fails
@@ -133,7 +144,7 @@ func (t *Tester) whyUnreachable(p *peerState, host firewall.Host) (cause string,
 	case p.Path == PathVXLAN:
 		return fmt.Sprintf("VXLAN packets are lost."+openPort, object.TunnelPort), host.AllowUDP(object.TunnelPort).Commands
 	case t.cfg.Mode == core.PodNetworkDirect:
-		return filtered + "--pod-network direct rules out VXLAN. Restart the agent without that flag, or route " + object.PodRange.String() + " between the nodes.", nil
+		return filtered + "--pod-network direct rules out VXLAN. Restart the agent without that flag, or route " + t.cfg.Ranges.Pods().String() + " between the nodes.", nil
 	case p.Mode == core.PodNetworkDirect:
 		return filtered + "--pod-network direct on the other side rules out VXLAN. Restart the agent there without that flag.", nil
 	case p.tunnelOnly.failing():

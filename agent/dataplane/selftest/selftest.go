@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/runtime/firewall"
 	"github.com/skein-dev/skein/runtime/netprobe"
 )
@@ -55,12 +56,17 @@ type Topology struct {
 type Config struct {
 	Node   string
 	Mode   core.PodNetworkMode // the configured mode, before any fallback
+	Ranges networking.Ranges
 	Prober Prober
 	// Topology returns the current topology, or nil until the node's network is set up.
 	Topology func() *Topology
 	// Alive reports whether gossip considers a peer alive.
 	Alive    func(peer string) bool
 	Firewall func() (firewall.Host, error)
+	// Rejects reports whether firewalld refuses to forward any of the packets. It may be nil.
+	Rejects func([]firewall.Packet) (bool, error)
+	// Overlaps describes the host's networks that overlap the ranges. It may be nil.
+	Overlaps func(networking.Ranges) ([]string, error)
 	// FallBack is called in each round in which VXLAN has proved to work where direct routing does
 	// not. It must not block.
 	FallBack func(peer string)
@@ -81,6 +87,8 @@ type Tester struct {
 	dns, pod, service check
 	peers             []*peerState
 	firewall          firewall.Host // read before sending probes while a check is failing
+	inspected         []Problem     // found by the last call to inspect
+	inspectedAt       time.Time
 	inFlight          map[uint32]sentProbe
 	verdict           *Verdict // last reported
 
@@ -112,6 +120,9 @@ func (t *Tester) Run(ctx context.Context) error {
 			t.evaluate()
 		case answer := <-t.checks:
 			answer <- t.checkNow(ctx)
+		}
+		if t.ready && time.Since(t.inspectedAt) >= inspectInterval {
+			t.inspect()
 		}
 		t.updateVerdict()
 		t.send()
@@ -151,6 +162,7 @@ func (t *Tester) checkNow(ctx context.Context) []Problem {
 			break
 		}
 	}
+	t.inspect()
 	return t.problems(func(c *check) bool { return c.failures >= len(checkWaits) })
 }
 
@@ -275,7 +287,7 @@ func (t *Tester) updateVerdict() {
 	problems := t.problems((*check).confirmed)
 	// After a restart, keep the previous agent's verdict until a problem is confirmed or every
 	// check has passed once.
-	if t.verdict == nil && len(problems) == 0 && slices.ContainsFunc(t.allChecks(), func(c *check) bool { return !c.passedOnce }) {
+	if t.verdict == nil && !slices.ContainsFunc(t.allChecks(), (*check).confirmed) && slices.ContainsFunc(t.allChecks(), func(c *check) bool { return !c.passedOnce }) {
 		return
 	}
 	results := map[string]bool{

@@ -14,8 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/runtime/firewall"
 	"github.com/skein-dev/skein/runtime/netprobe"
 )
@@ -26,6 +26,8 @@ type faults struct {
 	dns, forward, service  bool // blocked
 	direct, tunnel         bool // blocked
 	peersDown              bool
+	rejectedOn             string // link whose clients firewalld rejects
+	overlap                bool
 	blackHole, reportedMTU int // largest packet that reaches a peer; 0 means no limit
 	loss                   float64
 }
@@ -45,7 +47,7 @@ type network struct {
 }
 
 func testPeer(i int, path string) Peer {
-	primary, secondary := object.ProbeAddresses(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 64, byte(i), 0}), 24))
+	primary, secondary := networking.Ranges{}.ProbeAddresses(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 64, byte(i), 0}), 24))
 	return Peer{
 		Name: fmt.Sprint("n", i), Addr: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}),
 		Probes: [2]netip.Addr{primary, secondary}, Path: path, Mode: core.PodNetworkAuto,
@@ -57,7 +59,7 @@ func testPeer(i int, path string) Peer {
 func start(t *testing.T, mode core.PodNetworkMode, path string, f faults) *network {
 	n := &network{faults: f, random: rand.New(rand.NewPCG(1, 2)), topology: &Topology{
 		Local:   netprobe.Config{Addrs: testPeer(1, "").Probes, MTU: 1500 - overhead[path], Resolver: netip.MustParseAddr("169.254.53.53")},
-		Service: object.ServiceRange.Addr(), Link: "ens3", Peers: []Peer{testPeer(2, path), testPeer(3, path)},
+		Service: netip.MustParseAddr("10.96.0.0"), Link: "ens3", Peers: []Peer{testPeer(2, path), testPeer(3, path)},
 	}}
 	ufw := []firewall.Filter{{Manager: firewall.UFW}}
 	n.Tester = New(Config{
@@ -71,6 +73,20 @@ func start(t *testing.T, mode core.PodNetworkMode, path string, f faults) *netwo
 				}
 			})
 			return host, nil
+		},
+		Rejects: func(packets []firewall.Packet) (rejects bool, _ error) {
+			n.locked(func() {
+				rejects = slices.ContainsFunc(packets, func(p firewall.Packet) bool { return p.In == n.faults.rejectedOn })
+			})
+			return rejects, nil
+		},
+		Overlaps: func(networking.Ranges) (found []string, _ error) {
+			n.locked(func() {
+				if n.faults.overlap {
+					found = []string{"the route 10.70.0.0/16 overlaps"}
+				}
+			})
+			return found, nil
 		},
 		FallBack: func(string) { n.locked(func() { n.fallbacks++ }) },
 		Report:   func(v Verdict) { n.locked(func() { n.verdicts = append(n.verdicts, v) }) },
@@ -188,6 +204,33 @@ func TestFaultIsReportedOnceAndCleared(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func TestHostConfigurationIsInspected(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		path            string
+		faults          faults
+		reason, message string
+	}{
+		"clients":            {PathDirect, faults{rejectedOn: "ens3"}, core.ReasonClientsBlocked, "--add-egress-zone=trusted"},
+		"clients, VXLAN":     {PathVXLAN, faults{rejectedOn: "sk-vxlan"}, core.ReasonClientsBlocked, "--add-egress-zone=trusted"},
+		"clients, WireGuard": {PathWireGuard, faults{rejectedOn: "ens3"}, core.ReasonSelfTestPassed, ""},
+		"overlap":            {PathDirect, faults{overlap: true}, core.ReasonRangeOverlap, "the route 10.70.0.0/16 overlaps"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := start(t, core.PodNetworkAuto, tt.path, tt.faults)
+				got, _ := n.advance(time.Minute, tt.faults)
+				if len(got) != 1 || got[0].Reason != tt.reason || !strings.Contains(got[0].Message, tt.message) {
+					t.Fatalf("verdicts = %+v, want one %s with %q", got, tt.reason, tt.message)
+				}
+				if cleared, _ := n.advance(20*time.Second, faults{}); got[0].Failed && (len(cleared) != 1 || cleared[0].Failed) {
+					t.Errorf("verdicts after the repair = %+v, want one that passes", cleared)
+				}
+			})
+		})
 	}
 }
 

@@ -147,7 +147,11 @@ func TestHostFirewallsAreReportedWithTheirCommands(t *testing.T) {
 	contains(l, "advice", l.awaitAdvice("n1", "(ufw) blocks their DNS queries"), "ufw route allow", "port 53")
 	contains(l, "advice", l.awaitAdvice("n2", "(firewalld) blocks forwarded packets"), "--zone=trusted")
 	l.lab("exec", "n3", "--", "sh", "-c", l.awaitAdvice("n3", "(Docker) blocks forwarded packets"))
-	l.lab("firewall", "n1,n2", "none")
+	l.lab("exec", "n2", "--", "nft", "insert rule inet firewalld filter_INPUT_ZONES ip saddr 10.64.0.0/12 goto filter_IN_trusted; "+
+		"insert rule inet firewalld filter_FORWARD_ZONES ip saddr 10.64.0.0/12 goto filter_FWD_trusted")
+	contains(l, "advice", l.awaitAdvice("n2", "(firewalld) blocks clients"), "--add-egress-zone=trusted")
+	l.lab("exec", "n2", "--", "nft", "insert rule inet firewalld filter_FWD_public ip daddr 10.64.0.0/12 accept")
+	l.lab("firewall", "n1", "none")
 	l.awaitSelfTest()
 	l.checkConnectivity(1500)
 }

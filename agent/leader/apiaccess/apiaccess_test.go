@@ -20,7 +20,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/consensus/state"
@@ -64,7 +63,7 @@ func get[T any](w *leadertest.World, kind, namespace, name string) *T {
 
 func TestBuiltinObjects(t *testing.T) {
 	run(t, func(w *leadertest.World, upgrade func()) {
-		w.Put(&corev1.Service{ObjectMeta: meta("old"), Spec: corev1.ServiceSpec{ClusterIP: networking.APIServiceAddress}})
+		w.Put(&corev1.Service{ObjectMeta: meta("old"), Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.1"}})
 		w.Settle()
 		if n := w.Count(object.KindConfigMap) + w.Count(object.KindServiceAccount); n != 0 {
 			w.T.Errorf("%d objects were created before the upgrade finished", n)

@@ -2,7 +2,6 @@ package apiaccess
 
 import (
 	"fmt"
-	"net/netip"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -26,7 +25,7 @@ func newService(meta metav1.ObjectMeta) *corev1.Service {
 }
 
 // assignAddress gives the API's Service the lowest free address. The store never allocates
-// [networking.APIServiceAddress], but an earlier release may have.
+// [networking.Ranges.APIAddress], but an earlier release may have.
 func (c *Controller) assignAddress(service *corev1.Service) error {
 	used := map[string]bool{}
 	for _, row := range c.Store.List(object.KindService, "", "") {
@@ -36,11 +35,11 @@ func (c *Controller) assignAddress(service *corev1.Service) error {
 		}
 		used[other.Spec.ClusterIP] = true
 	}
-	for addr := netip.MustParseAddr(networking.APIServiceAddress); networking.ServiceRange.Contains(addr.Next()); addr = addr.Next() {
+	for addr := c.Ranges.APIAddress(); c.Ranges.Services().Contains(addr.Next()); addr = addr.Next() {
 		if text := addr.String(); !used[text] {
 			service.Spec.ClusterIP, service.Spec.ClusterIPs = text, []string{text}
 			return nil
 		}
 	}
-	return fmt.Errorf("create service %s: no free address in %s", service.Name, networking.ServiceRange)
+	return fmt.Errorf("create service %s: no free address in %s", service.Name, c.Ranges.Services())
 }

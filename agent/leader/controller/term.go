@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/authz"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -38,6 +39,7 @@ type Config struct {
 	Sealer object.Sealer // encrypts Secrets; nil if there are none
 	Random func() uint64
 	Format func() uint32 // stored format that all nodes support; nil means the newest
+	Ranges networking.Ranges
 	// Admitter admits the Pods, Jobs and claims that controllers create. If nil, no webhook is called.
 	Admitter Admitter
 }

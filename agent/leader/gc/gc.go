@@ -37,7 +37,7 @@ type Collector struct {
 
 func New(t *controller.Term, owners workload.Planners) *Collector {
 	return &Collector{
-		Term: t, owners: owners, objects: store.New(store.Config{Log: leaderLog{t.Consensus}, Now: t.Now, Format: t.Format}),
+		Term: t, owners: owners, objects: store.New(store.Config{Log: leaderLog{t.Consensus}, Now: t.Now, Format: t.Format, Ranges: t.Ranges}),
 		queue: controller.NewQueue(), suspects: controller.NewQueue(), unbound: map[state.Key]struct{}{},
 	}
 }

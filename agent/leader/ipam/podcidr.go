@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -13,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -64,49 +66,70 @@ func (a *Allocator) assignOnce(ctx context.Context) error {
 	if !a.lacksPodCIDRs() {
 		return nil
 	}
-	used := map[netip.Prefix]bool{}
-	type shortfall struct {
-		node    *corev1.Node
-		version uint64
-		n       int
-	}
-	var shortfalls []shortfall
+	var nodes []*corev1.Node
 	for _, row := range a.Store.List(object.KindNode, "", "") {
 		n, err := object.Decode[corev1.Node](row)
 		if err != nil {
 			return err
 		}
-		assigned := object.PodCIDRs(n)
-		for _, b := range assigned {
-			used[b] = true
-		}
-		if missing := podCIDRsFor(n.Status.Capacity.Pods().Value()) - len(assigned); missing > 0 {
-			shortfalls = append(shortfalls, shortfall{n, row.Version, missing})
-		}
+		nodes = append(nodes, n)
 	}
 	var ops []*logv1.Op
-	next := netip.PrefixFrom(object.PodRange.Addr(), object.PodCIDRBits)
-	for _, l := range shortfalls {
-		blocks := object.PodCIDRs(l.node)
-		for range l.n {
-			for used[next] {
-				next = nextPrefix(next)
-			}
-			if !object.PodRange.Contains(next.Addr()) || object.ProbeRange.Contains(next.Addr()) {
-				return errNoPodCIDR
-			}
-			used[next] = true
-			blocks = append(blocks, next)
-		}
-		object.SetPodCIDRs(l.node, blocks)
-		op, err := object.Put(l.node, l.version)
+	for _, n := range assign(nodes, a.Ranges) {
+		op, err := object.Put(n, object.Version(n))
 		if err != nil {
 			return err
 		}
 		ops = append(ops, op)
 	}
-	_, err = a.Commit(ctx, ops)
-	return err
+	if len(ops) > 0 {
+		if _, err := a.Commit(ctx, ops); err != nil {
+			return err
+		}
+	}
+	if slices.ContainsFunc(nodes, func(n *corev1.Node) bool { return len(n.Spec.PodCIDRs) == 0 }) {
+		return errNoPodCIDR
+	}
+	return nil
+}
+
+// assign adds the lowest free CIDRs to the nodes that have too few, and returns the nodes that it
+// has changed. If the range is nearly full, it keeps one CIDR for each node that has none.
+func assign(nodes []*corev1.Node, ranges networking.Ranges) (changed []*corev1.Node) {
+	used := map[netip.Prefix]bool{}
+	waiting := 0 // nodes without a CIDR
+	for _, n := range nodes {
+		blocks := object.PodCIDRs(n)
+		for _, b := range blocks {
+			used[b] = true
+		}
+		if len(blocks) == 0 {
+			waiting++
+		}
+	}
+	next := uint32(0)
+	for _, n := range nodes {
+		blocks := object.PodCIDRs(n)
+		before := len(blocks)
+		if before == 0 {
+			waiting--
+		}
+		for len(blocks) < podCIDRsFor(n.Status.Capacity.Pods().Value()) {
+			if free := int(ranges.Blocks()) - len(used); free <= 0 || len(blocks) > 0 && free <= waiting {
+				break
+			}
+			for used[ranges.Block(next)] {
+				next++
+			}
+			used[ranges.Block(next)] = true
+			blocks = append(blocks, ranges.Block(next))
+		}
+		if len(blocks) > before {
+			object.SetPodCIDRs(n, blocks)
+			changed = append(changed, n)
+		}
+	}
+	return changed
 }
 
 // lacksPodCIDRs reports whether any node has too few CIDRs. It uses the cache and decodes no rows.
@@ -125,11 +148,4 @@ func (a *Allocator) lacksPodCIDRs() bool {
 func podCIDRsFor(pods int64) int {
 	const addressesPerCIDR = 1<<(32-object.PodCIDRBits) - 2
 	return max(1, int((float64(pods)*addressesPerPod+addressesPerCIDR-1)/addressesPerCIDR))
-}
-
-func nextPrefix(p netip.Prefix) netip.Prefix {
-	b := p.Addr().As4()
-	n := uint32(b[0])<<24 | uint32(b[1])<<16 | uint32(b[2])<<8 | uint32(b[3])
-	n += 1 << (32 - p.Bits())
-	return netip.PrefixFrom(netip.AddrFrom4([4]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}), p.Bits())
 }

@@ -152,7 +152,7 @@ func (w *Controller) admitsRouter(p *policy, r rule) bool {
 	}
 	for _, b := range r.blocks {
 		for _, part := range subtract(b) {
-			if part.Bits() <= networking.PodRange.Bits() && part.Contains(networking.PodRange.Addr()) {
+			if part.Bits() <= w.Ranges.Pods().Bits() && part.Contains(w.Ranges.Pods().Addr()) {
 				return true
 			}
 		}
@@ -183,7 +183,7 @@ func (w *Controller) resolveForRouter(p *policy, spec *networking.ResolvedNetwor
 	spec.Isolated = map[string]map[string]int32{}
 	for _, pod := range w.Cache.ByNamespace[p.object.Namespace] {
 		// Policies do not apply to Pods on the host network.
-		if !pod.Reachable() || !networking.PodRange.Contains(pod.Addr) || !w.isolatesFromRouter(p, pod) {
+		if !pod.Reachable() || !w.Ranges.Pods().Contains(pod.Addr) || !w.isolatesFromRouter(p, pod) {
 			continue
 		}
 		named := map[string]int32{}

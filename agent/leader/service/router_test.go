@@ -79,7 +79,7 @@ func TestRouterPolicies(t *testing.T) {
 		} {
 			key := putManifest(w, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: fence}, spec: {"+spec+"}}")
 			w.Settle()
-			if got := routernet.PolicyProblem(w.Store, "default", "web", "80"); !strings.HasPrefix(got, want) || want == "" && got != "" {
+			if got := routernet.PolicyProblem(w.Store, networking.Ranges{}, "default", "web", "80"); !strings.HasPrefix(got, want) || want == "" && got != "" {
 				t.Errorf("%s: got %q, want %q", spec, got, want)
 			}
 			w.Delete(key)
@@ -115,7 +115,7 @@ func TestRouterEgressPolicies(t *testing.T) {
 		} {
 			key := putManifest(w, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: fence}, spec: {policyTypes: [Egress], "+spec+"}}")
 			w.Settle()
-			if got := routernet.PolicyProblem(w.Store, "default", "web", "80"); !strings.HasPrefix(got, want) || want == "" && got != "" {
+			if got := routernet.PolicyProblem(w.Store, networking.Ranges{}, "default", "web", "80"); !strings.HasPrefix(got, want) || want == "" && got != "" {
 				t.Errorf("%s: got %q, want %q", spec, got, want)
 			}
 			w.Delete(key)

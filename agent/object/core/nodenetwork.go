@@ -39,6 +39,8 @@ const (
 	ReasonServiceUnreachable = "ServiceUnreachable"
 	ReasonPeerUnreachable    = "PeerUnreachable"
 	ReasonPathMTUTooSmall    = "PathMTUTooSmall"
+	ReasonClientsBlocked     = "ClientsBlocked"
+	ReasonRangeOverlap       = "RangeOverlap"
 )
 
 // BlocksProbes reports whether a node that fails its self-test for this reason is known to drop

@@ -2,6 +2,7 @@ package kind
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -43,6 +44,8 @@ type Facts interface {
 	// Leaderless returns what is known about a node while there is no leader. It returns nil if
 	// there is a leader.
 	Leaderless(node string) *Leaderless
+	// PodRange returns the range of the cluster's Pod addresses.
+	PodRange() netip.Prefix
 }
 
 // Held is an action that the leader is delaying.

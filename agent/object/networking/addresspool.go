@@ -163,9 +163,11 @@ func validatePool(p *schema.Problems, pool *AddressPool) {
 }
 
 // CheckAddresses validates the addresses of a pool and returns the first error.
-func CheckAddresses(list []string) error {
+func CheckAddresses(list []string, ranges Ranges) error {
 	var p schema.Problems
-	validatePool(&p, &AddressPool{Spec: AddressPoolSpec{Addresses: list}})
+	pool := &AddressPool{Spec: AddressPoolSpec{Addresses: list}}
+	validatePool(&p, pool)
+	ranges.validatePool(&p, pool)
 	if len(p.List) == 0 {
 		return nil
 	}
@@ -175,10 +177,6 @@ func CheckAddresses(list []string) error {
 // unusable returns why an address cannot be assigned to a Service, or "" if it can.
 func unusable(a netip.Addr) string {
 	switch {
-	case ServiceRange.Contains(a):
-		return "in the cluster's internal Service range"
-	case PodRange.Contains(a):
-		return "in the Pod range"
 	case a.IsLoopback():
 		return "a loopback address"
 	case a.IsLinkLocalUnicast():
@@ -192,8 +190,7 @@ func unusable(a netip.Addr) string {
 }
 
 func count(first, last netip.Addr) uint64 {
-	a, b := first.As4(), last.As4()
-	return uint64(binary.BigEndian.Uint32(b[:])) - uint64(binary.BigEndian.Uint32(a[:])) + 1
+	return uint64(number(last)) - uint64(number(first)) + 1
 }
 
 // parseRange parses one entry of a pool.

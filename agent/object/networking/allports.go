@@ -70,11 +70,8 @@ func Memberships(s *corev1.Service) (map[string]Membership, error) {
 
 func parseFixedAddress(text string) (netip.Addr, error) {
 	addr, err := netip.ParseAddr(text)
-	switch {
-	case err != nil || !addr.Is4() || !addr.IsGlobalUnicast():
+	if err != nil || !addr.Is4() || !addr.IsGlobalUnicast() {
 		return addr, errors.New("must be a unicast IPv4 address")
-	case PodRange.Contains(addr) || ServiceRange.Contains(addr):
-		return addr, fmt.Errorf("%s and %s are reserved for Pods and Services", PodRange, ServiceRange)
 	}
 	return addr, nil
 }

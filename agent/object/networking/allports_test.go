@@ -24,7 +24,7 @@ func FuzzMemberships(f *testing.F) {
 			if len(m.Names) == 0 || strings.ContainsAny(network+strings.Join(m.Names, ""), " \n/,") {
 				t.Errorf("accepted the names %q on %q", m.Names, network)
 			}
-			if a := m.Addr; a.Is6() || a.IsLoopback() || a.IsLinkLocalUnicast() || PodRange.Contains(a) || ServiceRange.Contains(a) {
+			if a := m.Addr; a.Is6() || a.IsLoopback() || a.IsLinkLocalUnicast() {
 				t.Errorf("accepted the address %s", a)
 			}
 		}

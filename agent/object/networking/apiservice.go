@@ -14,8 +14,6 @@ const (
 	APIServiceName      = "kubernetes"
 	APIServicePort      = 443
 	APIServicePortName  = "https"
-	// APIServiceAddress is the Service's address, unless another Service had it first.
-	APIServiceAddress = "10.96.0.1"
 )
 
 // APIServiceLabels returns the labels of the API's Service. They are the same as in Kubernetes.
@@ -30,11 +28,11 @@ func IsAPIService(s *corev1.Service) bool {
 }
 
 // APIHosts returns the names and addresses at which clients reach the API on a node. service is the
-// API's Service. Either argument may be nil.
-func APIHosts(node *corev1.Node, service *corev1.Service) []string {
+// API's Service. Both may be nil.
+func APIHosts(node *corev1.Node, service *corev1.Service, ranges Ranges) []string {
 	hosts := []string{
 		"kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local",
-		"localhost", "127.0.0.1", "::1", APIServiceAddress,
+		"localhost", "127.0.0.1", "::1", ranges.APIAddress().String(),
 	}
 	addAddress := func(text string) {
 		if addr, err := netip.ParseAddr(text); err == nil && addr.Zone() == "" && !slices.Contains(hosts, addr.String()) {

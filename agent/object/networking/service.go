@@ -40,12 +40,6 @@ const (
 	NodePortLast  = 32767
 )
 
-// ServiceRange and PodRange are the ranges from which Service and Pod addresses are allocated.
-var (
-	ServiceRange = netip.MustParsePrefix("10.96.0.0/16")
-	PodRange     = netip.MustParsePrefix("10.64.0.0/12")
-)
-
 var serviceRules = []schema.Rule{
 	schema.Accept(
 		"spec.type", "spec.selector", "spec.clusterIP", "spec.clusterIPs", "spec.ipFamilies", "spec.externalName", "spec.sessionAffinity",
@@ -186,8 +180,8 @@ func validateServiceAddress(p *schema.Problems, spec *corev1.ServiceSpec) {
 		if spec.Type != corev1.ServiceTypeClusterIP {
 			p.Add("spec.clusterIP", "cannot be None for a Service of type %s", spec.Type)
 		}
-	case err != nil || !ServiceRange.Contains(addr) || addr == ServiceRange.Addr():
-		p.Hint("spec.clusterIP", "omit it to let the cluster choose one", "%q is not an address in %s", schema.Clip(spec.ClusterIP), ServiceRange)
+	case err != nil || !addr.Is4():
+		p.Hint("spec.clusterIP", "omit it to let the cluster choose one", "%q is not an IPv4 address", schema.Clip(spec.ClusterIP))
 	}
 }
 

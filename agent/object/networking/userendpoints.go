@@ -90,7 +90,7 @@ func explainEndpoints(e *kind.Explanation, obj kind.Object, facts kind.Facts) {
 	}
 	pods := PodAddresses(obj.GetAnnotations())
 	for _, text := range addresses {
-		if a, err := netip.ParseAddr(text); err == nil && PodRange.Contains(a) && !slices.Contains(pods, text) {
+		if a, err := netip.ParseAddr(text); err == nil && facts.PodRange().Contains(a) && !slices.Contains(pods, text) {
 			e.Add("address", e.Now, text+" receives no traffic: it is in the Pod range, but no Pod in the namespace has that address")
 		}
 	}
@@ -156,9 +156,6 @@ func checkAddress(p *schema.Problems, text, at string) {
 		p.Hint(at, "use an IPv4 address; to point to a DNS name, use a Service of type ExternalName", "%q is not an IP address", schema.Clip(text))
 	case !a.Is4():
 		p.Hint(at, "use an IPv4 address", "%s: only IPv4 is supported", a)
-	case PodRange.Contains(a):
-	case ServiceRange.Contains(a):
-		p.Hint(at, "to reach another Service, use its backend addresses or its DNS name", "%s is in the Service range", a)
 	case a.IsLoopback():
 		p.Hint(at, "use an address that other hosts can reach", "%s is a loopback address, which other hosts cannot reach", a)
 	case a.IsLinkLocalUnicast():

@@ -26,6 +26,7 @@ type Config struct {
 	Node    string
 	Address netip.Addr          // this node's address
 	NodeIPs func() []netip.Addr // the addresses of all nodes
+	Pods    netip.Prefix        // the cluster's Pod range
 	Store   *state.Store
 	// Ready is closed once Store reflects the cluster and the network has been programmed.
 	Ready <-chan struct{}
@@ -178,7 +179,7 @@ func (p *Planner) serve(ctx context.Context) error {
 func (p *Planner) compute(cluster *clusterState, owners *owners) *Plan {
 	plan := &Plan{Address: routernet.RequestedAddress(&cluster.spec), Excluded: cluster.excluded}
 	if len(cluster.spec.ProxyProtocol) > 0 {
-		plan.ProxyProtocol = routernet.ProxySources(&cluster.spec, p.cfg.NodeIPs())
+		plan.ProxyProtocol = routernet.ProxySources(&cluster.spec, p.cfg.Pods, p.cfg.NodeIPs())
 	}
 	switch {
 	case plan.Address.IsValid(): // even on an excluded node, to serve that node's Pods
