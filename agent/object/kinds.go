@@ -122,7 +122,8 @@ const (
 //	   CustomResourceDefinition and custom objects;
 //	   Ingress, IngressClass, Router, Site, TLSCertificate and GatewayAddress;
 //	   HorizontalPodAutoscalers with minReplicas 0 or the metric requests_per_second
-//	13 the address ranges of the cluster; enforced Pod Security labels
+//	13 the address ranges of the cluster; enforced Pod Security labels;
+//	   the annotations skein.dev/kubernetes-rollout and skein.dev/next-images
 const FormatNewest = 13
 
 // kinds lists all kinds in display order. See DESIGN.md for how to add one.
