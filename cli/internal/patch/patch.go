@@ -91,6 +91,7 @@ func Edit(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, ref *skei
 		}
 		response, err := listing.SendPatch(s, c, cluster, &skeinv1.PatchRequest{Object: ref, MergePatch: merge, ExpectVersion: version})
 		if err == nil {
+			s.Warn(response.GetWarnings())
 			return response.GetApplied(), nil
 		}
 		var conflict *connect.Error
