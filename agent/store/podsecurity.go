@@ -71,7 +71,7 @@ func (s *Store) admitNamespace(w *write) error {
 		return err
 	}
 	if errs := podsecurity.Validate(next, old); len(errs) > 0 && !w.by.restoring {
-		return withField(errs[0].Field, errorf(Invalid, "", "%v%s", errs.ToAggregate(), nothingChanged))
+		return &Error{Reason: Invalid, Causes: errs, Message: errs.ToAggregate().Error() + nothingChanged}
 	}
 	s.setLabelActive(w.by, next, old)
 	relabeled := old != nil && !podsecurity.SameLabels(next, old) &&
