@@ -4,9 +4,16 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/audit"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -82,6 +89,23 @@ func TestPodSecurityViolationsAreAudited(t *testing.T) {
 	for _, entry := range log.GetEntries() {
 		if strings.Contains(entry, "would violate PodSecurity") == strings.Contains(entry, "configmaps") {
 			t.Errorf("got %s, want violations for the Pod and the Deployment only", entry)
+		}
+	}
+}
+
+func TestExplainShowsRefusedPods(t *testing.T) {
+	w := apitest.New(t)
+	w.MustApply(fmt.Sprintf(deploymentWith, "name: web", ""))
+	web, _ := w.Backend.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindDeployment, Namespace: "default", Name: "web"})
+	for age, want := range map[time.Duration]bool{time.Second: true, time.Hour: false} {
+		w.Put(&corev1.Event{
+			ObjectMeta:     metav1.ObjectMeta{Name: "web.1", Namespace: "default", UID: "e"},
+			InvolvedObject: corev1.ObjectReference{Kind: object.KindDeployment, Namespace: "default", Name: "web", UID: types.UID(web.UID)},
+			Reason:         "FailedCreate", Message: "violates PodSecurity", LastTimestamp: metav1.NewTime(w.Backend.Cfg.Now().Add(-age)),
+		})
+		text, err := w.Explain("deploy", "web")
+		if err != nil || strings.Contains(text, "violates PodSecurity") != want || strings.Contains(text, "No problems found") == want {
+			t.Errorf("explain after %v: error %v; want the refusal only while it is current:\n%s", age, err, text)
 		}
 	}
 }

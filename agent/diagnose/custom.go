@@ -128,7 +128,7 @@ func (f *facts) explainCustom(obj *object.Custom, row *state.Row) *kind.Explanat
 	for _, p := range pods[:min(len(pods), maxCustomFindings)] {
 		e.Add("pod", e.Now, "pod/"+p.Name+" is not ready", core.WhyNotReady(p), `For details, run "skein explain pod/`+p.Name+backend.NamespaceFlag(p.Namespace)+`".`)
 	}
-	for _, event := range f.warningsAbout(row.UID) {
+	for _, event := range f.warningsAbout(row) {
 		e.Add("event", core.LastSeen(event), "Warning "+event.Reason+" at "+e.When(core.LastSeen(event)), kind.OneLine(event.Message))
 	}
 	if e.Sort(); len(e.Findings) == 0 {
@@ -145,8 +145,8 @@ func since(e *kind.Explanation, at time.Time) string {
 }
 
 // warningsAbout returns the newest warnings about an object.
-func (f *facts) warningsAbout(uid string) (events []*corev1.Event) {
-	for _, row := range f.eventsFor(uid) {
+func (f *facts) warningsAbout(subject *state.Row) (events []*corev1.Event) {
+	for _, row := range f.Store.EventsAbout(subject.Key.Namespace, subject.UID) {
 		if event, err := object.Decode[corev1.Event](row); !f.failed(err) && event.Type == corev1.EventTypeWarning {
 			events = append(events, event)
 		}

@@ -126,7 +126,7 @@ func (f *facts) Scaler(obj object.Object) object.Object {
 
 func (f *facts) LastEvent(obj object.Object, reason string) string {
 	var found *corev1.Event
-	for _, row := range f.eventsFor(string(obj.GetUID())) {
+	for _, row := range f.Store.EventsAbout(obj.GetNamespace(), string(obj.GetUID())) {
 		ev, err := object.Decode[corev1.Event](row)
 		if err == nil && ev.Reason == reason && (found == nil || core.CompareEvents(found, ev) < 0) {
 			found = ev

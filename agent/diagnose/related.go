@@ -8,15 +8,10 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// eventsFor returns the Events about an object.
-func (dg *Diagnoser) eventsFor(uid string) []*state.Row {
-	return dg.Cfg.Consensus.Store().List(object.KindEvent, "", object.AboutIndex(uid))
-}
-
 // Related collects the related objects that an object's description shows.
 func (dg *Diagnoser) Related(kind object.Kind, row *state.Row) printer.Related {
 	store := dg.Cfg.Consensus.Store()
-	out := printer.Related{Events: dg.eventsFor(row.UID)}
+	out := printer.Related{Events: dg.Store.EventsAbout(row.Key.Namespace, row.UID)}
 	switch kind.Name {
 	case object.KindDeployment:
 		out.Revisions = store.List(object.KindRevision, row.Key.Namespace, object.OwnerIndex(row.UID))

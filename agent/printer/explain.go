@@ -28,7 +28,7 @@ func Explain(obj object.Object, from kind.Facts, now time.Time) *Explanation {
 }
 
 // ReasonNotAdmitted is the reason of a StatefulSet's ReplicaFailure condition if a Pod or claim did
-// not pass the admission webhooks.
+// not pass Pod Security or the admission webhooks.
 const ReasonNotAdmitted = "NotAdmitted"
 
 // explainNotAdmitted replaces the advice for a missing Pod, which assumes that a claim is blocked.
@@ -37,6 +37,6 @@ func explainNotAdmitted(e *Explanation, set *appsv1.StatefulSet) {
 		return
 	}
 	if i := slices.IndexFunc(e.Findings, func(f kind.Finding) bool { return f.About == "claim" }); i >= 0 {
-		e.Findings[i].About, e.Findings[i].Lines = "admission", []string{"The Pod will be created once the admission webhooks allow it."}
+		e.Findings[i].About, e.Findings[i].Lines = "admission", []string{"The Pod will be created once Pod Security and the admission webhooks allow it."}
 	}
 }

@@ -96,6 +96,7 @@ var validations = []step{
 	{kinds(object.KindService, object.KindAddressPool, object.KindEndpoints, object.KindEndpointSlice), (*Store).checkRanges},
 	{anyKind, (*Store).checkWriter},
 	{kinds(object.KindNamespace), (*Store).admitNamespace},
+	{kinds(object.KindEvent), (*Store).checkEventSubject},
 	{anyKind, unlessRestoring((*Store).checkOwnersExist)},
 	{kinds(object.KindCustomResourceDefinition), (*Store).admitDefinition},
 	{kinds(object.KindMutatingWebhookConfiguration, object.KindValidatingWebhookConfiguration), (*Store).checkMatchConditions},

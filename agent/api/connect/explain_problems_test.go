@@ -60,7 +60,7 @@ func TestExplainReportsCurrentControllerFailure(t *testing.T) {
 		name := "web." + step.age.String()
 		p.Put(&corev1.Event{
 			ObjectMeta:     metav1.ObjectMeta{Name: name, Namespace: "default", UID: types.UID(name)},
-			InvolvedObject: corev1.ObjectReference{Kind: object.KindDeployment, Name: "web", UID: p.Web.UID},
+			InvolvedObject: corev1.ObjectReference{Kind: object.KindDeployment, Namespace: "default", Name: "web", UID: p.Web.UID},
 			Reason:         step.reason, Message: "too many bytes", LastTimestamp: metav1.NewTime(p.Server.Cfg.Now().Add(-step.age)),
 		})
 		text, err := p.Explain("deploy", "web")

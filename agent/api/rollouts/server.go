@@ -27,7 +27,7 @@ func (s *Server) RegisterRollouts(server *connect.Server) {
 func (s *Server) describe(revision *state.Row) (string, error) {
 	store := s.Cfg.Consensus.Store()
 	return printer.Describe(revision, printer.Related{
-		Events: store.List(object.KindEvent, "", object.AboutIndex(revision.UID)),
+		Events: s.Store.EventsAbout(revision.Key.Namespace, revision.UID),
 		Pods:   store.List(object.KindPod, revision.Key.Namespace, object.OwnerIndex(revision.UID)),
 	}, s.Cfg.Now())
 }
