@@ -311,7 +311,7 @@ func (p *planner) read(one, many string, req *skeinv1.GetRequest) {
 	if req.GetAllNamespaces() {
 		key.Namespace = ""
 	}
-	p.redact = key.Kind == object.KindEvent
+	p.redact = key.Kind == object.KindEvent // the handler redacts the status of other kinds
 	switch req.GetFormat() {
 	case skeinv1.Format_FORMAT_UNSPECIFIED, skeinv1.Format_FORMAT_WIDE, skeinv1.Format_FORMAT_NAME:
 		p.summary(verb, key)

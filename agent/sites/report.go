@@ -136,10 +136,11 @@ func (r *Resolver) wildcardIssues(e *entry, host string) (out []Issue) {
 			return out
 		case o.owner == nil && len(o.claimants) > 0:
 			out = append(out, Issue{Info, ReasonHostConflict, fmt.Sprintf(
-				"%s %s has rules for %s; they are not used, because %s was claimed first", o.claimants[0].noun(), nameOf(o.claimants[0]), name, host)})
+				"the rules for host %s of namespace %s (%s %s) are not used, because %s was claimed first",
+				name, o.claimants[0].key.Namespace, o.claimants[0].noun(), nameOf(o.claimants[0]), host)})
 		case o.owner != nil && o.owner.key.Namespace != e.key.Namespace:
 			out = append(out, Issue{Info, ReasonHostConflict, fmt.Sprintf(
-				"%s does not receive the requests for %s, which belongs to namespace %s", host, name, o.owner.key.Namespace)})
+				"%s does not receive the requests for host %s of namespace %s", host, name, o.owner.key.Namespace)})
 		}
 	}
 	return out

@@ -42,7 +42,6 @@ type Resolver struct {
 	classes      map[string]*networkingv1.IngressClass
 	services     map[state.Key]*corev1.Service
 	checked      map[state.Key]*checkedSecret
-	secretNames  map[string][]string // namespaces, by Secret name
 	authProblems map[route.BasicAuth]string
 	owners       map[string]*ownership
 	resolved     map[string]*resolution
@@ -57,7 +56,7 @@ func New(store *state.Store, sealer object.Sealer, now time.Time) *Resolver {
 
 // Reset discards all cached results. Ingresses that have not changed are not parsed again.
 func (r *Resolver) Reset(now time.Time) {
-	r.now, r.router, r.classes, r.secretNames = now, nil, nil, nil
+	r.now, r.router, r.classes = now, nil, nil
 	r.services, r.checked = map[state.Key]*corev1.Service{}, map[state.Key]*checkedSecret{}
 	r.authProblems = map[route.BasicAuth]string{}
 	r.owners, r.resolved = map[string]*ownership{}, map[string]*resolution{}

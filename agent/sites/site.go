@@ -103,11 +103,11 @@ func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
 				rival = e
 			}
 			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed the host first (%s %s); %s",
-				HostText(host), o.owner.key.Namespace, o.owner.noun(), o.owner.key.Name, remedy)
+				HostText(host), o.owner.key.Namespace, o.owner.noun(), nameOf(o.owner), remedy)
 		default:
 			w := o.wildcardOwner()
 			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed %s first (%s %s); %s",
-				host, w.key.Namespace, ingress.Wildcard(host), w.noun(), w.key.Name, remedy)
+				host, w.key.Namespace, ingress.Wildcard(host), w.noun(), nameOf(w), remedy)
 		}
 	}
 	if rival != nil {
@@ -268,4 +268,5 @@ func encodedSize(rule *route.Rule) int {
 	return len(body) + len(",")
 }
 
+// nameOf names an object in the form that the API hides from the users of other namespaces.
 func nameOf(e *entry) string { return e.key.Namespace + "/" + e.key.Name }

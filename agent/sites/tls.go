@@ -83,8 +83,8 @@ func (r *Resolver) chooseTLS(res *resolution, e *entry, h ingress.Host) tlsChoic
 	}
 	c.secret, c.issuer, c.broken = key.Namespace+"/"+key.Name, "", s.missing
 	if s.missing {
-		res.add(e, level, ReasonInvalidTLSSecret, "%s has no certificate: secret %s (spec.tls.secretName) does not exist in namespace %s%s; "+
-			"create it, or request a certificate with the annotation %s: auto", HostText(h.Name), key.Name, key.Namespace, r.otherNamespacesHint(key), ingress.AnnotationTLS)
+		res.add(e, level, ReasonInvalidTLSSecret, "%s has no certificate: secret %s (spec.tls.secretName) does not exist in namespace %s; "+
+			"create it in that namespace, or request a certificate with the annotation %s: auto", HostText(h.Name), key.Name, key.Namespace, ingress.AnnotationTLS)
 	}
 	for _, p := range s.problems {
 		c.broken = c.broken || p.Fatal
@@ -137,23 +137,4 @@ func (r *Resolver) checkSecret(key state.Key) *checkedSecret {
 		s.leaf, s.problems = ingress.CheckTLSSecret(secret.Data, nil, r.now)
 	}
 	return s
-}
-
-// otherNamespacesHint returns a remark that lists the other namespaces with a Secret of the same
-// name as key, or "". This leaks nothing: every role that may read an Ingress may also list the
-// names of Secrets outside the system namespace.
-func (r *Resolver) otherNamespacesHint(key state.Key) string {
-	if r.secretNames == nil {
-		r.secretNames = map[string][]string{}
-		for _, row := range r.store.List(object.KindSecret, "", "") {
-			if row.Key.Namespace != ingress.SystemNamespace {
-				r.secretNames[row.Key.Name] = append(r.secretNames[row.Key.Name], row.Key.Namespace)
-			}
-		}
-	}
-	found := r.secretNames[key.Name]
-	if len(found) == 0 {
-		return ""
-	}
-	return fmt.Sprintf(" (there is one in namespace %s, but an Ingress can only use Secrets in its own namespace)", strings.Join(found[:min(len(found), 3)], ", "))
 }

@@ -51,7 +51,7 @@ func TestCertificateChoice(t *testing.T) {
 		"secret":          {parts: []string{"+tls: [{secretName: good}]", certManager}, secret: "a/good"},
 		"to-be-issued":    {parts: []string{"+tls: [{secretName: absent}]", certManager}, issuer: ingress.IssuerAuto},
 		"about-to-expire": {parts: []string{"+tls: [{secretName: old}]", certManager}, issuer: ingress.IssuerAuto, warning: "expires soon"},
-		"elsewhere":       {parts: []string{"+tls: [{secretName: theirs}]"}, secret: "a/theirs", warning: "there is one in namespace b"},
+		"elsewhere":       {parts: []string{"+tls: [{secretName: theirs}]"}, secret: "a/theirs", warning: "does not exist in namespace a; create it"},
 		"no-key":          {parts: []string{"+tls: [{secretName: empty}]"}, secret: "a/empty", warning: "secret empty has a problem: tls."},
 		"other-host":      {parts: []string{"+tls: [{hosts: [z.test], secretName: good}]"}, warning: "z.test is ignored"},
 	} {

@@ -2,27 +2,11 @@ package backend
 
 import (
 	"context"
-	"regexp"
-	"slices"
 	"strings"
-	"sync"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-
-	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/consensus/state"
 )
-
-// hidden replaces the names that a caller may not see.
-const hidden = "(hidden)"
-
-// mention matches the two ways in which messages name a namespace: after the word "namespace" or the
-// flag -n (group 2), and as NAMESPACE/NAME (group 4). A quote may be escaped for JSON.
-var mention = sync.OnceValue(func() *regexp.Regexp {
-	const label = `[a-z0-9](?:[a-z0-9-]*[a-z0-9])?`
-	return regexp.MustCompile(`((?:[Nn]amespace|-n) (?:\\?")?)(` + label + `)|(^|[\s"(])(` + label + `)/` + label + `(?:\.` + label + `)*`)
-})
 
 // Redactor returns a function that removes the names of other namespaces and their objects from a
 // message. It returns nil if the caller is not limited to some namespaces.
@@ -38,23 +22,7 @@ func (s *Server) Redactor(ctx context.Context) func(string) string {
 	if !confined {
 		return nil
 	}
-	isForeign := func(name string) bool {
-		_, exists := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindNamespace, Name: name})
-		return exists && !slices.Contains(own, name)
-	}
-	return func(text string) string {
-		return mention().ReplaceAllStringFunc(text, func(match string) string {
-			groups := mention().FindStringSubmatch(match)
-			_, isKind := object.Lookup(groups[4]) // as in "deployment/web"
-			switch {
-			case groups[2] != "" && isForeign(groups[2]):
-				return groups[1] + hidden
-			case groups[4] != "" && !isKind && isForeign(groups[4]):
-				return groups[3] + hidden
-			}
-			return match
-		})
-	}
+	return redactor{store: s.Cfg.Consensus.Store(), own: own}.redact
 }
 
 // RedactError applies Redactor to the text and hint of an error. It drops a hint that would be

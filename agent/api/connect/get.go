@@ -31,9 +31,10 @@ type selection struct {
 	fields func(*state.Row) bool
 	labels func(map[string]string) bool
 	req    *skeinv1.GetRequest
+	redact func(string) string // for the status in documents; may be nil
 }
 
-func (s *Server) selection(req *skeinv1.GetRequest) (*selection, error) {
+func (s *Server) selection(ctx context.Context, req *skeinv1.GetRequest) (*selection, error) {
 	kind, err := s.LookupAnyKind(req.GetKind())
 	if err != nil {
 		return nil, err
@@ -53,6 +54,9 @@ func (s *Server) selection(req *skeinv1.GetRequest) (*selection, error) {
 	}
 	if sel.fields, err = object.MatchFieldsOf(&kind, req.GetFieldSelector()); err != nil {
 		return nil, backend.BadRequest("%v", err)
+	}
+	if backend.MayNameOthers(kind.Name) && !isTable(req.GetFormat()) {
+		sel.redact = s.Redactor(ctx)
 	}
 	return sel, nil
 }
@@ -81,6 +85,15 @@ func (sel *selection) withoutCopies(rows []*state.Row) []*state.Row {
 
 // document renders rows in the requested format.
 func (sel *selection) document(rows []*state.Row, single bool) ([]byte, error) {
+	if sel.redact != nil {
+		rows = slices.Clone(rows)
+		for i := range rows {
+			var err error
+			if rows[i], err = backend.RedactRow(rows[i], sel.redact); err != nil {
+				return nil, err
+			}
+		}
+	}
 	if sel.req.GetManagedFields() {
 		return printer.DocumentWithManagedFields(rows, sel.req.GetFormat(), single)
 	}
@@ -89,7 +102,7 @@ func (sel *selection) document(rows []*state.Row, single bool) ([]byte, error) {
 
 // Get returns one object or a list.
 func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResponse, error) {
-	sel, err := c.selection(req)
+	sel, err := c.selection(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -225,7 +238,7 @@ func isTable(f skeinv1.Format) bool {
 
 // Watch sends the same result as Get, then every change.
 func (c *ClusterHandler) Watch(ctx context.Context, req *skeinv1.GetRequest, stream skeinv1connect.ClusterServiceWatchServerStream) error {
-	sel, err := c.selection(req)
+	sel, err := c.selection(ctx, req)
 	if err != nil {
 		return err
 	}

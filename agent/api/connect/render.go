@@ -102,7 +102,7 @@ func (sel *selection) cacheable() bool {
 	case object.KindNode, object.KindImage, object.KindEvent, object.KindSecret:
 		return false
 	}
-	return !object.IsCustom(sel.kind.Name) // the key has no version of the kind
+	return sel.redact == nil && !object.IsCustom(sel.kind.Name) // the key has no version of the kind
 }
 
 // changedTable renders changed rows as a table.

@@ -58,6 +58,9 @@ func (g *registry) Get(ctx context.Context, name string, opt *metav1.GetOptions)
 		return nil, g.status(ctx, name, err)
 	}
 	obj, err := g.server.reader.Get(ctx, g.res, g.namespace(ctx), name, opt.ResourceVersion)
+	if err == nil {
+		err = g.redact(ctx, obj)
+	}
 	return obj, g.status(ctx, name, err)
 }
 
@@ -68,6 +71,9 @@ func (g *registry) List(ctx context.Context, opt *metainternalversion.ListOption
 		}
 	}
 	list, err := g.server.reader.List(ctx, g.res, g.namespace(ctx), g.visible(ctx, opt))
+	if err == nil {
+		err = g.redact(ctx, list)
+	}
 	return list, g.status(ctx, "", err)
 }
 
@@ -83,6 +89,9 @@ func (g *registry) Watch(ctx context.Context, opt *metainternalversion.ListOptio
 		return nil, g.status(ctx, "", err)
 	}
 	go g.server.stopWhenCutOff(ctx, w)
+	if redact := g.redactor(ctx); redact != nil {
+		return redactWatch(ctx, w, redact), nil
+	}
 	return w, nil
 }
 
