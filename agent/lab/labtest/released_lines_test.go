@@ -3,9 +3,12 @@
 package labtest
 
 import (
+	"bytes"
 	"encoding/json"
 	"flag"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +20,10 @@ import (
 
 	"filippo.io/age"
 	"github.com/google/go-cmp/cmp"
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"github.com/skein-dev/skein/agent/lab/place"
 )
 
 // testdata/released has a directory for each release. commands.txt has the command lines that the
@@ -87,13 +94,18 @@ func writeLines(t *testing.T, release, name string, lines []string) {
 var (
 	pageBlock       = regexp.MustCompile("(?ms)^```\n(.*?)^```$")
 	trailingComment = regexp.MustCompile(` {2,}.*| +#.*`)
+	continuation    = regexp.MustCompile(`( \\)?\n +`)
 )
 
 // checkPage checks that every command line in the release's manual is in the commands.txt of that
 // release or an earlier one.
 func checkPage(t *testing.T, release string) {
 	t.Helper()
-	page, err := exec.CommandContext(t.Context(), "git", "show", release+":docs/cli.md").Output()
+	path := "docs/reference/skein.md"
+	if !atLeast(release, release030) {
+		path = "docs/cli.md"
+	}
+	page, err := exec.CommandContext(t.Context(), "git", "show", release+":"+path).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,9 +114,9 @@ func checkPage(t *testing.T, release string) {
 		lines = append(lines, readLines(t, earlier, "commands.txt")...)
 	}
 	for _, block := range pageBlock.FindAllStringSubmatch(string(page), -1) {
-		for line := range strings.Lines(block[1]) {
+		for line := range strings.Lines(continuation.ReplaceAllString(block[1], " ")) {
 			line = trailingComment.ReplaceAllString(strings.TrimSpace(line), "")
-			if !slices.Contains(lines, line) && !slices.Contains(lines, "~ "+line) && !slices.Contains(lines, "# "+line) {
+			if !strings.HasPrefix(line, "#") && !slices.Contains(lines, line) && !slices.Contains(lines, "~ "+line) && !slices.Contains(lines, "# "+line) {
 				t.Errorf("missing from commands.txt: %s", line)
 			}
 		}
@@ -123,12 +135,16 @@ func runLines(t *testing.T, release, client string) outcome {
 	if err != nil {
 		t.Fatal(err)
 	}
+	outside := serveOutside(t)
 	ageRecipient := identity.Recipient().String()
 	replacer := strings.NewReplacer(
 		"https://192.0.2.10:7373", "https://10.213.0.2:7373", "skeinp1-…", `"$PERSON"`, "--token TOKEN", `--token "$PERSON"`,
 		"nginx:1.27", "skein/demo:v1", "--publish 8080", fmt.Sprintf("--publish %d", freePort(t)), "revoke 7f3k9q", `revoke "$TOKEN_ID"`,
 		"postgres:17", "skein/demo:v1", "shop/app:v2", "app:v2", "--node nas", "--node n2", "curl …", "cat compose.yaml", "ssh …", "cat >/dev/null",
 		"age1…", ageRecipient, "pvc-…", `"$VOLUME"`, "--passphrase-file FILE", "--passphrase-file passphrase.txt",
+		"shop.example.com", "shop.internal", "https://example.com", "https://shop.internal", "*.example.com", "*.shop.internal",
+		"https://hooks.slack.com", outside+"/hook", "https://ntfy.example.com", outside+"/hook", "https://status.example.com", outside+"/hook",
+		"mail.example.com", "10.213.0.1:2525",
 	)
 	socket := filepath.Join(l.dir, "n1", "skein.sock")
 	script := []string{
@@ -156,11 +172,34 @@ func runLines(t *testing.T, release, client string) outcome {
 	cmd.Dir = work
 	cmd.Env = append(cmd.Env, "HOME="+work, "PATH="+filepath.Join(work, "bin")+":"+os.Getenv("PATH"), "ARCH="+runtime.GOARCH,
 		"CLIENT="+client, "SKEIN_SOCKET="+socket, "SKEIN_CONFIG="+filepath.Join(work, "contexts.json"), "PASSWORD=swordfish",
+		"KUBECONFIG="+filepath.Join(work, "kubeconfig"), "BROWSER=true", "AGE_IDENTITY="+identity.String(), "OUTSIDE="+outside,
+		"AWS_ENDPOINT_URL="+outside, "AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=secret",
 		"PERSON="+strings.TrimSpace(l.skein("token", "create", "--role", "view", "-q")), "TOKEN_ID="+l.tokenID())
 	if got := l.do(cmd); got.code != 0 {
 		t.Fatalf("exit code %d\n%s%s", got.code, got.out, got.err)
 	}
 	return l.readOutcome(lines, filepath.Join(work, "out"))
+}
+
+// serveOutside serves the bucket "bucket", and accepts all notifications below /hook/. It listens on
+// the lab's first node, and returns its URL.
+func serveOutside(t *testing.T) string {
+	t.Helper()
+	objects := s3mem.New()
+	if err := objects.CreateBucket("bucket"); err != nil {
+		t.Fatal(err)
+	}
+	mux := http.NewServeMux()
+	mux.Handle("/", gofakes3.New(objects, gofakes3.WithLogger(gofakes3.DiscardLog())).Server())
+	mux.HandleFunc("/hook/", func(http.ResponseWriter, *http.Request) {})
+	ln, err := place.Node(name, "n1").Listen("10.213.0.1:9000")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &httptest.Server{Listener: ln, Config: &http.Server{Handler: mux}}
+	server.Start()
+	t.Cleanup(server.Close)
+	return server.URL
 }
 
 // tokenID creates a token and returns its ID.
@@ -190,12 +229,15 @@ func (l *lab) readOutcome(lines []string, dir string) (out outcome) {
 		if err != nil {
 			l.Fatal(err)
 		}
-		var value any
-		if err := json.Unmarshal(text, &value); err != nil {
-			l.Errorf("%s printed invalid JSON: %v", line, err)
-		}
 		paths := map[string]bool{}
-		walkJSON(value, "", paths)
+		for values := json.NewDecoder(bytes.NewReader(text)); values.More(); { // "skein audit" prints one value per entry
+			var value any
+			if err := values.Decode(&value); err != nil {
+				l.Errorf("%s printed invalid JSON: %v", line, err)
+				break
+			}
+			walkJSON(value, "", paths)
+		}
 		for path := range paths {
 			out.paths = append(out.paths, line+": "+path)
 		}

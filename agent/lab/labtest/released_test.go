@@ -3,16 +3,34 @@
 package labtest
 
 import (
+	"io"
+	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/skein-dev/skein/agent/lab/place"
+)
+
+// The commits of the releases.
+const (
+	release010 = "cf32de1"
+	release020 = "c7227f7"
+	release030 = "3c9fb031"
 )
 
 // releases are the commits from which a cluster can be upgraded, oldest first.
-var releases = []string{"cf32de1", "c7227f7"}
+var releases = []string{release010, release020, release030}
+
+// atLeast reports whether release is first or a later release.
+func atLeast(release, first string) bool {
+	return slices.Index(releases, release) >= slices.Index(releases, first)
+}
 
 // releasedBin builds the binaries of a release, unless they are cached, and returns their directory.
 func releasedBin(t *testing.T, release string) string {
@@ -75,6 +93,78 @@ spec:
 {apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}
 `
 
+// routedWorkload has a host name for typicalWorkload, and a custom object.
+const routedWorkload = `
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: web, annotations: {skein.dev/tls: "off"}}
+spec: {rules: [{host: shop.internal, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: widgets.example.com}
+spec:
+  group: example.com
+  scope: Namespaced
+  names: {kind: Widget, plural: widgets}
+  versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
+---
+{apiVersion: example.com/v1, kind: Widget, metadata: {name: small}, spec: {size: 1}}
+`
+
+// releasedProject has settings about which later releases warn. The warnings must not restart it.
+const releasedProject = `
+name: shop
+services:
+  web:
+    image: skein/demo:v1
+    pull_policy: never
+    environment: [MODE=slow, MODE=fast]
+    ports: ["8090:8080"]
+    depends_on: [db]
+  db:
+    image: skein/demo:v1
+    pull_policy: never
+    volumes: ["data:/data"]
+    ports: ["10.213.0.2:8091:8080"]
+    deploy: {placement: {constraints: [node.hostname == n2]}}
+volumes:
+  data: {name: "db-{{.Task.Slot}}"}
+`
+
+// runApplications applies routedWorkload and releasedProject. The returned function checks that
+// applying them again changes nothing, and that they answer.
+func runApplications(l *lab) (check func()) {
+	l.Helper()
+	project := filepath.Join(l.TempDir(), "compose.yaml")
+	if err := os.WriteFile(project, []byte(releasedProject), 0o600); err != nil {
+		l.Fatal(err)
+	}
+	l.apply(routedWorkload)
+	l.skein("apply", "-f", project)
+	return func() {
+		l.Helper()
+		for _, got := range []result{l.tryApply(routedWorkload), l.try("apply", "-f", project)} {
+			if got.code != 0 || got.out == "" || strings.Count(got.out, " unchanged\n") != strings.Count(got.out, "\n") {
+				l.Errorf("apply again: got exit code %d, want 0 and no change\n%s%s", got.code, got.out, got.err)
+			}
+		}
+		for _, url := range []string{"http://10.213.0.1/", "http://10.213.0.3:8090/", "http://10.213.0.2:8091/"} {
+			req, _ := http.NewRequestWithContext(l.Context(), http.MethodGet, url, nil)
+			req.Host = "shop.internal"
+			resp, err := place.Node(name, "switch").Client(false).Do(req)
+			if err != nil {
+				l.Error(err)
+				continue
+			}
+			body, _ := io.ReadAll(resp.Body)
+			if resp.Body.Close(); resp.StatusCode != http.StatusOK {
+				l.Errorf("GET %s: got status %d, want 200\n%s", url, resp.StatusCode, body)
+			}
+		}
+	}
+}
+
 func TestUpgradeFromReleaseKeepsContainers(t *testing.T) {
 	for _, release := range releases {
 		t.Run(release, func(t *testing.T) { upgradeFrom(t, release) })
@@ -90,8 +180,12 @@ func upgradeFrom(t *testing.T, release string) {
 	l.apply(beforeTrimming)
 	l.skein("label", "deploy/trimmed", "owner=anna")
 	var oldToken string
-	if release != releases[0] { // the first release has no ServiceAccounts
+	if atLeast(release, release020) { // the first release has no ServiceAccounts
 		oldToken = runRobot(l)
+	}
+	checkApplications := func() {}
+	if atLeast(release, release030) {
+		checkApplications = runApplications(l)
 	}
 	containers, restarts := pids(t, "n1", "n2", "n3"), l.restarts()
 	stop := l.keepWriting()
@@ -112,8 +206,13 @@ func upgradeFrom(t *testing.T, release string) {
 	l.checkWrites(stop())
 	checkRemovedFields(l)
 	checkKubectlWrites(l)
-	if oldToken != "" {
+	checkApplications()
+	if release == release020 {
 		checkOldAccess(l, oldToken)
+	} else if oldToken != "" {
+		if got := kubeStatus(l, oldToken, "/api/v1/namespaces/default/configmaps"); got != http.StatusOK {
+			t.Errorf("the release's token: got status %d, want 200", got)
+		}
 	}
 	if diff := cmp.Diff(containers, pids(t, "n1", "n2", "n3")); diff != "" {
 		t.Errorf("processes in containers (-before +after):\n%s", diff)
