@@ -318,7 +318,7 @@ func (a *Agent) assemble() error {
 		CA:             a.id.CA(),
 		Certificates:   a.certificateConfig(),
 		Observers:      func() func(string) []string { return a.gossip.Ring().Observers },
-		Load:           a.nodeLoad, DiskUsed: a.nodeDiskUsage, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writable, Ranges: a.ranges, Logger: a.log,
+		Load:           a.nodeLoad, DiskUsed: a.nodeDiskUsage, DiskFree: a.nodeDiskFree, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writable, Ranges: a.ranges, Logger: a.log,
 	})
 	a.api = api.New(backend.Config{
 		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.leader, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeReplicas{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.leader.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},

@@ -53,6 +53,15 @@ func (a *Agent) nodeDiskUsage(name string) (float64, bool) {
 	return fraction(m.Meta.Load.Disk), true
 }
 
+// nodeDiskFree returns the free bytes of a node's disk, as gossiped by that node.
+func (a *Agent) nodeDiskFree(name string) (int64, bool) {
+	m, ok := a.gossip.Member(name)
+	if !ok || m.State != gossip.StateAlive || m.Meta.Load.DiskMB == 0 {
+		return 0, false
+	}
+	return int64((1-fraction(m.Meta.Load.Disk))*float64(m.Meta.Load.DiskMB)) << 20, true
+}
+
 // reportReplicas reports the state of this node's volume replicas to the leader.
 func (a *Agent) reportReplicas(ctx context.Context, copies []*skeinv1.CopyReport) error {
 	switch leader := a.cluster.Leader(); leader {

@@ -103,6 +103,9 @@ type Config struct {
 	// DiskUsed returns the used fraction of a node's disk and whether that is known. If nil, no
 	// disk usage is known.
 	DiskUsed func(node string) (float64, bool)
+	// DiskFree returns the free bytes of a node's disk and whether they are known. If nil, none are
+	// known.
+	DiskFree func(node string) (int64, bool)
 	// Recovered reports whether the cluster has ever been recovered from an older Raft log. After a
 	// recovery, disks may record volume owners that the log does not. If nil, the cluster is
 	// assumed never to have been recovered.
@@ -163,7 +166,7 @@ type leadership struct {
 
 func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	t := controller.NewTerm(controller.Config{
-		Name: l.cfg.Name, Consensus: l.cfg.Consensus, Load: l.cfg.Load, Now: l.cfg.Now,
+		Name: l.cfg.Name, Consensus: l.cfg.Consensus, Load: l.cfg.Load, DiskFree: l.cfg.DiskFree, Now: l.cfg.Now,
 		UID: l.cfg.UID, Sealer: l.cfg.Sealer, Random: l.cfg.Random, Format: l.cfg.Format, Ranges: l.cfg.Ranges, Admitter: l.cfg.Admitter,
 	}, log)
 	owners := workload.Planners{}

@@ -13,14 +13,28 @@ type space struct {
 	committed int64 // total size of the node's volumes, in bytes
 	measured  bool
 	left      int64 // measured free bytes, minus the bytes committed since the measurement
+	reported  bool
+	free      int64 // free bytes, as the node last reported them
 }
 
 // SetSpace sets how many bytes of a node's disk are free, excluding the space that its existing
-// volumes may still grow into. Until SetSpace is called, the value is estimated from the disk size.
+// volumes may still grow into. Until SetSpace is called, the value is estimated; see SetFree.
 func (v *View) SetSpace(node string, left int64) {
 	s := v.spaces[node]
 	grown := !s.measured || left > s.left
 	s.measured, s.left = true, left
+	v.spaces[node] = s
+	if grown && v.hasPendingClaim() {
+		v.generation++
+	}
+}
+
+// SetFree sets how many bytes of a node's disk are free. It applies until SetSpace is called, which
+// happens only after the node has a volume. Until then, all of the node's volumes count as empty.
+func (v *View) SetFree(node string, free int64) {
+	s := v.spaces[node]
+	grown := s.reported && !s.measured && free > s.free
+	s.reported, s.free = true, free
 	v.spaces[node] = s
 	if grown && v.hasPendingClaim() {
 		v.generation++
@@ -57,6 +71,8 @@ func (v *View) space(slot int32) int64 {
 	}
 	if s.measured {
 		left = min(left, s.left)
+	} else if s.reported {
+		left = min(left, s.free-s.committed)
 	}
 	return left - n.newVolumeBytes
 }

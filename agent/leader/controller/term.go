@@ -31,6 +31,9 @@ type Consensus interface {
 type Config struct {
 	Name      string // this node's name
 	Consensus Consensus
+	// DiskFree returns the free bytes of a node's disk and whether they are known. If nil, none are
+	// known.
+	DiskFree func(node string) (int64, bool)
 	// Load returns a node's load, from 0 to 1, and whether the load is known. If nil, no load is
 	// known.
 	Load   func(node string) (float64, bool)
@@ -139,16 +142,23 @@ func IsConflict(err error) bool {
 
 const loadInterval = time.Second
 
-// UpdateLoads refreshes the node loads in the view, at most once a second. The caller holds the
-// cache's lock.
+// UpdateLoads refreshes the nodes' loads and free disk space in the view, at most once a second. The
+// caller holds the cache's lock.
 func (t *Term) UpdateLoads() {
-	if t.Load == nil || time.Since(t.loadsUpdated) < loadInterval {
+	if time.Since(t.loadsUpdated) < loadInterval {
 		return
 	}
 	t.loadsUpdated = time.Now()
 	for name := range t.Cache.Nodes {
-		if load, ok := t.Load(name); ok {
-			t.Cache.View.SetLoad(name, load)
+		if t.Load != nil {
+			if load, ok := t.Load(name); ok {
+				t.Cache.View.SetLoad(name, load)
+			}
+		}
+		if t.DiskFree != nil {
+			if free, ok := t.DiskFree(name); ok {
+				t.Cache.View.SetFree(name, free)
+			}
 		}
 	}
 }

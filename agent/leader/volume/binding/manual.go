@@ -205,6 +205,7 @@ func (s *syncPass) provision(p *Lifecycle, claims []*corev1.PersistentVolumeClai
 		}
 	}
 	s.Cache.Lock()
+	s.UpdateLoads()
 	choices := scheduling.ChooseVolumes(s.Cache.View, keys)
 	s.Cache.Unlock()
 	for i, c := range claims {

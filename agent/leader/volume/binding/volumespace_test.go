@@ -51,8 +51,13 @@ func TestVolumesDoNotOvercommitDisk(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/together=%v", mode, together), func(t *testing.T) {
 				leadertest.Run(t, []string{"n1"}, func(w *leadertest.World) {
 					w.EditNode("n1", func(n *corev1.Node) {
-						n.Status.Allocatable[corev1.ResourceEphemeralStorage] = resource.MustParse("3500Mi")
+						n.Status.Allocatable[corev1.ResourceEphemeralStorage] = resource.MustParse("100Gi")
 					})
+					w.StopLeader()
+					w.Configure(func(cfg *leader.Config) { // other files use the rest
+						cfg.DiskFree = func(string) (int64, bool) { return 3500 << 20, true }
+					})
+					w.StartLeader()
 					class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "class", UID: "c"}, Provisioner: "x", VolumeBindingMode: &mode}
 					object.Default(class)
 					w.Put(class)
