@@ -68,7 +68,7 @@ func (dg *Diagnoser) Await(ctx context.Context, req *skeinv1.AwaitRequest, send 
 			return nil
 		}
 		backend.Pace(ctx, took)
-		if err := pulls.Until(ctx, watch.C(), timer.C, progress.unready, progress.recheck, send); err != nil {
+		if err := pulls.Until(ctx, watch.C(), timer.C, slices.Concat(progress.unready, progress.pulling), progress.recheck, send); err != nil {
 			if errors.Is(err, backend.ErrTimedOut) {
 				outcome := dg.timedOut(ctx, progress, ref, timeout, reporter.outputPod)
 				if row, ok := store.Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}); ok {
@@ -104,6 +104,7 @@ type Progress struct {
 	Error      string
 	Hint       string
 	unready    []*corev1.Pod // the Pods that block progress, worst first
+	pulling    []*corev1.Pod // Pods that are not replaced until their node has pulled an image
 	unprobed   *corev1.Pod   // the awaited Pod, if it is ready only because it has no probe
 	notDeleted bool          // the caller waits for a deletion that was never requested
 	recheck    time.Duration // if positive, re-evaluate after this long
@@ -117,6 +118,9 @@ type Progress struct {
 // addPod adds a Pod's state to s.
 func (s *Progress) addPod(p *corev1.Pod) {
 	s.Lines = append(s.Lines, podNotes(p)...)
+	if pull := core.NextPullOf(p); pull != nil && !pull.Done {
+		s.pulling = append(s.pulling, p)
+	}
 	if core.PodReady(p) {
 		s.initial = append(s.initial, podNotes(p)...)
 	} else {

@@ -34,7 +34,7 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 		return Progress{}, err
 	}
 	st := d.Status
-	s := Progress{Summary: readyCount(rollout.Current(), pods, st.AvailableReplicas, want)}
+	s := Progress{Summary: readyCount(rollout.Current(), pods, st.AvailableReplicas, want) + core.PullSuffix(pods)}
 	observed := st.ObservedGeneration >= max(req.GetGeneration(), d.Generation) && dg.observed(rollout)
 	if !observed {
 		s.Summary = "" // the counts belong to the previous spec

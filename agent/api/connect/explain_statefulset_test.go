@@ -1,6 +1,7 @@
 package connect_test
 
 import (
+	"strings"
 	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -13,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func TestExplainFailedStatefulSetUpdate(t *testing.T) {
@@ -39,6 +41,13 @@ func TestExplainFailedStatefulSetUpdate(t *testing.T) {
 	wantExplanation(w, "sts", "db0", "revision 2 was rolled back", "skein restart sts/db0")
 }
 
+// failPull records that a Pod's node cannot pull the image of the Pod's successor.
+func failPull(p *corev1.Pod) {
+	request := &core.NextImages{Images: []core.NextImage{{Image: "db:2"}}}
+	kind.SetJSONAnnotation(p, core.AnnotationNextImages, request)
+	p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{Type: request.Condition(), Status: corev1.ConditionFalse, Reason: "ErrImagePull", Message: "connection refused"})
+}
+
 func TestExplainWaitingStatefulSet(t *testing.T) {
 	w := apitest.New(t)
 	w.ApplyMany(t, object.KindStatefulSet, "db", 1, 1)
@@ -51,9 +60,27 @@ func TestExplainWaitingStatefulSet(t *testing.T) {
 	putPod(w, "db0-0", 80, false, owned)
 	putPod(w, "db0-1", 80, true, func(p *corev1.Pod) {
 		owned(p)
-		request := &core.NextImages{Images: []core.NextImage{{Image: "db:2"}}}
-		kind.SetJSONAnnotation(p, core.AnnotationNextImages, request)
-		p.Status.Conditions = append(p.Status.Conditions, corev1.PodCondition{Type: request.Condition(), Status: corev1.ConditionFalse, Reason: "ErrImagePull", Message: "connection refused"})
+		failPull(p)
 	})
 	wantExplanation(w, "sts", "db0", "The scale-down is waiting: pod/db0-0 is not ready", "cannot pull the new image: connection refused", "pod/db0-1 keeps running")
+}
+
+func TestAwaitReportsFailedPull(t *testing.T) {
+	w := apitest.New(t)
+	w.ApplyMany(t, object.KindStatefulSet, "db", 1, 1)
+	row, _ := w.Consensus.Store().Get(state.Key{Kind: object.KindStatefulSet, Namespace: "default", Name: "db0"})
+	set, err := object.Decode[appsv1.StatefulSet](row)
+	if err != nil {
+		t.Fatal(err)
+	}
+	set.Status.ObservedGeneration = set.Generation
+	w.Put(set)
+	putPod(w, "db0-0", 80, true, func(p *corev1.Pod) {
+		p.OwnerReferences = []metav1.OwnerReference{object.ControllerRef(set)}
+		failPull(p)
+	})
+	last, _ := w.Await(&skeinv1.AwaitRequest{Object: &skeinv1.ObjectRef{Kind: "statefulset", Namespace: "default", Name: "db0"}, TimeoutMs: 20})
+	if !strings.Contains(last.GetError(), "cannot pull the new image: connection refused") {
+		t.Errorf("error = %q, want the reason of the failed pull", last.GetError())
+	}
 }
