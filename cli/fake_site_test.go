@@ -39,7 +39,7 @@ func (f *fake) getSiteObject(kind string, req *skeinv1.GetRequest) (*skeinv1.Get
 }
 
 // CheckSites reports that every host works, except taken.localhost. If the request lists no hosts,
-// it reports taken.localhost for the Ingress "taken", and otherwise a wildcard host, because the CLI
+// it reports taken.localhost for the Ingress "rival", and otherwise a wildcard host, because the CLI
 // does not probe wildcards.
 func (f *fake) CheckSites(_ context.Context, req *skeinv1.CheckSitesRequest) (*skeinv1.CheckSitesResponse, error) {
 	if f.currentMode() == "released" {
@@ -48,7 +48,7 @@ func (f *fake) CheckSites(_ context.Context, req *skeinv1.CheckSitesRequest) (*s
 	hosts := req.GetHosts()
 	if len(hosts) == 0 {
 		hosts = []string{"*.localhost"}
-		if refs := req.GetIngresses(); len(refs) > 0 && refs[0].GetName() == "taken" {
+		if refs := req.GetIngresses(); len(refs) > 0 && refs[0].GetName() == "rival" {
 			hosts = []string{"taken.localhost"}
 		}
 	}
