@@ -23,6 +23,7 @@ const (
 )
 
 const (
+	info         = `{"title":"Kubernetes","version":"unversioned"}`
 	refPrefixV3  = "#/components/schemas/"
 	extensionGVK = "x-kubernetes-group-version-kind"
 )
@@ -68,7 +69,7 @@ func (b *builder) build(resources []*resource.Resource, omit map[string]bool) ([
 			return nil, fmt.Errorf("convert schema %s: %w", name, err)
 		}
 	}
-	doc := object{"info": object{"title": "Kubernetes", "version": "unversioned"}, "paths": b.paths}
+	doc := object{"info": json.RawMessage(info), "paths": b.paths}
 	if d == v2 {
 		doc["swagger"], doc["definitions"] = "2.0", defs
 	} else {

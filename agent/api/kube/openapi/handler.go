@@ -3,11 +3,6 @@
 package openapi
 
 import (
-	"bytes"
-	"compress/gzip"
-	"crypto/sha256"
-	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"slices"
@@ -29,24 +24,17 @@ const (
 // lists. It builds documents on first use and keeps them compressed, until resources returns other
 // pointers for them. The caller authorizes requests.
 func Handler(resources func() []*resource.Resource) http.Handler {
-	return &handler{resources: resources}
+	return &handler{resources: resources, v2: map[string]*v2Cache{typeJSON: {contentType: typeJSON}, typeProtobuf: {contentType: typeProtobuf}}}
 }
 
 type handler struct {
 	resources func() []*resource.Resource
+	v2        map[string]*v2Cache // by content type; each has its own lock
 
-	mu     sync.Mutex           // also ensures that only one document is built at a time
-	listed []*resource.Resource // the resources that the documents describe
-	v2     map[string]*document // by content type
+	mu     sync.Mutex           // also ensures that only one v3 document is built at a time
+	listed []*resource.Resource // the resources that the v3 documents describe
 	v3     map[string]*version  // by URL path
 	index  *document
-}
-
-// A document is an immutable response.
-type document struct {
-	contentType string
-	hash        string
-	packed      []byte // gzip
 }
 
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -92,21 +80,23 @@ func negotiate(accept, path string) string {
 	return ""
 }
 
+// list returns the resources that discovery lists.
+func (h *handler) list() []*resource.Resource {
+	return slices.DeleteFunc(slices.Clone(h.resources()), func(r *resource.Resource) bool { return r.Listed != nil && !r.Listed() })
+}
+
 // document returns the document at a path, or nil.
 func (h *handler) document(path, contentType string) (*document, error) {
+	if path == "/openapi/v2" {
+		return h.v2[contentType].document(h.list)
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	listed := slices.DeleteFunc(slices.Clone(h.resources()), func(r *resource.Resource) bool { return r.Listed != nil && !r.Listed() })
-	if h.v2 == nil || !slices.Equal(listed, h.listed) {
-		h.listed, h.v2, h.v3, h.index = listed, map[string]*document{}, versionsOf(listed, h.v3), nil
+	if listed := h.list(); !slices.Equal(listed, h.listed) {
+		h.listed, h.v3, h.index = listed, versionsOf(listed, h.v3), nil
 	}
 	var err error
 	switch {
-	case path == "/openapi/v2":
-		if h.v2[contentType] == nil {
-			h.v2[contentType], err = packV2(listed, contentType)
-		}
-		return h.v2[contentType], err
 	case path == pathV3:
 		if h.index == nil {
 			h.index, err = packIndex(h.v3)
@@ -118,23 +108,6 @@ func (h *handler) document(path, contentType string) (*document, error) {
 	return nil, nil //nolint:nilnil // a missing document is a normal result
 }
 
-// pack returns a document with the body that write produces.
-func pack(contentType string, write func(io.Writer) error) (*document, error) {
-	var buf bytes.Buffer
-	w, hash := gzip.NewWriter(&buf), sha256.New()
-	if err := errors.Join(write(io.MultiWriter(w, hash)), w.Close()); err != nil {
-		return nil, err
-	}
-	return &document{contentType: contentType, hash: fmt.Sprintf("%X", hash.Sum(nil)), packed: bytes.Clone(buf.Bytes())}, nil
-}
-
-func packJSON(body []byte) (*document, error) {
-	return pack(typeJSON, func(w io.Writer) error {
-		_, err := w.Write(body)
-		return err
-	})
-}
-
 func (d *document) serve(w http.ResponseWriter, r *http.Request) {
 	etag := `"` + d.hash + `"`
 	w.Header().Set("Etag", etag)
@@ -144,17 +117,12 @@ func (d *document) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", d.contentType)
+	body := d.plain
 	if acceptsGzip(r) {
 		w.Header().Set("Content-Encoding", "gzip")
-		_, _ = w.Write(d.packed) // fails only if the client has disconnected
-		return
+		body = d.gzipped
 	}
-	body, err := gzip.NewReader(bytes.NewReader(d.packed))
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
-	}
-	_, _ = io.Copy(w, body) //nolint:gosec // this package compressed the data
+	_, _ = io.Copy(w, body()) // fails only if the client has disconnected
 }
 
 func acceptsGzip(r *http.Request) bool {
