@@ -161,7 +161,7 @@ var knownAnnotations = append([]string{
 	networking.AnnotationAllPorts, networking.AnnotationGatewayPorts, AnnotationTunnelKey, AnnotationDrain, AnnotationConfig,
 	apps.AnnotationOperated, apps.AnnotationKubernetesRollout, core.AnnotationNextImages, networking.AnnotationUserDefined,
 	core.AnnotationAPIToken, core.AnnotationUnused, rbac.AnnotationActive, podsecurity.AnnotationActive, AnnotationBuiltin, podspec.AnnotationTokenMounted,
-	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits,
+	batch.AnnotationRecord, batch.AnnotationCronJob, quota.AnnotationLimits, core.AnnotationFirstAccount, core.AnnotationLaterAccount,
 	networking.AnnotationPodAddresses, networking.AnnotationProbe, ingress.AnnotationTLS, ingress.AnnotationClaims, ingress.AnnotationRenew,
 	autoscaling.AnnotationIdleTimeout, autoscaling.AnnotationAsleep, autoscaling.AnnotationOnDemand,
 }, slices.Concat(storage.VolumeSettings, backup.Settings)...)

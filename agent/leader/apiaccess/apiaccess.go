@@ -1,11 +1,12 @@
 // Package apiaccess maintains the objects that Pods need to use the Kubernetes API: each
 // namespace's default ServiceAccount and CA certificate, the Service "kubernetes", and the
-// authentication settings for extension servers.
+// authentication settings for extension servers. It also ties token Secrets to their accounts.
 package apiaccess
 
 import (
 	"context"
 	"encoding/pem"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -49,12 +50,23 @@ func (c *Controller) Controller() *controller.Controller {
 	}
 	return &controller.Controller{
 		Name: "API access", Queue: c.queue, Keys: c.namespaces, Resync: controller.ResyncEvery,
-		Reconcile: func(ctx context.Context, key state.Key) error { return c.Step(ctx, key, c.sync) },
+		Reconcile: func(ctx context.Context, key state.Key) error {
+			return errors.Join(c.Step(ctx, key, c.bindTokenSecrets), c.Step(ctx, key, c.sync))
+		},
 		Watches: cache.Watches{
 			OnNamespace: func(name string, _ map[string]string) { c.enqueue(name) },
 			OnRow: []cache.RowWatch{
 				watch(object.KindConfigMap, object.RootCAConfigMap, object.AuthenticationConfigMap),
-				watch(object.KindServiceAccount, core.DefaultAccount),
+				{Kind: object.KindServiceAccount, Put: func(key state.Key, _ *state.Row) error {
+					c.enqueue(key.Namespace)
+					return nil
+				}},
+				{Kind: object.KindSecret, Put: func(key state.Key, row *state.Row) error {
+					if mayBeTokenSecret(row) {
+						c.enqueue(key.Namespace)
+					}
+					return nil
+				}},
 				watch(object.KindService, networking.APIServiceName),
 				{Kind: object.KindKeyring, Put: func(state.Key, *state.Row) error { // it records the stored format
 					for _, key := range c.namespaces() {

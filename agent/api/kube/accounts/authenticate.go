@@ -61,7 +61,10 @@ func (t *Tokens) Authenticate(text string, audiences []string) (*Login, error) {
 		if err := claims.CheckExpiry(t.server.Cfg.Now()); err != nil {
 			return err
 		}
-		return t.checkBound(bound)
+		if err := t.checkBound(bound); err != nil {
+			return err
+		}
+		return t.checkFirstAccount(claims.Account)
 	}}
 	for _, b := range bound {
 		login.Watch = append(login.Watch, state.Selector{Kind: b.key.Kind, Namespace: b.key.Namespace})

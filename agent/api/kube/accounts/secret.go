@@ -2,14 +2,18 @@ package accounts
 
 import (
 	"bytes"
+	"encoding/json"
+	"fmt"
 	"maps"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -38,8 +42,9 @@ func (t *Tokens) secretData(secret *corev1.Secret) (map[string][]byte, error) {
 		return nil, err
 	}
 	text, err := issuer.Sign(identity.Account{
-		Namespace: secret.Namespace, Account: identity.AccountRef{Name: secret.Annotations[corev1.ServiceAccountNameKey]},
-		Secret: &identity.AccountRef{Name: secret.Name, UID: string(secret.UID)},
+		Namespace: secret.Namespace,
+		Account:   identity.AccountRef{Name: secret.Annotations[corev1.ServiceAccountNameKey], UID: secret.Annotations[core.AnnotationLaterAccount]},
+		Secret:    &identity.AccountRef{Name: secret.Name, UID: string(secret.UID)},
 	}, nil, secret.CreationTimestamp.Time, 0)
 	if err != nil {
 		return nil, err
@@ -78,6 +83,35 @@ func (t *Tokens) WithSecretTokens(list []resource.Resource) []resource.Resource 
 	return list
 }
 
+// isTokenOf reports whether FillSecret has issued a token for a Secret, possibly for an account that
+// has since been deleted.
+func (t *Tokens) isTokenOf(secret *corev1.Secret, token []byte) bool {
+	issuer, err := t.Issuer()
+	if err != nil {
+		return false
+	}
+	claims, err := issuer.Verify(string(token), t.server.Cfg.Now())
+	return err == nil && claims.Expiry == nil && claims.Account.Secret != nil && claims.Account.Secret.UID == string(secret.UID)
+}
+
+// checkFirstAccount rejects the first token of a Secret if the account that it was issued for has
+// been replaced. See [core.AnnotationFirstAccount].
+func (t *Tokens) checkFirstAccount(a identity.Account) error {
+	if a.Secret == nil || a.Account.UID != "" {
+		return nil
+	}
+	if row, ok := t.get(object.KindSecret, a.Namespace, a.Secret.Name); ok {
+		var meta metav1.PartialObjectMetadata
+		if err := json.Unmarshal(row.Body, &meta); err != nil {
+			return err
+		}
+		if first := meta.Annotations[core.AnnotationFirstAccount]; first == "" || first == t.AccountUID(a.Namespace, a.Account.Name) {
+			return nil
+		}
+	}
+	return fmt.Errorf("the token's %s %q %w", object.KindServiceAccount, a.Account.Name, ErrUnbound)
+}
+
 // withoutFilled returns the view of a Secret without the values that FillSecret added to old.
 func (t *Tokens) withoutFilled(view runtime.Object, old object.Object) (runtime.Object, error) {
 	secret, isSecret := view.(*corev1.Secret)
@@ -91,7 +125,7 @@ func (t *Tokens) withoutFilled(view runtime.Object, old object.Object) (runtime.
 	}
 	secret = secret.DeepCopy()
 	for key, value := range filled {
-		if !bytes.Equal(secret.Data[key], value) {
+		if !bytes.Equal(secret.Data[key], value) && (key != corev1.ServiceAccountTokenKey || !t.isTokenOf(stored, secret.Data[key])) {
 			continue
 		}
 		delete(secret.Data, key)
