@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/api/volumes"
+	"github.com/skein-dev/skein/agent/inflight"
 	"github.com/skein-dev/skein/internal/websession"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -46,7 +47,7 @@ type Server struct {
 	kube                    *kube.Server
 	accountStreams          *callLimit
 	calls, streams, tunnels *callLimit
-	pacer                   writePacer
+	memory                  inflight.Budget
 	pages                   []Page
 	roles                   roleCache
 	browsers                *websession.Gate
@@ -64,7 +65,6 @@ func New(cfg backend.Config, pages ...Page) *Server {
 		Server: b, connectServer: objects.New(b, c, i), peerServer: p, streamServer: c, imageServer: i, volumeServer: v,
 		ClusterBackups: clusterbackups.New(b, i, v), Notifications: notifications.New(b),
 		calls: newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels), accountStreams: newCallLimit(maxAccountStreams),
-		pacer: newWritePacer(),
 		pages: append(pages,
 			Page{Path: peer.PathDiscovery, Leader: true, Handler: http.HandlerFunc(p.Discovery)},
 			Page{Path: peer.PathAccountKeys, Leader: true, Handler: http.HandlerFunc(p.AccountKeys)},
@@ -74,23 +74,6 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	s.dashboard = s.lazyDashboard()
 	s.browsers = &websession.Gate{MaxAge: sessionMaxAge, MaxIdle: sessionMaxIdle}
 	return s
-}
-
-// Maximum sizes of an RPC message in bytes.
-const (
-	maxMessage = 8 << 20
-	// maxManifestMessage is above the 16 MiB limit on manifests, so that an oversized manifest gets
-	// the more helpful error for that limit.
-	maxManifestMessage = 18 << 20
-)
-
-// clientReadLimit sets the size limit for the requests of a client procedure.
-func clientReadLimit(spec connect.Spec) []connecthttp.Option {
-	limit := maxMessage
-	if spec.Procedure == skeinv1connect.ClusterServiceApplyProcedure || spec.Procedure == skeinv1connect.ClusterServiceDeleteProcedure {
-		limit = maxManifestMessage
-	}
-	return []connecthttp.Option{connecthttp.WithReadMaxBytes(limit)}
 }
 
 // ClientHandler returns the handler for the client port. Callers authenticate with a bearer token.
@@ -107,9 +90,7 @@ func (s *Server) SocketHandler() http.Handler {
 
 func (s *Server) handler(authenticate func(*http.Request) (backend.Caller, error)) http.Handler {
 	mux := http.NewServeMux()
-	server := connect.NewServer(s.translated, authorized(s.Server))
-	s.registerClientServices(server)
-	connecthttp.Mount(mux, server, connecthttp.WithConditionalOptions(clientReadLimit), connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
+	s.mountClientServices(mux)
 	mux.HandleFunc("/", s.root)
 	mux.Handle(websession.PathDashboard, s.dashboard)
 	for _, p := range s.pages {
@@ -153,9 +134,7 @@ func (s *Server) NodeHandler() http.Handler {
 		connecthttp.WithCompressors()) // compressing for each of 1,000 nodes would dominate the CPU cost
 
 	forwarded := http.NewServeMux()
-	clientServer := connect.NewServer(s.translated, authorized(s.Server))
-	s.registerClientServices(clientServer)
-	connecthttp.Mount(forwarded, clientServer, connecthttp.WithConditionalOptions(clientReadLimit), connecthttp.WithCompressors(s.Compressor()), connecthttp.WithCompressMinBytes(objects.CompressMinBytes))
+	s.mountClientServices(forwarded)
 	mux.Handle("/"+skeinv1connect.ClusterServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.InsideServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.ImageServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))

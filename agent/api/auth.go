@@ -23,7 +23,7 @@ import (
 // any of the body is read.
 func (s *Server) authenticated(authenticate func(*http.Request) (backend.Caller, error), classify func(*http.Request) call, next http.Handler) http.Handler {
 	errorWriter := connecthttp.NewErrorWriter()
-	bounded := withBodyTimeout(s.paced(next))
+	bounded := withBodyTimeout(next)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = r.WithContext(withCall(r.Context(), classify(r)))
 		reject := func(code connect.Code, text string, info *skeinv1.ErrorInfo) {
@@ -45,16 +45,22 @@ func (s *Server) authenticated(authenticate func(*http.Request) (backend.Caller,
 		limit, hint := s.limitFor(requestCall(r), c.Name)
 		key := limitKey(r, &c)
 		if !limit.acquire(key) {
+			backend.SetRetryAfter(w.Header())
 			reject(connect.CodeResourceExhausted, fmt.Sprintf("too many concurrent calls: %s already has %d of this type open on this node", c.Name, limit.max),
 				&skeinv1.ErrorInfo{ExitCode: backend.ExitFailed, Hint: hint})
 			return
 		}
 		defer limit.release(key)
+		claim := s.memory.Open(tenantOf(&c))
+		defer claim.Close()
 		if c, err = s.impersonate(r.Context(), r.Header, c); err != nil {
+			if backend.Retryable(err) {
+				backend.SetRetryAfter(w.Header())
+			}
 			reject(s.Explain(r.Context(), err))
 			return
 		}
-		bounded.ServeHTTP(w, r.WithContext(backend.WithCaller(r.Context(), c)))
+		bounded.ServeHTTP(withClaim(w, r.WithContext(backend.WithCaller(r.Context(), c)), claim))
 	})
 }
 

@@ -87,7 +87,7 @@ func verifyCaller(w http.ResponseWriter, r *http.Request, transport http.RoundTr
 	case connect.CodeOf(err) == connect.CodeUnauthenticated:
 		http.Error(w, "unknown, expired or revoked token", http.StatusUnauthorized)
 	default:
-		http.Error(w, "cannot verify the token: no voter is reachable", http.StatusServiceUnavailable)
+		backend.RespondUnavailable(w, "cannot verify the token: no voter is reachable")
 	}
 	return "", false
 }

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/inflight"
 )
 
 const (
@@ -28,9 +29,10 @@ func (c *callLimit) Identities() int {
 	return len(c.open)
 }
 
-func (s *Server) CallLimit() *CallLimit   { return s.calls }
-func (s *Server) StreamLimit() *CallLimit { return s.streams }
-func (s *Server) TunnelLimit() *CallLimit { return s.tunnels }
+func (s *Server) Memory() *inflight.Budget { return &s.memory }
+func (s *Server) CallLimit() *CallLimit    { return s.calls }
+func (s *Server) StreamLimit() *CallLimit  { return s.streams }
+func (s *Server) TunnelLimit() *CallLimit  { return s.tunnels }
 
 // LimitFor returns the limit against which calls of a procedure count.
 func (s *Server) LimitFor(procedure string) *CallLimit {

@@ -132,7 +132,10 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, re
 				fallback.ServeHTTP(w, next)
 				return
 			}
-			s.unavailable(w, r, "the leader, node "+node+", is not responding; the request may or may not have been applied")
+			if requestCall(r).verb == read {
+				backend.SetRetryAfter(w.Header())
+			}
+			writeUnavailable(w, r, "the leader, node "+node+", is not responding; the request may or may not have been applied")
 		},
 	}
 	proxy.ServeHTTP(w, r.WithContext(ctx))
@@ -153,7 +156,13 @@ func (a *cancelOnEndBody) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// unavailable responds to a call that had no effect and may be repeated.
 func (s *Server) unavailable(w http.ResponseWriter, r *http.Request, text string) {
+	backend.SetRetryAfter(w.Header())
+	writeUnavailable(w, r, text)
+}
+
+func writeUnavailable(w http.ResponseWriter, r *http.Request, text string) {
 	out := connect.NewError(connect.CodeUnavailable, text)
 	info := &skeinv1.ErrorInfo{ExitCode: backend.ExitNoLeader, Hint: `try again shortly; check the nodes with "skein status"`}
 	if detail, err := connectproto.NewErrorDetail(info); err == nil {

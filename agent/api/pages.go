@@ -50,6 +50,9 @@ func (s *Server) registerPage(mux *http.ServeMux, p Page) {
 	mux.HandleFunc(p.Path, func(w http.ResponseWriter, r *http.Request) {
 		ctx, err := r.Context(), s.authorizePage(r, p)
 		if err != nil {
+			if backend.Retryable(err) {
+				backend.SetRetryAfter(w.Header())
+			}
 			_ = connecthttp.NewErrorWriter().Write(w, r, s.Translate(ctx, p.Path, err)) // the client may have disconnected
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/inflight"
 )
 
 // recoverCall converts a panic in a call to ErrPanicked, so that the client gets an internal error
@@ -52,6 +53,13 @@ func (s *Server) translated(next connect.ServerFunc) connect.ServerFunc {
 			defer s.recoverCall(ctx, spec.Procedure, &err)
 			return next(ctx, spec, stream)
 		}()
+		if errors.Is(err, inflight.ErrBusy) { // Connect reports it as a failure to read the message
+			err = inflight.ErrBusy
+		}
+		// A stream reports its error after the status 200.
+		if info, ok := connect.CallInfoForServerContext(ctx); ok && spec.StreamType == connect.StreamTypeUnary && backend.Retryable(err) {
+			backend.SetRetryAfter(info.ResponseHeader())
+		}
 		return s.Translate(ctx, spec.Procedure, withTokenError(ctx, err))
 	}
 }

@@ -67,16 +67,21 @@ func (r *Registry) Prepare(ctx context.Context, req Request) (*Prepared, error) 
 	if out.Unknown, err = s.Prune(u); err != nil {
 		return nil, apierrors.NewBadRequest(fmt.Sprintf("%s in version %q cannot be handled as a %[1]s: %[3]v", d.Names.Kind, v.Name, err))
 	}
-	s.Default(u)
+	if err := s.defaultForWrite(ctx, u); err != nil {
+		return nil, err
+	}
 	if req.Mutate != nil {
 		if err := req.Mutate(ctx, u); err != nil {
 			return nil, err
 		}
-		if err := s.normalize(u); err != nil {
+		if err := s.normalizeForWrite(ctx, u); err != nil {
 			return nil, err
 		}
 	}
 	merge(d, v, u, req.Old, req.Subresource)
+	if err := checkGrowth(u, req.Old); err != nil {
+		return nil, err
+	}
 	errs := validateMetadata(d, u, req.Old)
 	errs = s.validate(ctx, u, req.Old, req.Subresource, errs)
 	if errs = append(errs, validateScale(v, u, req.Subresource)...); len(errs) > 0 {
@@ -122,7 +127,7 @@ func (r *Registry) toStored(ctx context.Context, call conversion.Caller, d *Defi
 	}
 	// SchemaID promises that the whole object conforms to this schema. That includes a status that was
 	// dropped, and the parts that come from an old object, which may have been read under another schema.
-	if err := s.normalize(u); err != nil {
+	if err := s.normalizeForWrite(ctx, u); err != nil {
 		return nil, err
 	}
 	stored, err := object.CustomFrom(d.Name, u)

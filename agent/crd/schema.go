@@ -22,6 +22,7 @@ import (
 	"k8s.io/apiserver/pkg/cel/common"
 
 	"github.com/skein-dev/skein/agent/crd/model"
+	"github.com/skein-dev/skein/agent/inputsize"
 )
 
 // A Schema is the compiled schema of one version of a custom kind. It is safe for concurrent use.
@@ -29,6 +30,7 @@ type Schema struct {
 	// Structural has no descriptions. It must not be modified.
 	Structural *structural.Structural
 
+	defaults   defaultsBound
 	validators func() (*validators, error) // compiled by the first write
 	converter  func() (managedfields.TypeConverter, error)
 }
@@ -61,8 +63,10 @@ func compile(d *Definition, version string) (*Schema, error) {
 		return true
 	}}).Visit(s)
 	kind := d.GroupKind().WithVersion(version)
+	var defaults defaultsBound
+	defaults.add(inputsize.Position{}, s, false)
 	return &Schema{
-		Structural: s,
+		Structural: s, defaults: defaults,
 		validators: sync.OnceValues(func() (*validators, error) { return newValidators(props, s) }),
 		converter:  sync.OnceValues(func() (managedfields.TypeConverter, error) { return model.TypeConverter(kind, s) }),
 	}, nil
@@ -108,19 +112,24 @@ func (s *Schema) prune(u *unstructured.Unstructured, opt objectmeta.CoerceOption
 	return append(unknown, embedded...), err
 }
 
-// Default sets unset fields to their default values.
-func (s *Schema) Default(u *unstructured.Unstructured) { defaulting.Default(u.Object, s.Structural) }
-
 // lenient drops malformed metadata, so that a stricter schema cannot make a stored object unreadable.
 var lenient = objectmeta.CoerceOptions{DropInvalidFields: true}
 
-// normalize prunes and defaults an object that does not come from a client.
+// normalize prunes and defaults a stored object.
 func (s *Schema) normalize(u *unstructured.Unstructured) error {
 	if _, err := s.prune(u, lenient); err != nil {
 		return err
 	}
 	s.Default(u)
 	return nil
+}
+
+// normalizeForWrite is like normalize for an object that a webhook or a conversion has changed.
+func (s *Schema) normalizeForWrite(ctx context.Context, u *unstructured.Unstructured) error {
+	if _, err := s.prune(u, lenient); err != nil {
+		return err
+	}
+	return s.defaultForWrite(ctx, u)
 }
 
 // Validate checks an object against the schema, its list types and its CEL rules. old is nil for a

@@ -111,7 +111,7 @@ func repeatedKeys(v *value, path string) (out []repeatedKey) {
 // readUnique is like read, but a repeated key is an error. It is used for patches and edits, whose
 // responses cannot carry a warning.
 func readUnique(data []byte) ([]*value, error) {
-	docs, err := read(data)
+	docs, err := read(data, nil)
 	for _, doc := range docs {
 		if all := repeatedKeys(doc, ""); len(all) > 0 {
 			return nil, &treeError{line: all[0].line, msg: all[0].duplicateMessage()}

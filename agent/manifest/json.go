@@ -11,14 +11,14 @@ import (
 )
 
 // readJSON reads any number of JSON values.
-func readJSON(data []byte) ([]*value, error) { return readJSONFrom(data, 0) }
+func readJSON(data []byte) ([]*value, error) { return readJSONFrom(data, 0, nil) }
 
 // readJSONFrom is like readJSON for data that starts at the given 0-based line of a file.
-func readJSONFrom(data []byte, line int) ([]*value, error) {
+func readJSONFrom(data []byte, line int, m *meter) ([]*value, error) {
 	r := jsonReader{dec: json.NewDecoder(bytes.NewReader(data)), data: data, line: line}
 	r.dec.UseNumber()
 	var docs []*value
-	var total fileBudget
+	total := fileBudget{meter: m}
 	for {
 		r.budget = budget{}
 		from := r.dec.InputOffset()

@@ -26,31 +26,32 @@ func stripFences(data []byte) []byte {
 
 // repair repairs each file in data separately, so that a repair to one file cannot drop part of
 // another. starts holds the first line of each file.
-func repair(data []byte, starts []int32) []byte {
+func repair(data []byte, starts []int32, m *meter) []byte {
 	var out, file []byte
 	next, number := 0, int32(0)
 	for line := range bytes.Lines(data) {
 		number++
 		if next < len(starts) && number >= starts[next] {
 			next++
-			out, file = append(out, repairFile(file)...), nil
+			out, file = append(out, repairFile(file, m)...), nil
 		}
 		file = append(file, line...)
 	}
-	return append(out, repairFile(file)...)
+	return append(out, repairFile(file, m)...)
 }
 
 // repairFile undoes copy-and-paste damage. It returns data unchanged if data already parses or if
 // no repair makes it parse.
-func repairFile(data []byte) []byte {
+func repairFile(data []byte, m *meter) []byte {
+	p := parser{meter: m}
 	for _, repaired := range [][]byte{withPlainSpaces(data), insideFences(data)} {
 		if repaired == nil {
 			continue
 		}
-		if err := parse("", data, ""); err == nil {
+		if err := p.text(data); err == nil {
 			return data
 		}
-		if err := parse("", repaired, ""); err == nil {
+		if err := p.text(repaired); err == nil {
 			return repaired
 		}
 	}

@@ -174,10 +174,10 @@ func CheckNamespace(all []Manifest, namespace string) error {
 // files parses concatenated files. If that fails, it repairs copy-and-paste damage and tries again.
 func (p *parser) files(data []byte, starts []int32) error {
 	err := p.text(data)
-	if err == nil {
-		return nil
+	if err == nil || p.meter != nil && p.meter.err != nil {
+		return err
 	}
-	if repaired := repair(data, starts); !bytes.Equal(repaired, data) {
+	if repaired := repair(data, starts, p.meter); !bytes.Equal(repaired, data) {
 		data = repaired
 		err = p.text(data)
 	}
@@ -194,7 +194,10 @@ func (p *parser) text(data []byte) error {
 		p.namespace = object.DefaultNamespace
 	}
 	p.out, p.partial, p.generated, p.errs, p.skipped, p.skippedNoop, p.lineByKey = nil, nil, 0, nil, nil, false, make(map[state.Key]int)
-	docs, err := read(data)
+	docs, err := read(data, p.meter)
+	if p.meter != nil && p.meter.err != nil {
+		return p.meter.err
+	}
 	if err != nil {
 		return textError(p.file, err)
 	}
@@ -210,11 +213,6 @@ func (p *parser) text(data []byte) error {
 		return &Error{File: p.file, Msg: "contains no objects"}
 	}
 	return nil
-}
-
-func parse(filename string, data []byte, namespace string) error {
-	p := parser{file: filename, namespace: namespace}
-	return p.text(data)
 }
 
 func textError(filename string, err error) error {
@@ -233,6 +231,7 @@ type parser struct {
 	lineByKey       map[state.Key]int // line of each object
 	generated       int               // number of generated objects skipped
 
+	meter   *meter                              // may be nil
 	custom  CustomKinds                         // may be nil
 	defined map[kubeschema.GroupKind]CustomKind // the kinds that the input defines
 

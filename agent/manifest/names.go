@@ -1,20 +1,21 @@
 package manifest
 
 import (
+	"context"
 	"strings"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// ParseNames is like ParseFiles for callers that only need to identify the objects, such as delete.
+// ParseNames is like ParseApplied for callers that only need to identify the objects, such as delete.
 // If the manifest is invalid, it reads only each object's kind, namespace and name.
-func ParseNames(filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, err error) {
-	p := parser{file: filename, namespace: namespace, custom: custom}
+func ParseNames(ctx context.Context, filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, err error) {
+	p := parser{file: filename, namespace: namespace, custom: custom, meter: &meter{ctx: ctx}}
 	if err = p.files(data, starts); err == nil {
 		return p.out, p.generated, nil
 	}
-	docs, readErr := read(data)
+	docs, readErr := read(data, p.meter)
 	if readErr != nil {
 		return nil, 0, err
 	}

@@ -11,6 +11,7 @@ import (
 	jsonpatch "github.com/evanphx/json-patch/v5"
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 
+	"github.com/skein-dev/skein/agent/inputsize"
 	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -68,6 +69,9 @@ func (p *patcher) mergeWith(current map[string]any, patch []byte, merge func(bod
 
 // applyJSONPatch applies a JSON patch. Its test operations may refer to the resourceVersion.
 func (p *patcher) applyJSONPatch(current map[string]any, text []byte) (map[string]any, error) {
+	if _, err := inputsize.JSONPatch(text); err != nil {
+		return nil, p.patchError(err)
+	}
 	patch, err := jsonpatch.DecodePatch(text)
 	switch {
 	case err != nil:
@@ -76,7 +80,7 @@ func (p *patcher) applyJSONPatch(current map[string]any, text []byte) (map[strin
 		return nil, p.patchError(fmt.Errorf("more than %d operations", maxOperations))
 	}
 	opt := jsonpatch.NewApplyOptions()
-	opt.AccumulatedCopySizeLimit = maxDocument
+	opt.AccumulatedCopySizeLimit = int64(inputsize.MaxCopied)
 	meta, _ := current["metadata"].(map[string]any)
 	meta["resourceVersion"] = strconv.FormatUint(p.row.Version, 10)
 	defer delete(meta, "resourceVersion")

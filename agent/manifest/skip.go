@@ -1,10 +1,14 @@
 package manifest
 
+import (
+	"context"
+)
+
 // ParseApplied is like ParseFiles, but also returns a message for each object that it skipped
 // because the object would have no effect. It accepts objects of the kinds that custom finds, which
-// may be nil.
-func ParseApplied(filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, skipped []string, err error) {
-	p := parser{file: filename, namespace: namespace, custom: custom}
+// may be nil. It reserves the memory for the objects from the claim in ctx; see package inflight.
+func ParseApplied(ctx context.Context, filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, skipped []string, err error) {
+	p := parser{file: filename, namespace: namespace, custom: custom, meter: &meter{ctx: ctx}}
 	if err := p.files(data, starts); err != nil {
 		return nil, 0, nil, err
 	}
@@ -18,11 +22,11 @@ func (p *parser) skippedMessages() (msgs []string) {
 	return msgs
 }
 
-// ParseSupported is like ParseFiles, but skips unsupported objects and fields if the remaining
+// ParseSupported is like ParseApplied, but skips unsupported objects and fields if the remaining
 // objects behave the same without them. skipped has a message for each skipped object; [Warnings]
 // reports skipped fields.
-func ParseSupported(filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, skipped []string, err error) {
-	p := parser{file: filename, namespace: namespace, custom: custom, skipUnsupported: true}
+func ParseSupported(ctx context.Context, filename string, data []byte, starts []int32, namespace string, custom CustomKinds) (out []Manifest, generated int, skipped []string, err error) {
+	p := parser{file: filename, namespace: namespace, custom: custom, skipUnsupported: true, meter: &meter{ctx: ctx}}
 	if err := p.files(data, starts); err != nil {
 		return nil, 0, nil, err
 	}

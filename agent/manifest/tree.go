@@ -1,11 +1,13 @@
 package manifest
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/skein-dev/skein/agent/inputsize"
 	"github.com/skein-dev/skein/agent/object/schema"
 )
 
@@ -132,28 +134,57 @@ func (b *budget) spend(line, depth int) error {
 	return nil
 }
 
-// count returns the number of values in v.
-func (v *value) count() int {
-	n := 1
-	for _, item := range v.items {
-		n += item.count()
-	}
-	for _, f := range v.fields {
-		n += f.val.count()
-	}
-	return n
+// size measures v as a document. Aliases share their text, so v itself is still small.
+func (v *value) size() (s inputsize.Size) {
+	v.measure(&s, inputsize.Position{})
+	return s
 }
 
-// A fileBudget enforces the limits on all documents of a file.
-type fileBudget struct{ documents, nodes int }
+func (v *value) measure(s *inputsize.Size, at inputsize.Position) {
+	switch {
+	case s.Bytes > maxDocument: // further repetitions would only cost time
+	case v.shape == list:
+		s.List(at)
+		for _, item := range v.items {
+			item.measure(s, at.Item())
+		}
+	case v.shape == mapping || v.shape == null:
+		s.Mapping(at)
+		for _, f := range v.fields {
+			f.val.measure(s, at.Field(f.name))
+		}
+	default:
+		s.Scalar(at, v.text)
+	}
+}
+
+// A fileBudget enforces the limits that count aliases, and those on all documents of a file.
+type fileBudget struct {
+	meter *meter
+
+	documents, nodes, bytes, memory int
+}
 
 func (b *fileBudget) spend(docs ...*value) error {
+	const split = "split it into several files"
 	for _, doc := range docs {
-		if b.documents++; b.documents > maxDocuments {
+		size := doc.size()
+		b.documents, b.nodes, b.bytes, b.memory = b.documents+1, b.nodes+size.Values, b.bytes+size.Bytes, b.memory+size.Memory()
+		switch {
+		case b.documents > maxDocuments:
 			return &treeError{line: doc.line, msg: fmt.Sprintf("contains more than %d documents", maxDocuments)}
+		case b.nodes > maxAllNodes:
+			return &treeError{line: doc.line, msg: fmt.Sprintf("contains more than %d values in all documents", maxAllNodes), hint: split}
+		case size.Bytes > maxDocument:
+			return &treeError{line: doc.line, msg: fmt.Sprintf("document is larger than %d MiB when its aliases are expanded", maxDocument>>20)}
+		case b.bytes > maxManifest:
+			return &treeError{line: doc.line, msg: fmt.Sprintf("is larger than %d MiB when its aliases are expanded", maxManifest>>20), hint: split}
 		}
-		if b.nodes += doc.count(); b.nodes > maxAllNodes {
-			return &treeError{line: doc.line, msg: fmt.Sprintf("contains more than %d values in all documents", maxAllNodes), hint: "split it into several files"}
+		if limit, ok := errors.AsType[*inputsize.Error](size.Check()); ok {
+			return &treeError{line: doc.line, msg: "document " + limit.Problem}
+		}
+		if err := b.meter.decode(b.memory); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -12,6 +12,8 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/skein-dev/skein/agent/inputsize"
 )
 
 // A chunk is the text of one document.
@@ -31,7 +33,7 @@ func split(data []byte) []chunk {
 			out = append(out, c)
 		}
 	}
-	for at := 0; at < len(data); line++ {
+	for at := 0; at < len(data) && len(out) <= maxDocuments; line++ {
 		next := len(data)
 		if n := bytes.IndexByte(data[at:], '\n'); n >= 0 {
 			next = at + n + 1
@@ -72,7 +74,8 @@ func blank(data []byte) bool {
 }
 
 // read parses a file into its documents, enforcing the input limits. Null documents are skipped.
-func read(data []byte) ([]*value, error) {
+// m may be nil.
+func read(data []byte, m *meter) ([]*value, error) {
 	data = bytes.TrimPrefix(data, byteOrderMark)
 	if len(data) > maxManifest {
 		return nil, &treeError{line: 1, msg: fmt.Sprintf("is larger than %d MiB", maxManifest>>20)}
@@ -83,19 +86,22 @@ func read(data []byte) ([]*value, error) {
 	if !utf8.Valid(data) {
 		return nil, &treeError{line: 1 + bytes.Count(data[:invalidUTF8(data)], []byte("\n")), msg: "is not valid UTF-8", hint: "save it as UTF-8"}
 	}
+	if err := m.parse(data); err != nil {
+		return nil, err
+	}
 	data = stripFences(withLineFeeds(data))
 	if first := bytes.TrimLeft(data, " \t\r\n"); len(first) > 0 && (first[0] == '{' || first[0] == '[') {
-		docs, jsonErr := readJSON(data)
+		docs, jsonErr := readJSONFrom(data, 0, m)
 		var treeErr *treeError
 		if !errors.As(jsonErr, &treeErr) || !treeErr.syntax {
 			return docs, jsonErr
 		}
-		if docs, err := readYAML(data); err == nil {
+		if docs, err := readYAML(data, m); err == nil {
 			return docs, nil // YAML flow style looks like JSON
 		}
 		return nil, jsonErr
 	}
-	return readYAML(data)
+	return readYAML(data, m)
 }
 
 func invalidUTF8(data []byte) int {
@@ -110,15 +116,15 @@ func invalidUTF8(data []byte) int {
 	return at
 }
 
-func readYAML(data []byte) ([]*value, error) {
+func readYAML(data []byte, m *meter) ([]*value, error) {
 	chunks := split(data)
 	if len(chunks) > maxDocuments {
 		return nil, &treeError{line: 1 + chunks[maxDocuments].line, msg: fmt.Sprintf("contains more than %d documents", maxDocuments)}
 	}
 	var docs []*value
-	var total fileBudget
+	total := fileBudget{meter: m}
 	for _, c := range chunks {
-		if list, err := c.json(); err == nil && list != nil {
+		if list, err := c.json(m); err == nil && list != nil {
 			if err := total.spend(list...); err != nil {
 				return nil, err
 			}
@@ -148,11 +154,11 @@ func readYAML(data []byte) ([]*value, error) {
 
 // json parses the chunk as JSON, or returns nil if it is not a JSON object. Concatenated files may
 // mix JSON and YAML, and the YAML parser rejects JSON that is indented with tabs.
-func (c chunk) json() ([]*value, error) {
+func (c chunk) json(m *meter) ([]*value, error) {
 	if first := bytes.TrimLeft(c.data, " \t\r\n"); len(first) == 0 || first[0] != '{' {
 		return nil, nil
 	}
-	return readJSONFrom(c.data, c.line)
+	return readJSONFrom(c.data, c.line, m)
 }
 
 // maxMarks limits the number of characters that can start a YAML value. It is checked before
@@ -164,23 +170,7 @@ func (c chunk) check() error {
 	if len(c.data) > maxDocument {
 		return &treeError{line: c.line + 1, msg: fmt.Sprintf("document is larger than %d MiB", maxDocument>>20)}
 	}
-	marks, brackets := 0, 0
-	for i, b := range c.data {
-		switch b {
-		case '\n', ',':
-			marks++
-		case '[', '{':
-			marks++
-			if brackets++; brackets > 10*maxNodes {
-				return &treeError{line: c.line + 1, msg: "is nested too deeply"}
-			}
-		case ':', '-', '?':
-			if i+1 == len(c.data) || c.data[i+1] <= ' ' {
-				marks++
-			}
-		}
-	}
-	if marks > maxMarks {
+	if inputsize.Marks(c.data) > maxMarks {
 		return &treeError{line: c.line + 1, msg: fmt.Sprintf("contains more than %d values", maxNodes)}
 	}
 	return nil

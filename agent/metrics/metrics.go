@@ -202,6 +202,7 @@ func (s *Server) handler(newGatherer func(context.Context) (prometheus.Gatherer,
 		case s.slots <- struct{}{}:
 			defer func() { <-s.slots }()
 		default:
+			w.Header().Set("Retry-After", "1")
 			http.Error(w, "too many concurrent scrapes", http.StatusServiceUnavailable)
 			return
 		}

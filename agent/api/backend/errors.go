@@ -8,6 +8,8 @@ import (
 	"connectrpc.com/connect/v2"
 	"connectrpc.com/connect/v2/connectproto"
 
+	"github.com/skein-dev/skein/agent/inflight"
+	"github.com/skein-dev/skein/agent/inputsize"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/store"
@@ -80,6 +82,8 @@ var reasonCodes = map[store.Reason]struct {
 	store.Conflict:         {connect.CodeAborted, ExitFailed},
 	store.Refused:          {connect.CodeFailedPrecondition, ExitFailed},
 	store.Forbidden:        {connect.CodePermissionDenied, ExitDenied},
+	store.TooLarge:         {connect.CodeInvalidArgument, ExitUsage},
+	store.TooManyRequests:  {connect.CodeResourceExhausted, ExitFailed},
 	store.Exhausted:        {connect.CodeResourceExhausted, ExitFailed},
 }
 
@@ -159,6 +163,10 @@ func (s *Server) explain(ctx context.Context, err error) (connect.Code, string, 
 		return codes.code, err.Error(), &skeinv1.ErrorInfo{Hint: storeErr.Hint, ExitCode: codes.exit}
 	case errors.As(err, &invalid):
 		return connect.CodeInvalidArgument, err.Error(), &skeinv1.ErrorInfo{Hint: invalid.Hint, ExitCode: ExitUsage}
+	case errors.As(err, new(*inputsize.Error)):
+		return connect.CodeInvalidArgument, err.Error() + "; nothing was changed", &skeinv1.ErrorInfo{Hint: "split it into smaller changes", ExitCode: ExitUsage}
+	case errors.Is(err, inflight.ErrBusy):
+		return connect.CodeResourceExhausted, inflight.ErrBusy.Error(), &skeinv1.ErrorInfo{Hint: "try again, with fewer requests at once", ExitCode: ExitFailed}
 	case errors.As(err, &conflict):
 		return connect.CodeAborted, fmt.Sprintf("%s was modified after it was read; nothing was changed", conflict.Key),
 			&skeinv1.ErrorInfo{Hint: "try again", ExitCode: ExitFailed}

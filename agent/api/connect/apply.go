@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/skein-dev/skein/agent/inflight"
+	"github.com/skein-dev/skein/agent/inputsize"
 	"github.com/skein-dev/skein/agent/manifest"
 
 	"connectrpc.com/connect/v2"
@@ -89,7 +91,10 @@ func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest)
 	if req.GetAllowUnsupported() {
 		parse = manifest.ParseSupported
 	}
-	list, skipped, warnings, err = parse(req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace, c.CustomKind)
+	list, skipped, warnings, err = parse(ctx, req.GetFilename(), req.GetManifest(), req.GetFileLines(), namespace, c.CustomKind)
+	if err == nil {
+		err = c.awaitLiveMemory(ctx, list)
+	}
 	if err == nil {
 		var unused []string
 		list, unused = c.Store.SkipUnusedWebhooks(c.Writer(ctx), list)
@@ -113,6 +118,18 @@ func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest)
 		invalid.More = append(invalid.More, &manifest.Error{Msg: strings.TrimSuffix(storeErr.Message, "; nothing was changed"), Hint: storeErr.Hint})
 	}
 	return nil, 0, nil, invalid
+}
+
+// awaitLiveMemory waits for the memory to decode the stored objects that manifests will change.
+func (c *ClusterHandler) awaitLiveMemory(ctx context.Context, list []manifest.Manifest) error {
+	memory := 0
+	for i := range list {
+		if row, ok := c.Cfg.Consensus.Store().Get(list[i].Key()); ok {
+			size := inputsize.JSON(row.Body)
+			memory += size.Memory()
+		}
+	}
+	return inflight.From(ctx).Wait(ctx, memory)
 }
 
 // pruneSelector parses the selector of the objects to prune. It returns nil if the selector is

@@ -49,8 +49,12 @@ func (c *ClusterHandler) patch(ctx context.Context, req *skeinv1.PatchRequest, d
 	if err != nil {
 		return store.Result{}, nil, err
 	}
+	key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}
+	row, _ := c.Cfg.Consensus.Store().Get(key)
+	if err := manifest.ReservePatch(ctx, row, req); err != nil {
+		return store.Result{}, nil, err
+	}
 	if object.IsCustom(kind.Name) || kind.Name == object.KindCustomResourceDefinition {
-		key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}
 		result, err := c.patchUntyped(ctx, key, req, store.UpdateOptions{Expect: req.GetExpectVersion(), DryRun: dry})
 		return result, nil, err
 	}
@@ -70,7 +74,7 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 	if opt.Propagation == metav1.DeletePropagationForeground && !c.Store.SupportsPropagation() {
 		opt.Propagation = metav1.DeletePropagationBackground // as in released versions
 	}
-	refs, skipped, err := c.objectsToDelete(req)
+	refs, skipped, err := c.objectsToDelete(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -127,9 +131,9 @@ func (c *ClusterHandler) failure(ctx context.Context, ref *skeinv1.ObjectRef, er
 }
 
 // objectsToDelete resolves a request to a list of fully qualified references.
-func (c *ClusterHandler) objectsToDelete(req *skeinv1.DeleteRequest) (refs []*skeinv1.ObjectRef, skipped int, err error) {
+func (c *ClusterHandler) objectsToDelete(ctx context.Context, req *skeinv1.DeleteRequest) (refs []*skeinv1.ObjectRef, skipped int, err error) {
 	if len(req.GetManifest()) > 0 {
-		list, skipped, err := manifests(req, c.CustomKind)
+		list, skipped, err := manifests(ctx, req, c.CustomKind)
 		if err != nil {
 			return nil, 0, err
 		}

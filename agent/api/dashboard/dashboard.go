@@ -14,7 +14,9 @@ import (
 	"crypto/sha256"
 	"embed"
 	"encoding/hex"
+	"errors"
 	"html/template"
+	"io"
 	"io/fs"
 	"net/http"
 	"net/url"
@@ -22,6 +24,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/inflight"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 
@@ -96,11 +99,28 @@ func (s *server) serveStatic(w http.ResponseWriter, r *http.Request) {
 // maxForm limits a form in bytes. It leaves room for the URL encoding of a manifest of 4 MiB.
 const maxForm = 13 << 20
 
+// parseForm accounts for the memory of a form and parses it.
+func parseForm(w http.ResponseWriter, r *http.Request) error {
+	const copies = 6 // in ParseForm, and in the RPC
+	claim := inflight.From(r.Context())
+	body, err := claim.ReadAll(r.Body, r.ContentLength, maxForm)
+	if err != nil {
+		return err
+	}
+	if err := claim.Wait(r.Context(), copies*len(body)); err != nil {
+		return err
+	}
+	r.Body = http.MaxBytesReader(w, io.NopCloser(bytes.NewReader(body)), maxForm) // lifts ParseForm's lower limit
+	return r.ParseForm()
+}
+
 // sameBuild parses a form and rejects it if a page from another build sent it.
 func (s *server) sameBuild(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		r.Body = http.MaxBytesReader(w, r.Body, maxForm)
-		switch err := r.ParseForm(); {
+		switch err := parseForm(w, r); {
+		case errors.Is(err, inflight.ErrBusy):
+			backend.SetRetryAfter(w.Header())
+			http.Error(w, "Too many large requests are in progress. Nothing was changed. Try again.", http.StatusTooManyRequests)
 		case err != nil:
 			http.Error(w, "Cannot read the request: "+err.Error()+". The dashboard accepts manifests of up to 4 MiB.", http.StatusBadRequest)
 		case r.Form.Get("build") != s.build:
@@ -180,6 +200,9 @@ func (s *server) writeHTML(w http.ResponseWriter, status int, name string, data 
 		return
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	if status == http.StatusServiceUnavailable { // only pages have this status, never actions
+		backend.SetRetryAfter(w.Header())
+	}
 	w.WriteHeader(status)
 	_, _ = b.WriteTo(w) // the client may have disconnected
 }

@@ -2,7 +2,6 @@ package kube
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -76,11 +75,9 @@ func (e *endpoint) createComputed(w http.ResponseWriter, r *http.Request, req re
 		return apierrors.NewBadRequest(`the only supported value of dryRun is "All"`)
 	}
 	req.DryRun = len(dryRun) > 0
-	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, MaxBody))
-	if tooLarge := new(http.MaxBytesError); errors.As(err, &tooLarge) {
-		return errTooLarge
-	} else if err != nil {
-		return apierrors.NewBadRequest("read the request body: " + err.Error())
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return err
 	}
 	obj, _, err := media.Serializer.Decode(body, &scope.Kind, e.res.New())
 	if err != nil {

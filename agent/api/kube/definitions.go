@@ -3,7 +3,6 @@ package kube
 import (
 	"bytes"
 	"context"
-	"io"
 	"net/http"
 	"slices"
 
@@ -65,14 +64,9 @@ func (s *Server) catchUpIfLed(ctx context.Context) error {
 }
 
 // writeDefinition runs the handlers that write CustomResourceDefinitions one at a time. A decoded
-// definition is many times larger than its request, and installers send dozens at once. The body is
-// read first and the response is sent afterwards, so that a slow client delays no other.
+// definition is many times larger than its request, and installers send dozens at once. The body has
+// been read and the response is sent afterwards, so that a slow client delays no other.
 func (s *Server) writeDefinition(w http.ResponseWriter, r *http.Request, h http.Handler) error {
-	body, err := io.ReadAll(io.LimitReader(r.Body, MaxBody+1))
-	if err != nil {
-		return apierrors.NewBadRequest("read the request body: " + err.Error())
-	}
-	r.Body = io.NopCloser(bytes.NewReader(body))
 	select {
 	case s.definitionWrites <- struct{}{}:
 	case <-r.Context().Done():

@@ -113,7 +113,14 @@ func (e *endpoint) serve(w http.ResponseWriter, r *http.Request, info *request.R
 		info.Verb == "create" && named && e.res.Subresource == "",
 		(info.Verb == "update" || info.Verb == "patch") && !named:
 		return errMethod
-	case e.res.Computed != nil:
+	}
+	if !reads {
+		var err error
+		if r, err = e.admitBody(r, info); err != nil {
+			return err
+		}
+	}
+	if e.res.Computed != nil {
 		return e.compute(w, r, info)
 	}
 	h, err := e.storedHandler(info.Verb)

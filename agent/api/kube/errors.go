@@ -14,7 +14,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/crd/conversion"
+	"github.com/skein-dev/skein/agent/inputsize"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus"
@@ -23,7 +25,6 @@ import (
 var (
 	errNoSuchPath = newStatus(http.StatusNotFound, metav1.StatusReasonNotFound, "the server could not find the requested resource")
 	errMethod     = newStatus(http.StatusMethodNotAllowed, metav1.StatusReasonMethodNotAllowed, "the server does not allow this method on the requested resource")
-	errTooLarge   = newStatus(http.StatusRequestEntityTooLarge, metav1.StatusReasonRequestEntityTooLarge, "the request body exceeds the limit of "+strconv.Itoa(MaxBody>>20)+" MiB")
 )
 
 // unservedSubresources holds the alternatives to subresources that skein does not have.
@@ -83,6 +84,8 @@ func (s *Server) status(ctx context.Context, about subject, err error) *apierror
 			causes = append(causes, invalidField(e.Path, withHint(s.cfg.Backend.RedactError(ctx, e.Msg, e.Hint))))
 		}
 		return about.invalid(causes)
+	case errors.As(err, new(*inputsize.Error)):
+		return newStatus(http.StatusRequestEntityTooLarge, metav1.StatusReasonRequestEntityTooLarge, err.Error())
 	case isStale(err):
 		return errModified(about.resource, about.name)
 	case errors.Is(err, consensus.ErrUncertain):
@@ -102,7 +105,16 @@ func (s *Server) status(ctx context.Context, about subject, err error) *apierror
 	if code == connect.CodePermissionDenied {
 		return apierrors.NewForbidden(about.resource, about.name, text)
 	}
+	if backend.Retryable(err) {
+		return retryable(statusOfCode(code, text.Error()))
+	}
 	return statusOfCode(code, text.Error())
+}
+
+// retryable adds the delay without which client-go does not repeat a request.
+func retryable(err *apierrors.StatusError) *apierrors.StatusError {
+	err.ErrStatus.Details = &metav1.StatusDetails{RetryAfterSeconds: backend.RetryAfter}
+	return err
 }
 
 func statusOfCode(code connect.Code, message string) *apierrors.StatusError {
@@ -120,7 +132,7 @@ func statusOfCode(code connect.Code, message string) *apierrors.StatusError {
 	case connect.CodeAborted:
 		return newStatus(http.StatusConflict, metav1.StatusReasonConflict, message)
 	case connect.CodeResourceExhausted:
-		return apierrors.NewTooManyRequests(message, 1)
+		return apierrors.NewTooManyRequests(message, backend.RetryAfter)
 	case connect.CodeUnavailable:
 		return newStatus(http.StatusServiceUnavailable, metav1.StatusReasonServiceUnavailable, message)
 	case connect.CodeDeadlineExceeded, connect.CodeCanceled:
@@ -152,7 +164,7 @@ func (a subject) refusal(e *store.Error) *apierrors.StatusError {
 	case store.MethodNotAllowed:
 		return newStatus(http.StatusMethodNotAllowed, metav1.StatusReasonMethodNotAllowed, text)
 	case store.TooManyRequests:
-		return apierrors.NewTooManyRequests(text, 1)
+		return apierrors.NewTooManyRequests(text, backend.RetryAfter)
 	case store.TooLarge:
 		return newStatus(http.StatusRequestEntityTooLarge, metav1.StatusReasonRequestEntityTooLarge, text)
 	case store.Invalid, store.Exhausted:
@@ -205,9 +217,13 @@ func withHint(message, hint string) string {
 }
 
 // WriteError responds with the Status that corresponds to a Connect code. It is for errors that
-// occur before a request reaches Serve.
+// occur before a request reaches Serve. CodeUnavailable means that the request had no effect.
 func WriteError(w http.ResponseWriter, code connect.Code, message, hint string) {
-	writeStatus(w, statusOfCode(code, withHint(message, hint)))
+	status := statusOfCode(code, withHint(message, hint))
+	if code == connect.CodeUnavailable {
+		status = retryable(status)
+	}
+	writeStatus(w, status)
 }
 
 // writeStatus responds in JSON, which clients accept for errors whatever they have requested.

@@ -7,11 +7,13 @@ import (
 
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	"k8s.io/klog/v2"
+
+	"github.com/skein-dev/skein/agent/inputsize"
 )
 
 // limitJSONPatch bounds the growth of an object by "copy" operations, each of which can double it.
 // The library only has a process-wide setting.
-var limitJSONPatch = sync.OnceFunc(func() { jsonpatch.AccumulatedCopySizeLimit = MaxBody })
+var limitJSONPatch = sync.OnceFunc(func() { jsonpatch.AccumulatedCopySizeLimit = int64(inputsize.MaxCopied) })
 
 // RedirectLogs sends the output of Kubernetes' libraries to logger at the debug level, because they
 // also log the mistakes of clients as errors. It affects the whole process.

@@ -100,6 +100,7 @@ func (r *response) WriteHeader(code int) {
 	r.code = code
 	if r.discarded = code == http.StatusServiceUnavailable && r.noLeader.Load(); r.discarded {
 		r.Header().Del("Content-Type")
+		r.Header().Del("Retry-After")
 		return
 	}
 	r.audit(code)

@@ -23,9 +23,6 @@ import (
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 )
 
-// MaxBody is the maximum size of a request body in bytes.
-const MaxBody = 3 << 20
-
 // Config holds the dependencies of a Server.
 type Config struct {
 	Backend *backend.Server
@@ -109,9 +106,6 @@ func (s *Server) dispatch(w http.ResponseWriter, r *http.Request, route *Route) 
 	}
 	switch {
 	case route.endpoint != nil:
-		if r.ContentLength > MaxBody && route.Class != Stream {
-			return errTooLarge
-		}
 		return route.endpoint.serve(w, r, route.info)
 	case route.info.IsResourceRequest:
 		return errUnknownResource(route.info)

@@ -43,7 +43,7 @@ func (s *Server) checkFormat() error {
 			text += " (" + nodes + ")"
 		}
 	}
-	return apierrors.NewServiceUnavailable(text)
+	return retryable(apierrors.NewServiceUnavailable(text))
 }
 
 func (s *Server) writer(ctx context.Context) store.Writer {

@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4/jwt"
+	"github.com/google/uuid"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -86,13 +88,18 @@ func (t *podConfigStream) tokens() (next time.Time, changed bool, err error) {
 					}
 				}
 				lifetime := time.Duration(token.want.Seconds) * time.Second
+				uid := account.Account.UID
+				if uid == "" && account.Account.Name != core.DefaultAccount {
+					// A token without a UID would be valid for every future account of this name.
+					account.Account.UID = uuid.Nil.String()
+				}
 				account.Node = t.server.Accounts.NodeRef(t.node)
 				text, signErr := signPodToken(issuer, account, token.want, now)
 				if signErr != nil {
 					return next, changed, signErr
 				}
 				due = now.Add(min(lifetime*4/5, maxTokenAge))
-				t.renew[token.key] = sentToken{due, account.Account.UID}
+				t.renew[token.key] = sentToken{due, uid}
 				emit(&skeinv1.SourcesResponse{Put: &skeinv1.Source{Key: sourceKey(token.key), Data: map[string][]byte{corev1.ServiceAccountTokenKey: []byte(text)}}})
 			}
 			if next.IsZero() || due.Before(next) {
@@ -130,7 +137,7 @@ func (s *Server) AccountKeys(w http.ResponseWriter, _ *http.Request) {
 	issuer, err := s.Accounts.Issuer()
 	if err != nil {
 		s.Log.Error("failed to load token signing keys", "err", err)
-		http.Error(w, "the signing keys are unavailable on this node", http.StatusServiceUnavailable)
+		backend.RespondUnavailable(w, "the signing keys are unavailable on this node")
 		return
 	}
 	s.writeJSON(w, "application/jwk-set+json", issuer.Keys())

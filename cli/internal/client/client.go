@@ -151,7 +151,7 @@ func Dial(target *skeinv1.ClientContext, command string, interceptors ...connect
 
 func newClient(base string, transport *http.Transport, target *skeinv1.ClientContext, interceptors ...connect.ClientInterceptor) *connect.Client {
 	return connect.NewClient(
-		connecthttp.NewTransport(&http.Client{Transport: transport}, base, connecthttp.WithReadMaxBytes(0)), // list responses grow with the cluster
+		connecthttp.NewTransport(&http.Client{Transport: busyTransport{transport}}, base, connecthttp.WithReadMaxBytes(0)), // list responses grow with the cluster
 		append(interceptors, bearer(target.GetToken()), explainTransport(target.GetServer()))...,
 	)
 }

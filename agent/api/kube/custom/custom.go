@@ -127,6 +127,13 @@ func (s *Supplier) custom(d *crd.Definition, v *crd.Version) *resource.Custom {
 			}
 			return compiled.Prune(obj)
 		},
+		DefaultsMemory: func(mappings int) int {
+			compiled, err := definitions.Schema(d, v.Name)
+			if err != nil {
+				return 0 // the write fails later
+			}
+			return compiled.DefaultsMemory(mappings)
+		},
 		Convert: func(ctx context.Context, apiVersion string, objs ...*unstructured.Unstructured) error {
 			return definitions.Convert(ctx, s.cfg.Call, d, strings.TrimPrefix(apiVersion, d.Group+"/"), objs...)
 		},

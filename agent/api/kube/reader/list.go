@@ -52,6 +52,9 @@ func (r *Reader) List(ctx context.Context, res *resource.Resource, namespace str
 		if opts.Limit > 0 {
 			n = int(min(int64(n), opts.Limit-int64(len(items))))
 		}
+		if err := awaitMemory(ctx, rows[:n]...); err != nil {
+			return nil, err
+		}
 		objs, err := r.views(ctx, res, rows[:n]...)
 		if err != nil {
 			return nil, err

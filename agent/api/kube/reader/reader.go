@@ -7,6 +7,7 @@
 package reader
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"strconv"
@@ -14,6 +15,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -21,6 +23,7 @@ import (
 	"k8s.io/apiserver/pkg/storage"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
+	"github.com/skein-dev/skein/agent/inflight"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -50,8 +53,25 @@ func (r *Reader) Get(ctx context.Context, res *resource.Resource, namespace, nam
 	if _, err := r.await(ctx, res, resourceVersion); err != nil {
 		return nil, err
 	}
+	for i := range res.Stored.Sources {
+		if row, ok := r.cfg.Store.Get(state.Key{Kind: res.Stored.Sources[i].Kind, Namespace: namespace, Name: name}); ok {
+			if err := awaitMemory(ctx, row); err != nil {
+				return nil, err
+			}
+		}
+	}
 	found, err := r.Lookup(ctx, res, namespace, name)
 	return found.Object, err
+}
+
+// awaitMemory waits until the request may use the memory to decode rows and encode their views.
+func awaitMemory(ctx context.Context, rows ...*state.Row) error {
+	const perByte, perValue, perMapping = 4, 32, 160
+	memory := 0
+	for _, row := range rows {
+		memory += perByte*len(row.Body) + perValue*bytes.Count(row.Body, []byte(",")) + perMapping*bytes.Count(row.Body, []byte("{"))
+	}
+	return inflight.From(ctx).Wait(ctx, memory)
 }
 
 // Found is the result of Lookup.
@@ -131,7 +151,9 @@ func (r *Reader) decode(res *resource.Resource, row *state.Row) (runtime.Object,
 		return nil, nil
 	}
 	if row.Key.Kind == object.KindSecret && r.cfg.Sealer == nil {
-		return nil, apierrors.NewServiceUnavailable("this node cannot decrypt Secrets")
+		err := apierrors.NewServiceUnavailable("this node cannot decrypt Secrets")
+		err.ErrStatus.Details = &metav1.StatusDetails{RetryAfterSeconds: 1}
+		return nil, err
 	}
 	opened, err := object.OpenRow(row, r.cfg.Sealer)
 	if err != nil {

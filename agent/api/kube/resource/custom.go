@@ -33,6 +33,9 @@ type Custom struct {
 	// Prune removes the fields that the schema lacks from an object of a request, and returns
 	// their paths.
 	Prune func(obj *unstructured.Unstructured) (unknown []string, err error)
+	// DefaultsMemory returns the most memory that defaults can add to the write of an object with
+	// the given number of mappings.
+	DefaultsMemory func(mappings int) int
 	// Convert converts objects to another version in place. It may call a webhook.
 	Convert func(ctx context.Context, apiVersion string, objs ...*unstructured.Unstructured) error
 	// Prepare prunes, defaults, validates and converts the object of a write. It fills in the

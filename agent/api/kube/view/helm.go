@@ -13,13 +13,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/inputsize"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// maxRelease limits the unpacked size of a Helm release. A larger one is ignored.
-const maxRelease = 32 << 20
+// Limits on an unpacked Helm release. A larger one is ignored.
+const (
+	maxRelease       = 32 << 20 // bytes
+	maxReleaseValues = 500_000
+)
 
 // helmReleases finds the removed API versions that stored Helm releases use. It reads each version
 // of a release's Secret once, and only when discovery is requested.
@@ -76,7 +80,11 @@ type helmRelease struct {
 // base64. It returns an empty release if data is damaged.
 func unpackRelease(data []byte) (release helmRelease) {
 	unpacked, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(data)))
-	if err != nil || json.NewDecoder(io.LimitReader(unpacked, maxRelease)).Decode(&release) != nil {
+	if err != nil {
+		return helmRelease{}
+	}
+	text, err := io.ReadAll(io.LimitReader(unpacked, maxRelease))
+	if err != nil || inputsize.JSON(text).Values > maxReleaseValues || json.Unmarshal(text, &release) != nil {
 		return helmRelease{}
 	}
 	return release

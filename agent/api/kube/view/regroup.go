@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
+	"github.com/skein-dev/skein/agent/inputsize"
 	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
@@ -19,6 +20,17 @@ import (
 // changedGroup reports whether a kind is served in two API groups.
 func changedGroup(kind string) bool {
 	return slices.Contains(manifest.RemovedVersions(kind), "extensions/v1beta1")
+}
+
+// isDecodable reports whether a document of a release is within the limits on input.
+func isDecodable(document string) bool {
+	const maxParseMemory = 8 << 20 // far above what an Ingress or a workload needs
+	data := []byte(document)
+	if inputsize.ParseMemory(data) > maxParseMemory {
+		return false
+	}
+	size, err := inputsize.YAML(data, func(int) error { return nil })
+	return err == nil && size.Memory() <= 2*maxParseMemory && !size.Exceeded()
 }
 
 // retain implements resource.Stored.Retain for a kind that is served in two API groups. Helm takes
@@ -31,7 +43,7 @@ func (h *helmReleases) retain(kind schema.GroupKind, obj metav1.Object) string {
 	}
 	for document := range strings.SplitSeq(h.pendingManifest(namespace, release), "\n---") {
 		var next metav1.PartialObjectMetadata
-		if !strings.Contains(document, obj.GetName()) || yaml.Unmarshal([]byte(document), &next) != nil {
+		if !strings.Contains(document, obj.GetName()) || !isDecodable(document) || yaml.Unmarshal([]byte(document), &next) != nil {
 			continue
 		}
 		if next.Namespace == "" {
