@@ -83,7 +83,7 @@ func TestForbiddenDependencies(t *testing.T) {
 }
 
 func TestAgentComponentsAreIndependent(t *testing.T) {
-	shared := map[string]bool{"crd": true, "gateway": true, "webhook": true, "routernet": true, "authz": true, "audit": true, "object": true, "manifest": true, "printer": true, "scheduling": true, "store": true, "reconcile": true, "lease": true, "ownership": true, "identity": true, "imagecopies": true, "sites": true}
+	shared := map[string]bool{"crd": true, "gateway": true, "webhook": true, "routernet": true, "authz": true, "audit": true, "object": true, "manifest": true, "printer": true, "scheduling": true, "store": true, "reconcile": true, "lease": true, "ownership": true, "identity": true, "imagecopies": true, "sites": true, "inputsize": true, "inflight": true}
 	for _, p := range listPackages(t, "./agent/...") {
 		rel := strings.TrimPrefix(p.ImportPath, module+"agent/")
 		own, _, _ := strings.Cut(rel, "/")
