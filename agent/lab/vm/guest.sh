@@ -313,7 +313,9 @@ after_boot() {
 service_up() {
 	check "$1: the boot ID changed" differ "$(cat $state/boot)" "$(cat /proc/sys/kernel/random/boot_id)"
 	active() { [[ $(systemctl show -p ActiveState --value skein) == active ]]; }
-	check "$1: the service is up" soon 120 active
+	# This is the unit's own timeout. The first start after a boot takes about ten times as long as a
+	# restart, because the emulator has to translate all of the code.
+	check "$1: the service is up" soon 300 active
 	echo "# $1: the service started after $(($(systemctl show -p ExecMainStartTimestampMonotonic --value skein) / 1000000)) s," \
 		"and was up after $(($(systemctl show -p ActiveEnterTimestampMonotonic --value skein) / 1000000)) s"
 }
@@ -321,7 +323,7 @@ service_up() {
 # booted LABEL checks that the service and the Pods came back after a boot.
 booted() {
 	service_up "$1"
-	check "$1: both Pods run again" soon 120 ready 2
+	check "$1: both Pods run again" soon 300 ready 2
 	echo "# $1: $(cut -d' ' -f1 /proc/uptime) s after the kernel started"
 }
 

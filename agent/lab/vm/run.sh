@@ -45,7 +45,8 @@ cp bin/package/skein_*_"$(dpkg --print-architecture)".deb "$in/skein.deb"
 [[ $only != all && $only != service ]] || bash $here/next.sh "$in/skein.deb" "$in/skein-next.deb"
 if [[ $only == all || $only == database ]]; then
 	bash agent/lab/images/build.sh .cache/images
-	cp .cache/images/postgres.tar $here/shop.yaml "$in/"
+	bash $here/postgres.sh .cache/images/postgres.tar "$in/postgres.tar"
+	cp $here/shop.yaml "$in/"
 fi
 tests=
 if [[ $only == all || $only == runtime ]]; then
