@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 
@@ -47,6 +48,12 @@ skeind cleanup --keep-data --yes`,
 			if !c.Bool("keep-data") {
 				if err := checkImages(c.String("data-dir"), c.Bool("images") || c.Bool("volumes"), os.Stderr); err != nil {
 					return err
+				}
+			}
+			if c.Bool("keep-data") { // the data will be used again, so its Pods must not be killed
+				stop := handover{agent: socketClient(c.String("socket")), out: os.Stdout, stopTimeout: defaultStopTimeout}
+				if err := stop.run(c.Context); err != nil && !errors.Is(err, errNoAgent) {
+					fmt.Fprintf(os.Stderr, "warning: %v; the containers will be killed\n", err)
 				}
 			}
 			place := lab.Installation{DataDir: c.String("data-dir"), Cgroup: c.String("cgroup-parent"), Socket: c.String("socket"), KeepData: c.Bool("keep-data")}

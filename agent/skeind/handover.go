@@ -30,6 +30,8 @@ const retryInterval = 200 * time.Millisecond
 // stopped before then.
 const leaderTimeout = 3 * time.Second
 
+const defaultStopTimeout = 2 * time.Minute
+
 // permanentCodes are the error codes that are not retried. It is not practical to list the
 // retryable codes instead, because a stream that breaks during a leader change can fail with many
 // different codes.
@@ -54,7 +56,7 @@ skeind handover --now --stop-timeout 0`,
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "socket", Value: "/run/skein/skein.sock", Usage: "`PATH` of the agent's socket", EnvVars: []string{"SKEIN_SOCKET"}},
 			&cli.DurationFlag{Name: "timeout", Value: time.Minute, Usage: "wait up to `DURATION` for Pods to move; 0 moves none", EnvVars: []string{"SKEIN_HANDOVER_TIMEOUT"}},
-			&cli.DurationFlag{Name: "stop-timeout", Value: 2 * time.Minute, Usage: "stop the remaining Pods within `DURATION`; 0 stops none", EnvVars: []string{"SKEIN_HANDOVER_STOP_TIMEOUT"}},
+			&cli.DurationFlag{Name: "stop-timeout", Value: defaultStopTimeout, Usage: "stop the remaining Pods within `DURATION`; 0 stops none", EnvVars: []string{"SKEIN_HANDOVER_STOP_TIMEOUT"}},
 			&cli.BoolFlag{Name: "move-volumes", Usage: "also move persistent volumes; otherwise Pods that use them stop with the host", EnvVars: []string{"SKEIN_HANDOVER_MOVE_VOLUMES"}},
 			&cli.BoolFlag{Name: "now", Usage: "hand over the Pods even if the host is not shutting down"},
 		},
@@ -93,8 +95,9 @@ func (h handover) run(ctx context.Context) error {
 	read.Go(func() { dependents, readErr = readDependents(ctx, client) }) // both calls are slow without a leader
 	moveErr := h.move(ctx, client)
 	read.Wait()
-	if errors.Is(moveErr, errNoAgent) {
-		return moveErr
+	var refused *net.OpError
+	if errors.As(readErr, &refused) && refused.Op == "dial" {
+		return fmt.Errorf("%w: %w", errNoAgent, refused)
 	}
 	if readErr != nil {
 		_, _ = fmt.Fprintf(h.out, "the Pods may not stop in the order of depends_on: %v\n", readErr)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -46,9 +47,11 @@ func TestHostShuttingDown(t *testing.T) {
 }
 
 func TestHandoverWithoutAgent(t *testing.T) {
-	err := app().RunContext(t.Context(), []string{"skeind", "handover", "--now", "--socket", t.TempDir() + "/none"})
-	if err == nil || !strings.Contains(err.Error(), "cannot connect to the local agent") {
-		t.Errorf("handover without an agent = %v, want a connection error", err)
+	for _, flag := range []string{"--timeout=1m", "--timeout=0", "--stop-timeout=0"} {
+		err := app().RunContext(t.Context(), []string{"skeind", "handover", "--now", flag, "--socket", t.TempDir() + "/none"})
+		if !errors.Is(err, errNoAgent) {
+			t.Errorf("handover %s without an agent = %v, want a connection error", flag, err)
+		}
 	}
 }
 

@@ -69,6 +69,21 @@ func prermDataDir(t *testing.T, settings string) string {
 	return string(out)
 }
 
+func TestPrermStopsPodsBeforeAgent(t *testing.T) {
+	t.Parallel()
+	script, err := os.ReadFile("package/prerm")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	relocate := strings.NewReplacer("/etc/default/skein", dir+"/settings", "/run/systemd/system", dir)
+	const fakes = `skeind() { echo "$1"; }; systemctl() { echo "$1"; }` + "\n"
+	out, err := exec.CommandContext(t.Context(), "sh", "-c", fakes+relocate.Replace(string(script)), "prerm", "remove").CombinedOutput()
+	if want := "is-active\nhandover\ndisable\ncleanup\n"; err != nil || string(out) != want {
+		t.Errorf("prerm ran %q with error %v, want %q", out, err, want)
+	}
+}
+
 func TestPrermReadsSettingsLikeSystemd(t *testing.T) {
 	t.Parallel()
 	for settings, want := range map[string]string{
