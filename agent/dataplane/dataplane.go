@@ -364,7 +364,7 @@ func (t *DataPlane) applyBatch(ctx context.Context, b state.Batch) {
 		t.updateTopology()
 	}
 	withdrawn := slices.ContainsFunc(diff.removed, func(d removedEndpoint) bool { return !d.dead }) // the endpoint's Pod may be terminating
-	if diff.endpoints && (t.model.terminating > 0 || withdrawn) {
+	if diff.endpoints && (t.model.terminating > 0 || withdrawn || diff.unready) {                   // a node that shuts down waits for its unready Pods
 		t.acks.reached(b.Index)
 	} else {
 		t.acks.passed(b.Index)

@@ -74,6 +74,7 @@ type modelDiff struct {
 	pools     bool
 	gateways  bool
 	endpoints bool
+	unready   bool // an endpoint stopped being ready
 }
 
 func newModel(self string, ranges networking.Ranges) *model {
@@ -253,6 +254,7 @@ func (m *model) putNode(name string, next node, n *modelDiff) {
 func (m *model) putSlice(key state.Key, slice *discoveryv1.EndpointSlice, n *modelDiff, touched map[state.Key]bool) {
 	n.endpoints = true
 	old := m.slices[key]
+	n.unready = n.unready || old != nil && slice != nil && becameUnready(old, slice)
 	if old != nil {
 		owner := serviceKey(old)
 		delete(m.slices, key)
@@ -272,6 +274,16 @@ func (m *model) putSlice(key state.Key, slice *discoveryv1.EndpointSlice, n *mod
 		m.collectSlices(owner)
 		touched[owner] = true
 	}
+}
+
+// becameUnready reports whether an endpoint was serving in old, and is listed in cur but no longer
+// serving. Unlike Ready, Serving does not depend on publishNotReadyAddresses.
+func becameUnready(old, cur *discoveryv1.EndpointSlice) bool {
+	return slices.ContainsFunc(cur.Endpoints, func(e discoveryv1.Endpoint) bool {
+		return !isTrue(e.Conditions.Serving) && slices.ContainsFunc(old.Endpoints, func(before discoveryv1.Endpoint) bool {
+			return isTrue(before.Conditions.Serving) && slices.Equal(before.Addresses, e.Addresses)
+		})
+	})
 }
 
 // count adds delta to the endpoint counts for s, and returns its endpoints as candidates for
