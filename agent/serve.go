@@ -31,7 +31,7 @@ func (a *Agent) serveClients(ctx context.Context) error {
 // yet. That depends on no other node, so "systemctl start" can wait for it, and the next command
 // finds a leader even on a slow host.
 func (a *Agent) electingItself() bool {
-	if bootstrap.Unseeded(a.cfg.DataDir) {
+	if !a.raft.Running() || bootstrap.Unseeded(a.cfg.DataDir) {
 		return true
 	}
 	members, _, err := a.raft.Members()

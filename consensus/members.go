@@ -39,6 +39,9 @@ func (n *Node) Members() ([]Member, uint64, error) {
 	return members, latest.index, nil
 }
 
+// Running reports whether Run has read the log. Until then, Members may be out of date.
+func (n *Node) Running() bool { return n.raft.Load() != nil }
+
 func (n *Node) otherVoters() []string {
 	var names []string
 	for _, s := range n.logs.latest().servers {
