@@ -42,6 +42,6 @@ done
 mkdir -p "$out"
 cp "$root"/boot/vmlinuz-* "$out/vmlinuz"
 cp "$root"/boot/initrd.img-* "$out/initrd"
-truncate -s 3G "$out/root.img.new"
+truncate -s 8G "$out/root.img.new"
 mke2fs -q -t ext4 -L root -d "$root" "$out/root.img.new"
 mv "$out/root.img.new" "$out/root.img"
