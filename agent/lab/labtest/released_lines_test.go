@@ -101,11 +101,11 @@ var (
 // release or an earlier one.
 func checkPage(t *testing.T, release string) {
 	t.Helper()
-	path := "docs/reference/skein.md"
+	path := release + ":docs/reference/skein.md"
 	if !atLeast(release, release030) {
-		path = "docs/cli.md"
+		path = release + ":docs/cli.md"
 	}
-	page, err := exec.CommandContext(t.Context(), "git", "show", release+":"+path).Output()
+	page, err := exec.CommandContext(t.Context(), "git", "show", path).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
