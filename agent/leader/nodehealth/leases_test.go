@@ -17,14 +17,12 @@ import (
 // cut off.
 func deployOffLeader(w *leadertest.World) *corev1.Pod {
 	w.T.Helper()
-	w.Deploy("writer", 1, "writer:v1", leadertest.Exclusive, func(d *appsv1.Deployment) {
-		d.Spec.Template.Spec.NodeSelector = nil
-	})
+	w.EditNode(w.Self, func(n *corev1.Node) { n.Spec.Unschedulable = true })
 	w.Settle()
-	for n := 2; w.OnlyPod().Spec.NodeName == w.Self; n++ {
-		w.Deploy("writer", 1, "writer:v"+string(rune('0'+n)), leadertest.Exclusive)
-		w.Settle()
-	}
+	w.Deploy("writer", 1, "writer:v1", leadertest.Exclusive)
+	w.Settle()
+	w.EditNode(w.Self, func(n *corev1.Node) { n.Spec.Unschedulable = false })
+	w.Settle()
 	return w.OnlyPod()
 }
 
