@@ -165,7 +165,7 @@ func (h handover) move(ctx context.Context, client skeinv1connect.ClusterService
 		}
 		if ctx.Err() != nil {
 			_, _ = fmt.Fprintln(h.out, "timed out; the remaining Pods stay on this node")
-			return nil //nolint:nilerr // a timeout must not fail the shutdown
+			return nil // a timeout must not fail the shutdown
 		}
 		var rpcErr *connect.Error
 		if errors.As(err, &rpcErr) && slices.Contains(permanentCodes, rpcErr.Code()) {
