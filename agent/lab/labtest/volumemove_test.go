@@ -137,12 +137,12 @@ func TestVolumeDrainAndFailover(t *testing.T) {
 	}
 	l.skein("node", "uncordon", node)
 
-	var copied string
+	replica := regexp.MustCompile(` n\d+: \S+ old`)
 	l.await(time.Minute, "the volume to have a replica", func() string {
-		if copied = l.skein("get", "pv", "-o", "yaml"); strings.Contains(copied, `"at":`) {
-			return ""
+		if got := l.skein("volume", "ls"); !replica.MatchString(got) {
+			return got
 		}
-		return copied
+		return ""
 	})
 	logs, waitLogs = l.followLogs(pod)
 	time.Sleep(2 * time.Second)
@@ -160,8 +160,8 @@ func TestVolumeDrainAndFailover(t *testing.T) {
 	t.Logf("%d of %d lines were newer than the replica", len(lost), len(logs.lines()))
 	l.lab("heal")
 	l.await(time.Minute, "the old owner's data to be quarantined", func() string {
-		if got := l.skein("get", "pv", "-o", "yaml"); !strings.Contains(got, `"node":"`+next+`","name":"owner-2"`) {
-			return got
+		if got := l.try("status"); !strings.Contains(got.out, "node "+next+" still has the data") {
+			return got.out + got.err
 		}
 		return ""
 	})
