@@ -169,7 +169,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 ##@ Nightly
 
 # Each part takes at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
-NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test arm64-test vm-test vagrant-validate vagrant-test
+NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test arm64-test vm-test-service vm-test-database vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vagrant-validate vagrant-test
 PARTS ?= $(NIGHTLY)
 PART ?= 1/1
 
@@ -282,6 +282,10 @@ package-test: root host-package ## Install skein on bare systems, from the packa
 vm-test: root host-package ## Test under systemd and cgroup v2 in an emulated machine
 	@$(INSTALL) mmdebstrap qemu-system-x86 qemu-utils e2fsprogs
 	bash agent/lab/vm/run.sh
+
+# One part of vm-test. All parts together take more than an hour.
+vm-test-%:
+	@$(MAKE) --no-print-directory vm-test VM_ONLY=$*
 
 .PHONY: arm64-test
 arm64-test: root ## Run a Deployment with the arm64 package in an emulated machine
