@@ -133,6 +133,7 @@ type Node struct {
 	freed             chan struct{} // signaled when a removal leaves disk space to free
 	containersRemoved notify.Signal // signaled when a terminating Pod's containers are gone
 	hookLocks         keylock.Set   // locked from a volume's before-copy hook to its after-copy hook
+	startWatches      startWatches  // used by FreezeVolumes
 	started           time.Time     // when Run was called
 	meter             *usage.Meter
 

@@ -311,7 +311,9 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 		return "WaitingForLease", errors.New("the Pod's lease expired before the container could start")
 	}
 	unpacked := time.Now()
+	w.node.startWatches.record(pod)
 	err = w.node.cfg.Driver.Start(ctx, spec)
+	w.node.startWatches.record(pod)
 	if err == nil {
 		w.node.cfg.LogArchive.Track(pod, spec.ID)
 	}

@@ -133,6 +133,8 @@ func (n *Node) mayStartWithVolume(id string) bool {
 // when work returns or after timeout, whichever comes first. It fails if another Pod starts to use
 // one of the volumes meanwhile.
 func (n *Node) FreezeVolumes(ctx context.Context, ids []string, timeout time.Duration, work func(context.Context) error) error {
+	stopWatch := n.startWatches.watch()
+	defer stopWatch()
 	users, err := n.volumeUsers(ctx, ids...)
 	if err != nil {
 		return err
@@ -148,6 +150,11 @@ func (n *Node) FreezeVolumes(ctx context.Context, ids []string, timeout time.Dur
 		return err
 	}
 	current, err := n.volumeUsers(ctx, ids...)
+	for _, pod := range stopWatch() { // these may have written and exited already
+		if slices.ContainsFunc(ids, func(id string) bool { return core.UsesVolume(pod, id) }) {
+			current = append(current, string(pod.UID))
+		}
+	}
 	if err == nil && slices.ContainsFunc(current, func(uid string) bool { return !slices.Contains(users, uid) }) {
 		return ErrVolumeTaken
 	}

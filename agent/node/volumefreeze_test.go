@@ -62,6 +62,33 @@ func TestFreezeVolumes(t *testing.T) {
 	})
 }
 
+func TestFreezeNoticesPodThatHasExited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, containertest.RunForever)
+		defer w.run()()
+		time.Sleep(time.Second)
+		second := int64(1)
+		for _, tt := range []struct {
+			pod, volume string
+			want        error
+		}{{"a", "v1", ErrVolumeTaken}, {"b", "v2", nil}} {
+			err := w.node.FreezeVolumes(t.Context(), []string{"v1"}, time.Minute, func(ctx context.Context) error {
+				w.putObject(newPod(tt.pod, withClaim(tt.volume, nil), func(p *corev1.Pod) {
+					p.Spec.ActiveDeadlineSeconds, p.Spec.TerminationGracePeriodSeconds = &second, &second
+				}))
+				time.Sleep(30 * time.Second)
+				if users, err := w.node.volumeUsers(ctx, tt.volume); err != nil || len(users) > 0 {
+					t.Errorf("volumeUsers() = %v, %v; want the Pod to have exited", users, err)
+				}
+				return nil
+			})
+			if !errors.Is(err, tt.want) {
+				t.Errorf("FreezeVolumes while a Pod briefly uses %s = %v, want %v", tt.volume, err, tt.want)
+			}
+		}
+	})
+}
+
 func TestBeforeCopyHook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ran []string
