@@ -111,6 +111,7 @@ func TestShutdownStopsTrafficBeforeSignal(t *testing.T) {
 		if !released || len(w.running("web")) > 0 {
 			t.Errorf("released %t, %d running; want true, 0", released, len(w.running("web")))
 		}
+		advance(2 * time.Second) // let the worker see the exit before its context is canceled
 	})
 }
 
