@@ -76,10 +76,11 @@ mkfifo "$work/results"
 SECONDS=0
 
 # boot runs the VM until it shuts down or reboots. Each boot uses a new QEMU process, because
-# emulation is many times slower in memory that has held code before.
+# emulation is many times slower in memory that has held code before. On a newer CPU model, Linux
+# and Go copy memory with an instruction that QEMU emulates one byte at a time.
 boot() {
 	exec timeout "$((limit - SECONDS))" qemu-system-x86_64 -nodefaults -no-user-config -no-reboot -display none \
-		-machine "q35,accel=${VM_ACCEL:-tcg}" -cpu max -smp "${VM_CPUS:-1}" -m 4096 -nic none \
+		-machine "q35,accel=${VM_ACCEL:-tcg}" -cpu Westmere -smp "${VM_CPUS:-1}" -m 4096 -nic none \
 		-kernel "$cache/$key/vmlinuz" -initrd "$cache/$key/initrd" \
 		-append "root=/dev/vda rw console=ttyS0 quiet systemd.show_status=0 mitigations=off panic=-1 vmtest.only=$only" \
 		-drive "file=$work/root.qcow2,if=virtio,format=qcow2,cache=unsafe" \
