@@ -109,26 +109,19 @@ linters:
             - { pkg: github.com/skein-dev/skein/proto, desc: "drivers must be testable without the API" }
             - { pkg: github.com/skein-dev/skein/cli, desc: "drivers must not import their callers" }
         agent-parts:
-          # Packages that may import runtime include node, images and dataplane, which use the kernel;
-          # bootstrap, which stops agents; lab; and skeind and agent itself, which do the wiring.
+          # Packages that may import runtime include node, volume and most of network, which use the
+          # kernel; bootstrap, which stops agents; lab; and skeind and agent itself, which do the wiring.
           files:
             - "**/agent/api/**"
+            - "**/agent/auth/**"
             - "**/agent/cluster/**"
-            - "**/agent/diagnose/**"
-            - "**/agent/gossip/**"
-            - "**/agent/hostnet/**"
-            - "**/agent/identity/**"
-            - "**/agent/images/pull/**"
+            - "!**/agent/cluster/bootstrap/**"
             - "**/agent/leader/**"
-            - "**/agent/lease/**"
-            - "**/agent/manifest/**"
+            - "**/agent/network/sites/**"
+            - "**/agent/node/images/pull/**"
             - "**/agent/object/**"
             - "**/agent/scheduling/**"
-            - "**/agent/printer/**"
-            - "**/agent/reconcile/**"
-            - "**/agent/sites/**"
             - "**/agent/store/**"
-            - "**/agent/watchdog/**"
           deny:
             - { pkg: github.com/skein-dev/skein/runtime, desc: "these packages must be independent of the kernel" }
             - { pkg: github.com/skein-dev/skein/cli, desc: "the agent must not import the CLI" }
@@ -154,6 +147,7 @@ linters:
           allow:
             - github.com/skein-dev/skein/agent/leader/cache
             - github.com/skein-dev/skein/agent/leader/controller
+            - github.com/skein-dev/skein/agent/leader/reconcile
             - github.com/skein-dev/skein/agent/leader/volume/binding
           deny:
             - { pkg: github.com/skein-dev/skein/agent/leader, desc: "only package leader combines controllers" }
@@ -171,7 +165,7 @@ linters:
         log:
           # Exceptions: tests, the two files that adapt raft's and memberlist's loggers to slog,
           # and the demo image's program.
-          files: ["!$test", "!**/consensus/raftlogger.go", "!**/agent/gossip/log.go", "!**/runtime/image/demo/*.go"]
+          files: ["!$test", "!**/consensus/raftlogger.go", "!**/agent/cluster/gossip/log.go", "!**/runtime/image/demo/*.go"]
           deny:
             - { pkg: log$, desc: "pass in a *slog.Logger" }
         everywhere:

@@ -10,8 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/peer"
-	"github.com/skein-dev/skein/agent/bootstrap"
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/sysinfo"
 	"github.com/skein-dev/skein/agent/object/networking"

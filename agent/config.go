@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/skein-dev/skein/agent/bootstrap"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/node/imagegc"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"

@@ -59,10 +59,10 @@ var bans = []struct{ from, dep, reason string }{
 	{"runtime/shim/skeeper", "net", "the shim must stay small and does no networking"},
 	{"runtime/shim/skeeper", "encoding/json", "the shim must stay small and does no parsing"},
 	{"agent", "k8s.io/client-go/kubernetes", "the clientset links about 40 API groups"},
-	{"agent/lease", module + "consensus", "lease logic is a pure function"},
+	{"agent/cluster/lease", module + "consensus", "lease logic is a pure function"},
 	{"agent/scheduling", module + "consensus", "placement is a pure function"},
 	{"agent/leader/verdict", module + "consensus", "a verdict is a pure function"},
-	{"agent/gossip", module + "consensus", "gossip is advisory and must be independent of the cluster state"},
+	{"agent/cluster/gossip", module + "consensus", "gossip is advisory and must be independent of the cluster state"},
 }
 
 func TestForbiddenDependencies(t *testing.T) {
@@ -82,26 +82,28 @@ func TestForbiddenDependencies(t *testing.T) {
 	}
 }
 
-func TestAgentComponentsAreIndependent(t *testing.T) {
-	shared := map[string]bool{"crd": true, "gateway": true, "webhook": true, "routernet": true, "authz": true, "audit": true, "object": true, "manifest": true, "printer": true, "scheduling": true, "store": true, "reconcile": true, "lease": true, "ownership": true, "identity": true, "imagecopies": true, "sites": true, "inputsize": true, "inflight": true}
+// groups lists the directories of agent, lowest layer first.
+var groups = []string{
+	"scheduling", "object", "auth", "cluster", "network", "store", "node", "volume", "leader", "observe", "api",
+	"lab", "agenttest", "skeind", // programs and tests
+}
+
+func TestGroupsImportOnlyLowerGroups(t *testing.T) {
+	layer := func(pkg string) int {
+		name, _, _ := strings.Cut(pkg, "/")
+		return slices.Index(groups, name)
+	}
 	for _, p := range listPackages(t, "./agent/...") {
-		rel := strings.TrimPrefix(p.ImportPath, module+"agent/")
-		own, _, _ := strings.Cut(rel, "/")
-		if rel == p.ImportPath || own == "skeind" || own == "agenttest" {
-			continue // the root package and the programs that run it
+		own, below := strings.CutPrefix(p.ImportPath, module+"agent/")
+		if !below {
+			continue // the root package wires all groups together
+		}
+		if layer(own) < 0 {
+			t.Errorf("agent/%s is in no group: move it into one", own)
 		}
 		for _, dep := range p.Deps {
-			sibling, ok := strings.CutPrefix(dep, module+"agent/")
-			if !ok {
-				continue
-			}
-			// The API's handlers call package diagnose. It shares their backend, but must not
-			// import a handler.
-			if own == "api" && sibling == "diagnose" || own == "diagnose" && sibling == "api/backend" {
-				continue
-			}
-			if name, _, _ := strings.Cut(sibling, "/"); name != own && !shared[name] {
-				t.Errorf("agent/%s depends on agent/%s: declare an interface and wire it up in package agent", rel, sibling)
+			if name, ok := strings.CutPrefix(dep, module+"agent/"); ok && layer(name) > layer(own) {
+				t.Errorf("agent/%s depends on agent/%s, which is in a higher layer: declare an interface and wire it up in package agent", own, name)
 			}
 		}
 	}
@@ -125,13 +127,15 @@ func TestCLICommandsAreIndependent(t *testing.T) {
 	}
 }
 
-// leaderImports lists the allowed dependencies between the packages under agent/leader.
+// leaderImports lists the allowed dependencies between the packages under agent/leader. Each of
+// them may also use package reconcile.
 var leaderImports = map[string][]string{
 	"certificate":            {"cache", "controller", "certificate/acmeclient", "certificate/localca"},
 	"certificate/acmeclient": nil,
 	"certificate/localca":    nil,
 
 	"cache":                nil,
+	"reconcile":            nil,
 	"verdict":              nil,
 	"controller":           {"cache"},
 	"apiaccess":            {"cache", "controller"},
@@ -176,7 +180,7 @@ func TestControllersAreIndependent(t *testing.T) {
 			t.Errorf("leaderImports has no entry for agent/leader/%s", own)
 		}
 		for _, dep := range p.Deps {
-			if name, ok := strings.CutPrefix(dep, leader); ok && !slices.Contains(allowed, name) {
+			if name, ok := strings.CutPrefix(dep, leader); ok && name != "reconcile" && !slices.Contains(allowed, name) {
 				t.Errorf("agent/leader/%s must not depend on agent/leader/%s", own, name)
 			}
 		}

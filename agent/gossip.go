@@ -7,9 +7,9 @@ import (
 	"net/netip"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/bootstrap"
 	"github.com/skein-dev/skein/agent/cluster"
-	"github.com/skein-dev/skein/agent/gossip"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
+	"github.com/skein-dev/skein/agent/cluster/gossip"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 
 	"github.com/skein-dev/skein/agent/api/streaming"
-	"github.com/skein-dev/skein/agent/gossip"
-	"github.com/skein-dev/skein/agent/history"
+	"github.com/skein-dev/skein/agent/cluster/gossip"
+	"github.com/skein-dev/skein/agent/observe/history"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/shim"
 )

@@ -3,7 +3,7 @@ package agent
 import (
 	"time"
 
-	"github.com/skein-dev/skein/agent/bootstrap"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/node/containerspec"
 	"github.com/skein-dev/skein/agent/node/sysinfo"
 	"github.com/skein-dev/skein/agent/object"

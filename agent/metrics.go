@@ -6,10 +6,10 @@ import (
 	"net/http/pprof"
 
 	"github.com/skein-dev/skein/agent/api"
-	"github.com/skein-dev/skein/agent/metrics"
 	"github.com/skein-dev/skein/agent/node/shutdown"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/observe/metrics"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/network"

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/notify"
+	"github.com/skein-dev/skein/agent/observe/notify"
 )
 
 func (a *Agent) newNotifier() *notify.Notifier {

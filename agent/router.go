@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/skein-dev/skein/agent/metrics"
+	"github.com/skein-dev/skein/agent/network/routing"
+	"github.com/skein-dev/skein/agent/network/routing/ports"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/routing"
-	"github.com/skein-dev/skein/agent/routing/ports"
+	"github.com/skein-dev/skein/agent/observe/metrics"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/router/process"
 )

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/skein-dev/skein/agent/dataplane/selftest"
-	"github.com/skein-dev/skein/agent/metrics"
+	"github.com/skein-dev/skein/agent/network/dataplane/selftest"
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/observe/metrics"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/firewall"
 	"github.com/skein-dev/skein/runtime/loadbalancer"

@@ -5,9 +5,9 @@ import (
 	"net"
 	"slices"
 
-	"github.com/skein-dev/skein/agent/bootstrap"
-	"github.com/skein-dev/skein/agent/identity"
-	"github.com/skein-dev/skein/agent/watchdog"
+	"github.com/skein-dev/skein/agent/auth/identity"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
+	"github.com/skein-dev/skein/agent/cluster/watchdog"
 	"github.com/skein-dev/skein/consensus"
 )
 

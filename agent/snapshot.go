@@ -4,7 +4,7 @@ import (
 	"context"
 	"io"
 
-	"github.com/skein-dev/skein/agent/snapshot"
+	"github.com/skein-dev/skein/agent/cluster/snapshot"
 )
 
 // writeSnapshots periodically writes snapshots of this node's store. Every voter with a snapshot

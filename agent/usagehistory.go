@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/usagehistory"
+	"github.com/skein-dev/skein/agent/observe/usagehistory"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/usageseries"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

@@ -12,7 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/cluster"
-	"github.com/skein-dev/skein/agent/gossip"
+	"github.com/skein-dev/skein/agent/cluster/gossip"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/leader/volume/restore"
 	"github.com/skein-dev/skein/agent/object/storage"

@@ -69,7 +69,7 @@ var bugs = []bug{
 		"agent/leader/autopilot/voterplan.go", "!v.alive && dead == 1 && left > 0 {", "!BUG && !v.alive && dead == 1 && left > 0 {",
 	}}},
 	{name: "the leader does not wait for a lease to expire", seed: 3, edits: []edit{{
-		"agent/lease/lease.go", "	Wait   = 11 * time.Second",
+		"agent/cluster/lease/lease.go", "	Wait   = 11 * time.Second",
 		")\n\nvar Wait = plantedIf(BUG, time.Second, OriginalWait)\n\nconst (\n	OriginalWait = 11 * time.Second",
 	}, {
 		"agent/node/leases.go", "2 * lease.Wait", "2 * lease.OriginalWait", // it must stay a constant

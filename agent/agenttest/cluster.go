@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/agent/dataplane/dataplanetest"
-	"github.com/skein-dev/skein/agent/gossip/gossiptest"
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
+	"github.com/skein-dev/skein/agent/cluster/gossip/gossiptest"
+	"github.com/skein-dev/skein/agent/network/dataplane/dataplanetest"
 	"github.com/skein-dev/skein/consensus/consensustest"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/runtime/container"

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/agent/gossip/gossiptest"
+	"github.com/skein-dev/skein/agent/cluster/gossip/gossiptest"
 )
 
 // A fault is a failure that can be injected into a cluster. Its probability is proportional to its

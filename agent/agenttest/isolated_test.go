@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/agent/lease"
+	"github.com/skein-dev/skein/agent/cluster/lease"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent"
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
 )
 
 // exitError waits for m's agent to exit and returns its error.

@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/skein-dev/skein/agent/gossip/gossiptest"
+	"github.com/skein-dev/skein/agent/cluster/gossip/gossiptest"
 )
 
 // stopTimeout is how long a service manager waits for an agent to stop.

@@ -9,7 +9,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/gossip/gossiptest"
+	"github.com/skein-dev/skein/agent/cluster/gossip/gossiptest"
 	"github.com/skein-dev/skein/agent/object"
 )
 

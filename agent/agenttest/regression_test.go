@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

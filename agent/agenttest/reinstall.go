@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skein-dev/skein/agent/dataplane/dataplanetest"
+	"github.com/skein-dev/skein/agent/network/dataplane/dataplanetest"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/consensustest"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

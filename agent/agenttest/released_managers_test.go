@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/objecttest"
-	"github.com/skein-dev/skein/agent/ownership"
+	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

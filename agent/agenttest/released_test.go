@@ -22,11 +22,11 @@ import (
 	"github.com/klauspost/compress/zstd"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/bootstrap"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

@@ -10,7 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/gossip/gossiptest"
+	"github.com/skein-dev/skein/agent/cluster/gossip/gossiptest"
 	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )

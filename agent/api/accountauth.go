@@ -7,7 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/kube/accounts"
-	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/auth/authz"
 )
 
 // accountCaller verifies a ServiceAccount token. Like tokenCaller, it returns an unverified caller

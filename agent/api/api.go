@@ -20,7 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/api/streaming"
 	"github.com/skein-dev/skein/agent/api/volumes"
-	"github.com/skein-dev/skein/agent/inflight"
+	"github.com/skein-dev/skein/agent/object/inflight"
 	"github.com/skein-dev/skein/internal/websession"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

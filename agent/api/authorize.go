@@ -7,7 +7,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/auth/authz"
 )
 
 // authorized returns an interceptor that enforces and audits the permissions in procedures. The

@@ -14,8 +14,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/audit"
-	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/auth/audit"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

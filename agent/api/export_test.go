@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/inflight"
+	"github.com/skein-dev/skein/agent/object/inflight"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/auth/authz"
 )
 
 // impersonate returns the caller that a request acts as. Kubernetes clients request another

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
-	"github.com/skein-dev/skein/agent/audit"
+	"github.com/skein-dev/skein/agent/auth/audit"
 )
 
 // The user has every permission in one namespace, and none in the other or in the cluster.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/inflight"
+	"github.com/skein-dev/skein/agent/object/inflight"
 )
 
 // tenantOf returns the name under which the memory of a caller's requests is counted. All tokens

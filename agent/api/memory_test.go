@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
-	"github.com/skein-dev/skein/agent/inputsize"
+	"github.com/skein-dev/skein/agent/object/inputsize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -17,8 +17,8 @@ import (
 	"connectrpc.com/connect/v2/connectproto"
 
 	objects "github.com/skein-dev/skein/agent/api/connect"
-	"github.com/skein-dev/skein/agent/inflight"
-	"github.com/skein-dev/skein/agent/inputsize"
+	"github.com/skein-dev/skein/agent/object/inflight"
+	"github.com/skein-dev/skein/agent/object/inputsize"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 

@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
-	"github.com/skein-dev/skein/agent/audit"
+	"github.com/skein-dev/skein/agent/auth/audit"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
 )
 
 // HTTP server limits. Streams can last indefinitely, so only the start of a request has a timeout.

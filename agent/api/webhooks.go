@@ -6,8 +6,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/kube/hookview"
-	"github.com/skein-dev/skein/agent/authz"
-	"github.com/skein-dev/skein/agent/webhook"
+	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/store/webhook"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/outward"
 )

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/consensus"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )

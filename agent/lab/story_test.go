@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object/manifest"
 )
 
 func TestStoryManifestsAreValid(t *testing.T) {

@@ -25,7 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/agent/object/printer"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 

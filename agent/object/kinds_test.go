@@ -30,14 +30,14 @@ var mayNameKinds = map[string]string{
 	"leader/workload/replicaset": "planner",
 	"leader/leader.go":           "wires planners to kinds",
 
-	"printer":                            "describe has a layout for each kind",
-	"metrics":                            "kube-state-metrics has names for each kind",
-	"manifest/oldversions.go":            "lists the API versions that Kubernetes has removed",
+	"object/printer":                     "describe has a layout for each kind",
+	"observe/metrics":                    "kube-state-metrics has names for each kind",
+	"object/manifest/oldversions.go":     "lists the API versions that Kubernetes has removed",
 	"api/apitest":                        "test fixture",
 	"leader/volume/restore/namespace.go": "a completed Job has a template but starts no more Pods",
 	"api/kube/view":                      "Kubernetes has its own defaults and columns for each kind",
 	"leader/controller/review.go":        "Kubernetes has an account for each kind's controller",
-	"webhook/repair.go":                  "reads Kubernetes' views, which have no descriptors",
+	"store/webhook/repair.go":            "reads Kubernetes' views, which have no descriptors",
 	"leader/leadertest":                  "test fixture",
 	"agenttest":                          "the simulation checks each kind's guarantees",
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/agent"
-	"github.com/skein-dev/skein/agent/bootstrap"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/lab"
 )
 

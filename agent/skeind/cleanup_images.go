@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"github.com/skein-dev/skein/agent"
-	"github.com/skein-dev/skein/agent/bootstrap"
-	"github.com/skein-dev/skein/agent/identity"
-	"github.com/skein-dev/skein/agent/imagecopies"
+	"github.com/skein-dev/skein/agent/auth/identity"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
+	"github.com/skein-dev/skein/agent/node/imagecopies"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/skein-dev/skein/agent"
 	known "github.com/skein-dev/skein/agent/api/volumes"
-	"github.com/skein-dev/skein/agent/bootstrap"
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 	"github.com/skein-dev/skein/runtime/volume"

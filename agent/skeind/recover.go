@@ -6,7 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/skein-dev/skein/agent/bootstrap"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 )
 
 func recoverCommand() *cli.Command {

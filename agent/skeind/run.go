@@ -20,7 +20,7 @@ import (
 
 	"github.com/skein-dev/skein/agent"
 	"github.com/skein-dev/skein/agent/api/kube"
-	"github.com/skein-dev/skein/agent/bootstrap"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/lab"
 	"github.com/skein-dev/skein/agent/node/imagegc"
 	"github.com/skein-dev/skein/agent/object/networking"

@@ -14,8 +14,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/agent"
-	"github.com/skein-dev/skein/agent/bootstrap"
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/runtime/shim"
 )
 

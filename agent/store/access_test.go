@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skein-dev/skein/agent/authz"
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/rbac"
 )
 

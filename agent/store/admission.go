@@ -5,9 +5,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/ownership"
+	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

@@ -6,11 +6,11 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/skein-dev/skein/agent/authz"
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/printer"
-	"github.com/skein-dev/skein/agent/sites"
+	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )

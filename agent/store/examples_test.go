@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/manifest"
 )
 
 const (

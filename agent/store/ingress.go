@@ -9,13 +9,13 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"github.com/skein-dev/skein/agent/crd/builtin"
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/crd/builtin"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/schema"
-	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

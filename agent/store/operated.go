@@ -4,11 +4,11 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/admissionpolicy"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

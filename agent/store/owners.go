@@ -7,7 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/scheduling"
 	"github.com/skein-dev/skein/consensus/state"

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"

@@ -1,7 +1,7 @@
 package store
 
 import (
-	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

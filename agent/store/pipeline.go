@@ -7,11 +7,11 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/agent/ownership"
+	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )

@@ -7,10 +7,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/authz"
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"

@@ -9,9 +9,9 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 
-	"github.com/skein-dev/skein/agent/authz"
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"

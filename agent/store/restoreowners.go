@@ -8,8 +8,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )

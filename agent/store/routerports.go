@@ -8,11 +8,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/network/routernet"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/agent/routernet"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

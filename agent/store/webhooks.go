@@ -10,12 +10,12 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"github.com/skein-dev/skein/agent/crd"
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/admissionregistration"
-	"github.com/skein-dev/skein/agent/webhook"
-	"github.com/skein-dev/skein/agent/webhook/condition"
+	"github.com/skein-dev/skein/agent/object/crd"
+	"github.com/skein-dev/skein/agent/object/manifest"
+	"github.com/skein-dev/skein/agent/store/webhook"
+	"github.com/skein-dev/skein/agent/store/webhook/condition"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )

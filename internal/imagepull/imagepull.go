@@ -1,5 +1,5 @@
 // Package imagepull defines how a node requests an image. The requester (agent/node) and the
-// provider (agent/images) share these types because they may not import each other.
+// provider (agent/node/images) share these types because they may not import each other.
 package imagepull
 
 import (

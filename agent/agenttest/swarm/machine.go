@@ -19,8 +19,8 @@ import (
 	"connectrpc.com/connect/v2/connecthttp"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/skein-dev/skein/agent/gossip"
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
+	"github.com/skein-dev/skein/agent/cluster/gossip"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 

@@ -24,7 +24,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/skein-dev/skein/agent/gossip"
+	"github.com/skein-dev/skein/agent/cluster/gossip"
 )
 
 func main() {

@@ -24,7 +24,7 @@ import (
 	"github.com/skein-dev/skein/agent/api"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/peer"
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"

@@ -11,8 +11,8 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/skein-dev/skein/agent/audit"
-	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/auth/audit"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/store"
 )

@@ -7,9 +7,9 @@ import (
 	"connectrpc.com/connect/v2"
 	kubeschema "k8s.io/apimachinery/pkg/runtime/schema"
 
-	"github.com/skein-dev/skein/agent/crd"
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/crd"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

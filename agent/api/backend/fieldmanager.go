@@ -9,7 +9,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"k8s.io/apiserver/pkg/authentication/user"
 
-	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 )

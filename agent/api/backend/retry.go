@@ -7,7 +7,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/skein-dev/skein/agent/inflight"
+	"github.com/skein-dev/skein/agent/object/inflight"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus"
 )

@@ -11,7 +11,7 @@ import (
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 
 	"github.com/skein-dev/skein/agent/store"
-	"github.com/skein-dev/skein/agent/webhook"
+	"github.com/skein-dev/skein/agent/store/webhook"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync"
 
-	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

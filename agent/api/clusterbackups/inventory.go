@@ -10,10 +10,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"

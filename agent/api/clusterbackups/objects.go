@@ -18,8 +18,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/crd"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/crd"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"

@@ -8,15 +8,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/skein-dev/skein/agent/inflight"
-	"github.com/skein-dev/skein/agent/inputsize"
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object/inflight"
+	"github.com/skein-dev/skein/agent/object/inputsize"
+	"github.com/skein-dev/skein/agent/object/manifest"
 
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/audit"
-	"github.com/skein-dev/skein/agent/authz"
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/auth/audit"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )

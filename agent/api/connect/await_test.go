@@ -9,7 +9,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/diagnose"
+	"github.com/skein-dev/skein/agent/api/diagnose"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"

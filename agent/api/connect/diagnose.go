@@ -4,8 +4,8 @@ import (
 	"context"
 	"encoding/json"
 
-	"github.com/skein-dev/skein/agent/authz"
-	"github.com/skein-dev/skein/agent/diagnose"
+	"github.com/skein-dev/skein/agent/api/diagnose"
+	"github.com/skein-dev/skein/agent/auth/authz"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -8,7 +8,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

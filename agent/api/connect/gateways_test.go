@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/sites"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object/manifest"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

@@ -13,7 +13,7 @@ import (
 	"connectrpc.com/connect/v2/connectgzip"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )

@@ -10,8 +10,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"

@@ -8,11 +8,11 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/diagnose"
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/rollouts"
 	"github.com/skein-dev/skein/agent/api/snapshots"
 	"github.com/skein-dev/skein/agent/api/streaming"
-	"github.com/skein-dev/skein/agent/diagnose"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -24,7 +24,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/inflight"
+	"github.com/skein-dev/skein/agent/object/inflight"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
 

@@ -13,7 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/skein-dev/skein/agent/diagnose"
+	"github.com/skein-dev/skein/agent/api/diagnose"
 	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )

@@ -8,7 +8,7 @@ import (
 
 	"connectrpc.com/connect/v2"
 
-	"github.com/skein-dev/skein/agent/diagnose"
+	"github.com/skein-dev/skein/agent/api/diagnose"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 

@@ -13,7 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/imagecopies"
+	"github.com/skein-dev/skein/agent/node/imagecopies"
 	"github.com/skein-dev/skein/agent/object"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )

@@ -6,7 +6,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/imagecopies"
+	"github.com/skein-dev/skein/agent/node/imagecopies"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

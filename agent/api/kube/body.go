@@ -14,8 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apiserver/pkg/endpoints/request"
 
-	"github.com/skein-dev/skein/agent/inflight"
-	"github.com/skein-dev/skein/agent/inputsize"
+	"github.com/skein-dev/skein/agent/object/inflight"
+	"github.com/skein-dev/skein/agent/object/inputsize"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

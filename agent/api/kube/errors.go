@@ -15,9 +15,9 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/crd/conversion"
-	"github.com/skein-dev/skein/agent/inputsize"
-	"github.com/skein-dev/skein/agent/manifest"
+	"github.com/skein-dev/skein/agent/object/crd/conversion"
+	"github.com/skein-dev/skein/agent/object/inputsize"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus"
 )

@@ -8,7 +8,7 @@ import (
 	jsonpatch "gopkg.in/evanphx/json-patch.v4"
 	"k8s.io/klog/v2"
 
-	"github.com/skein-dev/skein/agent/inputsize"
+	"github.com/skein-dev/skein/agent/object/inputsize"
 )
 
 // limitJSONPatch bounds the growth of an object by "copy" operations, each of which can double it.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/kube/reader"
 	"github.com/skein-dev/skein/agent/api/kube/resource"
-	"github.com/skein-dev/skein/agent/crd"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/crd"
 )
 
 // A pruningDecoder decodes custom objects. If it is strict, it reports the fields that it prunes,

@@ -23,7 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/kube/reader"
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/ownership"
+	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 )

@@ -14,7 +14,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/diagnose"
+	"github.com/skein-dev/skein/agent/api/diagnose"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/ingress"

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/consensus"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )

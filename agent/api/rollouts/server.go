@@ -7,7 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )

@@ -9,9 +9,9 @@ import (
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/skein-dev/skein/agent/crd/builtin"
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/crd/builtin"
+	"github.com/skein-dev/skein/agent/object/manifest"
 )
 
 // A stage orders the objects whose kinds have the same Kind.Restore.

@@ -5,9 +5,9 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

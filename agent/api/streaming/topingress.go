@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/gateway"
+	"github.com/skein-dev/skein/agent/network/gateway"
+	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/internal/route"
 	"github.com/skein-dev/skein/internal/routestats"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

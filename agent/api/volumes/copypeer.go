@@ -6,7 +6,7 @@ import (
 	"connectrpc.com/connect/v2"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/internal/streamconn"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
 )
 
 // dialAsNode uses node's certificate to open a node-to-node protocol on the lab's forwarded port.

@@ -15,13 +15,13 @@ import (
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/skein-dev/skein/agent/crd"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
-	"github.com/skein-dev/skein/agent/reconcile"
+	"github.com/skein-dev/skein/agent/object/crd"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

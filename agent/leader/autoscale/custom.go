@@ -12,10 +12,10 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"github.com/skein-dev/skein/agent/crd"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
-	"github.com/skein-dev/skein/agent/ownership"
+	"github.com/skein-dev/skein/agent/object/crd"
+	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
-	"github.com/skein-dev/skein/agent/ownership"
+	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

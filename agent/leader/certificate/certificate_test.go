@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/route"
 )

@@ -8,12 +8,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/podspec"
-	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

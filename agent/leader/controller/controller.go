@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
-	"github.com/skein-dev/skein/agent/reconcile"
+	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

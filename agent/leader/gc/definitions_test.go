@@ -11,10 +11,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/skein-dev/skein/agent/crd"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/crd"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 )

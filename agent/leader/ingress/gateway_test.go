@@ -13,10 +13,10 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/yaml"
 
-	"github.com/skein-dev/skein/agent/crd/builtin"
-	"github.com/skein-dev/skein/agent/gateway"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/network/gateway"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/crd/builtin"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
 )

@@ -4,10 +4,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/skein-dev/skein/agent/crd/builtin"
-	"github.com/skein-dev/skein/agent/gateway"
 	"github.com/skein-dev/skein/agent/leader"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/network/gateway"
+	"github.com/skein-dev/skein/agent/object/crd/builtin"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
 )

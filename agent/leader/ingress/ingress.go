@@ -10,13 +10,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/skein-dev/skein/agent/crd/builtin"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/reconcile"
+	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/crd/builtin"
 	"github.com/skein-dev/skein/agent/object/ingress"
-	"github.com/skein-dev/skein/agent/reconcile"
-	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

@@ -14,10 +14,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/route"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"

@@ -3,7 +3,7 @@ package leadertest
 import (
 	"crypto/rand"
 
-	"github.com/skein-dev/skein/agent/identity"
+	"github.com/skein-dev/skein/agent/auth/identity"
 )
 
 // Sealer seals Secrets with a fixed key.

@@ -8,8 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/internal/notify"
 )
 

@@ -11,9 +11,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
-	"github.com/skein-dev/skein/agent/lease"
 	"github.com/skein-dev/skein/agent/object"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )

@@ -8,8 +8,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
-	"github.com/skein-dev/skein/agent/lease"
 	"github.com/skein-dev/skein/agent/object"
 )
 

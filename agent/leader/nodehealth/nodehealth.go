@@ -14,13 +14,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/leader/verdict"
 	"github.com/skein-dev/skein/agent/leader/workload"
-	"github.com/skein-dev/skein/agent/lease"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/notify"

@@ -10,11 +10,11 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/leader/controller"
-	"github.com/skein-dev/skein/agent/lease"
+	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )

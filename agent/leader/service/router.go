@@ -11,12 +11,12 @@ import (
 
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/network/routernet"
+	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/agent/routernet"
-	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

@@ -13,12 +13,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
-	"github.com/skein-dev/skein/agent/lease"
+	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
-	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

@@ -18,15 +18,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"github.com/skein-dev/skein/agent/crd/builtin"
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/reconcile"
+	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
+	"github.com/skein-dev/skein/agent/object/crd/builtin"
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/reconcile"
-	"github.com/skein-dev/skein/agent/sites"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

@@ -135,7 +135,7 @@ func (x *HistorySource) GetOwners() []string {
 type HistoryBlock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        *HistorySource         `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
-	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"` // in the format of agent/history/archive
+	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"` // in the format of agent/observe/history/archive
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

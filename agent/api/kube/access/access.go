@@ -15,7 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/kube/resource"
-	"github.com/skein-dev/skein/agent/authz"
+	"github.com/skein-dev/skein/agent/auth/authz"
 )
 
 // Resources returns the review resources.

@@ -16,10 +16,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
-	"github.com/skein-dev/skein/agent/crd"
-	"github.com/skein-dev/skein/agent/crd/columns"
-	"github.com/skein-dev/skein/agent/crd/conversion"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/crd"
+	"github.com/skein-dev/skein/agent/object/crd/columns"
+	"github.com/skein-dev/skein/agent/object/crd/conversion"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"github.com/skein-dev/skein/agent/crd"
+	"github.com/skein-dev/skein/agent/object/crd"
 )
 
 // selectableFields returns the names that field selectors may use, such as "spec.color".

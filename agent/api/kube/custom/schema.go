@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/managedfields"
 	"sigs.k8s.io/structured-merge-diff/v6/typed"
 
-	"github.com/skein-dev/skein/agent/crd"
+	"github.com/skein-dev/skein/agent/object/crd"
 )
 
 // describedSchema returns the schema of a version with its descriptions, which a compiled schema

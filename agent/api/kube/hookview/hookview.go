@@ -13,10 +13,10 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/api/kube/view"
-	"github.com/skein-dev/skein/agent/crd"
-	"github.com/skein-dev/skein/agent/crd/conversion"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/webhook"
+	"github.com/skein-dev/skein/agent/object/crd"
+	"github.com/skein-dev/skein/agent/object/crd/conversion"
+	"github.com/skein-dev/skein/agent/store/webhook"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

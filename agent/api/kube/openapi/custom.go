@@ -8,7 +8,7 @@ import (
 	"k8s.io/kube-openapi/pkg/validation/spec"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
-	"github.com/skein-dev/skein/agent/crd/model"
+	"github.com/skein-dev/skein/agent/object/crd/model"
 )
 
 // defineCustom adds the definitions of a custom resource's kind and list.

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
-	"github.com/skein-dev/skein/agent/ownership/schemas"
+	"github.com/skein-dev/skein/agent/object/ownership/schemas"
 )
 
 type object = map[string]any

@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
-	"github.com/skein-dev/skein/agent/ownership/schemas"
+	"github.com/skein-dev/skein/agent/object/ownership/schemas"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
-	"github.com/skein-dev/skein/agent/ownership/schemas"
+	"github.com/skein-dev/skein/agent/object/ownership/schemas"
 )
 
 // A v2Cache holds the document that describes all resources, in one content type. The document is

@@ -14,7 +14,7 @@ import (
 	structural "k8s.io/apiextensions-apiserver/pkg/apiserver/schema"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
-	"github.com/skein-dev/skein/agent/ownership/schemas"
+	"github.com/skein-dev/skein/agent/object/ownership/schemas"
 )
 
 // customKind returns a resource that calls onSchema whenever it is described.

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
-	"github.com/skein-dev/skein/agent/ownership/schemas"
+	"github.com/skein-dev/skein/agent/object/ownership/schemas"
 )
 
 const pathV3 = "/openapi/v3"

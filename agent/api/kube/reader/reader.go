@@ -23,8 +23,8 @@ import (
 	"k8s.io/apiserver/pkg/storage"
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
-	"github.com/skein-dev/skein/agent/inflight"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/inflight"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

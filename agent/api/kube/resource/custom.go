@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/managedfields"
 
-	"github.com/skein-dev/skein/agent/crd"
+	"github.com/skein-dev/skein/agent/object/crd"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

@@ -11,10 +11,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"pgregory.net/rapid"
 
-	"github.com/skein-dev/skein/agent/manifest"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/manifest"
 )
 
 // TestViewsPreserveStoredObjects adds a label to each object in each API version.

@@ -17,9 +17,9 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/disruption"
+	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
-	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )

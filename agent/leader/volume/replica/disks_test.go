@@ -12,9 +12,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
-	"github.com/skein-dev/skein/agent/lease"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"

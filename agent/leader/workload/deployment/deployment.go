@@ -13,10 +13,10 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/disruption"
+	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/reconcile"
 	"github.com/skein-dev/skein/consensus/state"
 )
 

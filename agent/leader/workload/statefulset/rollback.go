@@ -16,7 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
-	"github.com/skein-dev/skein/agent/printer"
+	"github.com/skein-dev/skein/agent/object/printer"
 )
 
 const (

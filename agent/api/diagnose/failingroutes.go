@@ -1,0 +1,144 @@
+package diagnose
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/network/gateway"
+	"github.com/skein-dev/skein/agent/network/sites"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
+	"github.com/skein-dev/skein/internal/routestats"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	// failingRoutesTimeout bounds the delay that unresponsive nodes add to the overview.
+	failingRoutesTimeout = 500 * time.Millisecond
+	minRouteFailures     = 3
+)
+
+// A routeID identifies one backend of a rule.
+type routeID struct {
+	owner       state.Key    // an Ingress or a route
+	backend     route.Target // without a port
+	scope, host string
+	path        string
+}
+
+func routeOf(stats *routestats.Route) routeID {
+	scope, host := sites.SplitHostKey(stats.Host)
+	return routeID{
+		owner:   state.Key{Kind: gateway.RowKind(stats.Kind), Namespace: stats.Namespace, Name: stats.Ingress},
+		backend: route.Target{Namespace: cmp.Or(stats.ServiceNamespace, stats.Namespace), Service: stats.Service},
+		scope:   scope, host: host, path: stats.Path,
+	}
+}
+
+// routeOutcomes sums a route's recent requests over all nodes.
+type routeOutcomes struct {
+	requests, failures int
+	nodes              []string // where requests mostly fail
+	cause              string
+	causeTime          time.Time
+}
+
+func mostlyFail(requests, failures int) bool {
+	return failures >= minRouteFailures && 2*failures > requests
+}
+
+// failingRoutes describes the routes whose recent requests mostly got no response from a Service
+// that has ready endpoints. It reports one route for each Service of an Ingress, an
+// HTTPRoute or a GRPCRoute.
+func (dg *Diagnoser) failingRoutes(ctx context.Context) ([]Problem, error) {
+	if len(dg.Cfg.Consensus.Store().List(object.KindSite, "", "")) == 0 {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, failingRoutesTimeout)
+	defer cancel()
+	health := dg.Cfg.Peers.Health()
+	set, err := dg.queryRoutersIf(ctx, &skeinv1.RouterStatusRequest{Stats: true}, func(node string) bool {
+		return cmp.Or(health[node].State, "alive") == "alive"
+	})
+	if err != nil {
+		return nil, err
+	}
+	ids, routes := set.recentOutcomes()
+	var problems []Problem
+	reported := map[routeID]bool{}
+	for _, id := range ids {
+		r, service := routes[id], routeID{owner: id.owner, backend: id.backend}
+		where := ""
+		switch {
+		case reported[service]:
+			continue
+		case mostlyFail(r.requests, r.failures):
+		case len(r.nodes) > 0:
+			where = " on " + listNames(r.nodes)
+		default:
+			continue
+		}
+		if ready, err := dg.routeHasEndpoints(id); err != nil {
+			return nil, err
+		} else if !ready {
+			continue
+		}
+		reported[service] = true
+		key, name := id.owner, serviceName(id.backend, id.owner.Namespace)
+		problems = append(problems, objectProblem(key, "requests/"+name, fmt.Sprintf(
+			"%s: most recent requests for %s%s fail%s, because the router gets no response from service %s: "+
+				`%s; check the Service's targetPort, or run "skein -n %s explain %s/%s"`,
+			routingName(key), id.host, id.path, where, name, cmp.Or(r.cause, "the request failed"), key.Namespace, routingNoun(key), key.Name)))
+	}
+	return problems, nil
+}
+
+// recentOutcomes returns the routes that have recent requests, in a stable order.
+func (s *routerSet) recentOutcomes() (ids []routeID, routes map[routeID]*routeOutcomes) {
+	routes = map[routeID]*routeOutcomes{}
+	for _, n := range s.nodes {
+		for _, stats := range n.stats.Routes {
+			if stats.RecentRequests == 0 {
+				continue
+			}
+			id := routeOf(&stats)
+			r := routes[id]
+			if r == nil {
+				r = new(routeOutcomes)
+				routes[id], ids = r, append(ids, id)
+			}
+			r.requests += stats.RecentRequests
+			r.failures += stats.RecentFailures
+			if mostlyFail(stats.RecentRequests, stats.RecentFailures) {
+				r.nodes = append(r.nodes, n.node.Name)
+			}
+			if stats.RecentFailures > 0 && stats.LastErrorTime.After(r.causeTime) {
+				r.cause, r.causeTime = stats.LastError, stats.LastErrorTime
+			}
+		}
+	}
+	return ids, routes
+}
+
+// routeHasEndpoints reports whether a route still exists and its Service has ready endpoints. A
+// Service without them is reported with its Ingress or its workload.
+func (dg *Diagnoser) routeHasEndpoints(id routeID) (bool, error) {
+	site, _ := getObject[ingress.Site](dg, state.Key{Kind: object.KindSite, Name: ingress.ScopedSiteName(id.scope, id.host)})
+	svc, _ := getObject[corev1.Service](dg, state.Key{Kind: object.KindService, Namespace: id.backend.Namespace, Name: id.backend.Service})
+	if site == nil || svc == nil || !slices.ContainsFunc(site.Spec.Rules, func(r route.Rule) bool {
+		return r.Problem == "" && ruleOwner(&r) == id.owner && r.Path == id.path && slices.ContainsFunc(sites.Shares(&r), func(s route.Share) bool {
+			return s.Namespace == id.backend.Namespace && s.Service == id.backend.Service
+		})
+	}) {
+		return false, nil
+	}
+	n, err := dg.readyEndpoints(svc)
+	return n > 0, err
+}

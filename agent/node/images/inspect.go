@@ -1,0 +1,95 @@
+package images
+
+import (
+	"context"
+	"errors"
+
+	"connectrpc.com/connect/v2"
+
+	"github.com/skein-dev/skein/agent/node/images/pull"
+	"github.com/skein-dev/skein/agent/object"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/image"
+	"github.com/skein-dev/skein/runtime/image/registry"
+)
+
+// Inspect resolves a reference as Ensure does, and returns the image's configuration without
+// fetching its layers. It records nothing in the cluster.
+//
+// If the image does not exist, the error has CodeNotFound, which tells the caller not to try
+// another node.
+func (i *Images) Inspect(ctx context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error) {
+	out, err := i.inspect(ctx, ref, policy)
+	switch {
+	case err == nil:
+		return out, nil
+	case isGone(err), errors.Is(err, errNotInCluster):
+		return nil, connect.NewError(connect.CodeNotFound, err.Error())
+	}
+	return nil, connect.NewError(connect.CodeFailedPrecondition, err.Error())
+}
+
+var errNotInCluster = errors.New("image is not in the cluster and the pull policy is never")
+
+func (i *Images) inspect(ctx context.Context, ref string, policy skeinv1.PullPolicy) (*skeinv1.InspectImageResponse, error) {
+	spec, known, err := i.lookup(ctx, ref)
+	switch {
+	case err != nil:
+		return nil, err
+	case !known && policy == skeinv1.PullPolicy_PULL_POLICY_NEVER:
+		return nil, errNotInCluster
+	case known && (!spec.Registry || policy == skeinv1.PullPolicy_PULL_POLICY_NEVER):
+		return i.readConfig(ctx, spec, nil)
+	}
+	repo, err := i.open(ctx, ref)
+	if err != nil {
+		return nil, err
+	}
+	defer repo.Close()
+	if known && policy != skeinv1.PullPolicy_PULL_POLICY_ALWAYS {
+		// If the registry has deleted the recorded digest, resolve the tag again, as a Pod does.
+		if out, err := i.readConfig(ctx, spec, registryOrigin{repo}); !isGone(err) {
+			return out, err
+		}
+	}
+	desc, err := repo.Resolve(ctx)
+	var registryErr *registry.Error
+	if known && errors.As(err, &registryErr) && registryErr.Unreachable() {
+		if out, readErr := i.readConfig(ctx, spec, nil); readErr == nil {
+			out.Stale = err.Error()
+			return out, nil
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	out, err := i.readConfig(ctx, object.ImageSpec{Digest: desc.Digest, MediaType: desc.MediaType}, registryOrigin{repo})
+	if err != nil {
+		return nil, err
+	}
+	out.Resolved = true
+	return out, nil
+}
+
+// readConfig reads an image's configuration from this node, other nodes or origin. origin may be
+// nil.
+func (i *Images) readConfig(ctx context.Context, spec object.ImageSpec, origin pull.Origin) (*skeinv1.InspectImageResponse, error) {
+	config, check, err := i.store.Inspect(ctx, image.Descriptor{Digest: spec.Digest, MediaType: spec.MediaType}, i.newFetcher(spec, origin))
+	if err != nil && origin == nil && !spec.Registry {
+		return nil, i.explainMissing(spec, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	out := &skeinv1.ImageConfig{
+		Entrypoint: config.Entrypoint, Command: config.Cmd, User: config.User, WorkingDir: config.WorkingDir,
+		ExposedPorts: config.ExposedPorts, Volumes: config.Volumes, StopSignal: config.StopSignal,
+	}
+	if check != nil {
+		out.Healthcheck = &skeinv1.ImageHealthcheck{
+			Test: check.Test, IntervalNs: int64(check.Interval), TimeoutNs: int64(check.Timeout),
+			StartPeriodNs: int64(check.StartPeriod), StartIntervalNs: int64(check.StartInterval), Retries: check.Retries,
+		}
+	}
+	return &skeinv1.InspectImageResponse{Digest: spec.Digest, MediaType: spec.MediaType, Config: out}, nil
+}
