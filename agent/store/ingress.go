@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
 )
 
 // resolver returns a Resolver for the stored objects, in which the IngressClasses and the Router in
@@ -93,7 +94,7 @@ func (c *claimRestorer) restore(obj object.Object, saved *manifest.Saved) (out [
 		lost = c.resolver.RestoreGatewayClaims(obj, ingress.ClaimsOf(saved.Original()), c.restored)
 	}
 	for _, host := range lost {
-		out = append(out, fmt.Sprintf("%s does not serve %s, which belongs to another namespace", describeKey(saved.Key()), sites.HostText(host)))
+		out = append(out, fmt.Sprintf("%s does not serve %s, which belongs to another namespace", describeKey(saved.Key()), route.HostText(host)))
 	}
 	return out
 }

@@ -14,6 +14,14 @@ import (
 // AnyHost is the host of rules that apply when no other host matches the request.
 const AnyHost = ""
 
+// HostText names a host in a message.
+func HostText(host string) string {
+	if host == AnyHost {
+		return "any host"
+	}
+	return host
+}
+
 // A PathType defines how a rule's path is compared with the decoded and cleaned request path.
 type PathType string
 

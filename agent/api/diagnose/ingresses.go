@@ -16,7 +16,9 @@ func (dg *Diagnoser) siteResolver() *sites.Resolver {
 // relateIngress adds the rules and the issues of an Ingress to its description.
 func (dg *Diagnoser) relateIngress(out *printer.Related, key state.Key) {
 	report := dg.siteResolver().Diagnose(key, dg.Cfg.Cluster.Ranges)
-	out.Hosts = report.Hosts
+	for _, h := range report.Hosts {
+		out.Hosts = append(out.Hosts, printer.Host{Host: h.Host, Site: h.Site, Rules: h.Rules})
+	}
 	for _, issue := range report.Issues {
 		out.Warnings = append(out.Warnings, issue.Message)
 	}

@@ -320,7 +320,7 @@ func (c *siteChecker) addUnknownHost(t *siteTarget) {
 // addOwner reports the Ingress or the route that serves a target, and whether the leader has
 // stored its Site.
 func (c *siteChecker) addOwner(t *siteTarget, key state.Key) {
-	check := t.add("host", checkOK, "%s serves %s", routingName(key), sites.HostText(t.site.Host))
+	check := t.add("host", checkOK, "%s serves %s", routingName(key), route.HostText(t.site.Host))
 	var issues []sites.Issue
 	if key.Kind == object.KindIngress {
 		issues = c.report(key).Issues
@@ -381,7 +381,7 @@ func (c *siteChecker) addUnused(t *siteTarget, key state.Key, host string, resul
 			break
 		}
 	}
-	check := t.add("host", result, "%s is not used, because %s claimed %s first", name, owner, sites.HostText(host))
+	check := t.add("host", result, "%s is not used, because %s claimed %s first", name, owner, route.HostText(host))
 	check.Hint = fmt.Sprintf(`use another host, or ask an administrator to run "skein router share %s %s"`, quoteHost(host), key.Namespace)
 }
 

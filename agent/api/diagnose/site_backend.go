@@ -47,7 +47,7 @@ func addNoRule(t *siteTarget) {
 	for _, rule := range t.site.Rules[:min(len(t.site.Rules), maxSameChecks)] {
 		paths = append(paths, fmt.Sprintf("%s (%s%s)", rule.Path, rule.TypeText(), conditionText(&rule)))
 	}
-	check := t.add("rule", checkProblem, "no rule for %s matches %s, so the router responds with 404", sites.HostText(t.site.Host), route.Clean(t.request.Path))
+	check := t.add("rule", checkProblem, "no rule for %s matches %s, so the router responds with 404", route.HostText(t.site.Host), route.Clean(t.request.Path))
 	if len(paths) > 0 {
 		check.Details = []string{"The host's paths include " + strings.Join(paths, ", ") + "."}
 	}

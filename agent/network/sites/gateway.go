@@ -132,7 +132,7 @@ func (o *ownership) conflict(host, namespace string) *gateway.Issue {
 		by = owner.noun() + " " + nameOf(owner)
 	}
 	return &gateway.Issue{
-		Reason: ReasonHostConflict, Message: fmt.Sprintf("the rules for %s are not used, because %s has that host; %s", HostText(host), by, shareRemedy(host, namespace)),
+		Reason: ReasonHostConflict, Message: fmt.Sprintf("the rules for %s are not used, because %s has that host; %s", route.HostText(host), by, shareRemedy(host, namespace)),
 		Harmless: host == route.AnyHost, // the rules still apply to the Gateway's other hosts
 	}
 }
@@ -149,7 +149,7 @@ func (p *placement) addTo(spec *ingress.SiteSpec, h *gateway.Host, size int) int
 		case p.groups[g] != nil:
 		case g.TooLarge || size+g.Route.Size > gateway.MaxHostBytes:
 			p.groups[g] = &gateway.Issue{Reason: gateway.ReasonTooManyRules, Message: fmt.Sprintf(
-				"the rules for %s are not used, because the host or the Gateway has too many rules", HostText(h.Name))}
+				"the rules for %s are not used, because the host or the Gateway has too many rules", route.HostText(h.Name))}
 		default:
 			spec.Rules, size = append(spec.Rules, g.Rules()...), size+g.Route.Size
 		}

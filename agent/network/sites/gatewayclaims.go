@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/crd/builtin"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
 )
 
 // The limits on a Gateway's claims keep their annotation well below the limit for annotations.
@@ -110,5 +111,5 @@ func (r *Resolver) unclaimed(h *gateway.Host) *gateway.Issue {
 		return &gateway.Issue{Reason: ReasonPending, Message: "the leader has not applied the latest change yet", Harmless: true}
 	}
 	return &gateway.Issue{Reason: ReasonTooManyHosts, Message: fmt.Sprintf(
-		"the rules for %s are not used, because the Gateway has too many hosts; use a second Gateway", HostText(h.Name))}
+		"the rules for %s are not used, because the Gateway has too many hosts; use a second Gateway", route.HostText(h.Name))}
 }

@@ -174,20 +174,12 @@ func problemText(p schema.Problem) string {
 	return text
 }
 
-// HostText names a host in a message.
-func HostText(host string) string {
-	if host == route.AnyHost {
-		return "any host"
-	}
-	return host
-}
-
 // RuleText names a rule in a message.
 func RuleText(host string, rule *route.Rule) string {
 	path := kind.ClipTo(kind.OneLine(rule.Path), 80)
 	switch {
 	case rule.Type == route.Default:
-		return "the default backend of " + HostText(host)
+		return "the default backend of " + route.HostText(host)
 	case host == route.AnyHost:
 		return path + " on any host"
 	}

@@ -74,7 +74,7 @@ func (r *Resolver) addIngresses(res *resolution, host string) {
 		case e == source:
 			res.rules[e.key] = spec.Rules
 		case h.Use != ingress.Direct:
-			res.add(e, Info, ReasonIgnored, "the alias or redirect from %s to %s is ignored, because another Ingress defines %[1]s", host, HostText(h.Target))
+			res.add(e, Info, ReasonIgnored, "the alias or redirect from %s to %s is ignored, because another Ingress defines %[1]s", host, route.HostText(h.Target))
 		}
 	}
 	r.addCertificate(res, spec, admitted)
@@ -103,7 +103,7 @@ func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
 				rival = e
 			}
 			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed the host first (%s %s); %s",
-				HostText(host), o.owner.key.Namespace, o.owner.noun(), nameOf(o.owner), remedy)
+				route.HostText(host), o.owner.key.Namespace, o.owner.noun(), nameOf(o.owner), remedy)
 		default:
 			w := o.wildcardOwner()
 			res.add(e, Problem, ReasonHostConflict, "its rules for %s are not used, because namespace %s claimed %s first (%s %s); %s",
@@ -112,7 +112,7 @@ func (res *resolution) admit(host string, o *ownership) (admitted []*entry) {
 	}
 	if rival != nil {
 		res.add(o.owner, Info, ReasonHostConflict, "ingress %s also has rules for %s; they are not used, because namespace %s claimed the host first",
-			nameOf(rival), HostText(host), o.owner.key.Namespace)
+			nameOf(rival), route.HostText(host), o.owner.key.Namespace)
 	}
 	return admitted
 }
@@ -197,7 +197,7 @@ func (r *Resolver) addRules(res *resolution, spec *ingress.SiteSpec, entries []*
 				winner := winners[key]
 				switch {
 				case invalid:
-					res.add(e, Problem, ReasonInvalidPath, "a rule for %s is unusable: %s", HostText(spec.Host), rule.Problem)
+					res.add(e, Problem, ReasonInvalidPath, "a rule for %s is unusable: %s", route.HostText(spec.Host), rule.Problem)
 				case winner == e:
 					rule.Problem = "an earlier rule has the same path"
 					res.add(e, Info, ReasonPathConflict, "it has several rules for %s; only the first is used", text)
@@ -254,7 +254,7 @@ func (res *resolution) appendRule(spec *ingress.SiteSpec, e *entry, rule *route.
 	if size+n > maxRuleBytes {
 		rule.Problem, rule.Options = "the host has too many rules", route.Options{}
 		res.add(e, Problem, ReasonTooManyRules, "some of its rules for %s are unusable, because the host's rules exceed %d KiB; "+
-			"use fewer paths or shorter annotations", HostText(spec.Host), maxRuleBytes>>10)
+			"use fewer paths or shorter annotations", route.HostText(spec.Host), maxRuleBytes>>10)
 		if n = encodedSize(rule); size+n > maxSiteBytes {
 			return size
 		}

@@ -50,7 +50,7 @@ func (r *Resolver) addCertificate(res *resolution, spec *ingress.SiteSpec, admit
 	spec.Secret, spec.Issuer = best.secret, best.issuer
 	for _, c := range choices {
 		if !c.broken && (c.secret != best.secret || c.issuer != best.issuer) {
-			res.add(c.entry, Info, ReasonIgnored, "%s uses the certificate that ingress %s specifies", HostText(spec.Host), nameOf(best.entry))
+			res.add(c.entry, Info, ReasonIgnored, "%s uses the certificate that ingress %s specifies", route.HostText(spec.Host), nameOf(best.entry))
 		}
 	}
 }
@@ -84,11 +84,11 @@ func (r *Resolver) chooseTLS(res *resolution, e *entry, h ingress.Host) tlsChoic
 	c.secret, c.issuer, c.broken = key.Namespace+"/"+key.Name, "", s.missing
 	if s.missing {
 		res.add(e, level, ReasonInvalidTLSSecret, "%s has no certificate: secret %s (spec.tls.secretName) does not exist in namespace %s; "+
-			"create it in that namespace, or request a certificate with the annotation %s: auto", HostText(h.Name), key.Name, key.Namespace, ingress.AnnotationTLS)
+			"create it in that namespace, or request a certificate with the annotation %s: auto", route.HostText(h.Name), key.Name, key.Namespace, ingress.AnnotationTLS)
 	}
 	for _, p := range s.problems {
 		c.broken = c.broken || p.Fatal
-		res.add(e, level, ReasonInvalidTLSSecret, "the certificate for %s in secret %s has a problem: %s", HostText(h.Name), key.Name, p.Message)
+		res.add(e, level, ReasonInvalidTLSSecret, "the certificate for %s in secret %s has a problem: %s", route.HostText(h.Name), key.Name, p.Message)
 	}
 	return c
 }

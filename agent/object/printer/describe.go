@@ -13,7 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/object/core"
@@ -21,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/quota"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
 )
 
 // Related holds the information that a description shows in addition to the object itself: the
@@ -39,7 +39,14 @@ type Related struct {
 	// Ready counts the ready Pods of the workload that an autoscaler scales.
 	Ready int32
 	// Hosts describes how the router handles the hosts of an Ingress.
-	Hosts []sites.HostReport
+	Hosts []Host
+}
+
+// A Host describes how the router handles one host of an Ingress.
+type Host struct {
+	ingress.Host
+	Site  *ingress.SiteSpec // nil if the Ingress's rules for the host are not used
+	Rules []route.Rule
 }
 
 // Describe returns a human-readable description of an object. The layout is not a stable interface.

@@ -8,7 +8,6 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"github.com/skein-dev/skein/agent/network/sites"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/internal/route"
@@ -29,7 +28,7 @@ func (d *description) ingress(ing *networkingv1.Ingress) {
 			certificates = append(certificates, host+": tlscertificate "+ingress.SiteName(h.Name)+" (issuer "+string(site.Issuer)+")")
 		}
 		if h.Use == ingress.Alias && len(h.Rules) > 0 {
-			table = append(table, []string{host, "", "Alias", "the rules for " + sites.HostText(h.Target), ""})
+			table = append(table, []string{host, "", "Alias", "the rules for " + route.HostText(h.Target), ""})
 			continue
 		}
 		for _, r := range h.Rules {
@@ -66,7 +65,7 @@ func (d *description) router(r *ingress.Router) {
 	d.put("Access log", strconv.FormatBool(s.AccessLog))
 	var shared []string
 	for _, h := range s.SharedHosts {
-		shared = append(shared, sites.HostText(h.Host)+": "+strings.Join(h.Namespaces, ", "))
+		shared = append(shared, route.HostText(h.Host)+": "+strings.Join(h.Namespaces, ", "))
 	}
 	d.putList("Shared hosts", shared)
 	d.put("ACME directory", cmp.Or(s.ACME.Directory, "<default>"))

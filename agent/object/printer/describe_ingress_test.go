@@ -31,8 +31,11 @@ func TestDescribeIngress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	report := sites.New(state.New(), nil, objecttest.Now).Assume(obj).Check(row.Key)
-	text, err := Describe(row, Related{Hosts: report.Hosts}, objecttest.Now)
+	var related Related
+	for _, h := range sites.New(state.New(), nil, objecttest.Now).Assume(obj).Check(row.Key).Hosts {
+		related.Hosts = append(related.Hosts, Host{Host: h.Host, Site: h.Site, Rules: h.Rules})
+	}
+	text, err := Describe(row, related, objecttest.Now)
 	for _, want := range []string{"shop.example.com: secret default/shop-tls", "/api", "api:80", "service api does not exist"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("description lacks %q: %v\n%s", want, err, text)
