@@ -17,6 +17,7 @@ var (
 	testDeclaration = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz|Benchmark)[A-Za-z0-9_]+)\(`)
 	markdownLink    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	markdownHeading = regexp.MustCompile("(?m)^#+ +(.+)$")
+	markdownSection = regexp.MustCompile("(?m)^## .+$")
 	markdownFence   = regexp.MustCompile("(?ms)^```.*?^```")
 	pageReference   = regexp.MustCompile(`docs/(?:[a-z]+/)*[A-Za-z-]+\.md`)
 )
@@ -40,6 +41,15 @@ func TestDocsReferenceExistingTests(t *testing.T) {
 	})
 	if references < 500 {
 		t.Errorf("found %d references to tests, want at least 500; has their format changed?", references)
+	}
+}
+
+func TestGuaranteesPageMatchesTestList(t *testing.T) {
+	t.Parallel()
+	page := markdownSection.FindAllString(readText(t, "../docs/reference/guarantees.md"), -1)
+	list := markdownSection.FindAllString(readText(t, "testdata/guarantees.md"), -1)
+	if len(page) == 0 || !slices.Equal(page, list) {
+		t.Errorf("the manual has the sections %q, but testdata/guarantees.md has %q", page, list)
 	}
 }
 

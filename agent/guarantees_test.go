@@ -40,7 +40,8 @@ func TestGuaranteesAreCheckedInGate(t *testing.T) {
 	exempt := func(reference []string) bool {
 		return slices.Contains(nightlyGuarantees, reference[1]+":"+reference[2])
 	}
-	for row := range strings.Lines(readText(t, "../docs/contributing/guarantees.md")) {
+	tables := readText(t, "testdata/guarantees.md") + readText(t, "testdata/threats.md")
+	for row := range strings.Lines(tables) {
 		references := testReference.FindAllStringSubmatch(row, -1)
 		if !strings.HasPrefix(row, "|") || len(references) == 0 {
 			continue
