@@ -70,13 +70,17 @@ func TestLoadBalancerIsReachableOnEveryNode(t *testing.T) {
 			}
 			open = append(open, conn)
 		}
-		seen, sum := l.connectionsByPod("F000D50A"), 0
-		for _, n := range seen {
-			sum += n
-		}
-		if len(seen) != 4 || sum != len(open) {
-			t.Errorf("made %d connections to %s, but the Pods count these from the client's address: %v", len(open), addr, seen)
-		}
+		// The connections to the previous address may still be closing.
+		l.await(10*time.Second, "the Pods to count the connections to "+addr, func() string {
+			seen, sum := l.connectionsByPod("F000D50A"), 0
+			for _, n := range seen {
+				sum += n
+			}
+			if len(seen) != 4 || sum != len(open) {
+				return fmt.Sprintf("made %d, but the Pods count these from the client's address: %v", len(open), seen)
+			}
+			return ""
+		})
 		for _, conn := range open {
 			_ = conn.Close()
 		}

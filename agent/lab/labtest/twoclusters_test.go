@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -85,7 +86,8 @@ func (other *otherCluster) unmount() {
 	}
 	for line := range strings.Lines(string(mounts)) {
 		if f := strings.Fields(line); len(f) > 4 && strings.HasPrefix(f[4], other.dir+"/") {
-			if err := unix.Unmount(f[4], unix.MNT_DETACH); err != nil {
+			// EINVAL means that the mount was already detached together with its parent or a peer.
+			if err := unix.Unmount(f[4], unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
 				other.lab.Errorf("unmount %s: %v", f[4], err)
 			}
 		}
