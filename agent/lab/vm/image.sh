@@ -11,7 +11,7 @@ trap 'rm -rf "$work"' EXIT
 sources=/etc/apt/sources.list.d/debian.sources
 [[ -s $sources ]] || sources=/etc/apt/sources.list
 
-packages=systemd-sysv,udev,kmod,iproute2,nftables,netbase,procps,e2fsprogs,xfsprogs,busybox-static,linux-image-cloud-amd64,initramfs-tools,nfs-kernel-server
+packages=systemd-sysv,udev,kmod,iproute2,nftables,iptables,netbase,procps,e2fsprogs,xfsprogs,busybox-static,linux-image-cloud-amd64,initramfs-tools,nfs-kernel-server
 mmdebstrap --quiet --variant=minbase --include="$packages" \
 	--aptopt='Acquire::Retries "3"' \
 	--dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
