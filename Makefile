@@ -269,9 +269,11 @@ fuzz: payload ## Run each fuzz target for FUZZTIME; failing inputs are saved in 
 			"./$${file%/*}" </dev/null || exit 1; \
 	done
 
+# Compressing the package takes minutes, so the parts of a nightly run share it.
 .PHONY: host-package
-host-package:
-	@$(MAKE) --no-print-directory package PACKAGE_ARCHES=$(HOST_ARCH)
+host-package: build
+	@[[ $(VERSION) != *-dirty && -f bin/package/skein-$(VERSION:v%=%)-linux-$(HOST_ARCH).tar.gz ]] && \
+		compgen -G 'bin/package/skein_*_$(HOST_ARCH).deb' >/dev/null || $(MAKE) --no-print-directory package PACKAGE_ARCHES=$(HOST_ARCH)
 
 .PHONY: package-test
 package-test: root host-package ## Install skein on bare systems, from the package, from the archive and with "go install"

@@ -383,7 +383,7 @@ runtime_tests() {
 }
 unit_test() {
 	cd "/root/src/$1" || return 1
-	timeout 400 ./test -test.timeout=380s -test.run="$(cat $in/run)" >$state/log 2>&1
+	timeout 1520 ./test -test.timeout=25m -test.run="$(cat $in/run)" >$state/log 2>&1
 	local code=$?
 	((code == 0)) || {
 		{ echo "--- $1"; cat $state/log; } >/dev/console

@@ -9,6 +9,8 @@ here=agent/lab/vm
 cache=.cache/vm
 limit=${VM_LIMIT:-5400} # how long the VM may run, in seconds
 only=${VM_ONLY:-all}    # or: service, database, lab, copy, nfs, runtime
+# These packages depend on cgroups, nftables or quotas. The others would take an hour to emulate.
+kernel_packages=$(echo ./runtime/{firewall,floating,loadbalancer,network,overlay,preflight,runc/...,shim/...,volume})
 
 key=$(cat $here/image.sh $here/*.service | sha256sum | cut -c1-12)
 if [[ ! -f $cache/$key/root.img ]]; then
@@ -54,7 +56,7 @@ if [[ $only == all || $only == runtime ]]; then
 	build -ldflags '-s -w' -o "$in/built/prog" ./runtime/runc/testdata/prog
 	build -ldflags '-s -w' -o "$in/built/copy" ./runtime/runc/testdata/copy
 	go list -deps ./runtime/shim/skeeper >"$in/built/deps"
-	tests=$(go list -tags kernel -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ${VM_TESTS:-./runtime/...})
+	tests=$(go list -tags kernel -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ${VM_TESTS:-$kernel_packages})
 fi
 for dir in $tests; do
 	dir=${dir#*/skein/}
