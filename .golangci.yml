@@ -77,6 +77,8 @@ linters:
           msg: "the state machine is replayed on every voter: pass random values in the transaction"
         - pattern: ^object\.Delete$
           msg: "it ignores finalizers: use object.Remove"
+        - pattern: ^backend\.Consensus\.Commit$
+          msg: "it skips admission: use Store.Change"
     depguard:
       # Imports go one way: cli → proto ← consensus ← agent → runtime.
       # agent/deps_test.go also checks indirect imports.
@@ -189,6 +191,10 @@ linters:
       - path: agent/object/remove\.go|_test\.go|agent/(leader/leadertest|api/apitest|agenttest)/
         linters: [forbidigo]
         text: it ignores finalizers
+      # Node joins and status reports are the cluster, not its users.
+      - path: agent/api/peer/|_test\.go
+        linters: [forbidigo]
+        text: it skips admission
       # Tests may ignore errors and leave responses open.
       - path: _test\.go
         linters: [errcheck, bodyclose]

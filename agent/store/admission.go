@@ -28,16 +28,13 @@ func (s *Store) Unsealed(row *state.Row) (*state.Row, error) {
 
 // checkWriter rejects a writer that may not change the object.
 func (s *Store) checkWriter(w *write) error {
-	if err := s.admitRBAC(w.by, w.next, w.before, w.set); err != nil {
+	if err := s.admitRBAC(w.by, w.next, w.before, w.batch.given); err != nil {
 		return err
 	}
 	if err := checkHostVolume(w.by, w.next, w.before); err != nil {
 		return err
 	}
-	if err := s.checkNewOwners(w.by, w.next, w.before); err != nil {
-		return err
-	}
-	return checkSystemNamespace(w.by, object.KeyOf(w.next))
+	return s.checkNewOwners(w.by, w.next, w.before)
 }
 
 // seal replaces the object to store with a copy whose Secret values are encrypted.
@@ -113,21 +110,19 @@ func (s *Store) checkNamespace(ns string, set []manifest.Manifest) error {
 	return errorf(NoNamespace, `create it with "skein create namespace `+ns+"\"", "namespace %q not found; nothing was changed", ns)
 }
 
-// trackFields records the writer in the managedFields of obj. before is the current row, or nil for
-// a new object. Values that are in obj but not in requested count as filled in by the cluster.
-func (s *Store) trackFields(by Writer, obj, requested object.Object, before *state.Row, whole bool) error { //nolint:revive // whole describes the change; it is not a mode
-	var old object.Object
-	if before != nil {
-		var err error
-		if old, err = object.DecodeAny(before); err != nil {
+// trackFields records the writer in the managedFields of the object to store. Values that are not
+// in w.requested count as filled in by the cluster.
+func (s *Store) trackFields(w *write) (err error) {
+	old := w.old
+	if w.before != w.unsealed { // Secret values are compared in their stored form
+		if old, err = decodeLive(w.before); err != nil {
 			return err
 		}
-		object.Default(old)
 	}
-	return ownership.Record(obj, old, requested, s.manager(by, whole))
+	return ownership.Record(w.stored, old, w.requested, s.manager(w.by, w.manifest != nil || w.saved != nil))
 }
 
-func (s *Store) manager(by Writer, whole bool) ownership.Writer { //nolint:revive // see trackFields
-	mixed := s.cfg.Format != nil && s.cfg.Format() < object.FormatAppliedBy
+func (s *Store) manager(by Writer, whole bool) ownership.Writer { //nolint:revive // whole describes the change; it is not a mode
+	mixed := s.format() < object.FormatAppliedBy
 	return ownership.Writer{Name: by.Name, Whole: whole, Time: s.cfg.Now(), Mixed: mixed}
 }

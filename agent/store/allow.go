@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -10,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // withUpdatedNamespaces returns a copy of manifests in which each existing Namespace is replaced by
@@ -23,7 +23,7 @@ func (s *Store) withUpdatedNamespaces(manifests []manifest.Manifest) []manifest.
 			continue
 		}
 		if row, ok := s.state().Get(out[i].Key()); ok {
-			if updated, _, err := out[i].Update(row); err == nil { // planObject reports the error
+			if updated, _, err := out[i].Update(row); err == nil { // the merge reports the error
 				out[i].Object = updated
 			}
 		}
@@ -33,9 +33,9 @@ func (s *Store) withUpdatedNamespaces(manifests []manifest.Manifest) []manifest.
 
 // allow grants each namespace the privileges whose absence caused the set's objects to be rejected.
 // It does so only if the request sets Allow and the writer may change Pod policies. It reports whether
-// the set must be planned again.
-func (s *Store) allow(set *applySet, violations []violation) (bool, error) {
-	permitted := set.Allow && set.by.can(changePodPolicy("")) == nil
+// the set must be prepared again.
+func (s *Store) allow(set *changeSet, violations []violation) (bool, error) {
+	permitted := set.apply.Allow && set.by.can(changePodPolicy("")) == nil
 	if !permitted || len(violations) == 0 || len(set.allowed) > 0 {
 		return false, nil
 	}
@@ -59,56 +59,40 @@ func (s *Store) allow(set *applySet, violations []violation) (bool, error) {
 		}
 		ns = withPrivileges(ns, violations)
 		ns.Name = name
+		delete(set.reviewed, object.KeyOf(ns))
 		set.given = append(set.given, manifest.Manifest{Kind: kind, Object: ns})
 	}
 	return true, nil
 }
 
-// writeAllowed adds the newly granted namespace privileges to the transaction.
-func (s *Store) writeAllowed(set *applySet) error {
+// grantChanges returns the changes for the namespaces that get new privileges and have no manifest.
+func grantChanges(set *changeSet) (out []Change) {
 	for _, name := range slices.Sorted(maps.Keys(set.allowed)) {
 		key := state.Key{Kind: object.KindNamespace, Name: name}
-		warning := "Pods in this namespace are now allowed to use: " + strings.Join(privilegeNames(set.allowed[name]), ", ")
-		at := slices.IndexFunc(set.txn.GetOps(), func(op *logv1.Op) bool { return op.GetPut() != nil && state.KeyOf(op.GetKey()) == key })
-		if at >= 0 { // the manifest also creates or changes the namespace
-			op := set.txn.GetOps()[at]
-			ns, err := object.Decode[corev1.Namespace](state.RowOf(op.GetPut()))
-			if err != nil {
-				return err
-			}
-			next, err := object.Put(withPrivileges(ns, set.allowed[name]), op.GetExpect())
-			if err != nil {
-				return err
-			}
-			set.txn.Ops[at] = next
-			i := slices.IndexFunc(set.out.Results, func(r Result) bool { return r.Key == key })
-			set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, "namespace/"+name+": "+warning)
+		if set.contains(key) {
 			continue
 		}
-		row, ok := s.state().Get(key)
-		if !ok {
-			return errorf(NoNamespace, `create it with "skein create namespace `+name+"\"", "namespace %q not found%s", name, nothingChanged)
-		}
-		ns, err := object.Decode[corev1.Namespace](row)
-		if err != nil {
-			return err
-		}
-		if err := checkApply(set.by, key, true); err != nil {
-			return err
-		}
-		op, err := s.admit(set.by, withPrivileges(ns, set.allowed[name]), nil, row, nil)
-		if err != nil {
-			return err
-		}
-		set.txn.Ops = append(set.txn.Ops, op)
-		result := Result{Key: key, Action: manifest.Configured, Version: row.Version, Warnings: []string{"namespace/" + name + ": " + warning}}
-		if i := slices.IndexFunc(set.out.Results, func(r Result) bool { return r.Key == key }); i >= 0 {
-			set.out.Results[i] = result
-		} else {
-			set.out.Results = append(set.out.Results, result)
-		}
+		out = append(out, Change{Key: key, MustExist: true, draft: func(_ context.Context, w *write) error {
+			w.next = w.old
+			grant(w)
+			return checkApply(w.by, key, true)
+		}})
 	}
-	return nil
+	return out
+}
+
+// grant adds the newly granted privileges to the desired object, if it is a namespace.
+func grant(w *write) {
+	ns, ok := w.next.(*corev1.Namespace)
+	if !ok || len(w.batch.allowed[ns.Name]) == 0 {
+		return
+	}
+	granted, action := w.batch.allowed[ns.Name], manifest.Configured
+	if w.before == nil {
+		action = manifest.Created
+	}
+	w.setNext(withPrivileges(ns, granted), action)
+	w.result.Warnings = append(w.result.Warnings, "namespace/"+ns.Name+": Pods in this namespace are now allowed to use: "+strings.Join(privilegeNames(granted), ", "))
 }
 
 func privilegeNames(violations []violation) []string {

@@ -20,7 +20,7 @@ func TestApplyAllow(t *testing.T) {
 		if _, err := s.Apply(t.Context(), Writer{Can: editor(errors.New("not an administrator"))}, manifests(t, text), ApplyOptions{Allow: true}); err == nil {
 			t.Errorf("%s: apply succeeded for a non-administrator", name)
 		}
-		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{Allow: true})
+		done, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{Allow: true})
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
@@ -32,7 +32,7 @@ func TestApplyAllow(t *testing.T) {
 		if !strings.Contains(strings.Join(warnings, "\n"), "namespace/"+namespace+": Pods in this namespace are now allowed to use: hostPath volumes, privileged containers") {
 			t.Errorf("%s: warnings = %q, want one that lists the granted privileges", name, warnings)
 		}
-		again, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+		again, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 		if err != nil {
 			t.Errorf("%s: second apply: %v", name, err)
 			continue
@@ -61,7 +61,7 @@ func TestApplyKeepsGrantedPrivileges(t *testing.T) {
 		text := "{apiVersion: v1, kind: Namespace, metadata: {name: ops, annotations: {" + annotations + "}}}\n---\n" +
 			"{apiVersion: v1, kind: Pod, metadata: {namespace: ops, name: " + pod + "}, spec: {containers: [" +
 			"{name: c, image: 'web:1', securityContext: {capabilities: {add: [" + capabilities + "]}}}]}}"
-		_, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{Allow: allow})
+		_, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{Allow: allow})
 		return err
 	}
 	for _, step := range []struct {
@@ -84,7 +84,7 @@ func TestApplyKeepsGrantedPrivileges(t *testing.T) {
 func TestApplyAllowDryRun(t *testing.T) {
 	s := withDefault(t)
 	before := s.state().Index()
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, privilegedWorkloads), ApplyOptions{Allow: true, DryRun: true}); err != nil || s.state().Index() != before {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, privilegedWorkloads), ApplyOptions{Allow: true, DryRun: true}); err != nil || s.state().Index() != before {
 		t.Errorf("index went from %d to %d, error %v; want no change", before, s.state().Index(), err)
 	}
 }

@@ -21,7 +21,7 @@ func TestHeadlessComposeServiceIsConverted(t *testing.T) {
 	s := newStore()
 	apply := func(text string) *corev1.Service {
 		t.Helper()
-		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+		done, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -29,7 +29,7 @@ func TestHeadlessComposeServiceIsConverted(t *testing.T) {
 	}
 	apply(headless)
 	s.cfg.Format = func() uint32 { return podspec.FormatComposeNetworks - 1 }
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, allPorts), ApplyOptions{}); err == nil {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, allPorts), ApplyOptions{}); err == nil {
 		t.Error("the Service was converted although some nodes cannot forward it")
 	}
 	s.cfg.Format = nil
@@ -53,7 +53,7 @@ func TestComposeServicesSwapPorts(t *testing.T) {
 			name := fmt.Sprintf("name: s%d, annotations: {compose.skein.dev/ports: 'true'}", i)
 			texts = append(texts, strings.NewReplacer("name: web", name, "port: 80", fmt.Sprint("port: ", port)).Replace(balancedWeb))
 		}
-		_, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Join(texts, "\n---\n")), ApplyOptions{})
+		_, err := s.Apply(t.Context(), admin, manifests(t, strings.Join(texts, "\n---\n")), ApplyOptions{})
 		return err
 	}
 	for _, ports := range [][]int{{81, 82}, {82, 81}} {

@@ -70,7 +70,7 @@ func warnKeptReplicas(a *autoscalingv2.HorizontalPodAutoscaler, old object.Objec
 }
 
 // warnAutoscaler returns warnings about an autoscaler or an autoscaled workload.
-func (s *Store) warnAutoscaler(set *applySet, i int) ([]string, error) {
+func (s *Store) warnAutoscaler(set *changeSet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
 	a, ok := obj.(*autoscalingv2.HorizontalPodAutoscaler)
 	if !ok {
@@ -111,7 +111,7 @@ func (s *Store) missingObjects(a *autoscalingv2.HorizontalPodAutoscaler, set []o
 }
 
 // warnScaleTarget warns if an autoscaler cannot scale or measure its workload.
-func (s *Store) warnScaleTarget(set *applySet, a *autoscalingv2.HorizontalPodAutoscaler) ([]string, error) {
+func (s *Store) warnScaleTarget(set *changeSet, a *autoscalingv2.HorizontalPodAutoscaler) ([]string, error) {
 	key := scaleTargetKey(a)
 	kind, known := object.KindNamed(key.Kind)
 	if !known || kind.Scale == nil {

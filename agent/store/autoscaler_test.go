@@ -34,7 +34,7 @@ func newFixture(t *testing.T) fixture {
 
 func (s fixture) apply(opt ApplyOptions, text string, args ...any) (warnings []string, done *Applied) {
 	s.Helper()
-	done, err := s.Apply(s.Context(), Writer{Name: "anna"}, manifests(s.T, fmt.Sprintf(text, args...)), opt)
+	done, err := s.Apply(s.Context(), Writer{Name: "anna", Can: Unrestricted}, manifests(s.T, fmt.Sprintf(text, args...)), opt)
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -46,15 +46,10 @@ func (s fixture) apply(opt ApplyOptions, text string, args ...any) (warnings []s
 
 func (s fixture) scale(n int32) []string {
 	s.Helper()
-	kind, _ := object.Lookup("deploy")
-	done, _, err := s.Update(s.Context(), Writer{Name: "anna"}, kind, DefaultNamespace, "web", UpdateOptions{}, func(row *state.Row) (*manifest.Patched, error) {
-		d, err := object.Decode[appsv1.Deployment](row)
-		if err != nil {
-			return nil, err
-		}
-		d.Spec.Replicas = &n
-		return &manifest.Patched{Object: d, Action: manifest.Configured}, nil
-	})
+	done, err := s.Change(s.Context(), Writer{Name: "anna", Can: Unrestricted}, Options{}, Change{Key: webKey, Edit: func(live object.Object) (object.Object, error) {
+		live.(*appsv1.Deployment).Spec.Replicas = &n
+		return live, nil
+	}})
 	if err != nil {
 		s.Fatal(err)
 	}

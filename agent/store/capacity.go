@@ -45,13 +45,13 @@ func (c *capacity) reserve(rows *state.Store, growth int, now time.Time) bool {
 	return true
 }
 
-// checkCapacity rejects a write that would make the state exceed its limit. A restore is exempt.
+// checkCapacity rejects a write that would make the state exceed its limit.
 func (s *Store) checkCapacity(w *write, op *logv1.Op) error {
 	growth := len(op.GetPut().GetBody())
 	if w.before != nil {
 		growth -= len(w.before.Body)
 	}
-	if growth <= 0 || w.by.restoring || s.capacity.reserve(s.state(), growth, s.cfg.Now()) {
+	if growth <= 0 || w.by.exempt(ruleCapacity) || s.capacity.reserve(s.state(), growth, s.cfg.Now()) {
 		return nil
 	}
 	if growth <= smallGrowth && (w.before != nil || w.kind.Name == object.KindLease || w.kind.Name == object.KindToken) {

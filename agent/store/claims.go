@@ -42,7 +42,7 @@ func (s *Store) deleteClaims(owner *state.Row) ([]*logv1.Op, error) {
 
 // warnReusedData warns if a StatefulSet or claim will reuse existing data, and explains how to
 // start empty.
-func (s *Store) warnReusedData(all *applySet, i int) ([]string, error) {
+func (s *Store) warnReusedData(all *changeSet, i int) ([]string, error) {
 	if row, exists := s.state().Get(all.out.Results[i].Key); exists {
 		prev, err := object.DecodeAny(row)
 		if err != nil {
@@ -171,7 +171,7 @@ func namespaceFlag(namespace string) string {
 }
 
 // warnImageFiles warns if the image-files annotation names a claim that the Pods do not have.
-func (*Store) warnImageFiles(all *applySet, i int) ([]string, error) {
+func (*Store) warnImageFiles(all *changeSet, i int) ([]string, error) {
 	obj := all.out.Objects[i]
 	template, hasTemplate := object.PodTemplateOf(obj)
 	if !hasTemplate {

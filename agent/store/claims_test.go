@@ -40,17 +40,17 @@ func TestStatefulSetReusedDataWarning(t *testing.T) {
 	withData(t, s, "data-db-0")
 	withData(t, s, "data-db-2")
 	retains := strings.Replace(database, "WHEN", "Retain", 1)
-	done, err := s.Apply(t.Context(), Writer{}, manifests(t, retains), ApplyOptions{})
+	done, err := s.Apply(t.Context(), admin, manifests(t, retains), ApplyOptions{})
 	const want = `statefulset/db reuses the data of data-db-0, last used 3 days ago; to start empty, run "skein delete sts/db" and "skein volume rm data-db-0", then try again`
 	if err != nil || !slices.Contains(done.Results[0].Warnings, want) {
 		t.Errorf("apply: got %q, %v; want %q", done.Results[0].Warnings, err, want)
 	}
-	done, err = s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(retains, "replicas: 2", "replicas: 3", 1)), ApplyOptions{})
+	done, err = s.Apply(t.Context(), admin, manifests(t, strings.Replace(retains, "replicas: 2", "replicas: 3", 1)), ApplyOptions{})
 	const grown = `statefulset/db reuses the data of data-db-2, last used 3 days ago; to start empty, run "skein scale sts/db --replicas 2" and "skein volume rm data-db-2", then try again`
 	if err != nil || !slices.Equal(done.Results[0].Warnings, []string{grown}) {
 		t.Errorf("scale up: got %q, %v; want %q", done.Results[0].Warnings, err, grown)
 	}
-	if done, err = s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(retains, "image: db", "image: db:2", 1)), ApplyOptions{}); err != nil || len(done.Results[0].Warnings) > 0 {
+	if done, err = s.Apply(t.Context(), admin, manifests(t, strings.Replace(retains, "image: db", "image: db:2", 1)), ApplyOptions{}); err != nil || len(done.Results[0].Warnings) > 0 {
 		t.Errorf("image change: got %q, %v; want no warnings", done.Results[0].Warnings, err)
 	}
 }
@@ -59,7 +59,7 @@ func TestRecreatedClaimWarning(t *testing.T) {
 	s := newStore()
 	v := withData(t, s, "data")
 	claims, _ := object.Lookup("pvc")
-	if _, err := s.Delete(t.Context(), claims, DefaultNamespace, "data", -1); err != nil {
+	if _, err := s.deleteNamed(t.Context(), claims, DefaultNamespace, "data", -1); err != nil {
 		t.Fatal(err)
 	}
 	const again = `{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`
@@ -69,7 +69,7 @@ func TestRecreatedClaimWarning(t *testing.T) {
 			storage.DiscardVolume(v, s.cfg.Now().Add(storage.KeepDeleted))
 			put(t, s, v, row.Version)
 		}
-		done, err := s.Apply(t.Context(), Writer{}, manifests(t, again), ApplyOptions{DryRun: true})
+		done, err := s.Apply(t.Context(), admin, manifests(t, again), ApplyOptions{DryRun: true})
 		if err != nil || strings.Contains(strings.Join(done.Results[0].Warnings, ""), "last used 3 days ago") == discarded {
 			t.Errorf("discarded = %v: Apply() = %q, %v; want a reuse warning only if the data was not discarded", discarded, done.Results[0].Warnings, err)
 		}
@@ -81,11 +81,11 @@ func TestClaimRetentionWhenDeleted(t *testing.T) {
 		s := newStore()
 		v := withData(t, s, "data-db-0")
 		withData(t, s, "data-dbs-0")
-		if _, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(database, "WHEN", when, 1)), ApplyOptions{}); err != nil {
+		if _, err := s.Apply(t.Context(), admin, manifests(t, strings.Replace(database, "WHEN", when, 1)), ApplyOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		sets, _ := object.Lookup("sts")
-		if _, err := s.Delete(t.Context(), sets, DefaultNamespace, "db", -1); err != nil {
+		if _, err := s.deleteNamed(t.Context(), sets, DefaultNamespace, "db", -1); err != nil {
 			t.Fatal(err)
 		}
 		_, exists := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: DefaultNamespace, Name: "data-db-0"})
@@ -112,7 +112,7 @@ func TestOnlySizeOfClaimTemplateCanChange(t *testing.T) {
 		{"storage: 1Gi}}", "storage: 2Gi}}, storageClassName: fast", "spec.volumeClaimTemplates[0].spec: "},
 		{"name: data", "name: files", "spec.volumeClaimTemplates[0].metadata.name"},
 	} {
-		out, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(text, change.old, change.next, 1)), ApplyOptions{})
+		out, err := s.Apply(t.Context(), admin, manifests(t, strings.Replace(text, change.old, change.next, 1)), ApplyOptions{})
 		if err == nil {
 			warned := strings.Contains(strings.Join(out.Results[0].Warnings, "\n"), "keep their size")
 			if shrinks := change.next == "storage: 1Gi"; warned != shrinks {
@@ -138,7 +138,7 @@ func TestImageFilesUnknownClaimWarning(t *testing.T) {
 		{"Deployment", "", "site,data", `deployment "web": annotation skein.dev/image-files refers to "data", but the Pod template uses no claim with that name`},
 		{"StatefulSet", template, "site,data", ""},
 	} {
-		done, err := newStore().Apply(t.Context(), Writer{}, manifests(t, fmt.Sprintf(workload, tt.kind, tt.more, tt.names)), ApplyOptions{})
+		done, err := newStore().Apply(t.Context(), admin, manifests(t, fmt.Sprintf(workload, tt.kind, tt.more, tt.names)), ApplyOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

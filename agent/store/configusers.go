@@ -16,17 +16,19 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// affectedDeployments returns a result for each Deployment that gets a new revision because a
-// ConfigMap or Secret in changed has new contents. Deployments that are in the request are omitted.
-// The results let the user follow the rollouts that a configuration change causes.
-func (s *Store) affectedDeployments(changed map[state.Key]bool, inRequest func(state.Key) bool) ([]Result, error) {
+// followers returns a result for each Deployment that gets a new revision because a committed set
+// has changed a ConfigMap or Secret. Deployments that are in the set are omitted. The results let
+// the user follow the rollouts that a configuration change causes.
+func (s *Store) followers(set *changeSet) ([]Result, error) {
+	if set.DryRun {
+		return nil, nil
+	}
+	changed := set.changedConfig
 	namespaces := make(map[string]bool)
 	var hints []object.Hint
-	for key, isChanged := range changed {
-		if isChanged {
-			namespaces[key.Namespace] = true
-			hints = append(hints, object.ConfigHint(key.Kind, key.Name))
-		}
+	for key := range changed {
+		namespaces[key.Namespace] = true
+		hints = append(hints, object.ConfigHint(key.Kind, key.Name))
 	}
 	var out []Result
 	for _, ns := range slices.Sorted(maps.Keys(namespaces)) {
@@ -38,7 +40,7 @@ func (s *Store) affectedDeployments(changed map[state.Key]bool, inRequest func(s
 			if err != nil {
 				return nil, err
 			}
-			if !inRequest(row.Key) && slices.ContainsFunc(object.ConfigKeys(d), func(key state.Key) bool { return changed[key] }) {
+			if !set.contains(row.Key) && slices.ContainsFunc(object.ConfigKeys(d), func(key state.Key) bool { return changed[key] }) {
 				out = append(out, s.affectedResult(d, row.Version))
 			}
 		}
@@ -112,7 +114,7 @@ func startupSpec(spec *corev1.PodSpec) *corev1.PodSpec {
 
 // warnRestartNeeded warns about workloads that keep using the old contents of a changed ConfigMap
 // or Secret.
-func (s *Store) warnRestartNeeded(set *applySet, i int) ([]string, error) {
+func (s *Store) warnRestartNeeded(set *changeSet, i int) ([]string, error) {
 	key := object.KeyOf(set.out.Objects[i])
 	if !set.changedConfig[key] || set.out.Results[i].Action == manifest.Created {
 		return nil, nil
@@ -135,7 +137,7 @@ func (s *Store) restartWarnings(by Writer, key state.Key, changed []object.Objec
 			continue
 		}
 		template, _ := object.PodTemplateOf(obj)
-		if by.Kubernetes && hasChecksum(template.Meta.Annotations) {
+		if by.KubernetesRollouts && hasChecksum(template.Meta.Annotations) {
 			continue // Helm changes the checksum in a later request
 		}
 		hash := object.TemplateHash(&corev1.PodTemplateSpec{Spec: *template.Spec, ObjectMeta: *template.Meta})

@@ -45,8 +45,8 @@ func TestConfigUsersIncludeUnindexedRows(t *testing.T) {
 	if err != nil || len(users) != 2 || users[0].GetName() != "new" || users[1].GetName() != "old" {
 		t.Errorf("configUsers() = %v, %v; want new and old", users, err)
 	}
-	affected, err := s.affectedDeployments(map[state.Key]bool{key: true}, func(state.Key) bool { return false })
+	affected, err := s.followers(&changeSet{changedConfig: map[state.Key]bool{key: true}})
 	if err != nil || len(affected) != 2 || affected[0].Key.Name != "new" || affected[1].Key.Name != "old" {
-		t.Errorf("affectedDeployments() = %v, %v; want new and old", affected, err)
+		t.Errorf("followers() = %v, %v; want new and old", affected, err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // warnChanged returns the warnings for a changed object that do not depend on the rest of the set.
-func (s *Store) warnChanged(set *applySet, i int) ([]string, error) {
+func (s *Store) warnChanged(set *changeSet, i int) ([]string, error) {
 	if set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
 	}

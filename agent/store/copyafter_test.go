@@ -20,7 +20,7 @@ func TestCopyAfterWarnsAboutPodsWithoutALease(t *testing.T) {
 		}
 		put(t, s, pod, 0)
 		claim := strings.Replace(dataClaim, "name: data", "name: data, annotations: {skein.dev/on-node-loss: copy-after=5m}", 1)
-		done, err := s.Apply(t.Context(), Writer{}, manifests(t, claim), ApplyOptions{})
+		done, err := s.Apply(t.Context(), admin, manifests(t, claim), ApplyOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,15 +9,15 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/batch"
-	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 const nightly = "{apiVersion: batch/v1, kind: CronJob, metadata: {name: nightly}, spec: {schedule: '*/5 * * * *', suspend: true, jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}}}}}"
 
 func TestResumeCronJobWarning(t *testing.T) {
-	s, by := newStore(), Writer{Name: "anna"}
+	s, by := newStore(), Writer{Name: "anna", Can: Unrestricted}
 	if _, err := s.Apply(t.Context(), by, manifests(t, nightly), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -48,13 +48,8 @@ func TestResumeCronJobWarning(t *testing.T) {
 		}
 	}
 	// The same change as a patch gets the same warning.
-	kind, _ := object.KindNamed(object.KindCronJob)
-	resume := func(row *state.Row) (*manifest.Patched, error) {
-		c, err := object.Decode[batchv1.CronJob](row)
-		c.Spec.Suspend = new(bool)
-		return &manifest.Patched{Object: c, Action: manifest.Configured}, err
-	}
-	out, _, err := s.Update(t.Context(), by, kind, DefaultNamespace, "nightly", UpdateOptions{}, resume)
+	key := state.Key{Kind: object.KindCronJob, Namespace: DefaultNamespace, Name: "nightly"}
+	out, _, err := s.Patch(t.Context(), by, Options{}, key, "", &skeinv1.PatchRequest{MergePatch: []byte(`{"spec": {"suspend": false}}`)})
 	if got := strings.Join(out.Warnings, "; "); err != nil || !strings.Contains(got, "12 scheduled times passed while it was suspended") {
 		t.Errorf("patch: warnings = %q, error = %v; want a warning about the 12 missed times", got, err)
 	}

@@ -111,7 +111,7 @@ func TestTerminatingDefinitionAllowsOnlyUpdates(t *testing.T) {
 	key := object.KeyOf(c.defineWidgets(openSpec))
 	c.write(c.widget("old", "{a: 1}"), "")
 	late := c.widget("new", "{}")
-	out, err := c.Remove(t.Context(), Writer{}, key, DeleteOptions{})
+	out, err := c.remove(t.Context(), admin, key, DeleteOptions{})
 	if err != nil || out.Gone || !slices.Contains(out.Object.GetFinalizers(), apiextensionsv1.CustomResourceCleanupFinalizer) {
 		t.Fatalf("Remove = %+v, %v; want a definition that waits for its objects", out, err)
 	}
@@ -173,7 +173,7 @@ func TestCustomRowLimitAppliesToEveryWriter(t *testing.T) {
 	c.defineWidgets(openSpec)
 	big := c.widget("big", "{}")
 	big.Content["spec"] = map[string]any{"a": strings.Repeat("a", maxRow)}
-	_, err := c.Write(t.Context(), Writer{Name: "anna"}, WriteRequest{Object: big})
+	_, err := c.Write(t.Context(), Writer{Name: "anna", Can: Unrestricted}, WriteRequest{Object: big})
 	if got, ok := errors.AsType[*Error](err); !ok || got.Reason != TooLarge {
 		t.Errorf("got error %v, want reason %s", err, TooLarge)
 	}
@@ -198,7 +198,7 @@ func TestFullStateAllowsRecovery(t *testing.T) {
 	first.SetLabels(map[string]string{"a": "b"})
 	c.write(first, "")
 
-	if _, err := c.Remove(t.Context(), Writer{}, object.KeyOf(first), DeleteOptions{}); err != nil {
+	if _, err := c.remove(t.Context(), admin, object.KeyOf(first), DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	c.now = c.now.Add(time.Second)

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"context"
 	"time"
 
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
@@ -33,20 +32,11 @@ func mergeDefinition(given, old *apiextensionsv1.CustomResourceDefinition, subre
 	return next
 }
 
-// admitDefinition validates a CustomResourceDefinition and sets its status, so that it is
-// established by the transaction that creates it.
-func (s *Store) admitDefinition(w *write) (err error) {
+// establishDefinition sets the status of a CustomResourceDefinition, so that it is established by the
+// transaction that creates it.
+func (s *Store) establishDefinition(w *write) error {
 	next := w.next.(*apiextensionsv1.CustomResourceDefinition)
-	old, _ := w.old.(*apiextensionsv1.CustomResourceDefinition)
-	if old == nil && w.before != nil {
-		if old, err = object.Decode[apiextensionsv1.CustomResourceDefinition](w.before); err != nil {
-			return err
-		}
-	}
-	crd.RecordStorageVersion(next)
-	if causes := s.definitions.Validate(context.Background(), next, old); len(causes) > 0 {
-		return invalidError(object.KeyOf(next), causes)
-	}
+	next.Status = *next.Status.DeepCopy() // it may be shared with an earlier attempt
 	crd.SetStatus(next, s.definitions.Current(), s.cfg.Now())
 	return nil
 }

@@ -1,10 +1,10 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -23,86 +23,79 @@ type DeleteOptions struct {
 	// finalizers decide, and then Kubernetes' default for the kind.
 	Propagation metav1.DeletionPropagation
 	UID         string // if set, the object must have this UID
-	Expect      uint64 // if set, the object must have this version
-	DryRun      bool
+	// Direct skips the kind's own rules for deletion. It is for the commands that manage one kind,
+	// and that handle the consequences in Change.Also.
+	Direct bool
 }
 
-// Delete deletes an object and everything it owns, on behalf of the cluster. grace is the
-// termination grace period for Pods, in seconds. If grace is negative, each Pod's own grace period
-// applies.
-func (s *Store) Delete(ctx context.Context, kind object.Kind, namespace, name string, grace int64) (Result, error) {
-	key := state.Key{Kind: kind.Name, Namespace: namespace, Name: name}
-	return s.commitRemoval(ctx, key, DeleteOptions{Grace: &grace, Propagation: metav1.DeletePropagationBackground})
+// Deletion returns the change that deletes an object. Result.Object is the object's last state, and
+// Result.Gone reports whether its row was removed. The row stays while the object has finalizers, a
+// Pod is stopping, a claim is in use or a namespace has contents.
+func Deletion(key state.Key, opt DeleteOptions) Change {
+	return Change{Key: key, MustExist: true, Delete: &opt}
 }
 
-// Remove deletes an object. Result.Object is the object's last state, and Result.Gone reports
-// whether its row was removed. The row stays while the object has finalizers, a Pod is stopping, a
-// claim is in use or a namespace has contents.
-func (s *Store) Remove(ctx context.Context, by Writer, key state.Key, opt DeleteOptions) (Result, error) {
-	if err := checkSystemNamespace(by, key); err != nil {
-		return Result{}, err
+// admitDeletion checks the preconditions of a deletion and calls the webhooks.
+func (s *Store) admitDeletion(ctx context.Context, w *write) error {
+	protected := []string{DefaultNamespace, metav1.NamespaceSystem, metav1.NamespacePublic}
+	switch {
+	case w.by.ProtectNamespaces && w.Key.Kind == object.KindNamespace && slices.Contains(protected, w.Key.Name):
+		return errorf(Forbidden, "", "namespaces %q is forbidden: this namespace may not be deleted", w.Key.Name)
+	case w.before == nil:
+		return nil
+	case w.Delete.UID != "" && w.Delete.UID != w.before.UID:
+		return errorf(Conflict, "", "Precondition failed: UID in precondition: %s, UID in object meta: %s", w.Delete.UID, w.before.UID)
+	case s.hookWrite(w) == nil:
+		return nil
 	}
-	if by.Kubernetes && key.Kind == object.KindNamespace && slices.Contains([]string{DefaultNamespace, metav1.NamespaceSystem, metav1.NamespacePublic}, key.Name) {
-		return Result{}, errorf(Forbidden, "", "namespaces %q is forbidden: this namespace may not be deleted", key.Name)
+	old, err := s.decodeDeleted(w.before)
+	if err == nil {
+		_, err = s.callWebhooks(ctx, w, old, nil)
 	}
-	warnings, err := s.reviewRemoval(ctx, by, key, opt)
-	if err != nil {
-		return Result{}, err
-	}
-	out, err := s.commitRemoval(ctx, key, opt)
-	out.Warnings = append(out.Warnings, warnings...)
-	return out, err
+	return err
 }
 
-func (s *Store) commitRemoval(ctx context.Context, key state.Key, opt DeleteOptions) (Result, error) {
-	kind, _ := object.KindNamed(key.Kind)
-	out := Result{Key: key, Action: Deleted}
-	var last *state.Row
-	changes := false
-	index, err := s.Commit(ctx, func() (*logv1.Txn, error) {
-		row, err := s.Get(kind, key.Namespace, key.Name, key.Name)
+// decodeDeleted returns the object in row, decrypted if possible. A Secret that cannot be decrypted
+// can still be deleted.
+func (s *Store) decodeDeleted(row *state.Row) (object.Object, error) {
+	if unsealed, err := s.Unsealed(row); err == nil {
+		row = unsealed
+	}
+	return object.DecodeAny(row)
+}
+
+// planDeletion returns the operations of a deletion, and fills in its result.
+func (s *Store) planDeletion(w *write) (ops []*logv1.Op, err error) {
+	row, out := w.before, &w.result
+	if row == nil {
+		return nil, nil
+	}
+	if out.UID = row.UID; out.Action != Pruned {
+		out.Action = Deleted
+	}
+	out.Settles = row.Key.Kind != object.KindPersistentVolume // a volume stays listed while its data is retained
+	if row.Key.Kind == object.KindPersistentVolumeClaim {
+		user, err := s.podUsingClaim(row.Key)
 		if err != nil {
 			return nil, err
 		}
-		if opt.UID != "" && opt.UID != row.UID {
-			return nil, errorf(Conflict, "", "Precondition failed: UID in precondition: %s, UID in object meta: %s", opt.UID, row.UID)
-		}
-		if opt.Expect != 0 && opt.Expect != row.Version {
-			return nil, &state.ConflictError{Key: key, Have: row.Version, Want: opt.Expect}
-		}
-		out.UID = row.UID
-		out.Settles = key.Kind != object.KindPersistentVolume // a volume stays listed while its data is retained
-		if key.Kind == object.KindPersistentVolumeClaim {
-			user, err := s.podUsingClaim(key)
-			if err != nil {
-				return nil, err
-			}
-			out.Settles = user == "" // a claim in use stays until its last Pod is deleted, which may never happen
-		}
-		if err := s.checkDeletable(row); err != nil {
-			return nil, err
-		}
-		ops, err := s.PlanRemoval(row, opt)
-		if err != nil {
-			return nil, err
-		}
-		last, out.Gone, changes = row, len(ops) > 0 && ops[0].GetDelete(), len(ops) > 0 && !opt.DryRun
-		if len(ops) > 0 && ops[0].GetPut() != nil {
-			last = object.Written(ops[0])
-		}
-		if opt.DryRun {
-			return &logv1.Txn{}, nil
-		}
-		return &logv1.Txn{Ops: ops}, nil
-	})
+		out.Settles = user == "" // a claim in use stays until its last Pod is deleted, which may never happen
+	}
+	if w.Delete.Direct && row.Key.Kind == object.KindNode {
+		ops = []*logv1.Op{object.Delete(row.Key, row.Version)} //nolint:forbidigo // a finalizer must not keep a node in the cluster
+	} else if w.Delete.Direct {
+		ops = []*logv1.Op{object.Remove(row, s.cfg.Now())}
+	} else if err = s.checkDeletable(row); err == nil {
+		ops, err = s.PlanRemoval(row, *w.Delete)
+	}
 	if err != nil {
-		return out, err
+		return nil, err
 	}
-	out.Version = index
-	if out.Object, err = s.decodeDeleted(last); err == nil && changes {
-		out.Object.SetResourceVersion(strconv.FormatUint(index, 10))
+	if w.dirty = len(ops) > 0; w.dirty {
+		out.Gone, row = ops[0].GetDelete(), cmp.Or(object.Written(ops[0]), row)
 	}
-	return out, err
+	out.Object, err = s.decodeDeleted(row)
+	return ops, err
 }
 
 // checkDeletable rejects the deletion of objects that the cluster maintains for their owners.
@@ -111,15 +104,6 @@ func (s *Store) checkDeletable(row *state.Row) error {
 		return errorf(MethodNotAllowed, "", "a %s cannot be deleted directly", singular(row.Key))
 	}
 	return errors.Join(s.CheckNotRevisionCopy(row), s.checkNotGenerated(row))
-}
-
-// deleteTxn returns the transaction that deletes one object in the background.
-func (s *Store) deleteTxn(row *state.Row, grace int64) (*logv1.Txn, error) {
-	if err := s.checkDeletable(row); err != nil {
-		return nil, err
-	}
-	ops, err := s.PlanRemoval(row, DeleteOptions{Grace: &grace, Propagation: metav1.DeletePropagationBackground})
-	return &logv1.Txn{Ops: ops}, err
 }
 
 // PlanRemoval returns the operations that delete the object in a row of any kind. The first one

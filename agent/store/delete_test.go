@@ -11,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 func TestForceDeletePodOnLostNode(t *testing.T) {
@@ -35,22 +34,10 @@ func TestForceDeletePodOnLostNode(t *testing.T) {
 			}
 			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "db-0", Namespace: DefaultNamespace, UID: "p"}, Spec: corev1.PodSpec{NodeName: "n3"}}
 			pod.OwnerReferences = []metav1.OwnerReference{{Kind: tt.owner, Name: "db", UID: "db", Controller: &yes}}
-			_, err := s.Commit(t.Context(), func() (*logv1.Txn, error) {
-				txn := &logv1.Txn{}
-				for _, obj := range []object.Object{node, pod} {
-					op, err := object.Put(obj, 0)
-					if err != nil {
-						return nil, err
-					}
-					txn.Ops = append(txn.Ops, op)
-				}
-				return txn, nil
-			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			putObject(t, s, node)
+			putObject(t, s, pod)
 			kind, _ := object.Lookup("pod")
-			_, err = s.Delete(t.Context(), kind, DefaultNamespace, "db-0", tt.grace)
+			_, err := s.deleteNamed(t.Context(), kind, DefaultNamespace, "db-0", tt.grace)
 			var storeErr *Error
 			if rejected := errors.As(err, &storeErr); rejected != tt.rejected || !rejected && err != nil {
 				t.Fatalf("delete: got %v, want rejected = %v", err, tt.rejected)
@@ -59,7 +46,7 @@ func TestForceDeletePodOnLostNode(t *testing.T) {
 				t.Errorf("got reason %s, hint %q; want a hint to remove the node", storeErr.Reason, storeErr.Hint)
 			}
 			row, exists := s.state().Get(state.Key{Kind: object.KindPod, Namespace: DefaultNamespace, Name: "db-0"})
-			if tt.rejected && (!exists || row.Version != 1) {
+			if tt.rejected && (!exists || row.Version != 2) {
 				t.Error("the rejected request changed the Pod")
 			}
 		})

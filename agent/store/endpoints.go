@@ -91,7 +91,7 @@ func markUserDefined(obj object.Object) {
 }
 
 // warnUnusedEndpoints warns about user-written endpoints whose Service does not exist.
-func (s *Store) warnUnusedEndpoints(set *applySet, i int) ([]string, error) {
+func (s *Store) warnUnusedEndpoints(set *changeSet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
 	service, _ := networking.UserDefinedAddresses(obj)
 	key := state.Key{Kind: object.KindService, Namespace: obj.GetNamespace(), Name: service}

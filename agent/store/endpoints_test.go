@@ -28,7 +28,7 @@ func withNetwork(t *testing.T) *Store {
 	} {
 		put(t, s, obj, 0)
 	}
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, `
+	if _, err := s.Apply(t.Context(), admin, manifests(t, `
 {apiVersion: v1, kind: Service, metadata: {name: db}, spec: {ports: [{port: 5432}]}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80}]}}
@@ -45,14 +45,14 @@ func TestManualEndpointsRejectClusterAddresses(t *testing.T) {
 		by                     Writer
 		service, addr, wantErr string
 	}{
-		{Writer{}, "db", "198.51.100.7", ""},
-		{Writer{}, "db", "10.64.0.4", ""},
-		{Writer{}, "db", "10.64.0.5", "no Pod in namespace default has that address"},
-		{Writer{}, "db", "10.64.0.6", "no Pod in namespace default has that address"},
-		{Writer{}, "db", "192.0.2.1", "belongs to node n1"},
-		{Writer{}, "db", "198.51.100.1", "belongs to node n1"},
-		{Writer{}, "db", "192.0.2.55", "belongs to addresspool/public"},
-		{Writer{}, "web", "198.51.100.7", `service "web" has a selector`},
+		{admin, "db", "198.51.100.7", ""},
+		{admin, "db", "10.64.0.4", ""},
+		{admin, "db", "10.64.0.5", "no Pod in namespace default has that address"},
+		{admin, "db", "10.64.0.6", "no Pod in namespace default has that address"},
+		{admin, "db", "192.0.2.1", "belongs to node n1"},
+		{admin, "db", "198.51.100.1", "belongs to node n1"},
+		{admin, "db", "192.0.2.55", "belongs to addresspool/public"},
+		{admin, "web", "198.51.100.7", `service "web" has a selector`},
 		{Writer{Can: editor(denied)}, "db", "198.51.100.9", denied.Error()},
 	} {
 		for _, text := range []string{
@@ -84,8 +84,8 @@ func TestGeneratedEndpointSlicesAreReadOnly(t *testing.T) {
 	}, AddressType: discoveryv1.AddressTypeIPv4}
 	put(t, s, generated, 0)
 	kind, _ := object.Lookup("endpointslice")
-	_, applied := s.Apply(t.Context(), Writer{}, manifests(t, "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web-1, labels: {kubernetes.io/service-name: web}}, addressType: IPv4, endpoints: [{addresses: [198.51.100.7]}]}"), ApplyOptions{})
-	_, deleted := s.Delete(t.Context(), kind, "default", "web-1", -1)
+	_, applied := s.Apply(t.Context(), admin, manifests(t, "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web-1, labels: {kubernetes.io/service-name: web}}, addressType: IPv4, endpoints: [{addresses: [198.51.100.7]}]}"), ApplyOptions{})
+	_, deleted := s.deleteNamed(t.Context(), kind, "default", "web-1", -1)
 	for verb, err := range map[string]error{"apply": applied, "delete": deleted} {
 		if err == nil || !strings.Contains(err.Error(), "is generated from service/web") {
 			t.Errorf("%s: got %v, want an error that the slice is generated", verb, err)
@@ -100,7 +100,7 @@ func TestManualEndpointsRequireFormat(t *testing.T) {
 		"{apiVersion: v1, kind: Endpoints, metadata: {name: db}, subsets: [{addresses: [{ip: 198.51.100.7}]}]}",
 		"{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: db-1, labels: {kubernetes.io/service-name: db}}, endpoints: [{addresses: [198.51.100.7]}]}",
 	} {
-		if _, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "requires stored format 9") {
+		if _, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "requires stored format 9") {
 			t.Errorf("Apply(%s) = %v, want a stored format error", text, err)
 		}
 	}
@@ -109,7 +109,7 @@ func TestManualEndpointsRequireFormat(t *testing.T) {
 func TestEndpointsWithoutServiceWarning(t *testing.T) {
 	const text = "{apiVersion: v1, kind: Endpoints, metadata: {name: lost}, subsets: [{addresses: [{ip: 198.51.100.7}], ports: [{port: 5432}]}]}\n"
 	for more, want := range map[string]int{"": 1, "---\n{apiVersion: v1, kind: Service, metadata: {name: lost}, spec: {ports: [{port: 5432}]}}\n": 0} {
-		done, err := withNetwork(t).Apply(t.Context(), Writer{}, manifests(t, text+more), ApplyOptions{})
+		done, err := withNetwork(t).Apply(t.Context(), admin, manifests(t, text+more), ApplyOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

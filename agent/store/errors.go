@@ -38,6 +38,8 @@ type Error struct {
 	Why     string // the cause only, without a suffix such as "nothing was changed"; may be empty
 	// Causes lists the invalid fields, if the object was checked by Kubernetes' own validation.
 	Causes field.ErrorList
+
+	fromWebhook bool
 }
 
 func (e *Error) Error() string { return e.Message }

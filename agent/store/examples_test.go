@@ -58,7 +58,7 @@ func TestExamplesApply(t *testing.T) {
 				}
 			}
 			list := manifests(t, string(text))
-			done, err := s.Apply(t.Context(), Writer{}, list, ApplyOptions{})
+			done, err := s.Apply(t.Context(), admin, list, ApplyOptions{})
 			if err != nil {
 				t.Fatal(err)
 			}

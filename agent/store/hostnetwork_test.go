@@ -22,7 +22,7 @@ func TestPortConflictNamesHostNetworkPod(t *testing.T) {
 		node.Name, node.UID = "n1", "u"
 		node.Status.Addresses = []corev1.NodeAddress{networking.Listener{Port: 80, Protocol: corev1.ProtocolTCP, Program: program}.Address()}
 		put(t, s, node, 0)
-		_, err := s.Apply(t.Context(), Writer{}, manifests(t, balancedWeb), ApplyOptions{})
+		_, err := s.Apply(t.Context(), admin, manifests(t, balancedWeb), ApplyOptions{})
 		var storeErr *Error
 		if !errors.As(err, &storeErr) || !strings.Contains(err.Error(), want[0]) || !strings.Contains(storeErr.Hint, want[1]) {
 			t.Errorf("%s: Apply() = %v (%+v), want error %q with hint %q", program, err, storeErr, want[0], want[1])

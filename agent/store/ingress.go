@@ -100,7 +100,7 @@ func (c *claimRestorer) restore(obj object.Object, saved *manifest.Saved) (out [
 }
 
 // warnIngresses adds the warnings about the Ingresses, IngressClasses and Router of a set.
-func (s *Store) warnIngresses(set *applySet) {
+func (s *Store) warnIngresses(set *changeSet) {
 	for i, warnings := range s.ingressWarnings(set.out.Objects...) {
 		set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, warnings...)
 	}

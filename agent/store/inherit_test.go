@@ -28,7 +28,7 @@ func TestLabelsDefaultToTemplate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
 			for _, action := range []string{manifest.Created, manifest.Unchanged, manifest.Unchanged} {
-				done, err := s.Apply(t.Context(), Writer{Name: "me"}, manifests(t, tt.text), ApplyOptions{})
+				done, err := s.Apply(t.Context(), Writer{Name: "me", Can: Unrestricted}, manifests(t, tt.text), ApplyOptions{})
 				if err != nil || done.Results[0].Action != action {
 					t.Fatalf("Apply() = %+v, %v; want %s", done, err, action)
 				}

@@ -18,13 +18,13 @@ const migrate = "{apiVersion: batch/v1, kind: Job, metadata: {name: migrate}, sp
 // If the file is applied every two minutes, the Job has expired in between and the migration runs
 // each time, so apply must warn.
 func TestExpiredJobRerunWarning(t *testing.T) {
-	s, by := newStore(), Writer{Name: "anna"}
+	s, by := newStore(), Writer{Name: "anna", Can: Unrestricted}
 	first, err := s.Apply(t.Context(), by, manifests(t, migrate), ApplyOptions{})
 	if err != nil || len(first.Results[0].Warnings) > 0 {
 		t.Fatalf("first Apply() = %v, %v; want no warnings and no error", first, err)
 	}
 	job, _ := object.Lookup("job")
-	if _, err := s.Delete(t.Context(), job, DefaultNamespace, "migrate", -1); err != nil {
+	if _, err := s.deleteNamed(t.Context(), job, DefaultNamespace, "migrate", -1); err != nil {
 		t.Fatal(err)
 	}
 	for i, name := range []string{"migrate", "migrate-2"} {

@@ -18,7 +18,7 @@ import (
 )
 
 // warnCreated returns the kind-specific warnings for a new object.
-func (s *Store) warnCreated(set *applySet, i int) ([]string, error) {
+func (s *Store) warnCreated(set *changeSet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
 	kind := object.KindOf(obj)
 	if kind.WarnOnCreate == nil || set.out.Results[i].Action != manifest.Created {
@@ -40,7 +40,7 @@ func (s *Store) warnCreated(set *applySet, i int) ([]string, error) {
 	return kind.WarnOnCreate(obj, earlier), nil
 }
 
-func (s *Store) warnReplaced(set *applySet, i int) ([]string, error) {
+func (s *Store) warnReplaced(set *changeSet, i int) ([]string, error) {
 	return s.changeWarnings(set.out.Objects[i])
 }
 
@@ -62,7 +62,7 @@ func (s *Store) changeWarnings(next object.Object) ([]string, error) {
 }
 
 // warnIneffective warns about settings that are valid but cannot have the intended effect.
-func (s *Store) warnIneffective(set *applySet) {
+func (s *Store) warnIneffective(set *changeSet) {
 	nodes := s.nodeLabels()
 	for i, obj := range set.out.Objects {
 		if r := &set.out.Results[i]; r.Action != manifest.Unchanged {

@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
@@ -20,7 +21,7 @@ import (
 // it behaves as its author expects. The annotations are not part of the template, so a user can
 // change them.
 func (*Store) markKubernetesDefaults(w *write) error {
-	if !w.by.Kubernetes || w.before != nil {
+	if !w.by.MountAPIToken || w.before != nil {
 		return nil
 	}
 	annotations := map[string]string{core.AnnotationAPIToken: core.APITokenMount}
@@ -35,7 +36,7 @@ func (*Store) markKubernetesDefaults(w *write) error {
 // markRolloutSource records whether a workload's template was last written through the Kubernetes
 // API; see [apps.FollowsKubernetes]. Other changes, such as scaling, leave the record as it is.
 func (s *Store) markRolloutSource(w *write) error {
-	if w.kind.Pods.RollOut != object.Yes || s.cfg.Format != nil && s.cfg.Format() < apps.FormatKubernetesRollout {
+	if w.kind.Pods.RollOut != object.Yes || s.format() < apps.FormatKubernetesRollout {
 		return nil
 	}
 	if w.old != nil {
@@ -45,7 +46,7 @@ func (s *Store) markRolloutSource(w *write) error {
 		}
 	}
 	annotations := maps.Clone(w.next.GetAnnotations())
-	if delete(annotations, apps.AnnotationKubernetesRollout); w.by.Kubernetes {
+	if delete(annotations, apps.AnnotationKubernetesRollout); w.by.KubernetesRollouts {
 		if annotations == nil {
 			annotations = map[string]string{}
 		}
@@ -59,7 +60,7 @@ func (s *Store) markRolloutSource(w *write) error {
 // collector would misread them.
 func (s *Store) checkOwnerFormat(w *write) error {
 	owners := w.next.GetOwnerReferences()
-	if len(owners) == 0 || s.cfg.Format == nil || s.cfg.Format() >= object.FormatFinalizers {
+	if len(owners) == 0 || s.format() >= object.FormatFinalizers {
 		return nil
 	}
 	if w.before != nil {
@@ -75,9 +76,10 @@ func (s *Store) checkOwnerFormat(w *write) error {
 // reportMissingAccount warns about a new workload whose ServiceAccount does not exist, and returns
 // the operation that records an Event about it. The usual cause is a Helm hook that runs before the
 // chart's own objects exist.
-func (s *Store) reportMissingAccount(obj object.Object, out *Result) ([]*logv1.Op, error) {
+func (s *Store) reportMissingAccount(out *Result) ([]*logv1.Op, error) {
+	obj := out.Object
 	template, hasTemplate := object.PodTemplateOf(obj)
-	if !hasTemplate {
+	if !hasTemplate || out.Action != manifest.Created {
 		return nil, nil
 	}
 	account := state.Key{Kind: object.KindServiceAccount, Namespace: obj.GetNamespace(), Name: core.AccountOf(template.Spec)}

@@ -14,7 +14,7 @@ import (
 
 // warnLabelClash warns if an existing workload may adopt a new Pod, or if a new workload's selector
 // matches existing Pods.
-func (s *Store) warnLabelClash(set *applySet, i int) ([]string, error) {
+func (s *Store) warnLabelClash(set *changeSet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
 	if set.out.Results[i].Action != manifest.Created {
 		return nil, nil

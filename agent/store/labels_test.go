@@ -30,7 +30,7 @@ func TestLabelClashWarnings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		done, err := s.Apply(t.Context(), Writer{}, all, ApplyOptions{})
+		done, err := s.Apply(t.Context(), admin, all, ApplyOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

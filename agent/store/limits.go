@@ -92,7 +92,7 @@ func podFromTemplate(namespace string, template *corev1.PodSpec, ranges []*corev
 
 // warnLimitRange warns about a LimitRange's effect on containers that specify no resources, and
 // about workloads that can no longer start Pods.
-func (s *Store) warnLimitRange(set *applySet, i int) (out []string, err error) {
+func (s *Store) warnLimitRange(set *changeSet, i int) (out []string, err error) {
 	r, ok := set.out.Objects[i].(*corev1.LimitRange)
 	if !ok || set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
@@ -118,7 +118,7 @@ func (s *Store) warnLimitRange(set *applySet, i int) (out []string, err error) {
 
 // warnBlockedWorkloads warns about workloads whose new Pods would violate a LimitRange. Workloads
 // in the set are skipped because they get their own warning.
-func (s *Store) warnBlockedWorkloads(set *applySet, r *corev1.LimitRange) (out []string, err error) {
+func (s *Store) warnBlockedWorkloads(set *changeSet, r *corev1.LimitRange) (out []string, err error) {
 	const maxListed = 5
 	ranges, count := []*corev1.LimitRange{r}, 0
 	for _, k := range object.Kinds() {

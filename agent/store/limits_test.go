@@ -26,7 +26,7 @@ func deployment(name, resources string) string {
 // apply applies manifests and returns the warnings for the last one.
 func apply(t *testing.T, s *Store, texts ...string) []string {
 	t.Helper()
-	done, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Join(texts, "\n---\n")), ApplyOptions{})
+	done, err := s.Apply(t.Context(), admin, manifests(t, strings.Join(texts, "\n---\n")), ApplyOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestLimitRangeRejectsPodsAndClaims(t *testing.T) {
 		pod("requests: {memory: 3Gi}"): `pod/one: limitrange "team" in namespace default allows a container at most 2Gi of memory, but container c specifies 3Gi; nothing was changed`,
 		claim("6Gi"):                   `persistentvolumeclaim/data: limitrange "team" in namespace default allows claims of at most 5Gi, but this one requests 6Gi; nothing was changed`,
 	} {
-		_, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+		_, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 		var storeErr *Error
 		if !errors.As(err, &storeErr) || storeErr.Reason != Forbidden || storeErr.Message != want {
 			t.Errorf("Apply() = %v, want %s", err, want)
@@ -102,7 +102,7 @@ func TestLimitRangeRejectsPodsAndClaims(t *testing.T) {
 		t.Errorf("Pod without a limit: resources = %v, error %v; want a memory limit of 1Gi from the LimitRange", p.Spec.Containers[0].Resources, err)
 	}
 	apply(t, s, limitRange("{type: Container, max: {memory: 512Mi}}")) // affects only new Pods
-	done, err := s.Apply(t.Context(), Writer{}, manifests(t, pod("requests: {memory: 1Gi}")), ApplyOptions{})
+	done, err := s.Apply(t.Context(), admin, manifests(t, pod("requests: {memory: 1Gi}")), ApplyOptions{})
 	if err != nil || done.Results[0].Action != manifest.Unchanged {
 		t.Errorf("second Apply() = %v, %v; want unchanged", done, err)
 	}

@@ -225,7 +225,7 @@ func (a *serviceIPs) podPorts() (map[string]string, error) {
 
 // warnExposed warns about ports that become publicly reachable, because users tend to assume that
 // the nodes' firewalls protect those ports.
-func (s *Store) warnExposed(set *applySet, i int) ([]string, error) {
+func (s *Store) warnExposed(set *changeSet, i int) ([]string, error) {
 	svc, ok := set.out.Objects[i].(*corev1.Service)
 	if !ok || set.out.Results[i].Action == manifest.Unchanged || !networking.Balanced(svc) {
 		return nil, nil

@@ -25,7 +25,7 @@ func TestLoadBalancerPortConflicts(t *testing.T) {
 	pod.Spec.Containers = []corev1.Container{{Name: "c", Ports: []corev1.ContainerPort{{ContainerPort: 8443, HostPort: 443, Protocol: corev1.ProtocolTCP}}}}
 	put(t, s, pod, 0)
 	apply := func(text string) error {
-		_, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+		_, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 		return err
 	}
 	if err := apply(balancedWeb); err != nil {
@@ -51,7 +51,7 @@ func TestLoadBalancerPortConflicts(t *testing.T) {
 	}
 	svc, _ := object.Lookup("svc")
 	for _, name := range []string{"web", "other80"} {
-		if _, err := s.Delete(t.Context(), svc, "default", name, -1); err != nil {
+		if _, err := s.deleteNamed(t.Context(), svc, "default", name, -1); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -69,7 +69,7 @@ func TestLoadBalancerWaitsForPort(t *testing.T) {
 	}
 	check := func(desc, text, want string) {
 		t.Helper()
-		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+		done, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 		if err != nil {
 			t.Fatalf("%s: %v", desc, err)
 		}
@@ -92,13 +92,13 @@ func TestLoadBalancerWaitsForPort(t *testing.T) {
 	}
 	svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
 	put(t, s, svc, row.Version)
-	_, err = s.Apply(t.Context(), Writer{}, manifests(t, named("second", "80")), ApplyOptions{})
+	_, err = s.Apply(t.Context(), admin, manifests(t, named("second", "80")), ApplyOptions{})
 	if err == nil || !strings.Contains(err.Error(), "port 80/TCP is not available on the nodes: service default/web uses it") || !strings.Contains(errorHint(err), "create an AddressPool so that each Service gets its own address") {
 		t.Errorf("reachable Service: got %v (%s), want a port conflict", err, errorHint(err))
 	}
 
 	s.cfg.Format = func() uint32 { return networking.FormatPortWait - 1 }
-	if _, err = s.Apply(t.Context(), Writer{}, manifests(t, named("fifth", "80")), ApplyOptions{}); err == nil {
+	if _, err = s.Apply(t.Context(), admin, manifests(t, named("fifth", "80")), ApplyOptions{}); err == nil {
 		t.Error("the Service waits, although an older node would open the port for it")
 	}
 }
@@ -108,17 +108,17 @@ func TestLoadBalancerWaitsForPort(t *testing.T) {
 func TestComposePortConflict(t *testing.T) {
 	s := newStore()
 	compose := strings.NewReplacer("name: web", "name: shop, annotations: {compose.skein.dev/ports: 'true'}", "{port: 80}", "{port: 80, targetPort: 8080}").Replace(balancedWeb)
-	done, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.ReplaceAll(compose, "port: 80,", "port: 81,")), ApplyOptions{})
+	done, err := s.Apply(t.Context(), admin, manifests(t, strings.ReplaceAll(compose, "port: 80,", "port: 81,")), ApplyOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if warnings := strings.Join(done.Results[0].Warnings, "; "); !strings.Contains(warnings, `"127.0.0.1:81:8080" in the Compose file`) || strings.Contains(warnings, "spec.") {
 		t.Errorf("exposed port: warnings = %q, want advice for the Compose file and no Service field", warnings)
 	}
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, balancedWeb), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, balancedWeb), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	_, err = s.Apply(t.Context(), Writer{}, manifests(t, compose), ApplyOptions{})
+	_, err = s.Apply(t.Context(), admin, manifests(t, compose), ApplyOptions{})
 	if err == nil || !strings.Contains(err.Error(), "port 80/TCP is not available on the nodes: service default/web uses it") || !strings.Contains(errorHint(err), `"PORT:8080" instead of "80:8080"`) || strings.Contains(errorHint(err), "NodePort") {
 		t.Errorf("port in use: Apply() = %v (hint: %s), want a conflict with advice for the Compose file", err, errorHint(err))
 	}
@@ -135,7 +135,7 @@ func errorHint(err error) string {
 func TestAllocateLoadBalancerNodePorts(t *testing.T) {
 	s := newStore()
 	for text, want := range map[string]bool{balancedWeb: true, strings.NewReplacer("name: web", "name: bare", "port: 80", "port: 81", "type: LoadBalancer", "type: LoadBalancer, allocateLoadBalancerNodePorts: false").Replace(balancedWeb): false} {
-		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+		done, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -152,7 +152,7 @@ func TestPruneReleasesPort(t *testing.T) {
 		return strings.NewReplacer("name: web", "name: "+name+", labels: {set: shop}, annotations: {"+networking.AnnotationComposePorts+": \"true\"}").Replace(balancedWeb)
 	}
 	apply := func(name string, opt ApplyOptions) error {
-		_, err := s.Apply(t.Context(), Writer{}, manifests(t, published(name)), opt)
+		_, err := s.Apply(t.Context(), admin, manifests(t, published(name)), opt)
 		return err
 	}
 	if err := apply("web", ApplyOptions{}); err != nil {
@@ -177,11 +177,11 @@ func TestExposedPortWarning(t *testing.T) {
 	for before, want := range map[string]string{"": "80/TCP on every node to all clients", pool: "80/TCP on its AddressPool address to all clients"} {
 		s := newStore()
 		if before != "" {
-			if _, err := s.Apply(t.Context(), Writer{}, manifests(t, before), ApplyOptions{}); err != nil {
+			if _, err := s.Apply(t.Context(), admin, manifests(t, before), ApplyOptions{}); err != nil {
 				t.Fatal(err)
 			}
 		}
-		done, err := s.Apply(t.Context(), Writer{}, manifests(t, balancedWeb), ApplyOptions{})
+		done, err := s.Apply(t.Context(), admin, manifests(t, balancedWeb), ApplyOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

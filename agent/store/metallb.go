@@ -46,7 +46,7 @@ func (a *serviceIPs) honorMetalLB(svc *corev1.Service, self string, pools map[ne
 }
 
 // warnMetalLB returns a warning for each MetalLB annotation of a Service that has no effect.
-func (s *Store) warnMetalLB(set *applySet, i int) ([]string, error) {
+func (s *Store) warnMetalLB(set *changeSet, i int) ([]string, error) {
 	svc, ok := set.out.Objects[i].(*corev1.Service)
 	if !ok || svc.Spec.LoadBalancerClass != nil {
 		return nil, nil

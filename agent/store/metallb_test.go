@@ -24,7 +24,7 @@ func TestMetalLBAnnotations(t *testing.T) {
 		{"pool", "metallb.io/address-pool: lan", "", "address-pool is ignored"},
 	} {
 		text := strings.Replace(balancedWeb, "name: web", "name: "+tt.name+", annotations: {"+tt.annotation+"}", 1)
-		done, err := s.Apply(t.Context(), Writer{}, manifests(t, pool+text), ApplyOptions{})
+		done, err := s.Apply(t.Context(), admin, manifests(t, pool+text), ApplyOptions{})
 		if err != nil {
 			t.Fatalf("%s: %v", tt.annotation, err)
 		}

@@ -16,7 +16,7 @@ import (
 // warnMissingConfig warns about required Secrets and ConfigMaps that neither exist nor are in the
 // set. Each object is reported once. The warning for a Secret lists all the keys that the set's
 // workloads read from it.
-func (s *Store) warnMissingConfig(set *applySet) {
+func (s *Store) warnMissingConfig(set *changeSet) {
 	missing := map[state.Key]int{} // index of the result that gets the warning
 	keys := map[state.Key][]string{}
 	var order []state.Key

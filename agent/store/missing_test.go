@@ -25,7 +25,7 @@ func TestMissingConfigWarnings(t *testing.T) {
 		}},
 		{db + "\n---\n" + settings, nil}, // unchanged workloads get no warning
 	} {
-		done, err := s.Apply(t.Context(), Writer{}, manifests(t, tt.text), ApplyOptions{})
+		done, err := s.Apply(t.Context(), admin, manifests(t, tt.text), ApplyOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

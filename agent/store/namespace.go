@@ -24,13 +24,13 @@ func IsUnusedNamespace(row *state.Row) bool {
 
 func markUsed(ns object.Object) { delete(ns.GetAnnotations(), core.AnnotationUnused) }
 
-// markUsedNamespaces adds an operation to txn for each unused namespace that txn writes to.
-func (s *Store) markUsedNamespaces(txn *logv1.Txn) error {
+// markUsedNamespaces appends an operation for each unused namespace that ops write to.
+func (s *Store) markUsedNamespaces(ops []*logv1.Op) ([]*logv1.Op, error) {
 	for _, name := range core.KubernetesNamespaces {
 		key := state.Key{Kind: object.KindNamespace, Name: name}
 		inside := func(op *logv1.Op) bool { return op.GetPut() != nil && op.GetKey().GetNamespace() == name }
 		itself := func(op *logv1.Op) bool { return state.KeyOf(op.GetKey()) == key }
-		if !slices.ContainsFunc(txn.GetOps(), inside) || slices.ContainsFunc(txn.GetOps(), itself) {
+		if !slices.ContainsFunc(ops, inside) || slices.ContainsFunc(ops, itself) {
 			continue
 		}
 		row, exists := s.state().Get(key)
@@ -39,7 +39,7 @@ func (s *Store) markUsedNamespaces(txn *logv1.Txn) error {
 		}
 		ns, err := object.Decode[corev1.Namespace](row)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if ns.DeletionTimestamp != nil {
 			continue // guardNamespaces rejects the write
@@ -47,11 +47,11 @@ func (s *Store) markUsedNamespaces(txn *logv1.Txn) error {
 		markUsed(ns)
 		op, err := object.Put(ns, row.Version)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		txn.Ops = append(txn.Ops, op)
+		ops = append(ops, op)
 	}
-	return nil
+	return ops, nil
 }
 
 // withSystemNamespaces prepends manifests for the missing system namespaces that list uses.

@@ -40,7 +40,7 @@ func TestSystemNamespacesCreatedOnUse(t *testing.T) {
 			t.Errorf("%s (-want +got):\n%s", step.text, diff)
 		}
 	}
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: kube}}"), ApplyOptions{}); err == nil {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: kube}}"), ApplyOptions{}); err == nil {
 		t.Error("a missing non-system namespace was created")
 	}
 }

@@ -24,7 +24,7 @@ func TestVolumesKeepTheSettingsOfADeletedNamespace(t *testing.T) {
 		put(t, s, v, 0)
 	}
 	kind, _ := object.KindNamed(object.KindNamespace)
-	if _, err := s.Delete(t.Context(), kind, "", "shop", -1); err != nil {
+	if _, err := s.deleteNamed(t.Context(), kind, "", "shop", -1); err != nil {
 		t.Fatal(err)
 	}
 	for volume, want := range map[string]string{

@@ -20,15 +20,15 @@ import (
 // it is an operator, it still reads its configuration live, because operators write Secrets that
 // their own Pods mount.
 func (s *Store) markOperated(w *write) error {
-	if w.before != nil || w.kind.Name == object.KindPod || s.cfg.Format != nil && s.cfg.Format() < core.FormatKubernetesAPI {
+	if w.before != nil || w.kind.Name == object.KindPod || s.format() < core.FormatKubernetesAPI {
 		return nil
 	}
 	template, _ := object.PodTemplateOf(w.next)
 	account := state.Key{Kind: object.KindServiceAccount, Namespace: w.next.GetNamespace(), Name: core.AccountOf(template.Spec)}
 	bound := s.authorizer.HasBinding(account.Namespace, account.Name) ||
-		slices.ContainsFunc(w.set, func(m manifest.Manifest) bool { return bindsAccount(m.Object, account) })
+		slices.ContainsFunc(w.batch.given, func(m manifest.Manifest) bool { return bindsAccount(m.Object, account) })
 	annotations := map[string]string{}
-	if len(w.next.GetOwnerReferences()) > 0 || w.by.Kubernetes && (w.by.Account || bound) {
+	if len(w.next.GetOwnerReferences()) > 0 || w.by.DetectOperators && (w.by.Account || bound) {
 		annotations[apps.AnnotationOperated] = "true"
 	} else if !bound || w.kind.Name != object.KindDeployment {
 		return nil
@@ -42,7 +42,7 @@ func (s *Store) markOperated(w *write) error {
 }
 
 // warnNotEnforced warns that an admission policy or its binding has no effect.
-func (*Store) warnNotEnforced(set *applySet, i int) ([]string, error) {
+func (*Store) warnNotEnforced(set *changeSet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
 	return []string{object.KindOf(obj).Singular + "/" + obj.GetName() + " " + admissionpolicy.NotEnforced}, nil
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -33,17 +32,14 @@ func (s *Store) OwnerKeys(ref *metav1.OwnerReference, namespace string) []state.
 	}
 }
 
-func isBuiltin(key state.Key) bool {
-	_, system := scheduling.System[key.Name]
-	return system && key.Kind == object.KindPriorityClass || authz.IsBuiltin(key)
-}
+func isBuiltin(key state.Key) bool { return isSystemClass(key) || authz.IsBuiltin(key) }
 
 // checkOwnersExist rejects a new reference to a missing owner, because the garbage collector would
 // delete the object at once. Manifests that were exported from another cluster have such
 // references. Clients of the Kubernetes API are exempt, as in Kubernetes.
 func (s *Store) checkOwnersExist(w *write) error {
 	refs := w.next.GetOwnerReferences()
-	if w.by.Kubernetes || len(refs) == 0 {
+	if w.by.AllowMissingOwners || len(refs) == 0 {
 		return nil
 	}
 	existing := map[string]bool{}

@@ -26,7 +26,7 @@ func TestApplyRejectsMissingOwner(t *testing.T) {
 		{"builtin", "apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, name: view, uid: a", false},
 	} {
 		list := manifests(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: "+tt.name+", ownerReferences: [{"+tt.ref+"}]}}")
-		_, err := c.Apply(t.Context(), Writer{}, list, ApplyOptions{})
+		_, err := c.Apply(t.Context(), admin, list, ApplyOptions{})
 		if (err != nil) != tt.rejected || err != nil && !strings.Contains(err.Error(), "would be deleted at once") {
 			t.Errorf("%s: got error %v, want rejected = %v", tt.name, err, tt.rejected)
 		}
@@ -38,11 +38,11 @@ func TestKubernetesNamespacesCannotBeDeleted(t *testing.T) {
 	c := newKubeClient(t)
 	for _, name := range []string{"kube-system", "kube-public"} {
 		key := object.KeyOf(c.create("{kind: Namespace, metadata: {name: " + name + "}}"))
-		_, err := c.Remove(t.Context(), Writer{Kubernetes: true}, key, DeleteOptions{})
+		_, err := c.remove(t.Context(), Writer{Source: FromKubernetes, Conventions: KubernetesConventions, Can: Unrestricted}, key, DeleteOptions{})
 		if refusal := (*Error)(nil); !errors.As(err, &refusal) || refusal.Reason != Forbidden {
 			t.Errorf("%s: got error %v, want Forbidden", name, err)
 		}
-		if _, err := c.Remove(t.Context(), Writer{}, key, DeleteOptions{}); err != nil {
+		if _, err := c.remove(t.Context(), admin, key, DeleteOptions{}); err != nil {
 			t.Errorf("%s: delete with skein's API: %v", name, err)
 		}
 	}
@@ -66,7 +66,7 @@ func TestBarePodWaitsForServiceAccount(t *testing.T) {
 	if got := core.AwaitedAccount(c.create("{kind: Pod, metadata: {name: client}, " + spec).(*corev1.Pod)); got != "robot" {
 		t.Errorf("a client's Pod waits for %q, want robot", got)
 	}
-	done, err := c.Apply(t.Context(), Writer{}, manifests(t, "{apiVersion: v1, kind: Pod, metadata: {name: applied}, "+spec), ApplyOptions{})
+	done, err := c.Apply(t.Context(), admin, manifests(t, "{apiVersion: v1, kind: Pod, metadata: {name: applied}, "+spec), ApplyOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -61,12 +61,12 @@ func (o sharedObject) put(d *appsv1.Deployment) {
 }
 
 func (o sharedObject) apply(user, text string, opt ApplyOptions) error {
-	_, err := o.s.Apply(o.t.Context(), Writer{Name: user + " (skein apply)"}, manifests(o.t, text), opt)
+	_, err := o.s.Apply(o.t.Context(), Writer{Name: user + " (skein apply)", Can: Unrestricted}, manifests(o.t, text), opt)
 	return err
 }
 
 func (o sharedObject) write(d *appsv1.Deployment) error {
-	_, err := o.s.Write(o.t.Context(), Writer{Kubernetes: true}, WriteRequest{Object: d, Expect: object.Version(d)})
+	_, err := o.s.Write(o.t.Context(), Writer{Source: FromKubernetes, Conventions: KubernetesConventions, Can: Unrestricted}, WriteRequest{Object: d, Expect: object.Version(d)})
 	return err
 }
 
@@ -254,7 +254,7 @@ func BenchmarkApplyChange(b *testing.B) {
 		}
 	}
 	for i := 0; b.Loop(); i++ {
-		if _, err := s.Apply(b.Context(), Writer{Name: "anna (skein apply)"}, versions[i%2], ApplyOptions{}); err != nil {
+		if _, err := s.Apply(b.Context(), Writer{Name: "anna (skein apply)", Can: Unrestricted}, versions[i%2], ApplyOptions{}); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -23,7 +23,7 @@ func (e *deniedError) Unwrap() error { return e.cause }
 // can returns an error unless the writer may perform an action.
 func (w Writer) can(a authz.Attributes) error {
 	if w.Can == nil {
-		return nil
+		return &deniedError{errorf(Forbidden, "", "the writer has no permissions")}
 	}
 	if err := w.Can(a); err != nil {
 		return &deniedError{err}
@@ -37,6 +37,14 @@ func checkApply(by Writer, key state.Key, exists bool) error { //nolint:revive /
 		return by.can(authz.OnKey("patch", key))
 	}
 	return by.can(authz.OnKey("create", key))
+}
+
+// checkMayApply calls checkApply for a manifest. The callers of other changes authorize them.
+func (w *write) checkMayApply() error {
+	if w.manifest == nil {
+		return nil
+	}
+	return checkApply(w.by, w.Key, w.before != nil)
 }
 
 // checkCompare returns an error unless the writer may learn how a manifest compares with the

@@ -99,8 +99,8 @@ func bindsAccount(obj object.Object, account state.Key) bool {
 // applyPodAccount is the step that calls ApplyAccount for Pods that users create.
 func (s *Store) applyPodAccount(w *write) error {
 	pod, ok := w.next.(*corev1.Pod)
-	if ok && w.before == nil && (s.cfg.Format == nil || s.cfg.Format() >= podspec.FormatDefaultToken) {
-		applyAccount(s.state(), s.authorizer, pod, pod, w.set)
+	if ok && w.before == nil && (s.format() >= podspec.FormatDefaultToken) {
+		applyAccount(s.state(), s.authorizer, pod, pod, w.batch.given)
 	}
 	return nil
 }

@@ -19,10 +19,10 @@ func TestPodGetsPullSecretsOfItsAccount(t *testing.T) {
 {apiVersion: v1, kind: Pod, metadata: {name: inherited}, spec: {serviceAccountName: a, containers: [{name: c, image: "i:1"}]}}
 ---
 {apiVersion: v1, kind: Pod, metadata: {name: own}, spec: {serviceAccountName: a, imagePullSecrets: [{name: own}], containers: [{name: c, image: "i:1"}]}}`
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	again, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+	again, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 	if err != nil || again.Results[1].Action != manifest.Unchanged {
 		t.Fatalf("second Apply() = %+v, %v; want the Pod unchanged", again, err)
 	}

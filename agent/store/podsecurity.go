@@ -14,7 +14,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // decodeNamespace returns the Namespace in row, or nil if row is nil.
@@ -36,7 +35,7 @@ func (s *Store) namespaceAfter(by Writer, name string, set []manifest.Manifest) 
 	stored := ns
 	for i := range set {
 		// A manifest may include a namespace that the writer cannot change; see marksProjectOnly.
-		if given, ok := set[i].Object.(*corev1.Namespace); ok && given.Name == name && (by.restoring || checkApply(by, key, exists) == nil) {
+		if given, ok := set[i].Object.(*corev1.Namespace); ok && given.Name == name && (by.Source == FromRestore || checkApply(by, key, exists) == nil) {
 			ns = given.DeepCopy()
 			s.setLabelActive(by, ns, stored)
 		}
@@ -45,7 +44,7 @@ func (s *Store) namespaceAfter(by Writer, name string, set []manifest.Manifest) 
 }
 
 func (s *Store) enforcesPodSecurity() bool {
-	return s.cfg.Format == nil || s.cfg.Format() >= podsecurity.FormatEnforced
+	return s.format() >= podsecurity.FormatEnforced
 }
 
 // setLabelActive decides whether the enforce label of next is in effect. old may be nil.
@@ -53,7 +52,7 @@ func (s *Store) setLabelActive(by Writer, next, old *corev1.Namespace) {
 	unchanged := old != nil && old.Labels[podsecurity.LabelEnforce] == next.Labels[podsecurity.LabelEnforce]
 	active := unchanged && podsecurity.IsActive(old)
 	switch {
-	case by.restoring: // a restored label keeps the state that it was saved with
+	case by.exempt(ruleActivation): // a restored label keeps the state that it was saved with
 		active = active || podsecurity.IsActive(next)
 	case !unchanged:
 		podsecurity.SetActive(next, true)
@@ -70,7 +69,7 @@ func (s *Store) admitNamespace(w *write) error {
 	if err != nil {
 		return err
 	}
-	if errs := podsecurity.Validate(next, old); len(errs) > 0 && !w.by.restoring {
+	if errs := podsecurity.Validate(next, old); len(errs) > 0 && !w.by.exempt(rulePolicies) {
 		return &Error{Reason: Invalid, Causes: errs, Message: errs.ToAggregate().Error() + nothingChanged}
 	}
 	s.setLabelActive(w.by, next, old)
@@ -87,7 +86,7 @@ func (s *Store) admitNamespace(w *write) error {
 // not to templates; controller.Admission applies it to the Pods that controllers create.
 func (s *Store) checkPodSecurity(w *write) error {
 	key := object.KeyOf(w.next)
-	ns, err := s.namespaceAfter(w.by, key.Namespace, w.set)
+	ns, err := s.namespaceAfter(w.by, key.Namespace, w.batch.given)
 	if err != nil {
 		return err
 	}
@@ -97,7 +96,7 @@ func (s *Store) checkPodSecurity(w *write) error {
 	var violations []violation
 	for _, p := range object.PrivilegesOf(w.next) {
 		if !p.AllowedBy(ns) {
-			violations = append(violations, violation{Privilege: p, key: key, namespace: ns, kubernetes: w.by.Kubernetes})
+			violations = append(violations, violation{Privilege: p, key: key, namespace: ns, kubectl: w.by.KubectlHints})
 		}
 	}
 	if len(violations) > 0 {
@@ -117,7 +116,7 @@ func (s *Store) checkPodSecurity(w *write) error {
 // label can be restored, and can be changed except for its images.
 func enforceStandard(w *write, ns *corev1.Namespace) error {
 	pod, ok := w.next.(*corev1.Pod)
-	if !ok || w.by.restoring {
+	if !ok || w.by.exempt(rulePolicies) {
 		return nil
 	}
 	why := podsecurity.Enforce(ns, pod)
@@ -149,7 +148,7 @@ func sameImages(a, b *corev1.PodSpec) bool {
 // traffic. Other writers can already run Pods in the namespaces that those policies protect.
 func checkHostNetwork(w *write, ns *corev1.Namespace) error {
 	template, _ := object.PodTemplateOf(w.next)
-	if !template.Spec.HostNetwork || w.by.restoring || (object.Privilege{Policy: object.AnnotationPrivileged}).AllowedBy(ns) {
+	if !template.Spec.HostNetwork || w.by.exempt(rulePolicies) || (object.Privilege{Policy: object.AnnotationPrivileged}).AllowedBy(ns) {
 		return nil
 	}
 	key := object.KeyOf(w.next)
@@ -186,6 +185,7 @@ func (s *Store) InactivePodSecurity() (out []*corev1.Namespace) {
 // label was inactive.
 func (s *Store) ActivatePodSecurity(ctx context.Context, by Writer, key state.Key) (changed bool, err error) {
 	name := key.Name
+	key = state.Key{Kind: object.KindNamespace, Name: name}
 	if !s.enforcesPodSecurity() {
 		return false, errorf(Refused, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
 			"Pod Security labels cannot be activated while a node is down or runs an older version%s", nothingChanged)
@@ -193,31 +193,19 @@ func (s *Store) ActivatePodSecurity(ctx context.Context, by Writer, key state.Ke
 	if err := by.can(changePodPolicy(name)); err != nil {
 		return false, err
 	}
-	kind, _ := object.KindNamed(object.KindNamespace)
-	_, err = s.Commit(ctx, func() (*logv1.Txn, error) {
-		row, err := s.Get(kind, "", name, name)
-		if err != nil {
-			return nil, err
-		}
-		ns, err := decodeNamespace(row)
-		if err != nil {
-			return nil, err
-		}
-		if changed = podsecurity.AwaitsActivation(ns); !changed {
-			if podsecurity.IsActive(ns) {
-				return &logv1.Txn{}, nil
-			}
+	result, err := s.Change(ctx, by.From(FromActivation), Options{}, Change{Key: key, MustExist: true, Edit: func(live object.Object) (object.Object, error) {
+		ns := live.(*corev1.Namespace)
+		if !podsecurity.AwaitsActivation(ns) && !podsecurity.IsActive(ns) {
 			return nil, errorf(Invalid, "set it to privileged, baseline or restricted", "namespace %q has no valid label %s", name, podsecurity.LabelEnforce)
 		}
 		podsecurity.SetActive(ns, true)
-		op, err := object.Put(ns, row.Version)
-		return &logv1.Txn{Ops: []*logv1.Op{op}}, err
-	})
-	return changed, err
+		return ns, nil
+	}})
+	return result.Action == manifest.Configured, err
 }
 
 // warnPodSecurity warns about a Pod or template that violates the namespace's warn or enforce level.
-func (s *Store) warnPodSecurity(set *applySet, i int) ([]string, error) {
+func (s *Store) warnPodSecurity(set *changeSet, i int) ([]string, error) {
 	obj := set.out.Objects[i]
 	ns, err := s.namespaceAfter(set.by, obj.GetNamespace(), set.given)
 	if err != nil {
@@ -233,7 +221,7 @@ func (s *Store) warnPodSecurity(set *applySet, i int) ([]string, error) {
 
 // warnPodSecurityLabels warns about labels that have no effect, and about existing Pods that violate
 // a new enforce level.
-func (s *Store) warnPodSecurityLabels(set *applySet, i int) (warnings []string, err error) {
+func (s *Store) warnPodSecurityLabels(set *changeSet, i int) (warnings []string, err error) {
 	ns := set.out.Objects[i].(*corev1.Namespace)
 	prefix := "namespace/" + ns.Name + ": "
 	for _, key := range podsecurity.UnknownLabels(ns) {

@@ -72,17 +72,17 @@ func TestPodSecurityModes(t *testing.T) {
 		"invalid version":  {opsWith("warn-version: '1.30'"), `must be "latest" or "v1.x"`},
 		"unknown mode":     {opsWith("enforced: baseline"), "has no effect"},
 	} {
-		t.Run(name, func(t *testing.T) { wantApply(t, newStore(), Writer{}, tt.text, tt.want) })
+		t.Run(name, func(t *testing.T) { wantApply(t, newStore(), admin, tt.text, tt.want) })
 	}
 }
 
 func TestPodThatPredatesTheLabel(t *testing.T) {
 	s := newStore()
 	pod := opsPod("p", "")
-	wantApply(t, s, Writer{}, opsWith()+pod, "")
-	wantApply(t, s, Writer{}, opsWith("enforce: restricted"), "cannot be replaced: p")
-	wantApply(t, s, Writer{}, strings.Replace(pod, "name: p,", "name: p, labels: {a: b},", 1), "warning: pod/p would violate")
-	wantApply(t, s, Writer{}, strings.Replace(pod, "i:1", "i:2", 1), "error: ")
+	wantApply(t, s, admin, opsWith()+pod, "")
+	wantApply(t, s, admin, opsWith("enforce: restricted"), "cannot be replaced: p")
+	wantApply(t, s, admin, strings.Replace(pod, "name: p,", "name: p, labels: {a: b},", 1), "warning: pod/p would violate")
+	wantApply(t, s, admin, strings.Replace(pod, "i:1", "i:2", 1), "error: ")
 }
 
 func TestEditorCannotRelaxPodSecurity(t *testing.T) {
@@ -90,8 +90,8 @@ func TestEditorCannotRelaxPodSecurity(t *testing.T) {
 	wantApply(t, s, by, opsWith("enforce: privileged")+opsPod("p", hostAccess), "does not allow")
 	wantApply(t, s, by, opsWith("enforce: privileged"), "is inactive")
 	wantApply(t, s, by, opsPod("host", "hostNetwork: true"), "")
-	wantApply(t, s, Writer{}, opsWith("enforce: privileged", "audit: baseline"), "is inactive")
-	wantApply(t, s, Writer{}, opsPod("p", hostAccess), "does not allow")
+	wantApply(t, s, admin, opsWith("enforce: privileged", "audit: baseline"), "is inactive")
+	wantApply(t, s, admin, opsPod("p", hostAccess), "does not allow")
 	wantApply(t, s, by, opsWith("enforce: restricted", "audit: baseline"), "existing Pods violate")
 	wantApply(t, s, by, opsPod("p", ""), "violates")
 	for _, labels := range [][]string{
@@ -118,8 +118,8 @@ func TestOldPodSecurityLabelsOnlyWarn(t *testing.T) {
 					put(t, s, old, 0)
 				case "mixed releases":
 					s.cfg.Format = func() uint32 { return podsecurity.FormatEnforced - 1 }
-					wantApply(t, s, Writer{}, opsWith("enforce: "+level), "after all nodes are upgraded")
-					if _, err := s.ActivatePodSecurity(t.Context(), Writer{}, opsKey); err == nil {
+					wantApply(t, s, admin, opsWith("enforce: "+level), "after all nodes are upgraded")
+					if _, err := s.ActivatePodSecurity(t.Context(), admin, opsKey); err == nil {
 						t.Error("ActivatePodSecurity() succeeded before the upgrade was complete")
 					}
 					s.cfg.Format = nil
@@ -128,22 +128,22 @@ func TestOldPodSecurityLabelsOnlyWarn(t *testing.T) {
 					put(t, source, old, 0)
 					restoreAll(t, source, s)
 				}
-				wantApply(t, s, Writer{}, opsWith("enforce: "+level), "skein auth activate namespace/ops")
-				wantApply(t, s, Writer{}, opsPod("a", tt.spec), tt.before)
+				wantApply(t, s, admin, opsWith("enforce: "+level), "skein auth activate namespace/ops")
+				wantApply(t, s, admin, opsPod("a", tt.spec), tt.before)
 				if got := s.InactivePodSecurity(); len(got) != 1 || len(object.PoliciesOf(got[0])) > 0 {
 					t.Fatalf("InactivePodSecurity() = %v, want one namespace that grants nothing", got)
 				}
 				if _, err := s.ActivatePodSecurity(t.Context(), Writer{Can: editor(errors.New("denied"))}, opsKey); err == nil {
 					t.Error("an editor activated the label")
 				}
-				if changed, err := s.ActivatePodSecurity(t.Context(), Writer{}, opsKey); !changed || err != nil {
+				if changed, err := s.ActivatePodSecurity(t.Context(), admin, opsKey); !changed || err != nil {
 					t.Fatalf("ActivatePodSecurity() = %t, %v", changed, err)
 				}
-				wantApply(t, s, Writer{}, opsPod("b", tt.spec), tt.after)
+				wantApply(t, s, admin, opsPod("b", tt.spec), tt.after)
 
 				restored := newStore()
 				restoreAll(t, s, restored)
-				wantApply(t, restored, Writer{}, opsPod("c", tt.spec), tt.after)
+				wantApply(t, restored, admin, opsPod("c", tt.spec), tt.after)
 				row, _ := restored.state().Get(opsKey)
 				ns, _ := decodeNamespace(row)
 				if grants := object.PoliciesOf(ns); slices.Contains(grants, object.AnnotationHostPath) != (level == "privileged") {
@@ -168,7 +168,7 @@ func restoreAll(t *testing.T, from, to *Store) {
 			prerequisites = append(prerequisites, item.Manifest)
 		}
 	}
-	if _, err := to.Restore(t.Context(), Writer{}, saved, prerequisites, false); err != nil {
+	if _, err := to.Restore(t.Context(), admin, saved, prerequisites, false); err != nil {
 		t.Fatalf("restore: %v", err)
 	}
 }

@@ -36,19 +36,15 @@ func (s *Store) missingClass(spec *corev1.PodSpec, set []manifest.Manifest) stri
 	return "priorityclass " + name + " does not exist; create it, or remove priorityClassName"
 }
 
-// planSystemClass returns the plan for a built-in PriorityClass, or nil for any other object.
-// Validation ensures that the manifest matches the built-in class, so nothing is stored.
-func planSystemClass(key state.Key) (*objectPlan, error) {
-	if _, builtin := scheduling.System[key.Name]; !builtin || key.Kind != object.KindPriorityClass {
-		return nil, nil
-	}
-	class, err := object.DecodeAny(systemClasses(key.Name)[0])
-	return &objectPlan{old: class, next: class, result: Result{Key: key, Action: manifest.Unchanged}}, err
+// isSystemClass reports whether key identifies a built-in PriorityClass.
+func isSystemClass(key state.Key) bool {
+	_, builtin := scheduling.System[key.Name]
+	return builtin && key.Kind == object.KindPriorityClass
 }
 
 // warnDefaultClass warns if several PriorityClasses set globalDefault, and names the one that
 // applies.
-func (s *Store) warnDefaultClass(set *applySet, i int) ([]string, error) {
+func (s *Store) warnDefaultClass(set *changeSet, i int) ([]string, error) {
 	if set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
 	}

@@ -42,7 +42,7 @@ func TestApplySystemPriorityClasses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	done, err := s.Apply(t.Context(), Writer{}, manifests(t, string(listed)), ApplyOptions{})
+	done, err := s.Apply(t.Context(), admin, manifests(t, string(listed)), ApplyOptions{})
 	if err != nil || len(done.Results) != 2 || done.Results[0].Action != manifest.Unchanged || len(s.state().List(object.KindPriorityClass, "", "")) > 0 {
 		t.Errorf("Apply() = %+v, %v; want both unchanged, and nothing stored", done, err)
 	}
@@ -66,7 +66,7 @@ func TestMultipleDefaultPriorityClasses(t *testing.T) {
 			"the lowest value: low (5)"},
 	} {
 		text := fmt.Sprintf("{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, metadata: {name: %s}, value: %d, globalDefault: true}", tt.name, tt.value)
-		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+		done, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -24,7 +24,7 @@ func marksProjectOnly(by Writer, m *manifest.Manifest, row *state.Row) bool {
 	}
 	old, err := object.Decode[corev1.Namespace](row)
 	if err != nil {
-		return false // planUpdate reports the error
+		return false // the merge reports the error
 	}
 	annotations := maps.Clone(ns.Annotations)
 	delete(annotations, object.AnnotationProject)
@@ -40,27 +40,17 @@ func includes(all, some map[string]string) bool {
 	return true
 }
 
-// planProjectMarker sets the annotations of m on the namespace in row. Unlike an apply, it removes
-// nothing that an administrator's manifest has set.
-func (s *Store) planProjectMarker(by Writer, m *manifest.Manifest, row *state.Row) (*objectPlan, error) {
-	old, err := object.Decode[corev1.Namespace](row)
-	if err != nil {
-		return nil, err
+// markProject sets the annotations of m on the namespace. Unlike a merge, it removes nothing that an
+// administrator's manifest has set.
+func markProject(w *write, m *manifest.Manifest) error {
+	next := w.old.(*corev1.Namespace).DeepCopy()
+	if w.next = next; includes(next.Annotations, m.Object.GetAnnotations()) {
+		return nil
 	}
-	next := old.DeepCopy()
-	out := &objectPlan{old: old, next: next, result: Result{Key: row.Key, Action: manifest.Unchanged, Version: row.Version, Generation: old.Generation}}
 	for key, value := range m.Object.GetAnnotations() {
-		if current, ok := old.Annotations[key]; !ok || current != value {
-			metav1.SetMetaDataAnnotation(&next.ObjectMeta, key, value)
-			out.result.Action = manifest.Configured
-		}
+		metav1.SetMetaDataAnnotation(&next.ObjectMeta, key, value)
 	}
-	if out.result.Action == manifest.Unchanged {
-		return out, nil
-	}
-	if _, _, err := m.Update(row); err != nil { // validates the annotation's size
-		return nil, err
-	}
-	out.op, err = s.admit(by, next, nil, row, nil)
-	return out, err
+	w.setNext(next, manifest.Configured)
+	_, _, err := m.Update(w.before) // validates the annotation's size
+	return err
 }

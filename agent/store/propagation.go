@@ -14,7 +14,7 @@ import (
 
 // SupportsPropagation reports whether all nodes support foreground and orphan deletion.
 func (s *Store) SupportsPropagation() bool {
-	return s.cfg.Format == nil || s.cfg.Format() >= object.FormatFinalizers
+	return s.format() >= object.FormatFinalizers
 }
 
 // setPropagation returns the write that gives an object the finalizer of a propagation policy, on

@@ -37,7 +37,7 @@ func TestPublishedStorageManifests(t *testing.T) {
 		all, err := manifest.Parse(name, text, "")
 		var done *Applied
 		if err == nil {
-			done, err = s.Apply(t.Context(), Writer{}, all, ApplyOptions{})
+			done, err = s.Apply(t.Context(), admin, all, ApplyOptions{})
 		}
 		if err != nil {
 			fmt.Fprintf(&b, "refused: %v\n", err)

@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -28,14 +29,7 @@ func (s *Store) WithUsage(row *state.Row) *state.Row {
 	if err != nil {
 		return row
 	}
-	pods := func(yield func(*corev1.Pod) bool) {
-		for _, podRow := range s.state().List(object.KindPod, q.Namespace, "") {
-			if p, err := object.Decode[corev1.Pod](podRow); err == nil && !yield(p) {
-				return
-			}
-		}
-	}
-	quota.SetUsed(q, pods, func(c quota.Count) int64 { return sum(c, countedRows(s.state(), c, q.Namespace)) })
+	quota.SetUsed(q, s.podsIn(q.Namespace), func(c quota.Count) int64 { return sum(c, countedRows(s.state(), c, q.Namespace)) })
 	enc, err := object.Encode(q)
 	if err != nil {
 		return row
@@ -43,6 +37,16 @@ func (s *Store) WithUsage(row *state.Row) *state.Row {
 	out := *row
 	out.Body = enc.GetBody()
 	return &out
+}
+
+func (s *Store) podsIn(namespace string) iter.Seq[*corev1.Pod] {
+	return func(yield func(*corev1.Pod) bool) {
+		for _, row := range s.state().List(object.KindPod, namespace, "") {
+			if p, err := object.Decode[corev1.Pod](row); err == nil && !yield(p) {
+				return
+			}
+		}
+	}
 }
 
 // countedRows returns the rows in a namespace that a quota entry counts.
@@ -179,7 +183,7 @@ func checkCounts(store *state.Store, q *corev1.ResourceQuota, ops []*logv1.Op, k
 
 // warnBlockedPods warns if an object's Pods cannot start in the namespace's current state: they
 // violate a LimitRange, omit a resource that a quota limits, or name a missing PriorityClass.
-func (s *Store) warnBlockedPods(set *applySet, i int) ([]string, error) {
+func (s *Store) warnBlockedPods(set *changeSet, i int) ([]string, error) {
 	if set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
 	}

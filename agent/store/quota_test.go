@@ -25,23 +25,23 @@ func configMap(name string) string {
 func TestCountQuota(t *testing.T) {
 	s := newStore()
 	for _, text := range []string{teamQuota, configMap("a"), configMap("b")} {
-		if _, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{}); err != nil {
+		if _, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	_, err := s.Apply(t.Context(), Writer{}, manifests(t, configMap("c")+"\n---\n"+configMap("d")), ApplyOptions{})
+	_, err := s.Apply(t.Context(), admin, manifests(t, configMap("c")+"\n---\n"+configMap("d")), ApplyOptions{})
 	var storeErr *Error
 	const want = `quota "team" in namespace default limits configmaps to 3, but this request would raise usage to 4 (currently 2); nothing was changed`
 	if !errors.As(err, &storeErr) || storeErr.Message != want || !strings.Contains(storeErr.Hint, "skein get configmaps") {
 		t.Errorf("two more ConfigMaps: got %v, want %s", err, want)
 	}
 	for _, name := range []string{"c", "a"} { // the last one that fits, and an existing one
-		if _, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(configMap(name), "a: b", "a: c", 1)), ApplyOptions{}); err != nil {
+		if _, err := s.Apply(t.Context(), admin, manifests(t, strings.Replace(configMap(name), "a: b", "a: c", 1)), ApplyOptions{}); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	claim := "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 4Gi}}}}"
-	if _, err = s.Apply(t.Context(), Writer{}, manifests(t, claim), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "limits requests.storage to 3Gi, but this request would raise usage to 4Gi (currently 0)") {
+	if _, err = s.Apply(t.Context(), admin, manifests(t, claim), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "limits requests.storage to 3Gi, but this request would raise usage to 4Gi (currently 0)") {
 		t.Errorf("oversized claim: Apply() = %v, want a quota error", err)
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindResourceQuota, Namespace: DefaultNamespace, Name: "team"})
@@ -56,7 +56,7 @@ func TestCountQuota(t *testing.T) {
 
 func TestCountQuotaConcurrent(t *testing.T) {
 	s := newStore()
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, teamQuota), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, teamQuota), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	var passed atomic.Int32
@@ -64,7 +64,7 @@ func TestCountQuotaConcurrent(t *testing.T) {
 	for i := range 30 {
 		set := manifests(t, configMap(fmt.Sprint("c", i)))
 		group.Go(func() {
-			if _, err := s.Apply(t.Context(), Writer{}, set, ApplyOptions{}); err == nil {
+			if _, err := s.Apply(t.Context(), admin, set, ApplyOptions{}); err == nil {
 				passed.Add(1)
 			}
 		})
@@ -77,17 +77,17 @@ func TestCountQuotaConcurrent(t *testing.T) {
 
 func TestQuotaMissingLimitWarning(t *testing.T) {
 	s := newStore()
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, teamQuota), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, teamQuota), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	web := `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {selector: {matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: front, image: i}]}}}}`
-	done, err := s.Apply(t.Context(), Writer{}, manifests(t, web), ApplyOptions{})
+	done, err := s.Apply(t.Context(), admin, manifests(t, web), ApplyOptions{})
 	const want = `deployment/web: its Pods will not start: quota "team" in namespace default constrains limits.memory, but container front sets none: add resources.limits.memory`
 	if err != nil || len(done.Results[0].Warnings) != 1 || done.Results[0].Warnings[0] != want {
 		t.Errorf("apply: got %q, %v; want %q", done.Results[0].Warnings, err, want)
 	}
 	limited := strings.Replace(web, "image: i", "image: i, resources: {limits: {memory: 1Gi}}", 1)
-	if done, err = s.Apply(t.Context(), Writer{}, manifests(t, limited), ApplyOptions{}); err != nil || len(done.Results[0].Warnings) != 0 {
+	if done, err = s.Apply(t.Context(), admin, manifests(t, limited), ApplyOptions{}); err != nil || len(done.Results[0].Warnings) != 0 {
 		t.Errorf("with a limit: Apply() = %q, %v; want no warnings", done.Results[0].Warnings, err)
 	}
 }
@@ -96,7 +96,7 @@ func TestQuotaCountsReplicationControllers(t *testing.T) {
 	s := newStore()
 	apply(t, s, `{apiVersion: v1, kind: ResourceQuota, metadata: {name: team}, spec: {hard: {replicationcontrollers: 0, resourcequotas: 1}}}`)
 	rc := `{apiVersion: v1, kind: ReplicationController, metadata: {name: x}, spec: {template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: i}]}}}}`
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, rc), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "limits count/replicationcontrollers to 0") {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, rc), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "limits count/replicationcontrollers to 0") {
 		t.Errorf("got %v, want a quota error", err)
 	}
 }
@@ -116,7 +116,7 @@ func TestStoredObjectsValidOnOlderLeader(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newStore()
 			for _, action := range []string{manifest.Created, manifest.Unchanged} {
-				done, err := s.Apply(t.Context(), Writer{}, manifests(t, tt.text), ApplyOptions{})
+				done, err := s.Apply(t.Context(), admin, manifests(t, tt.text), ApplyOptions{})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -11,7 +11,7 @@ func (s *Store) checkRanges(w *write) error {
 		return w.manifest.RejectAll(problems)
 	}
 	first := problems[0]
-	if w.by.restoring {
+	if w.saved != nil {
 		first.Hint = "create the cluster with the --pod-cidr and --service-cidr of the original cluster"
 	}
 	return withField(first.Path, errorf(Invalid, first.Hint, "%s%s", first.Msg, nothingChanged))

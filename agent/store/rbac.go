@@ -14,14 +14,13 @@ import (
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/rbac"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
 // Authorizer returns an authorizer for the store's roles and bindings.
 func (s *Store) Authorizer() *authz.Authorizer { return s.authorizer }
 
 func (s *Store) enforcesBindings() bool {
-	return s.cfg.Format == nil || s.cfg.Format() >= rbac.FormatEnforced
+	return s.format() >= rbac.FormatEnforced
 }
 
 // checkNotBuiltinRole rejects changing a built-in role or binding.
@@ -40,7 +39,7 @@ func (s *Store) admitRBAC(by Writer, obj object.Object, before *state.Row, set [
 	if !slices.Contains(authz.Selectors(), state.Selector{Kind: key.Kind}) {
 		return nil
 	}
-	if err := checkNotBuiltinRole(key); err != nil && !by.restoring { // earlier releases accepted these names
+	if err := checkNotBuiltinRole(key); err != nil && !by.exempt(rulePolicies) { // earlier releases accepted these names
 		return err
 	}
 	var old object.Object
@@ -63,7 +62,7 @@ func (s *Store) admitRBAC(by Writer, obj object.Object, before *state.Row, set [
 		}
 		return checkEscalation(by, key, authz.OnKey("escalate", key), possibleRules(role))
 	}
-	if !by.restoring { // a restored binding keeps the state that it was saved with
+	if !by.exempt(ruleActivation) { // a restored binding keeps the state that it was saved with
 		rbac.SetActive(obj, old == nil || rbac.IsActive(old))
 	}
 	if !s.enforcesBindings() {
@@ -141,35 +140,21 @@ func (s *Store) ActivateBinding(ctx context.Context, by Writer, key state.Key) (
 		return false, errorf(Refused, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
 			"bindings cannot be activated while a node is down or runs an older version%s", nothingChanged)
 	}
-	kind, _ := object.KindNamed(key.Kind)
-	_, err = s.Commit(ctx, func() (*logv1.Txn, error) {
-		row, err := s.Get(kind, key.Namespace, key.Name, key.Name)
-		if err != nil {
-			return nil, err
-		}
-		obj, err := object.DecodeAny(row)
-		if err != nil {
-			return nil, err
-		}
-		b, ok := authz.BindingOf(obj)
+	result, err := s.Change(ctx, by.From(FromActivation), Options{}, Change{Key: key, MustExist: true, Edit: func(live object.Object) (object.Object, error) {
+		b, ok := authz.BindingOf(live)
 		if !ok {
 			return nil, errorf(Invalid, "", "%s is not a RoleBinding or ClusterRoleBinding", describeKey(key))
 		}
-		if changed = !b.Active && !authz.IsBuiltin(key); !changed {
-			return &logv1.Txn{}, nil
+		if !b.Active && !authz.IsBuiltin(key) {
+			rbac.SetActive(live, true)
 		}
-		if err := s.checkBind(by, b, nil); err != nil {
-			return nil, err
-		}
-		rbac.SetActive(obj, true)
-		op, err := object.Put(obj, row.Version)
-		return &logv1.Txn{Ops: []*logv1.Op{op}}, err
-	})
-	return changed, err
+		return live, nil
+	}})
+	return result.Action == manifest.Configured, err
 }
 
 // warnInactiveBinding warns about an applied binding that grants nothing.
-func (s *Store) warnInactiveBinding(set *applySet, i int) ([]string, error) {
+func (s *Store) warnInactiveBinding(set *changeSet, i int) ([]string, error) {
 	b, ok := authz.BindingOf(set.out.Objects[i])
 	if !ok || b.Active {
 		return nil, nil

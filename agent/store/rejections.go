@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -30,9 +31,9 @@ type rejections struct {
 // A violation is a host privilege that an object requests and its namespace does not allow.
 type violation struct {
 	object.Privilege
-	key        state.Key
-	namespace  *corev1.Namespace // nil if it does not exist
-	kubernetes bool              // the writer is a client of the Kubernetes API
+	key       state.Key
+	namespace *corev1.Namespace // nil if it does not exist
+	kubectl   bool              // the hint is for kubectl
 }
 
 // A violationError is an Error caused by violations.
@@ -44,6 +45,15 @@ type violationError struct {
 func (e *violationError) Error() string { return e.cause.Message }
 
 func (e *violationError) Unwrap() error { return e.cause }
+
+// stopsRequest reports whether err makes it pointless to check further objects. After a webhook has
+// failed, each of them might wait for it too.
+func stopsRequest(err error) bool {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Reason == Conflict || e.fromWebhook
+	}
+	return err != nil && !errors.As(err, new(*manifest.Error)) && !errors.As(err, new(*deniedError))
+}
 
 // add records err and reports whether to continue with the next object.
 func (r *rejections) add(key state.Key, err error) bool {
@@ -61,7 +71,7 @@ func (r *rejections) add(key state.Key, err error) bool {
 		r.denied = append(r.denied, singular(key)+"/"+key.Name)
 	case errors.As(err, &violationErr):
 		r.violations = append(r.violations, violationErr.violations...)
-	case errors.As(err, &storeErr) && storeErr.Reason != Conflict:
+	case errors.As(err, &storeErr) && !stopsRequest(err):
 		same := func(e *Error) bool { return e.Message == storeErr.Message }
 		if !slices.ContainsFunc(r.others, same) {
 			r.others = append(r.others, storeErr)
@@ -112,21 +122,20 @@ func (r *rejections) err() error {
 
 // Precheck returns the reasons for which the objects would be rejected, or nil if there are none.
 // It ignores errors in the manifests' fields, because the manifests may be only partly parsed.
-func (s *Store) Precheck(by Writer, manifests []manifest.Manifest, opt ApplyOptions) error {
-	manifests, err := s.withSystemNamespaces(manifests)
+func (s *Store) Precheck(ctx context.Context, by Writer, manifests []manifest.Manifest, opt ApplyOptions) error {
+	set, _, err := s.newApplySet(by.From(fromPrecheck), manifests, opt)
 	if err != nil {
 		return err
 	}
-	set := &applySet{ApplyOptions: opt, by: by, manifests: manifests, given: manifests}
 	found := rejections{}
-	for i := range manifests {
-		m := &manifests[i]
+	for i := range set.manifests {
+		m := &set.manifests[i]
 		var err error
-		if m.Kind.Name == object.KindService { // planning a Service would allocate an address
+		if m.Kind.Name == object.KindService || m.Kind.Name == object.KindRouter { // their steps allocate addresses
 			_, exists := s.state().Get(m.Key())
-			err = cmp.Or(checkCompare(by, m.Key(), exists), s.checkNamespace(m.Key().Namespace, manifests))
-		} else {
-			_, err = s.planObject(set, m)
+			err = cmp.Or(checkCompare(by, m.Key(), exists), s.checkNamespace(m.Key().Namespace, set.manifests))
+		} else if !m.Untyped() {
+			_, err = s.planWrite(s.prepare(ctx, set, s.mergeChange(m)))
 		}
 		if !found.add(m.Key(), err) {
 			break
@@ -181,7 +190,7 @@ func grantHint(name string, violations []violation) string {
 			overwrite = " --overwrite"
 		}
 	}
-	if violations[0].kubernetes {
+	if violations[0].kubectl {
 		return "ask a cluster administrator to allow this with: kubectl " + args + overwrite
 	}
 	return `ask a user with the admin role to run "skein apply --allow", or to allow this in advance with: skein ` + args + overwrite

@@ -39,7 +39,7 @@ func withDefault(t *testing.T) *Store {
 
 func TestPrecheckReportsAllViolations(t *testing.T) {
 	s := withDefault(t)
-	err := s.Precheck(Writer{}, manifests(t, privilegedWorkloads+`
+	err := s.Precheck(t.Context(), admin, manifests(t, privilegedWorkloads+`
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: nowhere}}
 `), ApplyOptions{})

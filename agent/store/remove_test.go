@@ -29,14 +29,16 @@ func TestRemoveOptions(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		opt                DeleteOptions
+		expect             uint64
+		dry                bool
 		format             uint32
 		fails, gone, stays bool
 	}{
 		"plain":          {gone: true},
-		"preconditions":  {opt: DeleteOptions{UID: "c", Expect: 1}, gone: true},
+		"preconditions":  {opt: DeleteOptions{UID: "c"}, expect: 1, gone: true},
 		"other UID":      {opt: DeleteOptions{UID: "x"}, fails: true, stays: true},
-		"other version":  {opt: DeleteOptions{Expect: 7}, fails: true, stays: true},
-		"dry run":        {opt: DeleteOptions{DryRun: true}, gone: true, stays: true},
+		"other version":  {expect: 7, fails: true, stays: true},
+		"dry run":        {dry: true, gone: true, stays: true},
 		"foreground":     {opt: DeleteOptions{Propagation: metav1.DeletePropagationForeground}, stays: true},
 		"unknown policy": {opt: DeleteOptions{Propagation: "Sideways"}, fails: true, stays: true},
 		"during upgrade": {opt: DeleteOptions{Propagation: metav1.DeletePropagationOrphan}, format: 11, fails: true, stays: true},
@@ -47,7 +49,7 @@ func TestRemoveOptions(t *testing.T) {
 				s.cfg.Format = func() uint32 { return tt.format }
 			}
 			key := putObject(t, s, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "c", Namespace: DefaultNamespace, UID: "c"}})
-			got, err := s.Remove(t.Context(), Writer{}, key, tt.opt)
+			got, err := s.Change(t.Context(), admin, Options{DryRun: tt.dry}, Change{Key: key, Expect: tt.expect, Delete: &tt.opt})
 			_, stays := s.state().Get(key)
 			if (err != nil) != tt.fails || got.Gone != tt.gone || stays != tt.stays || err == nil && got.Object.GetName() != "c" {
 				t.Errorf("got %+v, %v, row stays = %v; want %+v", got, err, stays, tt)
@@ -76,19 +78,19 @@ func TestLastFinalizerRemovesRow(t *testing.T) {
 			s := newStore()
 			object.Default(tt.obj)
 			key := putObject(t, s, tt.obj)
-			first, err := s.Remove(t.Context(), Writer{}, key, DeleteOptions{Grace: tt.grace})
+			first, err := s.remove(t.Context(), admin, key, DeleteOptions{Grace: tt.grace})
 			if err != nil || first.Gone || first.Object.GetDeletionTimestamp() == nil {
 				t.Fatalf("got %+v, %v; want a marked object", first, err)
 			}
 			if pod, ok := first.Object.(*corev1.Pod); ok && core.PodStopped(pod) != tt.gone {
 				t.Errorf("stopped = %v, want %v", !tt.gone, tt.gone)
 			}
-			again, err := s.Remove(t.Context(), Writer{}, key, DeleteOptions{Grace: tt.grace})
+			again, err := s.remove(t.Context(), admin, key, DeleteOptions{Grace: tt.grace})
 			if err != nil || object.Version(again.Object) != object.Version(first.Object) {
 				t.Fatalf("got %+v, %v; want a second deletion to change nothing", again, err)
 			}
 			again.Object.SetFinalizers(nil)
-			last, err := s.Write(t.Context(), Writer{}, WriteRequest{Object: again.Object, Expect: object.Version(again.Object)})
+			last, err := s.Write(t.Context(), admin, WriteRequest{Object: again.Object, Expect: object.Version(again.Object)})
 			if _, stays := s.state().Get(key); err != nil || last.Gone != tt.gone || stays == tt.gone || last.Settles {
 				t.Errorf("got Gone = %v, row stays = %v, %v; want Gone = %v", last.Gone, stays, err, tt.gone)
 			}
@@ -100,16 +102,12 @@ func TestCreateRacesWithNamespaceDeletion(t *testing.T) {
 	t.Parallel()
 	s := newStore()
 	ns := putObject(t, s, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", UID: "shop"}})
-	_, err := s.Commit(t.Context(), func() (*logv1.Txn, error) {
-		if err := s.checkNamespace("shop", nil); err != nil {
-			return nil, err
-		}
-		if _, err := s.cfg.Log.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Delete(ns, object.AnyVersion)}}); err != nil {
-			return nil, err
-		}
-		op, err := object.Put(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "late", Namespace: "shop", UID: "late"}}, 0)
-		return &logv1.Txn{Ops: []*logv1.Op{op}}, err
-	})
+	late := Creation(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "late", Namespace: "shop", UID: "late"}})
+	late.Also = func(*Result) ([]*logv1.Op, error) { // runs after the namespace was checked
+		_, err := s.cfg.Log.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{object.Delete(ns, object.AnyVersion)}})
+		return nil, err
+	}
+	_, err := s.Change(t.Context(), admin, Options{}, late)
 	if e := (*Error)(nil); !errors.As(err, &e) || e.Reason != NoNamespace || len(s.state().List(state.AllKinds, "shop", "")) > 0 {
 		t.Errorf("got %v, want the write rejected because the namespace is gone", err)
 	}

@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -32,97 +31,85 @@ func IsPrerequisite(saved *manifest.Saved) bool {
 // objects of the whole restore for which IsPrerequisite is true. They are treated as if they
 // existed, because they may be written in the same transaction, or not at all in a dry run.
 func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved, prerequisites []manifest.Manifest, dryRun bool) ([]Result, error) { //nolint:revive // dryRun mirrors the request
-	var out []Result
-	by.restoring = true
-	_, err := s.commitServices(ctx, func() (*logv1.Txn, error) {
-		txn := &logv1.Txn{}
-		out = nil
-		s.serviceIPs.applied = poolsIn(prerequisites)
-		claims := s.newClaimRestorer(prerequisites)
-		s.serviceIPs.restoreRouterPorts(saved, claims)
-		for _, item := range saved {
-			op, result, err := s.restoreOne(by, item, prerequisites, claims)
-			if storeErr := (*Error)(nil); errors.As(err, &storeErr) && storeErr.Field != "" {
-				storeErr.Message = describeKey(item.Key()) + ": " + storeErr.Message
-			}
-			if err != nil {
-				return nil, err
-			}
-			out = append(out, result)
-			if op != nil && !dryRun {
-				txn.Ops = append(txn.Ops, op)
-			}
-		}
-		versions, err := s.restoreVersions(saved, out, prerequisites)
+	changes := make([]Change, len(saved))
+	for i, item := range saved {
+		changes[i] = Change{Key: item.Key(), draft: func(_ context.Context, w *write) error { return s.draftRestored(w, item) }}
+	}
+	set := newChangeSet(by.From(FromRestore), Options{DryRun: dryRun}, changes...)
+	set.given, set.restore = prerequisites, &restoreSet{saved: saved}
+	set.finish = func(ops []*logv1.Op) ([]*logv1.Op, error) {
+		versions, err := s.restoreVersions(saved, set.results(), prerequisites)
 		if err != nil || dryRun {
-			return txn, err
+			return nil, err
 		}
-		txn.Ops, err = s.linkRestored(append(txn.Ops, versions...), saved)
-		return txn, err
-	})
-	return out, err
+		return s.linkRestored(append(ops, versions...), saved)
+	}
+	if err := s.run(ctx, set); err != nil {
+		return nil, err
+	}
+	return set.results(), nil
 }
 
-// restoreOne plans the restore of one object. It must run inside commitServices.
-func (s *Store) restoreOne(by Writer, saved *manifest.Saved, prerequisites []manifest.Manifest, claims *claimRestorer) (*logv1.Op, Result, error) {
-	key := saved.Key()
-	out := Result{Key: key, Action: manifest.Created}
-	if err := s.checkNamespace(key.Namespace, prerequisites); err != nil {
-		return nil, out, err
+// A restoreSet is the part of a changeSet that only a restore needs.
+type restoreSet struct {
+	saved  []*manifest.Saved
+	claims *claimRestorer // belongs to one attempt
+}
+
+// draftRestored makes the saved object the desired one.
+func (s *Store) draftRestored(w *write, saved *manifest.Saved) error {
+	if err := s.checkNamespace(w.Key.Namespace, w.batch.given); err != nil {
+		return err
 	}
-	row, exists := s.state().Get(key)
-	var next object.Object
-	if exists {
-		unsealed, err := s.Unsealed(row)
+	w.saved, w.tracked = saved, saved.IsExtension()
+	if w.before != nil {
+		next, action, err := saved.Update(w.unsealed)
 		if err != nil {
-			return nil, out, err
+			return err
 		}
-		var action string
-		if next, action, err = saved.Update(unsealed); err != nil {
-			return nil, out, err
-		}
-		out.Action = action
+		w.setNext(next, action)
 		if text := saved.OtherVolume(next); text != "" {
-			out.Action += ": " + text
+			w.result.Action += ": " + text
 		}
-		if action == manifest.Unchanged {
-			return nil, out, nil
-		}
-	} else {
-		row = nil
-		var err error
-		if next, err = saved.Create(s.cfg.UID(), s.cfg.Now()); err != nil {
-			return nil, out, err
-		}
-		if saved.Start != nil {
-			out.Action += saved.Start.Text()
-		}
-		if claim, ok := next.(*corev1.PersistentVolumeClaim); ok && storage.Provisioned(claim.Spec.VolumeName) && !s.hasVolume(claim) {
-			out.Action += " without its data: " + storage.RestoreCommand(claim.Namespace, claim.Name)
-		}
+		return nil
 	}
-	if svc, ok := next.(*corev1.Service); ok {
+	next, err := saved.Create(s.cfg.UID(), s.cfg.Now())
+	if err != nil {
+		return err
+	}
+	w.setNext(next, manifest.Created)
+	if saved.Start != nil {
+		w.result.Action += saved.Start.Text()
+	}
+	if claim, ok := next.(*corev1.PersistentVolumeClaim); ok && storage.Provisioned(claim.Spec.VolumeName) && !s.hasVolume(claim) {
+		w.result.Action += " without its data: " + storage.RestoreCommand(claim.Namespace, claim.Name)
+	}
+	if mutatesPods(next) {
+		w.result.Warnings = []string{describeKey(w.Key) + " is restored last, so it may miss the Pods of restored workloads; restart the workloads that depend on it"}
+	}
+	return nil
+}
+
+// reclaim gives a restored object what the cluster had granted it, as far as that is still
+// available: addresses, ports, hosts and its activation.
+func (s *Store) reclaim(w *write) error {
+	if svc, ok := w.next.(*corev1.Service); ok {
 		dropped, err := s.serviceIPs.dropUnavailable(svc)
 		if err != nil {
-			return nil, out, err
+			return err
 		}
 		for _, text := range dropped {
-			out.Warnings = append(out.Warnings, describeKey(key)+" cannot keep "+text)
+			w.result.Warnings = append(w.result.Warnings, describeKey(w.Key)+" cannot keep "+text)
 		}
 	}
-	if b, ok := authz.BindingOf(saved.Original()); ok {
-		rbac.SetActive(next, b.Active)
+	if b, ok := authz.BindingOf(w.saved.Original()); ok {
+		rbac.SetActive(w.next, b.Active)
 	}
-	if ns, ok := next.(*corev1.Namespace); ok {
-		podsecurity.SetActive(ns, podsecurity.IsActive(saved.Original().(*corev1.Namespace)))
+	if ns, ok := w.next.(*corev1.Namespace); ok {
+		podsecurity.SetActive(ns, podsecurity.IsActive(w.saved.Original().(*corev1.Namespace)))
 	}
-	out.Warnings = append(out.Warnings, claims.restore(next, saved)...)
-	if !exists && mutatesPods(next) {
-		out.Warnings = append(out.Warnings, describeKey(key)+" is restored last, so it may miss the Pods of restored workloads; restart the workloads that depend on it")
-	}
-	w := &write{by: by, before: row, next: next, set: prerequisites, tracked: saved.IsExtension()}
-	op, err := s.runSteps(w, validations, assignments)
-	return op, out, err
+	w.result.Warnings = append(w.result.Warnings, w.batch.restore.claims.restore(w.next, w.saved)...)
+	return nil
 }
 
 func describeKey(key state.Key) string {

@@ -37,7 +37,7 @@ func (s *Store) restoreVersions(saved []*manifest.Saved, results []Result, prere
 	for name, versions := range added {
 		row, ok := s.state().Get(state.Key{Kind: object.KindCustomResourceDefinition, Name: name})
 		if !ok {
-			continue // Commit rejects the objects
+			continue // guardDefinitions rejects the objects
 		}
 		d, err := object.Decode[apiextensionsv1.CustomResourceDefinition](row)
 		if err != nil {

@@ -81,16 +81,16 @@ func (s *Store) RestoreOwners(ctx context.Context, saved []*manifest.Saved) erro
 		if len(item.Original().GetOwnerReferences()) == 0 {
 			continue
 		}
-		_, err := s.Commit(ctx, func() (*logv1.Txn, error) {
+		err := s.transact(ctx, func() ([]*logv1.Op, error) {
 			row, ok := s.state().Get(item.Key())
 			if !ok {
-				return &logv1.Txn{}, nil
+				return nil, nil
 			}
 			op, err := s.link(row, item, nil)
 			if op == nil {
-				return &logv1.Txn{}, err
+				return nil, err
 			}
-			return &logv1.Txn{Ops: []*logv1.Op{op}}, err
+			return []*logv1.Op{op}, err
 		})
 		if err != nil {
 			return fmt.Errorf("restore the owners of %s: %w", describeKey(item.Key()), err)

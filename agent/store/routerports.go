@@ -22,9 +22,6 @@ const routerOwner = "the router"
 // routerAlternatives is appended to a hint that suggests using a different port.
 const routerAlternatives = ", put the application behind the router with an Ingress, or " + routernet.MoveRouter
 
-// allocates reports whether writing a kind may allocate addresses or ports.
-func allocates(kind string) bool { return kind == object.KindService || kind == object.KindRouter }
-
 // movesRouter reports whether manifests give the router a pool address.
 func movesRouter(manifests []manifest.Manifest) bool {
 	return slices.ContainsFunc(manifests, func(m manifest.Manifest) bool {
@@ -147,7 +144,7 @@ func (s *Store) checkRouterHostPorts(obj object.Object, before *state.Row, set [
 
 // warnRouterPorts warns, once per set, if the router cannot get a port that the set's Ingresses
 // need.
-func (s *Store) warnRouterPorts(set *applySet) {
+func (s *Store) warnRouterPorts(set *changeSet) {
 	at := slices.IndexFunc(set.out.Results, func(r Result) bool { return r.Key.Kind == object.KindIngress })
 	if at < 0 || movesRouter(set.manifests) {
 		return

@@ -50,7 +50,7 @@ func portsFixture(t *testing.T, listeners ...corev1.NodeAddress) (*Store, func(t
 	return s, func(text, want string) {
 		t.Helper()
 		got := "applied"
-		done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+		done, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 		if err != nil {
 			got = "refused: " + err.Error()
 		} else {
@@ -123,7 +123,7 @@ func TestRestoreKeepsPortOwners(t *testing.T) {
 		if tt.started {
 			startRouter(t, fresh)
 		}
-		if _, err := fresh.Restore(t.Context(), Writer{}, saved, []manifest.Manifest{saved[0].Manifest}, false); err != nil {
+		if _, err := fresh.Restore(t.Context(), admin, saved, []manifest.Manifest{saved[0].Manifest}, false); err != nil {
 			t.Fatal(err)
 		}
 		for _, row := range fresh.state().List(object.KindService, "", "") {

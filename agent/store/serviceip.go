@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"strings"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -14,14 +13,10 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
 
-// serviceIPs allocates Service addresses and node ports. To prevent duplicates, a writer holds mu
-// from the time it reads the existing allocations until it has committed its new ones. A leader
-// that loses leadership in between cannot commit.
+// serviceIPs allocates Service addresses and node ports. Store.allocation guards it.
 type serviceIPs struct {
-	mu            sync.Mutex
 	allocated     allocations
 	pending       map[string]string     // allocations of the current transaction; nil outside of one
 	leaving       []string              // ownerName of each Service that the transaction deletes; their allocations are free
@@ -36,30 +31,26 @@ type serviceIPs struct {
 	canAwaitPorts bool // all nodes support Services that wait for a port
 }
 
-// commitServices is like Commit, for a transaction that may write Services.
-func (s *Store) commitServices(ctx context.Context, plan func() (*logv1.Txn, error)) (uint64, error) {
+// beginAllocations prepares the allocator for one attempt to commit a set.
+func (s *Store) beginAllocations(ctx context.Context, set *changeSet) error {
 	a := &s.serviceIPs
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	defer func() { a.pending = nil }()
-	return s.Commit(ctx, func() (*logv1.Txn, error) {
-		if err := a.allocated.update(ctx, s.state()); err != nil {
-			return nil, err
-		}
-		a.pending, a.leaving, a.hostPorts, a.store, a.now = map[string]string{}, nil, nil, s.state, s.cfg.Now
-		a.applied, a.released, a.routerYields, a.behindRouter = nil, nil, false, nil
-		a.ranges = s.cfg.Ranges
-		a.canAwaitPorts = s.cfg.Format == nil || s.cfg.Format() >= networking.FormatPortWait
-		return plan()
-	})
-}
-
-// commitKinds calls commitServices if the transaction may write Services, and Commit otherwise.
-func (s *Store) commitKinds(ctx context.Context, services bool, plan func() (*logv1.Txn, error)) (uint64, error) { //nolint:revive // services describes the transaction; it is not a mode
-	if services {
-		return s.commitServices(ctx, plan)
+	if err := a.allocated.update(ctx, s.state()); err != nil {
+		return err
 	}
-	return s.Commit(ctx, plan)
+	a.pending, a.leaving, a.hostPorts, a.behindRouter = map[string]string{}, nil, nil, nil
+	a.store, a.now, a.ranges = s.state, s.cfg.Now, s.cfg.Ranges
+	a.applied, a.routerYields = poolsIn(set.given), movesRouter(set.manifests)
+	a.canAwaitPorts = s.format() >= networking.FormatPortWait
+	for _, w := range set.writes {
+		if w.Delete != nil && w.Key.Kind == object.KindService {
+			a.leaving = append(a.leaving, ownerName(w.Key))
+		}
+	}
+	if r := set.restore; r != nil {
+		r.claims = s.newClaimRestorer(set.given)
+		a.restoreRouterPorts(r.saved, r.claims)
+	}
+	return a.releasePorts(set.manifests)
 }
 
 // owner returns the owner of an address or port, or "" if it is free or belongs to self.
@@ -77,7 +68,7 @@ func (a *serviceIPs) owner(key, self string) string {
 // requested ones that are in use.
 func (a *serviceIPs) allocate(svc *corev1.Service) error {
 	if a.pending == nil {
-		return errors.New("cannot write a Service outside commitServices")
+		return errors.New("cannot write a Service without the allocation lock")
 	}
 	spec := &svc.Spec
 	if spec.Type == corev1.ServiceTypeExternalName {

@@ -35,7 +35,7 @@ const maxRow = 3 << 19
 // manifests must keep working, so skein's own API applies it only to custom objects and definitions.
 func checkRowSize(w *write, op *logv1.Op) error {
 	size := len(op.GetPut().GetBody())
-	if size <= maxRow || !w.by.Kubernetes && !isExtension(w.kind) || w.before != nil && size <= len(w.before.Body) {
+	if size <= maxRow || !w.by.LimitSize && !isExtension(w.kind.Name) || w.before != nil && size <= len(w.before.Body) {
 		return nil
 	}
 	counted, limit := size, maxRow

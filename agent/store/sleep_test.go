@@ -8,9 +8,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
-	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -32,9 +30,7 @@ func (s fixture) web() *appsv1.Deployment {
 func TestChangeWhileAsleep(t *testing.T) {
 	patch := func(req *skeinv1.PatchRequest) func(fixture) {
 		return func(s fixture) {
-			kind, _ := object.Lookup("deploy")
-			change := func(row *state.Row) (*manifest.Patched, error) { return manifest.Patch(row, req) }
-			if _, _, err := s.Update(s.Context(), Writer{Name: "anna"}, kind, DefaultNamespace, "web", UpdateOptions{}, change); err != nil {
+			if _, _, err := s.Patch(s.Context(), Writer{Name: "anna", Can: Unrestricted}, Options{}, webKey, "", req); err != nil {
 				s.Fatal(err)
 			}
 		}
@@ -63,12 +59,7 @@ func TestChangeWhileAsleep(t *testing.T) {
 			s.apply(ApplyOptions{}, scaledWeb+"\n---\n"+sleepyService+"\n---\n"+sleepyAutoscaler, 3, main, "web", "ports: [{port: 80}]")
 			d := s.web()
 			d.Spec.Replicas, d.Annotations[autoscaling.AnnotationAsleep] = new(int32(0)), "2026-01-01T00:00:00Z"
-			if _, err := s.commitKinds(t.Context(), false, func() (*logv1.Txn, error) {
-				op, err := object.Put(d, object.Version(d))
-				return &logv1.Txn{Ops: []*logv1.Op{op}}, err
-			}); err != nil {
-				t.Fatal(err)
-			}
+			putObject(t, s.Store, d)
 			tt.change(s)
 			if got := fmt.Sprint(s.replicas(), s.web().Annotations[autoscaling.AnnotationAsleep] != ""); got != tt.want {
 				t.Errorf("replicas and mark: got %s, want %s", got, tt.want)

@@ -36,7 +36,7 @@ func (s *Store) deleteClaim(row *state.Row) (*logv1.Op, error) {
 	if err != nil {
 		return nil, err
 	}
-	if user == "" || s.cfg.Format != nil && s.cfg.Format() < storage.FormatManual { // builds with an older format would never remove a marked claim
+	if user == "" || s.format() < storage.FormatManual { // builds with an older format would never remove a marked claim
 		return object.Remove(row, s.cfg.Now()), nil
 	}
 	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
@@ -88,7 +88,7 @@ func (s *Store) storageInventory(set []object.Object) (*storage.Inventory, error
 }
 
 // warnStorage warns about a new claim, volume or class that may not work as the user expects.
-func (s *Store) warnStorage(applied *applySet, i int) ([]string, error) {
+func (s *Store) warnStorage(applied *changeSet, i int) ([]string, error) {
 	obj, set := applied.out.Objects[i], applied.out.Objects
 	if applied.out.Results[i].Action != manifest.Created {
 		return nil, nil
@@ -141,7 +141,7 @@ func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, inventory *storag
 	}
 	var out []string
 	if storage.Shared(c) {
-		if s.cfg.Format != nil && s.cfg.Format() < storage.FormatLocalShared {
+		if s.format() < storage.FormatLocalShared {
 			return nil, withField("spec.accessModes", errorf(Refused, "upgrade all nodes, use ReadWriteOnce, or apply an nfs PersistentVolume with the claim",
 				"%s: a local volume with ReadWriteMany or ReadOnlyMany requires stored format %d, but the "+
 					"cluster is at format %d; nothing was changed",

@@ -35,7 +35,7 @@ func TestStorageWarnings(t *testing.T) {
 			node := &corev1.Node{}
 			node.Name, node.UID = "n1", "n1"
 			put(t, s, node, 0)
-			done, err := s.Apply(t.Context(), Writer{}, manifests(t, tt.text), ApplyOptions{})
+			done, err := s.Apply(t.Context(), admin, manifests(t, tt.text), ApplyOptions{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -60,7 +60,7 @@ func TestSchedulesAndSharedClaimsRequireFormat(t *testing.T) {
 	for text, wantErr := range map[string]bool{many: true, many + nfsVolume: false, cron("@every 90m"): true, cron("0 0 31 2 *"): true, cron("@daily"): false} {
 		s := newStore()
 		s.cfg.Format = func() uint32 { return 11 }
-		_, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+		_, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 		if (err != nil) != wantErr || wantErr && !strings.Contains(err.Error(), "requires stored format 12") {
 			t.Errorf("%s: got %v, want rejected = %v", text, err, wantErr)
 		}
@@ -80,7 +80,7 @@ func TestVolumesRequireAdmin(t *testing.T) {
 
 func TestDeleteClaimInUse(t *testing.T) {
 	s := newStore()
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, dataClaim), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, dataClaim), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	pod := &corev1.Pod{}
@@ -100,16 +100,16 @@ func TestDeleteClaimInUse(t *testing.T) {
 		}
 		return c.DeletionTimestamp != nil
 	}
-	if _, err := s.Delete(t.Context(), kind, DefaultNamespace, "data", -1); err != nil || !terminating() {
+	if _, err := s.deleteNamed(t.Context(), kind, DefaultNamespace, "data", -1); err != nil || !terminating() {
 		t.Fatalf("delete while in use: terminating = %v, error = %v; want true, nil", terminating(), err)
 	}
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, dataClaim), ApplyOptions{}); err != nil || terminating() {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, dataClaim), ApplyOptions{}); err != nil || terminating() {
 		t.Errorf("apply after delete: terminating = %v, error = %v; want false, nil", terminating(), err)
 	}
 	pod.Status.Phase = corev1.PodSucceeded
 	row, _ := s.state().Get(object.KeyOf(pod))
 	put(t, s, pod, row.Version)
-	if _, err := s.Delete(t.Context(), kind, DefaultNamespace, "data", -1); err != nil {
+	if _, err := s.deleteNamed(t.Context(), kind, DefaultNamespace, "data", -1); err != nil {
 		t.Fatal(err)
 	}
 	if _, exists := s.state().Get(key); exists {
@@ -120,13 +120,13 @@ func TestDeleteClaimInUse(t *testing.T) {
 func TestClaimExpansion(t *testing.T) {
 	s := newStore()
 	grow := func(size string) error {
-		_, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(dataClaim, "1Gi", size, 1)), ApplyOptions{})
+		_, err := s.Apply(t.Context(), admin, manifests(t, strings.Replace(dataClaim, "1Gi", size, 1)), ApplyOptions{})
 		return err
 	}
 	if err := errors.Join(grow("1Gi"), grow("2Gi")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(nfsVolume, "Many", "Once", 1)), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, strings.Replace(nfsVolume, "Many", "Once", 1)), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: DefaultNamespace, Name: "data"})
@@ -143,7 +143,7 @@ func TestClaimExpansion(t *testing.T) {
 		t.Errorf("grow beyond the volume's capacity: got %v, want an error that names the capacity", err)
 	}
 	const fixed = "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: fixed, annotations: {storageclass.kubernetes.io/is-default-class: 'true'}}, provisioner: x, allowVolumeExpansion: false}"
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, fixed), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, fixed), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := grow("7Gi"); err == nil || !strings.Contains(err.Error(), "StorageClass fixed does not allow expansion") {

@@ -3,24 +3,19 @@
 // Each API translates its requests into calls of Store methods, and translates the returned errors
 // into its own error format. The caller authorizes the request and routes writes to the leader. The
 // store checks the permissions that depend on the objects, through Writer.Can.
+//
+// All writes share one path, the method run in change.go.
 package store
 
 import (
 	"context"
-	"errors"
-	"slices"
-	"sync"
 	"time"
-
-	"k8s.io/apiserver/pkg/authentication/user"
 
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/crd"
-	"github.com/skein-dev/skein/agent/object/crd/conversion"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/store/webhook"
-	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -40,7 +35,9 @@ type Config struct {
 	Ranges networking.Ranges
 	Now    func() time.Time
 	UID    func() string
-	Call   conversion.Caller // calls conversion webhooks; may be nil
+	// Webhooks returns the caller of admission and conversion webhooks. It is nil in a Store that
+	// serves no users.
+	Webhooks func() *webhook.Admitter
 }
 
 // A Store implements the operations on objects. Writes succeed only on the leader.
@@ -50,37 +47,19 @@ type Store struct {
 	definitions *crd.Registry
 	serviceIPs  serviceIPs
 	eventRates  eventRates
-	quotaMu     sync.Mutex // serializes writes that increase quota usage
 	capacity    capacity
-	// definitionTurn serializes writes of CustomResourceDefinitions, so that two cannot claim one name.
-	definitionTurn chan struct{}
+	// allocation is a lock. A request holds it from the time it reads which addresses, ports, names
+	// of kinds or shares of a quota are free until it has committed. A leader that loses leadership
+	// in between cannot commit.
+	allocation chan struct{}
 }
 
 // New returns a Store.
 func New(cfg Config) *Store {
-	s := &Store{cfg: cfg, capacity: capacity{limit: maxState}, definitionTurn: make(chan struct{}, 1)}
+	s := &Store{cfg: cfg, capacity: capacity{limit: maxState}, allocation: make(chan struct{}, 1)}
 	s.authorizer = authz.New(s.state)
 	s.definitions = crd.NewRegistry(s.state)
 	return s
-}
-
-// A Writer identifies the author of a change.
-type Writer struct {
-	Name string // recorded in managedFields
-	// Can returns an error unless the writer may perform an action. It is nil for the cluster itself.
-	Can func(authz.Attributes) error
-	// Kubernetes is set for clients of the Kubernetes API. Their workloads get Kubernetes' behavior
-	// where skein's default differs.
-	Kubernetes bool
-	Account    bool // the writer is a ServiceAccount, as operators are
-	// Webhooks, if not nil, admits the changes of Apply, Update and Remove on behalf of User.
-	Webhooks *webhook.Admitter
-	User     user.Info
-	// Audit, if not nil, receives the violation of an object's Pod Security audit level. It is
-	// called each time the change is planned.
-	Audit func(key state.Key, violation string)
-
-	restoring bool // set during a restore, where an object may predate the LimitRanges of its namespace
 }
 
 // A Result is the outcome of a request for one object.
@@ -94,8 +73,7 @@ type Result struct {
 	Diff       string   // set only if a diff was requested
 	Conflicts  []string // fields that other writers have set and that would be overwritten; set only with a diff
 	Warnings   []string // effects that the user may not intend
-	// Object is the result of an Update or Write, including a dry run. Secret values are
-	// unencrypted.
+	// Object is the resulting object, also in a dry run. Secret values are unencrypted.
 	Object object.Object
 	Gone   bool // the row was removed, and Object is its last state
 }
@@ -107,57 +85,15 @@ const (
 	Deleted = "deleted"
 )
 
-// maxCommitAttempts limits the attempts of a read-modify-write.
-const maxCommitAttempts = 10
-
-// Commit calls plan and commits the transaction that plan returns. After a conflict, it calls plan
-// again and retries.
-func (s *Store) Commit(ctx context.Context, plan func() (*logv1.Txn, error)) (uint64, error) {
-	if !s.cfg.Log.IsLeader() {
-		return 0, consensus.ErrNotLeader
-	}
-	locked, replanned := false, false
-	for range maxCommitAttempts {
-		txn, err := plan()
-		if err != nil {
-			return 0, err
-		}
-		if err := s.markUsedNamespaces(txn); err != nil {
-			return 0, err
-		}
-		namespaces, open := s.guardNamespaces(txn.GetOps())
-		if !open && !replanned { // a namespace may have been deleted after plan checked it
-			replanned = true
-			continue
-		}
-		definitions, err := s.guardDefinitions(txn.GetOps())
-		if err != nil {
-			return 0, err
-		}
-		guards, err := CheckCounts(s.state(), txn.GetOps())
-		if err != nil {
-			return 0, err
-		}
-		if len(guards) > 0 && !locked { // serialize these writes, because each one updates the quota and they would conflict
-			s.quotaMu.Lock()
-			defer s.quotaMu.Unlock()
-			locked = true
-			continue
-		}
-		txn.Ops = slices.Concat(txn.GetOps(), guards, namespaces, definitions)
-		if len(txn.GetOps()) == 0 {
-			return s.state().Index(), nil
-		}
-		index, err := s.cfg.Log.Commit(ctx, txn)
-		var conflict *state.ConflictError
-		if !errors.As(err, &conflict) {
-			return index, err
-		}
-	}
-	return 0, errorf(Conflict, "try again", "too many concurrent changes to these objects; nothing was changed")
-}
-
 func (s *Store) state() *state.Store { return s.cfg.Log.Store() }
+
+// format returns the newest stored format that all nodes support.
+func (s *Store) format() uint32 {
+	if s.cfg.Format == nil {
+		return object.FormatNewest
+	}
+	return s.cfg.Format()
+}
 
 func settles(kind string) bool {
 	k, _ := object.KindNamed(kind)

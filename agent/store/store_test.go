@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
@@ -28,6 +30,24 @@ func newStore() *Store {
 	return New(Config{Log: fakeLog{state.New()}, Now: time.Now, UID: func() string { return "u" }})
 }
 
+var (
+	admin  = Writer{Can: Unrestricted}
+	webKey = state.Key{Kind: object.KindDeployment, Namespace: DefaultNamespace, Name: "web"}
+)
+
+func (s *Store) create(ctx context.Context, by Writer, list []manifest.Manifest) (*Applied, error) {
+	return s.Apply(ctx, by, list, ApplyOptions{Create: true})
+}
+
+func (s *Store) remove(ctx context.Context, by Writer, key state.Key, opt DeleteOptions) (Result, error) {
+	return s.Change(ctx, by, Options{}, Deletion(key, opt))
+}
+
+func (s *Store) deleteNamed(ctx context.Context, kind object.Kind, namespace, name string, grace int64) (Result, error) {
+	key := state.Key{Kind: kind.Name, Namespace: namespace, Name: name}
+	return s.remove(ctx, admin, key, DeleteOptions{Grace: &grace, Propagation: metav1.DeletePropagationBackground})
+}
+
 func manifests(t *testing.T, text string) []manifest.Manifest {
 	t.Helper()
 	list, err := manifest.Parse("t.yaml", []byte(text), DefaultNamespace)
@@ -43,12 +63,12 @@ func TestErrorReasons(t *testing.T) {
 	s := newStore()
 	ctx, by := t.Context(), Writer{Name: "anna", Can: editor(errors.New("not an administrator"))}
 	cm, _ := object.Lookup("cm")
-	if _, err := s.Create(ctx, by, manifests(t, settings)); err != nil {
+	if _, err := s.create(ctx, by, manifests(t, settings)); err != nil {
 		t.Fatal(err)
 	}
-	_, exists := s.Create(ctx, by, manifests(t, settings))
+	_, exists := s.create(ctx, by, manifests(t, settings))
 	_, missing := s.Get(cm, DefaultNamespace, "setings", "setings")
-	_, noNamespace := s.Create(ctx, by, manifests(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: shop}}"))
+	_, noNamespace := s.create(ctx, by, manifests(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: a, namespace: shop}}"))
 	for reason, err := range map[Reason]error{AlreadyExists: exists, NotFound: missing, NoNamespace: noNamespace} {
 		var got *Error
 		if !errors.As(err, &got) || got.Reason != reason || got.Hint == "" {
@@ -62,7 +82,7 @@ func TestWatchSendsDeletedObject(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	cm, _ := object.Lookup("cm")
-	if _, err := s.Create(ctx, Writer{}, manifests(t, settings)); err != nil {
+	if _, err := s.create(ctx, admin, manifests(t, settings)); err != nil {
 		t.Fatal(err)
 	}
 	labeled := func(row *state.Row) *state.Row {
@@ -76,7 +96,7 @@ func TestWatchSendsDeletedObject(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(events.Put) > 0 {
-			if _, err := s.Delete(ctx, cm, DefaultNamespace, "settings", -1); err != nil {
+			if _, err := s.deleteNamed(ctx, cm, DefaultNamespace, "settings", -1); err != nil {
 				t.Fatal(err)
 			}
 			continue
@@ -95,7 +115,7 @@ func TestWatchSendsDeletedObject(t *testing.T) {
 func TestWatchDeletesFilteredObject(t *testing.T) {
 	s := newStore()
 	cm, _ := object.Lookup("cm")
-	if _, err := s.Create(t.Context(), Writer{}, manifests(t, settings)); err != nil {
+	if _, err := s.create(t.Context(), admin, manifests(t, settings)); err != nil {
 		t.Fatal(err)
 	}
 	visible := true
@@ -111,7 +131,7 @@ func TestWatchDeletesFilteredObject(t *testing.T) {
 		}
 		if len(events.Put) > 0 {
 			visible = false
-			if _, err := s.Apply(t.Context(), Writer{}, manifests(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {a: c}}"), ApplyOptions{}); err != nil {
+			if _, err := s.Apply(t.Context(), admin, manifests(t, "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {a: c}}"), ApplyOptions{}); err != nil {
 				t.Fatal(err)
 			}
 		} else if len(events.Deleted) == 1 {

@@ -14,7 +14,7 @@ import (
 // stored such Secrets, so restoring one is allowed, as is a change that leaves the key and the
 // certificate as they are.
 func (s *Store) checkKeyPair(by Writer, secret *corev1.Secret, before *state.Row) error {
-	if secret.Type != corev1.SecretTypeTLS || by.restoring || !ingress.KeyMismatch(secret.Data) {
+	if secret.Type != corev1.SecretTypeTLS || by.exempt(rulePolicies) || !ingress.KeyMismatch(secret.Data) {
 		return nil
 	}
 	if before != nil {

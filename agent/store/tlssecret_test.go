@@ -33,19 +33,20 @@ func TestMismatchedKeyIsRejected(t *testing.T) {
 	_, other := selfSigned(t)
 	for _, step := range []struct {
 		name, cert, key, label string
-		restoring, ok          bool
+		source                 Source
+		ok                     bool
 	}{
 		{name: "create", cert: cert, key: other},
 		{name: "empty placeholder", ok: true},
 		{name: "text placeholder", cert: "TODO", key: "TODO", ok: true},
 		{name: "matching", cert: cert, key: key, ok: true},
 		{name: "update", cert: cert, key: other},
-		{name: "restore", cert: cert, key: other, restoring: true, ok: true},
+		{name: "restore", cert: cert, key: other, source: FromRestore, ok: true},
 		{name: "relabel a stored mismatch", cert: cert, key: other, label: "new", ok: true},
 	} {
 		text := fmt.Sprintf("{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: shop, labels: {a: %q}}, "+
 			"stringData: {tls.crt: %q, tls.key: %q}}", step.label, step.cert, step.key)
-		_, err := s.Apply(t.Context(), Writer{restoring: step.restoring}, manifests(t, text), ApplyOptions{})
+		_, err := s.Apply(t.Context(), admin.From(step.source), manifests(t, text), ApplyOptions{})
 		var rejected *Error
 		if step.ok && err != nil || !step.ok && (!errors.As(err, &rejected) || !strings.Contains(rejected.Message, "tls.key does not match")) {
 			t.Errorf("%s: error = %v, want success: %t", step.name, err, step.ok)

@@ -20,7 +20,7 @@ import (
 
 // warnTwoWriters warns if two Pods of a Deployment would write to one claim. It checks a changed
 // Deployment in the set, or a new claim that a stored Deployment uses.
-func (s *Store) warnTwoWriters(set *applySet, i int) (out []string, err error) {
+func (s *Store) warnTwoWriters(set *changeSet, i int) (out []string, err error) {
 	if set.out.Results[i].Action == manifest.Unchanged {
 		return nil, nil
 	}

@@ -30,7 +30,7 @@ func TestTwoWritersWarning(t *testing.T) {
 	} {
 		s, all := newStore(), ""
 		for _, text := range tt.applies {
-			done, err := s.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{})
+			done, err := s.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{})
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}

@@ -63,7 +63,7 @@ func skipManifests(all []manifest.Manifest, reason func(*manifest.Manifest) stri
 // unavailable returns why an object of a built-in kind cannot be written, or "".
 func (s *Store) unavailable(by Writer, m *manifest.Manifest) string {
 	switch {
-	case s.cfg.Format != nil && s.cfg.Format() < m.Kind.Since:
+	case s.format() < m.Kind.Since:
 		return whyOldNode
 	case m.Kind.Writer == object.RoleAdmin && checkApply(by, m.Key(), false) != nil:
 		return whyNotAdmin
@@ -75,7 +75,7 @@ func (s *Store) unavailable(by Writer, m *manifest.Manifest) string {
 func (s *Store) untypedUnavailable(by Writer, m *manifest.Manifest) (why string) {
 	custom := object.IsCustom(m.Kind.Name)
 	switch {
-	case s.cfg.Format != nil && s.cfg.Format() < core.FormatKubernetesAPI:
+	case s.format() < core.FormatKubernetesAPI:
 		why = whyOldNode
 	case custom && s.definitions.Current().Named(m.Kind.Name) == nil: // the same manifest defines the kind
 		if checkApply(by, state.Key{Kind: object.KindCustomResourceDefinition, Name: m.Kind.Name}, false) != nil {

@@ -34,7 +34,7 @@ func TestDeleteVolume(t *testing.T) {
 	put(t, s, v, 0)
 	kind, _ := object.Lookup("pv")
 	var storeErr *Error
-	if _, err := s.Delete(t.Context(), kind, "", v.Name, -1); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Hint, "skein delete pvc data") {
+	if _, err := s.deleteNamed(t.Context(), kind, "", v.Name, -1); !errors.As(err, &storeErr) || !strings.Contains(storeErr.Hint, "skein delete pvc data") {
 		t.Fatalf("Delete() of a bound volume = %v, want a hint to delete the claim", err)
 	}
 	row, _ := s.state().Get(object.KeyOf(v))
@@ -50,7 +50,7 @@ func TestDeleteVolume(t *testing.T) {
 		return got
 	}
 	for range 2 { // idempotent
-		if _, err := s.Delete(t.Context(), kind, "", v.Name, -1); err != nil {
+		if _, err := s.deleteNamed(t.Context(), kind, "", v.Name, -1); err != nil {
 			t.Fatal(err)
 		}
 		got := read()
@@ -58,7 +58,7 @@ func TestDeleteVolume(t *testing.T) {
 			t.Errorf("after delete: retained until %s, deletionTimestamp %v, annotations %v; want the volume discarded but retained", until, got.DeletionTimestamp, got.Annotations)
 		}
 	}
-	if _, err := s.Delete(t.Context(), kind, "", v.Name, 0); err != nil {
+	if _, err := s.deleteNamed(t.Context(), kind, "", v.Name, 0); err != nil {
 		t.Fatal(err)
 	}
 	if got := read(); got.DeletionTimestamp == nil {
@@ -75,7 +75,7 @@ func TestDeleteRetainedVolume(t *testing.T) {
 	storage.ReleaseVolume(v, storage.KeepUntil(v, s.cfg.Now()))
 	put(t, s, v, 0)
 	kind, _ := object.Lookup("pv")
-	if _, err := s.Delete(t.Context(), kind, "", v.Name, -1); err != nil {
+	if _, err := s.deleteNamed(t.Context(), kind, "", v.Name, -1); err != nil {
 		t.Fatal(err)
 	}
 	row, _ := s.state().Get(object.KeyOf(v))
@@ -92,7 +92,7 @@ func TestDeleteRetainedVolume(t *testing.T) {
 func TestVolumeAnnotationsAreReadOnly(t *testing.T) {
 	s := newStore()
 	const pod = `{apiVersion: v1, kind: Pod, metadata: {name: db, annotations: {skein.dev/volumes: '{"data":{"id":"forged"}}'}}, spec: {containers: [{name: db, image: db}]}}`
-	if _, err := s.Create(t.Context(), Writer{}, manifests(t, pod)); err != nil {
+	if _, err := s.create(t.Context(), admin, manifests(t, pod)); err != nil {
 		t.Fatal(err)
 	}
 	key := state.Key{Kind: object.KindPod, Namespace: DefaultNamespace, Name: "db"}
@@ -112,7 +112,7 @@ func TestVolumeAnnotationsAreReadOnly(t *testing.T) {
 		t.Fatal(err)
 	}
 	put(t, s, p, version)
-	if _, err := s.Apply(t.Context(), Writer{}, manifests(t, strings.Replace(pod, "name: db,", "name: db, labels: {a: b},", 1)), ApplyOptions{}); err != nil {
+	if _, err := s.Apply(t.Context(), admin, manifests(t, strings.Replace(pod, "name: db,", "name: db, labels: {a: b},", 1)), ApplyOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if p, _ := get(); p.Labels["a"] != "b" || !core.UsesVolume(p, "real") {

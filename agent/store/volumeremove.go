@@ -26,21 +26,13 @@ type RemovedVolume struct {
 // empty. The data is still retained for a while. If now is set, the data is deleted immediately,
 // together with the data of earlier claims with that name.
 func (s *Store) RemoveVolume(ctx context.Context, by Writer, namespace, name string, now bool) (out RemovedVolume, err error) {
-	key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name}
-	warnings, err := s.reviewRemoval(ctx, by, key, DeleteOptions{})
-	if err != nil {
-		return out, err
-	}
-	_, err = s.Commit(ctx, func() (*logv1.Txn, error) {
-		out = RemovedVolume{Claim: name, Warnings: warnings}
+	c := Change{Key: state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name}, Delete: &DeleteOptions{Direct: true}}
+	c.Also = func(claim *Result) (ops []*logv1.Op, err error) {
+		out = RemovedVolume{Claim: name, Warnings: claim.Warnings}
 		if err := s.checkUnused(namespace, name); err != nil {
 			return nil, err
 		}
-		txn := &logv1.Txn{}
-		row, exists := s.state().Get(key)
-		if exists {
-			txn.Ops = append(txn.Ops, object.Remove(row, s.cfg.Now()))
-		}
+		exists := claim.Action == Deleted
 		for _, row := range s.state().List(object.KindPersistentVolume, "", "") {
 			v, err := object.Decode[corev1.PersistentVolume](row)
 			if err != nil {
@@ -66,16 +58,17 @@ func (s *Store) RemoveVolume(ctx context.Context, by Writer, namespace, name str
 			if err != nil {
 				return nil, err
 			}
-			txn.Ops = append(txn.Ops, op)
+			ops = append(ops, op)
 		}
 		if now {
 			out.Until = time.Time{}
 		}
-		if len(txn.Ops) == 0 {
+		if len(ops) == 0 && !exists {
 			return nil, errorf(NotFound, `run "skein volume ls" to list claims and the retained data of deleted claims`, "persistentvolumeclaim %q not found in namespace %s", name, namespace)
 		}
-		return txn, nil
-	})
+		return ops, nil
+	}
+	_, err = s.Change(ctx, by, Options{}, c)
 	return out, err
 }
 

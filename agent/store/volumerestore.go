@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -122,11 +123,7 @@ func (s *Store) checkReplaceable(namespace, name string) error {
 // BindRestored completes a restore in one transaction. It creates the claims that do not exist,
 // binds all claims to their restored volumes, and restarts the Pods that use them.
 func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult, err error) {
-	format := uint32(object.FormatNewest)
-	if s.cfg.Format != nil {
-		format = s.cfg.Format()
-	}
-	_, err = s.Commit(ctx, func() (*logv1.Txn, error) {
+	err = s.transact(ctx, func() ([]*logv1.Op, error) {
 		out = RestoreResult{}
 		ops, err := s.prepareRestore(&r, &out)
 		if err != nil {
@@ -157,7 +154,7 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 				return nil, err
 			}
 			volumeState.Group, volumeState.RestoredWith = r.group(), v.With
-			putVolume, err := object.PutVolumeState(s.state(), format, pv, volumeState)
+			putVolume, err := object.PutVolumeState(s.state(), s.format(), pv, volumeState)
 			if err != nil {
 				return nil, err
 			}
@@ -167,7 +164,7 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 			}
 			ops, out.Claims = append(append(ops, putVolume...), putClaim), append(out.Claims, result)
 		}
-		return &logv1.Txn{Ops: ops}, nil
+		return ops, nil
 	})
 	return out, err
 }
@@ -176,8 +173,7 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 // the data. It skips volumes that already have a PersistentVolume, because a BindRestored call that
 // timed out may still have been committed.
 func (s *Store) DiscardRestored(ctx context.Context, r Restore) error {
-	_, err := s.Commit(ctx, func() (*logv1.Txn, error) {
-		txn := &logv1.Txn{}
+	return s.transact(ctx, func() (ops []*logv1.Op, _ error) {
 		for _, v := range r.Volumes {
 			if _, bound := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: v.ID}); bound {
 				continue
@@ -189,11 +185,19 @@ func (s *Store) DiscardRestored(ctx context.Context, r Restore) error {
 			if err != nil {
 				return nil, err
 			}
-			txn.Ops = append(txn.Ops, op)
+			ops = append(ops, op)
 		}
-		return txn, nil
+		return ops, nil
 	})
-	return err
+}
+
+// RecordBackup updates the backup status of claims, and returns the Events for each.
+func (s *Store) RecordBackup(ctx context.Context, members []*object.BackupMember, change object.BackupChange) (events [][]backup.Event, err error) {
+	err = s.transact(ctx, func() (ops []*logv1.Op, err error) {
+		ops, events, err = object.UpdateBackupStatus(s.state(), s.format(), members, s.cfg.Now(), change)
+		return ops, err
+	})
+	return events, err
 }
 
 func (s *Store) restoredVolume(claim *corev1.PersistentVolumeClaim, id, node string) *corev1.PersistentVolume {

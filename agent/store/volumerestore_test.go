@@ -78,7 +78,7 @@ func TestBindRestored(t *testing.T) {
 	row, _ = s.state().Get(object.KeyOf(old))
 	storage.ReleaseVolume(old, s.cfg.Now().Add(storage.KeepDeleted)) // as the leader does
 	put(t, s, old, row.Version)
-	if _, err := s.RemoveVolume(t.Context(), Writer{}, DefaultNamespace, "data", false); err != nil {
+	if _, err := s.RemoveVolume(t.Context(), admin, DefaultNamespace, "data", false); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"pvc-1", "pvc-2"} {

@@ -3,32 +3,33 @@ package store
 import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/admissionpolicy"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // A warner returns the warnings for the object at index i of a set.
 type warner struct {
 	applies func(*object.Kind) bool
-	when    func(*applySet) bool
-	warn    func(s *Store, set *applySet, i int) ([]string, error)
+	when    func(*changeSet) bool
+	warn    func(s *Store, set *changeSet, i int) ([]string, error)
 }
 
-func always(*applySet) bool { return true }
+func always(*changeSet) bool { return true }
 
 // onEdit selects changes to an existing object that do not come from a manifest.
-func onEdit(set *applySet) bool { return set.edited != nil }
+func onEdit(set *changeSet) bool { return set.edited != nil }
 
 // onSpec selects everything but edits that leave the spec as it is.
-func onSpec(set *applySet) bool {
+func onSpec(set *changeSet) bool {
 	return set.edited == nil || set.edited.GetGeneration() != set.out.Objects[0].GetGeneration()
 }
 
 // onDeclare selects the writes in which a user describes a whole object. A command such as "skein
 // scale" does not repeat those warnings. The Kubernetes API does not distinguish the two.
-func onDeclare(set *applySet) bool { return set.edited == nil || set.by.Kubernetes && onSpec(set) }
+func onDeclare(set *changeSet) bool { return set.edited == nil || set.by.WarnOnUpdate && onSpec(set) }
 
 // warners lists the warnings about single objects, in the order in which users see them.
 var warners = []warner{
-	{withPods, onEdit, func(s *Store, set *applySet, i int) ([]string, error) {
+	{withPods, onEdit, func(s *Store, set *changeSet, i int) ([]string, error) {
 		return s.warnManualScale(set.edited, set.out.Objects[i])
 	}},
 	{func(k *object.Kind) bool { return k.Scale != nil || k.Name == object.KindHorizontalPodAutoscaler }, onDeclare, (*Store).warnAutoscaler},
@@ -36,8 +37,8 @@ var warners = []warner{
 	{kinds(object.KindStatefulSet, object.KindPersistentVolumeClaim, object.KindPersistentVolume, object.KindStorageClass), onDeclare, (*Store).warnStorage},
 	{withPods, onDeclare, (*Store).warnImageFiles},
 	{withPods, onDeclare, (*Store).warnCreated},
-	{withPods, func(set *applySet) bool {
-		return set.edited == nil || set.out.Results[0].Key.Kind != object.KindPod && (!set.by.Kubernetes || onSpec(set))
+	{withPods, func(set *changeSet) bool {
+		return set.edited == nil || set.out.Results[0].Key.Kind != object.KindPod && (!set.by.WarnOnUpdate || onSpec(set))
 	}, (*Store).warnBlockedPods},
 	{withPods, onSpec, (*Store).warnPodSecurity},
 	{kinds(object.KindNamespace), always, (*Store).warnPodSecurityLabels},
@@ -57,7 +58,24 @@ var warners = []warner{
 }
 
 // warn adds the warnings to the results of a set.
-func (s *Store) warn(set *applySet) error {
+func (s *Store) warn(set *changeSet) error {
+	set.out, set.changedConfig, set.edited = &Applied{}, map[state.Key]bool{}, nil
+	var described []*write
+	for _, w := range set.writes {
+		if w.next == nil || !w.dirty && set.manifests == nil || w.by.exempt(ruleMutations) {
+			continue
+		}
+		described = append(described, w)
+		set.out.Objects, set.out.Results = append(set.out.Objects, w.next), append(set.out.Results, w.result)
+		if !object.SameContent(w.old, w.next) {
+			set.changedConfig[w.Key] = true
+		}
+	}
+	if len(described) == 0 {
+		return nil
+	} else if set.manifests == nil {
+		set.edited = described[0].old
+	}
 	for i, obj := range set.out.Objects {
 		kind := object.KindOf(obj)
 		for _, w := range warners {
@@ -81,5 +99,8 @@ func (s *Store) warn(set *applySet) error {
 		s.warnRouterPorts(set)
 	}
 	s.warnIngresses(set)
+	for i, w := range described {
+		w.result.Warnings = set.out.Results[i].Warnings
+	}
 	return nil
 }

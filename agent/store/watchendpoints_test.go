@@ -46,7 +46,7 @@ func TestWatchDerivedEndpoints(t *testing.T) {
 				t.Fatalf("addresses = %v, want 10.64.0.4", got)
 			}
 			service, _ := object.Lookup("service")
-			if _, err := s.Delete(t.Context(), service, "default", "web", -1); err != nil {
+			if _, err := s.deleteNamed(t.Context(), service, "default", "web", -1); err != nil {
 				t.Fatal(err)
 			}
 		default:

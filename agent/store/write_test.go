@@ -25,6 +25,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // A kubeClient writes to a Store as the Kubernetes API does.
@@ -63,7 +64,7 @@ func decodeYAML(t *testing.T, text string) object.Object {
 
 // try writes obj based on its own resourceVersion.
 func (c *kubeClient) try(obj object.Object, subresource string) (Result, error) {
-	return c.Write(c.t.Context(), Writer{Name: "anna", Kubernetes: true}, WriteRequest{Object: obj, Subresource: subresource, Expect: object.Version(obj)})
+	return c.Write(c.t.Context(), Writer{Name: "anna", Source: FromKubernetes, Conventions: KubernetesConventions, Can: Unrestricted}, WriteRequest{Object: obj, Subresource: subresource, Expect: object.Version(obj)})
 }
 
 func (c *kubeClient) write(obj object.Object, subresource string) Result {
@@ -116,7 +117,7 @@ func TestWriteStoresSameSpecAsApply(t *testing.T) {
 		obj := decodeYAML(t, text)
 		t.Run(object.KindOf(obj).Name, func(t *testing.T) {
 			c := newKubeClient(t)
-			applied, err := c.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{DryRun: true})
+			applied, err := c.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{DryRun: true})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -158,7 +159,7 @@ func TestWriteSeparatesSpecAndStatus(t *testing.T) {
 
 func TestWritePreconditions(t *testing.T) {
 	c := newKubeClient(t)
-	if _, err := c.Write(t.Context(), Writer{}, WriteRequest{Object: decodeYAML(t, settings), DryRun: true}); err != nil || c.state().Index() != 0 {
+	if _, err := c.Write(t.Context(), admin, WriteRequest{Object: decodeYAML(t, settings), DryRun: true}); err != nil || c.state().Index() != 0 {
 		t.Fatalf("dry run: error %v, index %d", err, c.state().Index())
 	}
 	cm := c.create(settings).(*corev1.ConfigMap)
@@ -199,11 +200,7 @@ func TestWriteKeepsClusterFields(t *testing.T) {
 	if spec := d.Spec.Template.Spec; spec.Priority != nil {
 		t.Errorf("the client chose priority %d", *spec.Priority)
 	}
-	kind, _ := object.Lookup("deploy")
-	scaled, _, err := c.Update(t.Context(), Writer{}, kind, d.Namespace, d.Name, UpdateOptions{}, func(row *state.Row) (*manifest.Patched, error) {
-		obj, action, err := manifest.MergePatch(row, []byte(`{"spec":{"replicas":1}}`))
-		return &manifest.Patched{Object: obj, Action: action}, err
-	})
+	scaled, _, err := c.Patch(t.Context(), admin, Options{}, object.KeyOf(d), "", &skeinv1.PatchRequest{MergePatch: []byte(`{"spec":{"replicas":1}}`)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -254,10 +251,10 @@ func TestOwnersAndFinalizersNeedNewFormat(t *testing.T) {
 func TestGenerateNameNeedsCreate(t *testing.T) {
 	c := newKubeClient(t)
 	const text = "{apiVersion: v1, kind: ConfigMap, metadata: {generateName: run-}}"
-	if _, err := c.Apply(t.Context(), Writer{}, manifests(t, text), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "generateName") {
+	if _, err := c.Apply(t.Context(), admin, manifests(t, text), ApplyOptions{}); err == nil || !strings.Contains(err.Error(), "generateName") {
 		t.Errorf("apply: got %v, want an error about generateName", err)
 	}
-	if done, err := c.Create(t.Context(), Writer{}, manifests(t, text)); err != nil || !strings.HasPrefix(done.Results[0].Key.Name, "run-") {
+	if done, err := c.Store.create(t.Context(), admin, manifests(t, text)); err != nil || !strings.HasPrefix(done.Results[0].Key.Name, "run-") {
 		t.Errorf("create: got %+v, %v", done, err)
 	}
 }
@@ -267,7 +264,7 @@ func TestKubernetesDefaultsAreMarked(t *testing.T) {
 	markers := func(obj object.Object) string {
 		return obj.GetAnnotations()[object.AnnotationConfig] + "," + obj.GetAnnotations()[core.AnnotationAPIToken]
 	}
-	applied, err := c.Apply(t.Context(), Writer{}, manifests(t, kubeDeployment("")), ApplyOptions{DryRun: true})
+	applied, err := c.Apply(t.Context(), admin, manifests(t, kubeDeployment("")), ApplyOptions{DryRun: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -392,7 +389,7 @@ func TestEventRateIsLimitedPerWriter(t *testing.T) {
 	accepted := func(writer string) int {
 		for n := range 2 * eventBurst {
 			event := &corev1.Event{ObjectMeta: metav1.ObjectMeta{GenerateName: "e-", Namespace: DefaultNamespace}}
-			_, err := c.Write(t.Context(), Writer{Name: writer}, WriteRequest{Object: event, DryRun: true})
+			_, err := c.Write(t.Context(), Writer{Name: writer, Can: Unrestricted}, WriteRequest{Object: event, DryRun: true})
 			if refused := (*Error)(nil); errors.As(err, &refused) && refused.Reason == TooManyRequests {
 				return n
 			} else if err != nil {
@@ -425,7 +422,7 @@ func TestUnusedNamespaceAppearsOnFirstUse(t *testing.T) {
 	for name, use := range map[string]func(){
 		"kube-system": func() { c.create("{kind: ConfigMap, metadata: {name: a, namespace: kube-system}}") },
 		"kube-public": func() {
-			done, err := c.Create(t.Context(), Writer{}, manifests(t, "{apiVersion: v1, kind: Namespace, metadata: {name: kube-public}}"))
+			done, err := c.Store.create(t.Context(), admin, manifests(t, "{apiVersion: v1, kind: Namespace, metadata: {name: kube-public}}"))
 			if err != nil || done.Results[0].Action != manifest.Created {
 				t.Errorf("create: got %+v, %v", done, err)
 			}

@@ -8,8 +8,6 @@ import (
 	"net/netip"
 	"time"
 
-	admissionv1 "k8s.io/api/admissionregistration/v1"
-
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/agent/store/webhook"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -38,9 +36,7 @@ func New(cfg Config) *Server {
 func (s *Server) NewStore() *store.Store {
 	return store.New(store.Config{
 		Log: s.Cfg.Consensus, Sealer: s.Cfg.Sealer, Format: s.Cfg.Format, Now: s.Cfg.Now, UID: s.Cfg.UID, Ranges: s.Cfg.Cluster.Ranges,
-		Call: func(ctx context.Context, target admissionv1.WebhookClientConfig, request, response any) error {
-			return s.Webhooks.Call(ctx, target, request, response)
-		},
+		Webhooks: func() *webhook.Admitter { return s.Webhooks },
 	})
 }
 

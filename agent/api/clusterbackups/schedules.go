@@ -20,7 +20,6 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/clusterbackup"
 	"github.com/skein-dev/skein/internal/s3bucket"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -63,15 +62,10 @@ func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupS
 		return nil, err
 	}
 	out := &skeinv1.PutBackupScheduleResponse{}
-	_, err = h.Store.Commit(ctx, func() (*logv1.Txn, error) {
-		version := uint64(0)
-		row, exists := h.Cfg.Consensus.Store().Get(object.KeyOf(next))
-		if out.Replaced = exists; exists {
-			version = row.Version
-		}
-		op, err := object.Put(next, version)
-		return &logv1.Txn{Ops: []*logv1.Op{op}}, err
-	})
+	_, err = h.Store.Change(ctx, h.Writer(ctx), store.Options{}, store.Change{Key: object.KeyOf(next), Edit: func(live object.Object) (object.Object, error) {
+		out.Replaced = live != nil
+		return next, nil
+	}})
 	if err != nil {
 		return nil, err
 	}
@@ -178,14 +172,11 @@ func (h *handler) ListBackupSchedules(ctx context.Context, _ *skeinv1.ListBackup
 
 // DeleteBackupSchedule implements ClusterBackupService.
 func (h *handler) DeleteBackupSchedule(ctx context.Context, req *skeinv1.DeleteBackupScheduleRequest) (*skeinv1.DeleteBackupScheduleResponse, error) {
-	_, err := h.Store.Commit(ctx, func() (*logv1.Txn, error) {
-		row, ok := h.Cfg.Consensus.Store().Get(state.Key{Kind: cluster.KindBackupSchedule, Name: req.GetName()})
-		if !ok {
-			return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the schedules with "skein backup schedules"`, "backup schedule %q not found", req.GetName())
-		}
-		return &logv1.Txn{Ops: []*logv1.Op{object.Remove(row, h.Cfg.Now())}}, nil
-	})
-	if err != nil {
+	key := state.Key{Kind: cluster.KindBackupSchedule, Name: req.GetName()}
+	if _, ok := h.Cfg.Consensus.Store().Get(key); !ok {
+		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the schedules with "skein backup schedules"`, "backup schedule %q not found", req.GetName())
+	}
+	if _, err := h.Store.Change(ctx, h.Writer(ctx), store.Options{}, store.Deletion(key, store.DeleteOptions{Direct: true})); err != nil {
 		return nil, err
 	}
 	return &skeinv1.DeleteBackupScheduleResponse{}, nil

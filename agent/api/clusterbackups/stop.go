@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/podspec"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -30,33 +30,26 @@ func (r *restore) stopChanged(ctx context.Context, workloads []*manifest.Saved) 
 		if action == manifest.Unchanged || action == manifest.Created {
 			continue
 		}
-		if _, err := r.Store.Commit(ctx, func() (*logv1.Txn, error) { return r.stop(s) }); err != nil {
+		if _, err := r.Store.Change(ctx, r.Writer(ctx).From(store.FromRestore), store.Options{}, store.Change{Key: s.Key(), Edit: r.stop}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *restore) stop(s *manifest.Saved) (*logv1.Txn, error) {
-	row, ok := r.Cfg.Consensus.Store().Get(s.Key())
-	if !ok {
-		return &logv1.Txn{}, nil
+func (r *restore) stop(obj object.Object) (object.Object, error) {
+	if obj == nil || !r.usesReplacedData(obj) {
+		return obj, nil
 	}
-	obj, err := object.DecodeAny(row)
-	if err != nil {
-		return nil, err
-	}
-	replicas := s.Kind.Scale(obj)
-	if *replicas != nil && **replicas == 0 || !r.usesReplacedData(obj) {
-		return &logv1.Txn{}, nil
+	replicas := object.KindOf(obj).Scale(obj)
+	if *replicas != nil && **replicas == 0 {
+		return obj, nil
 	}
 	*replicas = new(int32(0))
 	if set, ok := obj.(*appsv1.StatefulSet); ok && set.Spec.PersistentVolumeClaimRetentionPolicy != nil {
 		set.Spec.PersistentVolumeClaimRetentionPolicy.WhenScaled = appsv1.RetainPersistentVolumeClaimRetentionPolicyType
 	}
-	obj.SetGeneration(obj.GetGeneration() + 1)
-	op, err := object.Put(obj, row.Version)
-	return &logv1.Txn{Ops: []*logv1.Op{op}}, err
+	return obj, nil
 }
 
 func (r *restore) usesReplacedData(workload object.Object) bool {

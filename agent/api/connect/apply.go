@@ -45,7 +45,7 @@ func (c *ClusterHandler) Apply(ctx context.Context, req *skeinv1.ApplyRequest) (
 	result, err := c.Store.Apply(ctx, c.Writer(ctx), list, opt)
 	c.auditApply(ctx, list, opt, result, err)
 	if errors.As(err, new(*store.Error)) { // report all errors, not only the first
-		return nil, cmp.Or(c.Store.Precheck(c.Writer(ctx), list, opt), err)
+		return nil, cmp.Or(c.Store.Precheck(ctx, c.Writer(ctx), list, opt), err)
 	}
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func (c *ClusterHandler) toApply(ctx context.Context, req *skeinv1.ApplyRequest)
 		return list, skipped, warnings, err
 	}
 	var storeErr *store.Error
-	more := c.Store.Precheck(c.Writer(ctx), manifest.ParsePartial(req.GetFilename(), req.GetManifest(), namespace, c.CustomKind), store.ApplyOptions{Allow: req.GetAllow()})
+	more := c.Store.Precheck(ctx, c.Writer(ctx), manifest.ParsePartial(req.GetFilename(), req.GetManifest(), namespace, c.CustomKind), store.ApplyOptions{Allow: req.GetAllow()})
 	if errors.As(more, &storeErr) {
 		invalid.More = append(invalid.More, &manifest.Error{Msg: strings.TrimSuffix(storeErr.Message, "; nothing was changed"), Hint: storeErr.Hint})
 	}

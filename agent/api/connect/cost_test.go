@@ -43,6 +43,7 @@ func TestWriteCostIsIndependentOfObjectCount(t *testing.T) {
 			w.ApplyMany(t, kind, "new", 20, 1)
 			runtime.ReadMemStats(&after)
 			deleteByPrefix(w, kind, "new")
+			deleteByPrefix(w, kind, "warm")
 			return after.Mallocs - before.Mallocs
 		}
 		empty := cost()

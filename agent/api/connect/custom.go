@@ -11,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/crd"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/printer"
-	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -78,18 +77,6 @@ func (s *Server) customTable(ctx context.Context, sel *selection, rows []*state.
 		return err
 	})
 	return table, err
-}
-
-// patchUntyped patches a custom object or a definition.
-func (c *ClusterHandler) patchUntyped(ctx context.Context, key state.Key, req *skeinv1.PatchRequest, opt store.UpdateOptions) (store.Result, error) {
-	if !object.IsCustom(key.Kind) {
-		return c.Store.PatchUntyped(ctx, c.Writer(ctx), nil, "", key, opt, req)
-	}
-	def, version, err := c.LookupCustom(req.GetObject().GetKind())
-	if err != nil {
-		return store.Result{}, err
-	}
-	return c.Store.PatchUntyped(ctx, c.Writer(ctx), def, version.Name, key, opt, req)
 }
 
 // explainCustomFields documents KIND[.VERSION][.GROUP][.FIELD…]. found is false if the path does not

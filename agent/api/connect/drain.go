@@ -17,6 +17,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -28,9 +29,9 @@ import (
 // Repeating the call only follows the drain's progress. Pods that have not moved by the deadline
 // stay on the node.
 func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, stream skeinv1connect.ClusterServiceDrainServerStream) error {
-	name := req.GetNode()
+	name, by := req.GetNode(), c.Writer(ctx)
 	if caller := backend.CallerFrom(ctx); caller.ShutsDownOwnNode(req) {
-		name = strings.TrimPrefix(caller.Name, "root@")
+		name, by = strings.TrimPrefix(caller.Name, "root@"), by.From(store.FromShutdown)
 	}
 	ref := &skeinv1.ObjectRef{Kind: "node", Name: name}
 	if _, ok := c.Node(name); !ok {
@@ -56,14 +57,19 @@ func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, s
 	if req.GetShutdown() {
 		request.Reason = object.ReasonShutdown
 	}
-	if err := c.update(ctx, ref, func(obj object.Object) error {
-		node := obj.(*corev1.Node) //nolint:forcetypeassert // decoded by kind
+	cordoned, err := c.editNode(ctx, by, name, func(node *corev1.Node) error {
 		if !req.GetShutdown() {
 			node.Spec.Unschedulable = true
 		}
 		return core.SetDrainRequest(node, request)
-	}); err != nil {
+	})
+	if err != nil {
 		return err
+	}
+	for _, text := range cordoned.Warnings {
+		if err := stream.Send(&skeinv1.AwaitResponse{Line: "warning: " + text}); err != nil {
+			return err
+		}
 	}
 	d := &drain{ClusterHandler: c, node: name, request: request, start: time.Now(), seen: map[string]*corev1.Pod{}, initialAvailable: map[state.Key]int32{}, deployments: map[state.Key]cachedDeployment{}, reporter: &diagnose.Reporter{Send: stream.Send, Seen: map[string]bool{}}}
 	if err := stream.Send(&skeinv1.AwaitResponse{Line: "node/" + name + " accepts no new Pods"}); err != nil {
@@ -78,6 +84,13 @@ func (c *ClusterHandler) Drain(ctx context.Context, req *skeinv1.DrainRequest, s
 		return err
 	}
 	return d.follow(ctx, timeout)
+}
+
+func (s *Server) editNode(ctx context.Context, by store.Writer, name string, edit func(*corev1.Node) error) (store.Result, error) {
+	return s.Store.Change(ctx, by, store.Options{}, store.Change{
+		Key: state.Key{Kind: object.KindNode, Name: name}, MustExist: true,
+		Edit: func(live object.Object) (object.Object, error) { return live, edit(live.(*corev1.Node)) },
+	})
 }
 
 // drainGrace extends the leader's deadline beyond the caller's, so that the caller can still report
@@ -216,13 +229,13 @@ func (d *drain) clearRequest(ctx context.Context) error {
 	if d.request.Reason == object.ReasonShutdown {
 		return nil
 	}
-	return d.update(ctx, &skeinv1.ObjectRef{Kind: "node", Name: d.node}, func(obj object.Object) error {
-		node := obj.(*corev1.Node) //nolint:forcetypeassert // decoded by kind
+	_, err := d.editNode(ctx, d.Writer(ctx).From(store.FromCluster), d.node, func(node *corev1.Node) error {
 		if l, err := core.DrainRequestOf(node); err != nil || l == nil || !l.Until.Equal(d.request.Until) {
 			return err
 		}
 		return core.SetDrainRequest(node, nil)
 	})
+	return err
 }
 
 // emptyText returns the summary for a node from which all evictable Pods are gone.

@@ -2,7 +2,6 @@ package connect
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"connectrpc.com/connect/v2"
@@ -11,8 +10,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus"
-	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -28,57 +27,75 @@ func (c *ClusterHandler) RemoveNode(ctx context.Context, req *skeinv1.RemoveNode
 	if err := c.checkRemovable(node, req.GetForce()); err != nil {
 		return nil, err
 	}
-	data, err := c.dataOnNode(name)
-	if err == nil && !req.GetVolumes() {
-		err = data.checkRemovable(node)
-	}
-	if err != nil {
+	if _, err := c.removableData(node, req); err != nil {
 		return nil, err
 	}
 	lostImages, err := c.saveImages(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	if node, ok = c.Node(name); !ok { // re-read: copying may have taken a while
-		return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: name})
-	}
-	lost := data.owned(name)
-	members, version, err := c.Cfg.Consensus.Members()
-	if err != nil {
-		return nil, err
-	}
-	for _, m := range members {
-		if m.Name == name {
-			if err := c.Cfg.Consensus.Remove(ctx, name, version); err != nil {
-				return nil, err
-			}
+	var lost []*corev1.PersistentVolume
+	var next string
+	change := store.Deletion(object.KeyOf(node), store.DeleteOptions{Direct: true})
+	change.Also = func(*store.Result) ([]*logv1.Op, error) {
+		data, err := c.removableData(node, req) // again, because copying may have taken a while
+		if err != nil {
+			return nil, err
 		}
-	}
-	txn := &logv1.Txn{Ops: []*logv1.Op{object.Delete(state.Key{Kind: object.KindNode, Name: name}, object.Version(node))}} //nolint:forbidigo // a finalizer must not keep a node in the cluster
-	next, err := c.nextSteps(data, node)
-	if err != nil {
-		return nil, err
-	}
-	for _, row := range c.Cfg.Consensus.Store().List(object.KindPod, "", object.NodeIndex(name)) {
-		pod, err := object.Decode[corev1.Pod](row)
-		if err == nil && core.Exclusive(pod.Annotations) {
-			continue // the leader waits for the Pod's lease to expire
+		if err := c.removeMember(ctx, name); err != nil {
+			return nil, err
 		}
-		txn.Ops = append(txn.Ops, object.Remove(row, c.Cfg.Now()))
+		if next, err = c.nextSteps(data, node); err != nil {
+			return nil, err
+		}
+		lost = data.owned(name)
+		ops, err := c.loseVolumes(lost)
+		return append(ops, c.removePods(name)...), err
 	}
-	ops, err := c.loseVolumes(lost)
+	// A webhook may have run on the node itself.
+	result, err := c.Store.Change(ctx, c.Writer(ctx), store.Options{IgnoreFailedWebhooks: req.GetForce()}, change)
 	if err != nil {
-		return nil, err
-	}
-	txn.Ops = append(txn.Ops, ops...)
-	if _, err := c.Cfg.Consensus.Commit(ctx, txn); err != nil {
 		return nil, err
 	}
 	message := `the node's certificate is revoked; run "skeind cleanup --yes" on the node before it joins again`
 	if len(lost) > 0 {
 		message += "\nthe data of " + claimNames(lost) + " is lost; if you delete and recreate a claim, it starts empty"
 	}
-	return &skeinv1.RemoveNodeResponse{Message: message + lostImages + next + c.fewNodesWarning()}, nil
+	message += lostImages + next + c.fewNodesWarning()
+	for _, text := range result.Warnings {
+		message += "\nwarning: " + text
+	}
+	return &skeinv1.RemoveNodeResponse{Message: message}, nil
+}
+
+// removableData returns the volumes on a node, or an error if the request may not give them up.
+func (c *ClusterHandler) removableData(node *corev1.Node, req *skeinv1.RemoveNodeRequest) (nodeData, error) {
+	data, err := c.dataOnNode(node.Name)
+	if err == nil && !req.GetVolumes() {
+		err = data.checkRemovable(node)
+	}
+	return data, err
+}
+
+// removeMember removes a node from Raft, if it is a member.
+func (c *ClusterHandler) removeMember(ctx context.Context, name string) error {
+	members, version, err := c.Cfg.Consensus.Members()
+	if err != nil || !slices.ContainsFunc(members, func(m consensus.Member) bool { return m.Name == name }) {
+		return err
+	}
+	return c.Cfg.Consensus.Remove(ctx, name, version)
+}
+
+// removePods returns the operations that remove the Pods of a removed node.
+func (c *ClusterHandler) removePods(node string) (ops []*logv1.Op) {
+	for _, row := range c.Cfg.Consensus.Store().List(object.KindPod, "", object.NodeIndex(node)) {
+		pod, err := object.Decode[corev1.Pod](row)
+		if err == nil && core.Exclusive(pod.Annotations) {
+			continue // the leader waits for the Pod's lease to expire
+		}
+		ops = append(ops, object.Remove(row, c.Cfg.Now()))
+	}
+	return ops
 }
 
 // fewNodesWarning returns a warning if too few nodes remain to tolerate a failure, and ""
@@ -147,31 +164,4 @@ func (c *ClusterHandler) checkRemovable(node *corev1.Node, force bool) error {
 			"node %s still has %s; nothing was changed", name, backend.Plural(len(running), "Pod"))
 	}
 	return nil
-}
-
-// update applies f to an object and writes the result, retrying on conflict.
-func (s *Server) update(ctx context.Context, ref *skeinv1.ObjectRef, f func(object.Object) error) error {
-	for range backend.ConflictRetries {
-		row, _, err := s.Row(ref)
-		if err != nil {
-			return err
-		}
-		obj, err := object.DecodeAny(row)
-		if err != nil {
-			return err
-		}
-		if err := f(obj); err != nil {
-			return err
-		}
-		op, err := backend.PutIfChanged(obj, row)
-		if err != nil || op == nil {
-			return err
-		}
-		_, err = s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op}})
-		var conflict *state.ConflictError
-		if !errors.As(err, &conflict) {
-			return err
-		}
-	}
-	return backend.Errorf(connect.CodeAborted, backend.ExitFailed, "try again", "%s %q was repeatedly modified by other requests", ref.GetKind(), ref.GetName())
 }

@@ -19,8 +19,8 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/object/rbac"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -106,11 +106,7 @@ func (s *Server) Issue(ctx context.Context, req *skeinv1.CreateTokenRequest) (*s
 			Expires: &metav1.Time{Time: now.Add(ttl).Truncate(time.Second)},
 		},
 	}
-	op, err := object.Put(stored, 0)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
+	if _, err := s.Store.Change(ctx, s.Writer(ctx), store.Options{}, store.Creation(stored)); err != nil {
 		return nil, err
 	}
 	out := &skeinv1.CreateTokenResponse{
@@ -194,12 +190,10 @@ func withoutHashes(rows []*state.Row) ([]*state.Row, error) {
 // RevokeToken deletes a token, with immediate effect.
 func (c *ClusterHandler) RevokeToken(ctx context.Context, req *skeinv1.RevokeTokenRequest) (*skeinv1.RevokeTokenResponse, error) {
 	key := state.Key{Kind: object.KindToken, Name: req.GetId()}
-	row, ok := c.Cfg.Consensus.Store().Get(key)
-	if !ok {
+	if _, ok := c.Cfg.Consensus.Store().Get(key); !ok {
 		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list tokens with "skein token ls"`, "token %q not found", req.GetId())
 	}
-	txn := &logv1.Txn{Ops: []*logv1.Op{object.Remove(row, c.Cfg.Now())}}
-	if _, err := c.Cfg.Consensus.Commit(ctx, txn); err != nil {
+	if _, err := c.Store.Change(ctx, c.Writer(ctx), store.Options{}, store.Deletion(key, store.DeleteOptions{Direct: true})); err != nil {
 		return nil, err
 	}
 	return &skeinv1.RevokeTokenResponse{}, nil

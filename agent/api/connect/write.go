@@ -54,12 +54,15 @@ func (c *ClusterHandler) patch(ctx context.Context, req *skeinv1.PatchRequest, d
 	if err := manifest.ReservePatch(ctx, row, req); err != nil {
 		return store.Result{}, nil, err
 	}
-	if object.IsCustom(kind.Name) || kind.Name == object.KindCustomResourceDefinition {
-		result, err := c.patchUntyped(ctx, key, req, store.UpdateOptions{Expect: req.GetExpectVersion(), DryRun: dry})
-		return result, nil, err
+	var version string
+	if object.IsCustom(kind.Name) {
+		_, served, err := c.LookupCustom(req.GetObject().GetKind())
+		if err != nil {
+			return store.Result{}, nil, err
+		}
+		version = served.Name
 	}
-	return c.Store.Update(ctx, c.Writer(ctx), kind, ref.GetNamespace(), ref.GetName(), store.UpdateOptions{Expect: req.GetExpectVersion(), DryRun: dry},
-		func(unsealed *state.Row) (*manifest.Patched, error) { return manifest.Patch(unsealed, req) })
+	return c.Store.Patch(ctx, c.Writer(ctx), store.Options{DryRun: dry}, key, version, req)
 }
 
 // Delete deletes objects and the objects they own.
@@ -100,7 +103,7 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 		if opt.Propagation == metav1.DeletePropagationOrphan && kind.PodTemplate != nil {
 			warning = "" // its Pods keep their claims
 		}
-		result, err := c.Store.Remove(ctx, c.Writer(ctx), key, opt)
+		result, err := c.Store.Change(ctx, c.Writer(ctx), store.Options{}, store.Deletion(key, opt))
 		c.AuditResult(ctx, authz.OnKey("delete", key), err)
 		if req.GetIgnoreNotFound() && backend.HasCode(err, connect.CodeNotFound) {
 			continue

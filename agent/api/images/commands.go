@@ -20,8 +20,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -323,12 +323,8 @@ func joinFirst(list []string, n int) string {
 // deleteReference deletes the Image for a reference and reports whether it existed.
 func (s *Server) deleteReference(ctx context.Context, ref string) (bool, error) {
 	key := state.Key{Kind: object.KindImage, Name: object.ImageName(ref)}
-	row, ok := s.Cfg.Consensus.Store().Get(key)
-	if !ok {
-		return false, nil
-	}
-	_, err := s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{object.Remove(row, s.Cfg.Now())}})
-	return true, err
+	result, err := s.Store.Change(ctx, s.Writer(ctx), store.Options{}, store.Change{Key: key, Delete: &store.DeleteOptions{Direct: true}})
+	return result.Action == store.Deleted, err
 }
 
 // PruneImages removes unused images.

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podspec"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -165,43 +166,50 @@ func (s *Server) Name(ctx context.Context, img object.ImageSpec) error {
 // putImage stores img under its reference. If an Image already exists, it is overwritten only if
 // replace returns true. putImage returns the image that is stored afterwards.
 func (s *Server) putImage(ctx context.Context, img object.ImageSpec, replace func(existing object.ImageSpec) bool) (object.ImageSpec, error) {
-	for range backend.ConflictRetries {
-		obj := &object.Image{
-			TypeMeta: metav1.TypeMeta{APIVersion: object.Group, Kind: object.KindImage},
-			ObjectMeta: metav1.ObjectMeta{
-				Name: object.ImageName(img.Reference), UID: types.UID(s.Cfg.UID()),
-				CreationTimestamp: metav1.Time{Time: s.Cfg.Now().Truncate(time.Second)},
-			},
-			Spec: img,
-		}
-		expect := uint64(0)
-		var ops []*logv1.Op
-		if row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindImage, Name: obj.Name}); ok {
-			existing, err := object.Decode[object.Image](row)
-			if err != nil {
-				return object.ImageSpec{}, err
+	var stored object.ImageSpec
+	var moved *object.ImageSpec // the image that loses its tag
+	err := s.editImage(ctx, img.Reference, store.Change{
+		Edit: func(live object.Object) (object.Object, error) {
+			stored, moved = img, nil
+			existing, ok := live.(*object.Image)
+			switch {
+			case !ok:
+				return s.newImage(img), nil
+			case !replace(existing.Spec):
+				stored = existing.Spec
+			case existing.Spec.Digest != img.Digest:
+				moved = new(existing.Spec)
 			}
-			if !replace(existing.Spec) {
-				return existing.Spec, nil
+			existing.Spec = stored
+			return existing, nil
+		},
+		Also: func(*store.Result) ([]*logv1.Op, error) {
+			if moved == nil {
+				return nil, nil
 			}
-			obj.ObjectMeta, expect = existing.ObjectMeta, row.Version
-			if existing.Spec.Digest != img.Digest {
-				if ops, err = s.keepEarlier(existing.Spec); err != nil {
-					return object.ImageSpec{}, err
-				}
-			}
-		}
-		op, err := object.Put(obj, expect)
-		if err != nil {
-			return object.ImageSpec{}, err
-		}
-		_, err = s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: append(ops, op)})
-		var conflict *state.ConflictError
-		if !errors.As(err, &conflict) {
-			return obj.Spec, err
-		}
+			return s.keepEarlier(*moved)
+		},
+	})
+	return stored, err
+}
+
+// editImage commits a change to the Image of a reference. The cluster is the writer, because nodes
+// record images too, and a full state must not keep them from starting Pods.
+func (s *Server) editImage(ctx context.Context, reference string, c store.Change) error {
+	c.Key = state.Key{Kind: object.KindImage, Name: object.ImageName(reference)}
+	_, err := s.Store.Change(ctx, store.Cluster(s.Cfg.Name), store.Options{}, c)
+	return err
+}
+
+func (s *Server) newImage(img object.ImageSpec) *object.Image {
+	return &object.Image{
+		TypeMeta: metav1.TypeMeta{APIVersion: object.Group, Kind: object.KindImage},
+		ObjectMeta: metav1.ObjectMeta{
+			Name: object.ImageName(img.Reference), UID: types.UID(s.Cfg.UID()),
+			CreationTimestamp: metav1.Time{Time: s.Cfg.Now().Truncate(time.Second)},
+		},
+		Spec: img,
 	}
-	return object.ImageSpec{}, backend.Errorf(connect.CodeAborted, backend.ExitFailed, "try again", "image %s was repeatedly modified by other requests", img.Reference)
 }
 
 // keepEarlier returns the operations to commit when the tag of the pushed image img is about to
@@ -236,14 +244,7 @@ func (s *Server) keepEarlier(img object.ImageSpec) ([]*logv1.Op, error) {
 		return ops, nil
 	}
 	img.Reference = object.EarlierImage(img.Reference, img.Digest)
-	op, err := object.Put(&object.Image{
-		TypeMeta: metav1.TypeMeta{APIVersion: object.Group, Kind: object.KindImage},
-		ObjectMeta: metav1.ObjectMeta{
-			Name: object.ImageName(img.Reference), UID: types.UID(s.Cfg.UID()),
-			CreationTimestamp: metav1.Time{Time: s.Cfg.Now().Truncate(time.Second)},
-		},
-		Spec: img,
-	}, 0)
+	op, err := object.Put(s.newImage(img), 0)
 	if err != nil {
 		return nil, err
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -166,14 +166,10 @@ func (s *Server) recordResolved(ctx context.Context, spec object.ImageSpec, stam
 	if err != nil || !stamp {
 		return err
 	}
-	_, err = s.Store.Commit(ctx, func() (*logv1.Txn, error) {
-		img, version := s.recorded(spec.Reference)
-		if img == nil {
-			return &logv1.Txn{}, nil
+	return s.editImage(ctx, spec.Reference, store.Change{Edit: func(live object.Object) (object.Object, error) {
+		if live != nil {
+			kind.SetJSONAnnotation(live, annotationResolved, s.Cfg.Now().UTC().Truncate(time.Second))
 		}
-		kind.SetJSONAnnotation(img, annotationResolved, s.Cfg.Now().UTC().Truncate(time.Second))
-		op, err := object.Put(img, version)
-		return &logv1.Txn{Ops: []*logv1.Op{op}}, err
-	})
-	return err
+		return live, nil
+	}})
 }

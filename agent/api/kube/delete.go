@@ -59,9 +59,9 @@ func (g *registry) remove(ctx context.Context, name string, validate rest.Valida
 				return nil
 			}
 		}
-		result, err := g.server.cfg.Backend.Store.Remove(ctx, g.server.writer(ctx), live.Row.Key, store.DeleteOptions{
-			Grace: opt.GracePeriodSeconds, Propagation: propagation(opt), Expect: versionOf(live), DryRun: len(opt.DryRun) > 0,
-		})
+		change := store.Deletion(live.Row.Key, store.DeleteOptions{Grace: opt.GracePeriodSeconds, Propagation: propagation(opt)})
+		change.Expect = versionOf(live)
+		result, err := g.server.cfg.Backend.Store.Change(ctx, g.server.writer(ctx), store.Options{DryRun: len(opt.DryRun) > 0}, change)
 		if err != nil {
 			return err
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/kube/reader"
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/ownership"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
@@ -47,8 +48,8 @@ func (s *Server) checkFormat() error {
 }
 
 func (s *Server) writer(ctx context.Context) store.Writer {
-	by := s.cfg.Backend.Writer(ctx)
-	by.Kubernetes, by.Webhooks = true, nil // the handlers call the webhooks
+	by := s.cfg.Backend.Writer(ctx).From(store.FromKubernetes)
+	by.Conventions = store.KubernetesConventions
 	return by
 }
 
@@ -234,9 +235,10 @@ func (g *registry) update(ctx context.Context, live *reader.Found, info rest.Upd
 	if lost := checkPatchedPorts(ctx, obj); lost != nil {
 		return nil, apierrors.NewInvalid(g.res.Kind.GroupKind(), name, field.ErrorList{lost})
 	}
-	if err := g.keepSystemFields(accessor(obj), old); err != nil {
+	if err := g.checkSystemFields(accessor(obj), old); err != nil {
 		return nil, err
 	}
+	manifest.KeepSystemFields(accessor(obj), old) // as webhooks expect them
 	if g.subresource == "status" {
 		copyField(obj, live.Object.DeepCopyObject(), "Spec", "spec")
 	} else if g.res.Stored.Status {
@@ -269,9 +271,8 @@ func (g *registry) patchError(err error) error {
 	return newStatus(http.StatusInternalServerError, metav1.StatusReasonUnknown, suggestDeclared(reflect.TypeOf(g.res.New()), err.Error()))
 }
 
-// keepSystemFields checks the resourceVersion and uid of an update, and restores the metadata that
-// clients cannot change.
-func (g *registry) keepSystemFields(next, old metav1.Object) error {
+// checkSystemFields checks the resourceVersion, uid and deletionTimestamp of an update.
+func (g *registry) checkSystemFields(next, old metav1.Object) error {
 	invalid := func(name string, value any, text string) error {
 		return apierrors.NewInvalid(g.res.Kind.GroupKind(), old.GetName(), field.ErrorList{field.Invalid(field.NewPath("metadata", name), value, text)})
 	}
@@ -289,12 +290,6 @@ func (g *registry) keepSystemFields(next, old metav1.Object) error {
 	case next.GetDeletionTimestamp() != nil && old.GetDeletionTimestamp() == nil:
 		return invalid("deletionTimestamp", next.GetDeletionTimestamp(), "field is immutable")
 	}
-	next.SetResourceVersion(old.GetResourceVersion())
-	next.SetUID(old.GetUID())
-	next.SetGeneration(old.GetGeneration())
-	next.SetCreationTimestamp(old.GetCreationTimestamp())
-	next.SetDeletionTimestamp(old.GetDeletionTimestamp())
-	next.SetDeletionGracePeriodSeconds(old.GetDeletionGracePeriodSeconds())
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/cluster"
+	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -42,43 +43,40 @@ func (s *Server) SilenceNotifications(ctx context.Context, req *skeinv1.SilenceN
 	spec.Until = metav1.NewTime(now.Add(time.Duration(req.GetSeconds()) * time.Second)).Rfc3339Copy()
 	sum := sha256.Sum256([]byte(spec.Namespace + "\x00" + spec.Object))
 	next := &cluster.NotificationSilence{ObjectMeta: s.newMeta("", fmt.Sprintf("%x", sum[:8])), Spec: spec}
-	_, err = s.Store.Commit(ctx, func() (*logv1.Txn, error) { return planSilence(stored, next, now) })
-	if err != nil {
+	if _, err := s.Store.Change(ctx, s.Writer(ctx), store.Options{}, silenceChange(stored, next, now)); err != nil {
 		return nil, err
 	}
 	return &skeinv1.SilenceNotificationsResponse{Silence: silenceInfo(&spec)}, nil
 }
 
-func planSilence(stored *state.Store, next *cluster.NotificationSilence, now time.Time) (*logv1.Txn, error) {
-	txn, others := &logv1.Txn{}, 0
-	var current *state.Row
-	for _, row := range stored.List(cluster.KindNotificationSilence, "", "") {
-		switch old, err := object.Decode[cluster.NotificationSilence](row); {
-		case err != nil:
-			return nil, err
-		case old.Name == next.Name:
-			current = row
-		case now.Before(old.Spec.Until.Time):
-			others++
-		default:
-			txn.Ops = append(txn.Ops, object.Remove(row, now))
+func silenceChange(stored *state.Store, next *cluster.NotificationSilence, now time.Time) store.Change {
+	c, ends := store.Change{Key: object.KeyOf(next)}, !now.Before(next.Spec.Until.Time)
+	if ends {
+		c.Delete = &store.DeleteOptions{Direct: true}
+	} else {
+		c.Edit = func(object.Object) (object.Object, error) { return next, nil }
+	}
+	c.Also = func(result *store.Result) (ops []*logv1.Op, _ error) {
+		others := 0
+		for _, row := range stored.List(cluster.KindNotificationSilence, "", "") {
+			switch old, err := object.Decode[cluster.NotificationSilence](row); {
+			case err != nil:
+				return nil, err
+			case old.Name == next.Name:
+			case now.Before(old.Spec.Until.Time):
+				others++
+			default:
+				ops = append(ops, object.Remove(row, now))
+			}
 		}
+		if ends && result.Action != store.Deleted {
+			return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the silences with "skein notify ls"`, "there is no such silence")
+		} else if !ends && others >= maxSilences {
+			return nil, backend.BadRequest("a cluster can have at most %d silences; silence a namespace instead", maxSilences)
+		}
+		return ops, nil
 	}
-	var version uint64
-	switch ends := !now.Before(next.Spec.Until.Time); {
-	case ends && current == nil:
-		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the silences with "skein notify ls"`, "there is no such silence")
-	case ends:
-		txn.Ops = append(txn.Ops, object.Remove(current, now))
-		return txn, nil
-	case others >= maxSilences:
-		return nil, backend.BadRequest("a cluster can have at most %d silences; silence a namespace instead", maxSilences)
-	case current != nil:
-		version = current.Version
-	}
-	op, err := object.Put(next, version)
-	txn.Ops = append(txn.Ops, op)
-	return txn, err
+	return c
 }
 
 // silenceScope returns the problems that a reference selects, and the key of the object.

@@ -56,29 +56,20 @@ func (s *Server) AddNotificationTarget(ctx context.Context, req *skeinv1.AddNoti
 		Label: req.GetLabel(), After: metav1.Duration{Duration: time.Duration(cmp.Or(req.GetAfterSeconds(), defaultAfterSeconds)) * time.Second},
 	}}
 	out, stored := &skeinv1.AddNotificationTargetResponse{}, s.Cfg.Consensus.Store()
-	_, err := s.Store.Commit(ctx, func() (*logv1.Txn, error) {
-		var version uint64
-		row, exists := stored.Get(object.KeyOf(t))
+	edit := func(live object.Object) (object.Object, error) {
+		old, exists := live.(*cluster.NotificationTarget)
 		switch out.Replaced = exists; {
 		case exists && !req.GetReplace():
 			return nil, backend.Errorf(connect.CodeAlreadyExists, backend.ExitFailed, "choose another name with --name, or use --replace", "notification target %q already exists", t.Name)
-		case exists:
-			old, err := object.Decode[cluster.NotificationTarget](row)
-			if err != nil {
-				return nil, err
-			}
-			if version = row.Version; t.Spec.Type != delivery.Heartbeat {
-				t.Status.Incidents = old.Status.Incidents
-			}
-		case len(stored.List(cluster.KindNotificationTarget, "", "")) >= maxTargets:
+		case exists && t.Spec.Type != delivery.Heartbeat:
+			t.Status.Incidents = old.Status.Incidents
+		case !exists && len(stored.List(cluster.KindNotificationTarget, "", "")) >= maxTargets:
 			return nil, backend.BadRequest("a cluster can have at most %d notification targets", maxTargets)
 		}
-		ops, err := s.putSecret(secretKey(t), &settings)
-		if err != nil {
-			return nil, err
-		}
-		op, err := object.Put(t, version)
-		return &logv1.Txn{Ops: append(ops, op)}, err
+		return t, nil
+	}
+	_, err := s.Store.Change(ctx, s.Writer(ctx), store.Options{}, store.Change{
+		Key: object.KeyOf(t), Edit: edit, Also: func(*store.Result) ([]*logv1.Op, error) { return s.putSecret(secretKey(t), &settings) },
 	})
 	if err != nil {
 		return nil, err
@@ -159,18 +150,17 @@ func (s *Server) ListNotifications(context.Context, *skeinv1.ListNotificationsRe
 	return out, nil
 }
 
-func (s *Server) target(name string) (*cluster.NotificationTarget, *state.Row, error) {
+func (s *Server) target(name string) (*cluster.NotificationTarget, error) {
 	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: cluster.KindNotificationTarget, Name: name})
 	if !ok {
-		return nil, nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the targets with "skein notify ls"`, "notification target %.80q not found", name)
+		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the targets with "skein notify ls"`, "notification target %.80q not found", name)
 	}
-	t, err := object.Decode[cluster.NotificationTarget](row)
-	return t, row, err
+	return object.Decode[cluster.NotificationTarget](row)
 }
 
 // TestNotificationTarget sends a test message.
 func (s *Server) TestNotificationTarget(ctx context.Context, req *skeinv1.TestNotificationTargetRequest) (*skeinv1.TestNotificationTargetResponse, error) {
-	t, _, err := s.target(req.GetName())
+	t, err := s.target(req.GetName())
 	if err != nil {
 		return nil, err
 	}
@@ -184,18 +174,18 @@ func (s *Server) TestNotificationTarget(ctx context.Context, req *skeinv1.TestNo
 
 // RemoveNotificationTarget deletes a target and its Secret.
 func (s *Server) RemoveNotificationTarget(ctx context.Context, req *skeinv1.RemoveNotificationTargetRequest) (*skeinv1.RemoveNotificationTargetResponse, error) {
-	_, err := s.Store.Commit(ctx, func() (*logv1.Txn, error) {
-		t, row, err := s.target(req.GetName())
-		if err != nil {
-			return nil, err
-		}
-		ops := []*logv1.Op{object.Remove(row, s.Cfg.Now())}
+	t, err := s.target(req.GetName())
+	if err != nil {
+		return nil, err
+	}
+	change := store.Deletion(object.KeyOf(t), store.DeleteOptions{Direct: true})
+	change.Also = func(*store.Result) (ops []*logv1.Op, _ error) {
 		if secret, ok := s.Cfg.Consensus.Store().Get(secretKey(t)); ok {
 			ops = append(ops, object.Remove(secret, s.Cfg.Now()))
 		}
-		return &logv1.Txn{Ops: ops}, nil
-	})
-	if err != nil {
+		return ops, nil
+	}
+	if _, err := s.Store.Change(ctx, s.Writer(ctx), store.Options{}, change); err != nil {
 		return nil, err
 	}
 	return &skeinv1.RemoveNotificationTargetResponse{}, nil

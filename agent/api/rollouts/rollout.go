@@ -13,7 +13,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -87,17 +86,18 @@ func (s *Server) rollout(ref *skeinv1.ObjectRef) (*state.Row, *object.Rollout, e
 	if err != nil {
 		return nil, nil, err
 	}
-	rollout, err := s.rolloutIn(row)
+	obj, err := object.DecodeAny(row)
+	if err != nil {
+		return nil, nil, err
+	}
+	rollout, err := s.rolloutIn(obj)
 	return row, rollout, err
 }
 
-func (s *Server) rolloutIn(row *state.Row) (*object.Rollout, error) {
-	if kind, _ := object.KindNamed(row.Key.Kind); kind.Name != object.KindDeployment {
-		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "specify a Deployment, as in deploy/NAME", "a %s does not support rollouts", kind.Singular)
-	}
-	d, err := object.Decode[appsv1.Deployment](row)
-	if err != nil {
-		return nil, err
+func (s *Server) rolloutIn(obj object.Object) (*object.Rollout, error) {
+	d, ok := obj.(*appsv1.Deployment)
+	if !ok {
+		return nil, backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, "specify a Deployment, as in deploy/NAME", "a %s does not support rollouts", object.KindOf(obj).Singular)
 	}
 	return s.RolloutOf(d)
 }
@@ -134,27 +134,20 @@ func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutR
 		return nil, err
 	}
 	out := &skeinv1.ChangeRolloutResponse{}
-	done, _, err := r.Store.Update(ctx, r.Writer(ctx), kind, ref.GetNamespace(), ref.GetName(), store.UpdateOptions{DryRun: dry}, func(row *state.Row) (*manifest.Patched, error) {
-		if set, err := decodeSet(row); err != nil || set != nil {
-			if err == nil {
-				out.Message, err = r.undoSet(row, set, req)
-			}
-			return &manifest.Patched{Object: set, Action: manifest.Configured}, err
+	edit := func(live object.Object) (_ object.Object, err error) {
+		if apps.RevisedTemplate(live) != nil {
+			out.Message, err = r.undoSet(live, req)
+			return live, err
 		}
-		rollout, err := r.rolloutIn(row)
+		rollout, err := r.rolloutIn(live)
 		if err != nil {
 			return nil, err
 		}
-		if out.Message, err = r.change(rollout, req); err != nil {
-			return nil, err
-		}
-		changed := &manifest.Patched{Object: rollout.Deployment, Action: manifest.Configured}
-		op, err := backend.PutIfChanged(rollout.Deployment, row)
-		if op == nil {
-			changed.Action = manifest.Unchanged
-		}
-		return changed, err
-	})
+		out.Message, err = r.change(rollout, req)
+		return rollout.Deployment, err
+	}
+	key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}
+	done, err := r.Store.Change(ctx, r.Writer(ctx), store.Options{DryRun: dry}, store.Change{Key: key, MustExist: true, Edit: edit})
 	if err != nil {
 		return nil, err
 	}

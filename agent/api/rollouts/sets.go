@@ -42,9 +42,9 @@ func setStatusText(obj object.Object) string {
 
 // setRevisions lists a set's revisions, newest first. The newest revision matches the set's current
 // template.
-func (s *Server) setRevisions(row *state.Row) ([]*object.Revision, error) {
+func (s *Server) setRevisions(namespace, uid string) ([]*object.Revision, error) {
 	var out []*object.Revision
-	for _, revRow := range s.Cfg.Consensus.Store().List(object.KindRevision, row.Key.Namespace, object.OwnerIndex(row.UID)) {
+	for _, revRow := range s.Cfg.Consensus.Store().List(object.KindRevision, namespace, object.OwnerIndex(uid)) {
 		rev, err := object.Decode[object.Revision](revRow)
 		if err != nil {
 			return nil, err
@@ -58,7 +58,7 @@ func (s *Server) setRevisions(row *state.Row) ([]*object.Revision, error) {
 // setHistoryResponse lists a set's revisions or, if number is not zero, describes one.
 func (s *Server) setHistoryResponse(row *state.Row, number int64, age time.Duration) (*skeinv1.RolloutHistoryResponse, error) {
 	out := &skeinv1.RolloutHistoryResponse{AgeMs: age.Milliseconds()}
-	revisions, err := s.setRevisions(row)
+	revisions, err := s.setRevisions(row.Key.Namespace, row.UID)
 	if err != nil || number == 0 {
 		out.Table = setHistory(revisions)
 		return out, err
@@ -99,7 +99,7 @@ func setHistory(revisions []*object.Revision) *skeinv1.Table {
 
 // undoSet reverts a set's template to the requested revision. If the requested number is 0, it uses
 // the last healthy revision.
-func (s *Server) undoSet(row *state.Row, set object.Object, req *skeinv1.ChangeRolloutRequest) (string, error) {
+func (s *Server) undoSet(set object.Object, req *skeinv1.ChangeRolloutRequest) (string, error) {
 	kind := object.KindOf(set)
 	if req.GetChange() != skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO {
 		hint := "use spec.updateStrategy.rollingUpdate.partition to hold back a rollout"
@@ -109,7 +109,7 @@ func (s *Server) undoSet(row *state.Row, set object.Object, req *skeinv1.ChangeR
 		return "", backend.Errorf(connect.CodeInvalidArgument, backend.ExitUsage, hint,
 			"the rollout of a %s cannot be paused, promoted or aborted; nothing was changed", kind.Name)
 	}
-	revisions, err := s.setRevisions(row)
+	revisions, err := s.setRevisions(set.GetNamespace(), string(set.GetUID()))
 	if err != nil {
 		return "", err
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"connectrpc.com/connect/v2"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/identity"
@@ -323,7 +324,8 @@ func (s *Server) pruneOthers(ctx context.Context, content *snapshotContent, prun
 				continue
 			}
 			if !dry {
-				_, err := s.Store.Delete(ctx, kind, row.Key.Namespace, row.Key.Name, -1)
+				_, err := s.Store.Change(ctx, s.Writer(ctx).From(store.FromRestore), store.Options{},
+					store.Deletion(row.Key, store.DeleteOptions{Propagation: metav1.DeletePropagationBackground}))
 				if _, exists := s.Cfg.Consensus.Store().Get(row.Key); err != nil && exists { // otherwise it was deleted with its owner
 					return fmt.Errorf("delete %s: %w", row.Key, err)
 				}

@@ -9,9 +9,11 @@ import (
 
 	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/store"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -42,6 +44,11 @@ func (s *Server) targetPod(ctx context.Context, ref *skeinv1.ObjectRef, containe
 	return pod, backend.CheckContainer(pod, container)
 }
 
+// admit calls the webhooks that guard a subresource of a Pod. The Kubernetes API does that itself.
+func (s *Server) admit(ctx context.Context, pod *corev1.Pod, subresource string, options runtime.Object) error {
+	return s.Store.AdmitConnection(ctx, s.Writer(ctx), object.KeyOf(pod), subresource, options)
+}
+
 func byUID(pod *corev1.Pod) *skeinv1.ObjectRef {
 	return &skeinv1.ObjectRef{Kind: "pod", Namespace: pod.Namespace, Name: string(pod.UID)}
 }
@@ -60,6 +67,9 @@ func (c *insideHandler) Attach(ctx context.Context, stream skeinv1connect.Inside
 	if start.GetRemove() {
 		defer c.removeAttached(ctx, pod)
 	}
+	if err := c.admit(ctx, pod, "attach", &corev1.PodAttachOptions{Container: start.GetContainer(), Stdin: start.GetStdin(), Stdout: true, Stderr: true}); err != nil {
+		return err
+	}
 	return c.RelayAttach(ctx, pod, first, stream)
 }
 
@@ -77,8 +87,7 @@ func (c *insideHandler) removeAttached(ctx context.Context, pod *corev1.Pod) {
 	}
 	var err error
 	if leader := c.Cfg.Consensus.Leader(); leader == "" || leader == c.Cfg.Name {
-		kind, _ := object.KindNamed(object.KindPod)
-		_, err = c.Store.Delete(ctx, kind, pod.Namespace, pod.Name, 0)
+		_, err = c.Store.Change(ctx, c.Writer(ctx), store.Options{}, store.Deletion(row.Key, store.DeleteOptions{Grace: new(int64), UID: row.UID}))
 	} else {
 		req := &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "pod", Namespace: pod.Namespace, Name: pod.Name}}, IgnoreNotFound: true}
 		_, err = c.LeaderClient(leader).Delete(ctx, req)

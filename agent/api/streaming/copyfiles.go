@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"connectrpc.com/connect/v2"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -28,6 +29,9 @@ func copyError(err error) error {
 func (c *insideHandler) CopyOut(ctx context.Context, req *skeinv1.CopyOutRequest, stream skeinv1connect.InsideServiceCopyOutServerStream) error {
 	pod, err := c.targetPod(ctx, req.GetPod(), req.GetContainer())
 	if err != nil {
+		return err
+	}
+	if err := c.admit(ctx, pod, "exec", &corev1.PodExecOptions{Container: req.GetContainer(), Command: []string{"skein", "cp", req.GetPath(), "-"}, Stdout: true}); err != nil {
 		return err
 	}
 	req.Pod = byUID(pod)
@@ -96,6 +100,9 @@ func (c *insideHandler) CopyIn(ctx context.Context, stream skeinv1connect.Inside
 	start := first.GetStart()
 	pod, err := c.targetPod(ctx, start.GetPod(), start.GetContainer())
 	if err != nil {
+		return nil, err
+	}
+	if err := c.admit(ctx, pod, "exec", &corev1.PodExecOptions{Container: start.GetContainer(), Command: []string{"skein", "cp", "-", start.GetPath()}, Stdin: true}); err != nil {
 		return nil, err
 	}
 	start.Pod = byUID(pod)

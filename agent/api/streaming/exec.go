@@ -43,6 +43,12 @@ func (s *Server) Exec(ctx context.Context, stream skeinv1connect.ClusterServiceE
 	if err := backend.CheckContainer(pod, start.GetContainer()); err != nil {
 		return err
 	}
+	options := &corev1.PodExecOptions{
+		Container: start.GetContainer(), Command: start.GetCommand(), Stdin: start.GetStdin(), Stdout: true, Stderr: !start.GetTty(), TTY: start.GetTty(),
+	}
+	if err := s.admit(ctx, pod, "exec", options); err != nil {
+		return err
+	}
 	return s.RelayExec(ctx, pod, first, stream)
 }
 

@@ -36,6 +36,9 @@ func (c *insideHandler) PortForward(ctx context.Context, stream skeinv1connect.I
 	if err != nil {
 		return err
 	}
+	if err := c.admit(ctx, pod, "portforward", &corev1.PodPortForwardOptions{}); err != nil {
+		return err
+	}
 	first.Port = port
 	return c.RelayPort(ctx, pod, first, stream)
 }

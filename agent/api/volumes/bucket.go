@@ -11,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
-	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -78,16 +77,8 @@ func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupReq
 
 // record updates the backup status of claims and emits the resulting events.
 func (s *Server) record(ctx context.Context, members []*object.BackupMember, change object.BackupChange) error {
-	format := uint32(object.FormatNewest)
-	if s.Cfg.Format != nil {
-		format = s.Cfg.Format()
-	}
-	var events [][]backup.Event
-	if _, err := s.Store.Commit(ctx, func() (txn *logv1.Txn, err error) {
-		txn = &logv1.Txn{}
-		txn.Ops, events, err = object.UpdateBackupStatus(s.Cfg.Consensus.Store(), format, members, s.Cfg.Now(), change)
-		return txn, err
-	}); err != nil {
+	events, err := s.Store.RecordBackup(ctx, members, change)
+	if err != nil {
 		return err
 	}
 	for i, m := range members {

@@ -148,11 +148,16 @@ func (c *Controller) deleteService(ctx context.Context, key state.Key) (time.Dur
 	if wait := retryInterval - c.Now().Sub(svc.CreationTimestamp.Time).Abs(); wait > 0 {
 		return wait, nil
 	}
-	_, err = c.objects.Remove(ctx, writer, service, store.DeleteOptions{Expect: row.Version})
+	err = c.remove(ctx, service, row.Version)
 	return 0, err
 }
 
-var writer = store.Writer{Name: "skein-gateway"}
+var writer = store.Cluster("skein-gateway")
+
+func (c *Controller) remove(ctx context.Context, key state.Key, version uint64) error {
+	_, err := c.objects.Change(ctx, writer, store.Options{}, store.Change{Key: key, Expect: version, Delete: &store.DeleteOptions{}})
+	return err
+}
 
 // writeService creates or updates the Service of a Gateway. It returns the Service that exists
 // afterward, if any, and why that Service is not as desired.
@@ -169,7 +174,7 @@ func (c *Controller) writeService(ctx context.Context, spec *ingress.GatewayAddr
 		case stored.DeletionTimestamp != nil:
 			return nil, fmt.Sprintf("waiting for service %s to be deleted", key.Name), nil
 		case !sameExposure(stored, spec):
-			if _, err := c.objects.Remove(ctx, writer, key, store.DeleteOptions{Expect: version}); err != nil {
+			if err := c.remove(ctx, key, version); err != nil {
 				return nil, "", err
 			}
 			return c.writeService(ctx, spec)

@@ -31,7 +31,7 @@ func (worldLog) IsLeader() bool        { return true }
 func remove(w *leadertest.World, key state.Key, policy metav1.DeletionPropagation) {
 	w.T.Helper()
 	s := store.New(store.Config{Log: worldLog{w}, Now: time.Now})
-	if _, err := s.Remove(w.Ctx, store.Writer{}, key, store.DeleteOptions{Propagation: policy}); err != nil {
+	if _, err := s.Change(w.Ctx, store.Writer{Can: store.Unrestricted}, store.Options{}, store.Deletion(key, store.DeleteOptions{Propagation: policy})); err != nil {
 		w.T.Fatal(err)
 	}
 	w.Settle()

@@ -63,7 +63,7 @@ func (c *cluster) try(texts ...string) (warnings string, err error) {
 	if err != nil {
 		return "", err
 	}
-	done, err := c.api.Apply(c.t.Context(), store.Writer{}, list, store.ApplyOptions{})
+	done, err := c.api.Apply(c.t.Context(), store.Writer{Can: store.Unrestricted}, list, store.ApplyOptions{})
 	if err != nil {
 		return "", err
 	}

@@ -158,7 +158,7 @@ func TestUnsupportedRestrictionFailsClosed(t *testing.T) {
 	c.delete(key("a/guarded"))
 	lenient, _, _, err := manifest.ParseSupported(t.Context(), "t.yaml", []byte(text), nil, "", nil)
 	if err == nil {
-		_, err = c.api.Apply(t.Context(), store.Writer{}, lenient, store.ApplyOptions{})
+		_, err = c.api.Apply(t.Context(), store.Writer{Can: store.Unrestricted}, lenient, store.ApplyOptions{})
 	}
 	if err != nil {
 		t.Fatal(err)

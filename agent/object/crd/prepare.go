@@ -51,8 +51,8 @@ type Prepared struct {
 }
 
 // Prepare prunes, defaults, admits, validates and converts an object, and sets its status and
-// generation, as Kubernetes does. It may call webhooks, so it must run before the store's commit
-// loop. An invalid object is reported as an *apierrors.StatusError.
+// generation, as Kubernetes does. It may call webhooks, so its caller must hold no
+// lock. An invalid object is reported as an *apierrors.StatusError.
 func (r *Registry) Prepare(ctx context.Context, req Request) (*Prepared, error) {
 	d, u := req.Definition, req.Object.DeepCopy()
 	v, typeErrs := d.versionFor(u)

@@ -9,8 +9,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/rand"
 
 	"github.com/skein-dev/skein/agent/object"
@@ -136,13 +134,11 @@ func (c *Complete) fail(list []schema.Problem) error {
 func (c *Complete) Create(uid string, now time.Time) (object.Object, error) {
 	kind := object.KindOf(c.object)
 	next, initial := clone(c.object), kind.New()
-	initial.SetUID(types.UID(uid))
-	initial.SetGeneration(1)
-	initial.SetCreationTimestamp(metav1.Time{Time: now.UTC().Truncate(time.Second)})
+	KeepSystemFields(initial, NewSystemFields(uid, now))
 	if pod, ok := initial.(*corev1.Pod); ok {
 		pod.Status.Phase = corev1.PodPending
 	}
-	keepClusterFields(next, initial)
+	keepAssigned(next, initial)
 	object.Default(next)
 	if kind.Inherit != nil {
 		kind.Inherit(next)
@@ -173,7 +169,7 @@ func (c *Complete) Replace(old object.Object) (object.Object, string, error) {
 // withSpec returns the requested object with the values that the cluster has assigned to old.
 func (c *Complete) withSpec(old object.Object) object.Object {
 	next := clone(c.object)
-	keepClusterFields(next, old)
+	keepAssigned(next, old)
 	object.KeepStatus(next, old)
 	restorePorts(next, old)
 	if service, ok := next.(*corev1.Service); ok {
@@ -237,15 +233,9 @@ func checkStatus(next, old object.Object, p *schema.Problems) {
 	}
 }
 
-// keepClusterFields copies the fields that clients cannot set from old to next.
-func keepClusterFields(next, old object.Object) {
-	next.SetUID(old.GetUID())
-	next.SetResourceVersion(old.GetResourceVersion())
-	next.SetGeneration(old.GetGeneration())
-	next.SetCreationTimestamp(old.GetCreationTimestamp())
-	next.SetDeletionTimestamp(old.GetDeletionTimestamp())
-	next.SetDeletionGracePeriodSeconds(old.GetDeletionGracePeriodSeconds())
-	next.SetSelfLink("")
+// keepAssigned copies the system fields, and the other values that the cluster assigns, from old to next.
+func keepAssigned(next, old object.Object) {
+	KeepSystemFields(next, old)
 	next.SetAnnotations(withClusterAnnotations(next, old))
 	if status := fieldOf(next, "Status"); status.IsValid() {
 		status.Set(fieldOf(old, "Status"))

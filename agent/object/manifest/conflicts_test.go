@@ -158,7 +158,7 @@ func TestConfirmTransfersOwnership(t *testing.T) {
 }
 
 func TestNoConflictWithoutManagedFields(t *testing.T) {
-	next, _, err := MergePatch(stored(t, objecttest.Deployment), []byte(`{"spec":{"replicas":5}}`))
+	next, _, err := patchRow(stored(t, objecttest.Deployment), []byte(`{"spec":{"replicas":5}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +184,7 @@ func TestManagedFieldsAreBounded(t *testing.T) {
 
 func TestManagedFieldsAreReadOnly(t *testing.T) {
 	row := appliedRow(t, objecttest.SmallService)
-	_, _, err := MergePatch(row, []byte(`{"metadata":{"managedFields":[{"manager":"me"}]}}`))
+	_, _, err := patchRow(row, []byte(`{"metadata":{"managedFields":[{"manager":"me"}]}}`))
 	if err == nil || !strings.Contains(err.Error(), "metadata.managedFields: cannot be changed: it is set by the cluster") {
 		t.Errorf("patching managedFields: got %v, want an error that the field is set by the cluster", err)
 	}

@@ -13,7 +13,7 @@ func Mutated(mutated, planned, old object.Object) (next object.Object, action st
 		return nil, "", nil, err
 	}
 	next = c.object
-	keepClusterFields(next, clone(planned))
+	keepAssigned(next, clone(planned))
 	object.Default(next)
 	var p schema.Problems
 	if old != nil {
@@ -33,4 +33,26 @@ func Mutated(mutated, planned, old object.Object) (next object.Object, action st
 		next.SetManagedFields(managers)
 	}
 	return next, action, c.Warnings(), err
+}
+
+// Edited defaults and checks an object that a command has built or changed, and returns its action. old is the
+// defaulted live object, or nil. The command itself sets the metadata of a new object, and of kinds
+// that users cannot write.
+func Edited(next, old object.Object) (action string, err error) {
+	if old == nil {
+		return Created, nil
+	}
+	if kind := object.KindOf(old); kind.Fields != nil {
+		renewed := next.GetGeneration() > old.GetGeneration()
+		if KeepSystemFields(next, old); renewed { // a command may make the controller reconcile again
+			next.SetGeneration(old.GetGeneration() + 1)
+		}
+		object.Default(next)
+		var p schema.Problems
+		object.ValidateUpdate(next, old, &p)
+		if p.List = append(p.List, newProblems(next, old)...); len(p.List) > 0 {
+			return "", (&Complete{object: next}).fail(p.List)
+		}
+	}
+	return finishUpdate(next, old)
 }

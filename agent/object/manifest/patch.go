@@ -20,15 +20,6 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
-// MergePatch calls [Patch] with a JSON merge patch (RFC 7386).
-func MergePatch(row *state.Row, patch []byte) (object.Object, string, error) {
-	out, err := Patch(row, &skeinv1.PatchRequest{MergePatch: patch})
-	if err != nil {
-		return nil, "", err
-	}
-	return out.Object, out.Action, nil
-}
-
 // Patched is the result of patching an object.
 type Patched struct {
 	Object    object.Object

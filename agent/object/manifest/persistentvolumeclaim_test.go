@@ -106,11 +106,11 @@ func TestRestoreKeepsRecreatedClaimVolume(t *testing.T) {
 func TestPatchClaimRef(t *testing.T) {
 	v := parseOne(t, objecttest.PersistentVolume).Object.(*corev1.PersistentVolume)
 	v.UID, v.Spec.ClaimRef.UID, v.Status.Phase = "u", "gone", corev1.VolumeReleased
-	next, _, err := MergePatch(objecttest.Row(t, v, 1), []byte(`{"spec": {"claimRef": null}}`))
+	next, _, err := patchRow(objecttest.Row(t, v, 1), []byte(`{"spec": {"claimRef": null}}`))
 	if err != nil || next.(*corev1.PersistentVolume).Spec.ClaimRef != nil {
 		t.Errorf("removing the claimRef: got %v, %v; want a volume without one", next, err)
 	}
-	if _, _, err := MergePatch(objecttest.Row(t, v, 1), []byte(`{"spec": {"claimRef": {"uid": "forged"}}}`)); err == nil {
+	if _, _, err := patchRow(objecttest.Row(t, v, 1), []byte(`{"spec": {"claimRef": {"uid": "forged"}}}`)); err == nil {
 		t.Error("patching the claimRef's UID succeeded, want an error")
 	}
 }

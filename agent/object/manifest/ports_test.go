@@ -80,7 +80,7 @@ func TestHostNetworkDefaultsHostPorts(t *testing.T) {
 	if _, action, err := parseOne(t, text).Update(row); err != nil || action != Unchanged {
 		t.Errorf("applying the same manifest again = %s, %v; want unchanged", action, err)
 	}
-	if _, action, err := MergePatch(row, []byte(`{"metadata":{"labels":{"a":"b"}}}`)); err != nil || action != Configured {
+	if _, action, err := patchRow(row, []byte(`{"metadata":{"labels":{"a":"b"}}}`)); err != nil || action != Configured {
 		t.Errorf("patching a label = %s, %v; want configured", action, err)
 	}
 }

@@ -166,9 +166,7 @@ func (s *Saved) Update(row *state.Row) (object.Object, string, error) {
 	}
 	object.Default(old) // a newly introduced default is not a change
 	next := s.copyObject()
-	keepMeta(next, old)
-	next.SetOwnerReferences(old.GetOwnerReferences()) // the saved UIDs may be out of date
-	next.SetFinalizers(old.GetFinalizers())
+	inheritMeta(next, old) // including the owners, whose saved UIDs may be out of date
 	object.KeepStatus(next, old)
 	switch next := next.(type) {
 	case *corev1.Service:

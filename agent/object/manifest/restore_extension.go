@@ -56,7 +56,7 @@ func (s *Saved) createExtension(uid string, now time.Time) object.Object {
 // updateExtension implements Update.
 func (s *Saved) updateExtension(old object.Object) (object.Object, string, error) {
 	next := s.copyExtension(old)
-	keepMeta(next, old)
+	inheritMeta(next, old)
 	switch next := next.(type) {
 	case *apiextensionsv1.CustomResourceDefinition:
 		saved := next.Status.StoredVersions

@@ -263,7 +263,7 @@ func TestServicePatch(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			next, _, err := MergePatch(objecttest.Row(t, allocatedService(t), 6), []byte(tt.patch))
+			next, _, err := patchRow(objecttest.Row(t, allocatedService(t), 6), []byte(tt.patch))
 			got := errText(err)
 			if err == nil {
 				got = serviceLine(next.(*corev1.Service))
@@ -278,14 +278,14 @@ func TestServicePatch(t *testing.T) {
 func TestServiceToExternalNameAndBack(t *testing.T) {
 	s := allocatedService(t)
 	s.Annotations = nil
-	next, _, err := MergePatch(objecttest.Row(t, s, 6), []byte(`{"spec":{"type":"ExternalName","externalName":"x.example.com"}}`))
+	next, _, err := patchRow(objecttest.Row(t, s, 6), []byte(`{"spec":{"type":"ExternalName","externalName":"x.example.com"}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if s := next.(*corev1.Service); s.Spec.ClusterIP != "" || s.Spec.Ports[0].NodePort != 0 {
 		t.Errorf("after changing to ExternalName: got %s, want no cluster IP or node ports", serviceLine(s))
 	}
-	next, _, err = MergePatch(objecttest.Row(t, next, 7), []byte(`{"spec":{"type":"ClusterIP"}}`))
+	next, _, err = patchRow(objecttest.Row(t, next, 7), []byte(`{"spec":{"type":"ClusterIP"}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -296,7 +296,7 @@ func TestServiceToExternalNameAndBack(t *testing.T) {
 
 func TestTunnelKeyIsReadOnly(t *testing.T) {
 	row := objecttest.Row(t, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "u", Annotations: map[string]string{object.AnnotationTunnelKey: "abc"}}}, 5)
-	_, _, err := MergePatch(row, []byte(`{"metadata":{"annotations":{"skein.dev/wireguard-key":"x"}}}`))
+	_, _, err := patchRow(row, []byte(`{"metadata":{"annotations":{"skein.dev/wireguard-key":"x"}}}`))
 	if want := `node "n1": metadata.annotations["skein.dev/wireguard-key"]: cannot be changed: it is set by the cluster`; errText(err) != want {
 		t.Errorf("got %v, want %s", err, want)
 	}

@@ -14,7 +14,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/admissionregistration"
@@ -104,9 +103,7 @@ func (m *Manifest) Create(uid string, now time.Time) (object.Object, error) {
 		return nil, err
 	}
 	next := m.copyObject()
-	next.SetUID(types.UID(uid))
-	next.SetGeneration(1)
-	next.SetCreationTimestamp(metav1.Time{Time: now.UTC().Truncate(time.Second)})
+	KeepSystemFields(next, NewSystemFields(uid, now))
 	if pod, ok := next.(*corev1.Pod); ok {
 		pod.Status = corev1.PodStatus{Phase: corev1.PodPending}
 	}
@@ -137,7 +134,7 @@ func (m *Manifest) Update(row *state.Row) (object.Object, string, error) {
 	object.Default(old) // a newly introduced default is not a change
 	next := m.copyObject()
 	before := appliedOf(old)
-	keepMeta(next, old)
+	inheritMeta(next, old)
 	next.SetLabels(threeWay(old.GetLabels(), before.Labels, next.GetLabels()))
 	next.SetAnnotations(threeWay(old.GetAnnotations(), before.Annotations, next.GetAnnotations()))
 	if err := m.mergeLists(next, old, before); err != nil {
@@ -280,17 +277,12 @@ func threeWay(live map[string]string, last []string, desired map[string]string) 
 	return out
 }
 
-// keepMeta copies the metadata that users cannot set from old to next.
-func keepMeta(next, old object.Object) {
-	next.SetUID(old.GetUID())
-	next.SetGenerateName(cmp.Or(next.GetGenerateName(), old.GetGenerateName()))
-	next.SetResourceVersion(old.GetResourceVersion())
-	next.SetGeneration(old.GetGeneration())
-	next.SetCreationTimestamp(old.GetCreationTimestamp())
-	if !canUndelete(old) {
-		next.SetDeletionTimestamp(old.GetDeletionTimestamp())
+// inheritMeta gives next the metadata of old that a manifest does not replace.
+func inheritMeta(next, old object.Object) {
+	if KeepSystemFields(next, old); canUndelete(old) {
+		next.SetDeletionTimestamp(nil)
 	}
-	next.SetDeletionGracePeriodSeconds(old.GetDeletionGracePeriodSeconds())
+	next.SetGenerateName(cmp.Or(next.GetGenerateName(), old.GetGenerateName()))
 	next.SetOwnerReferences(old.GetOwnerReferences())
 	next.SetFinalizers(old.GetFinalizers())
 	next.SetManagedFields(old.GetManagedFields())

@@ -88,9 +88,9 @@ func TestUpdate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			row := stored(t, objecttest.Deployment)
 			if tt.others != "" {
-				obj, action, err := MergePatch(row, []byte(tt.others))
+				obj, action, err := patchRow(row, []byte(tt.others))
 				if err != nil || action != Configured {
-					t.Fatalf("MergePatch(%s) = %s, %v; want configured", tt.others, action, err)
+					t.Fatalf("patchRow(%s) = %s, %v; want configured", tt.others, action, err)
 				}
 				row = objecttest.Row(t, obj, 6)
 			}
@@ -253,7 +253,7 @@ func TestMergePatch(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			body := string(tt.row.Body)
-			obj, action, err := MergePatch(tt.row, []byte(tt.patch))
+			obj, action, err := patchRow(tt.row, []byte(tt.patch))
 			if string(tt.row.Body) != body {
 				t.Fatal("the row was modified")
 			}
@@ -286,7 +286,7 @@ func errText(err error) string {
 
 func TestMergePatchInternalKind(t *testing.T) {
 	row := objecttest.Row(t, &object.Image{ObjectMeta: metav1.ObjectMeta{Name: "i", UID: "u"}}, 1)
-	if _, _, err := MergePatch(row, []byte(`{"spec":{"digest":"x"}}`)); errText(err) != "Image i: cannot be changed" {
+	if _, _, err := patchRow(row, []byte(`{"spec":{"digest":"x"}}`)); errText(err) != "Image i: cannot be changed" {
 		t.Errorf("patching an Image: got %v, want an error that it cannot be changed", err)
 	}
 }
@@ -309,12 +309,12 @@ func FuzzMergePatch(f *testing.F) {
 // patchTwice checks that the result of a patch is stable: an empty patch leaves it unchanged.
 func patchTwice(t *testing.T, row *state.Row, patch []byte) {
 	t.Helper()
-	next, action, err := MergePatch(row, patch)
+	next, action, err := patchRow(row, patch)
 	if err != nil {
 		return
 	}
 	again := objecttest.Row(t, next, 6)
-	if _, second, err := MergePatch(again, []byte(`{}`)); err != nil || second != Unchanged {
+	if _, second, err := patchRow(again, []byte(`{}`)); err != nil || second != Unchanged {
 		t.Fatalf("empty patch after %s (%s) = %s, %v; want unchanged", patch, action, second, err)
 	}
 	if again.UID != row.UID || again.Key != row.Key {
@@ -343,4 +343,13 @@ func TestTemplateHashIsStable(t *testing.T) {
 			t.Errorf("got hash %s, want %s for\n%s", got, want, text)
 		}
 	}
+}
+
+// patchRow calls [Patch] with a JSON merge patch (RFC 7386).
+func patchRow(row *state.Row, patch []byte) (object.Object, string, error) {
+	out, err := Patch(row, &skeinv1.PatchRequest{MergePatch: patch})
+	if err != nil {
+		return nil, "", err
+	}
+	return out.Object, out.Action, nil
 }

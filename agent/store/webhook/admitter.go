@@ -75,6 +75,7 @@ type request struct {
 	admission.Attributes
 	// namespaceLabels, if not nil, replaces the labels of the stored namespace.
 	namespaceLabels map[string]string
+	ignoreFailures  bool
 	setDefaults     func(runtime.Object) // may be nil
 }
 

@@ -46,9 +46,9 @@ func TestUnwritableOperatorObjectsAreSkipped(t *testing.T) {
 		installed  bool
 		skipped    int
 	}{
-		{"administrator", hook("example.test") + "\n---\n" + dials, store.Writer{}, 12, false, 0},
+		{"administrator", hook("example.test") + "\n---\n" + dials, store.Writer{Can: store.Unrestricted}, 12, false, 0},
 		{"editor", hook("example.test") + "\n---\n" + dials, editor, 12, false, 3},
-		{"upgrade", hook("example.test") + "\n---\n" + dials, store.Writer{}, 11, false, 3},
+		{"upgrade", hook("example.test") + "\n---\n" + dials, store.Writer{Can: store.Unrestricted}, 11, false, 3},
 		{"installed", hook("example.test") + "\n---\n" + dials, editor, 12, true, 1},
 		{"built-in group", hook("apps"), editor, 12, false, 0},
 		{"policy", strings.ReplaceAll(dials, "Dial", "DialPolicy"), editor, 12, false, 1},

@@ -42,6 +42,9 @@ func (a *Admitter) invoke(ctx context.Context, c *call) (patched runtime.Object,
 	case err == nil:
 	case ctx.Err() == nil && *h.FailurePolicy == v1.Ignore:
 		return patched, nil
+	case ctx.Err() == nil && c.request.ignoreFailures:
+		warning.AddWarning(ctx, "", fmt.Sprintf("skipped webhook %q, which is failing: %v", h.Name, err))
+		return patched, nil
 	case ctx.Err() == nil && a.repairs(h, c.request):
 		warning.AddWarning(ctx, "", fmt.Sprintf("skipped webhook %q, which is failing, because this object is needed to run a webhook: %v", h.Name, err))
 		return patched, nil

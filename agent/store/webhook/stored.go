@@ -2,11 +2,13 @@ package webhook
 
 import (
 	"context"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
 	"unicode"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apiserver/pkg/admission"
@@ -14,6 +16,7 @@ import (
 	"k8s.io/apiserver/pkg/warning"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // A Write is a change to a stored object that does not come from the Kubernetes API. Secret values
@@ -23,6 +26,8 @@ type Write struct {
 	Old    object.Object // nil for a creation
 	New    object.Object // nil for a deletion
 	DryRun bool
+	// IgnoreFailures turns a failed call into a warning, regardless of the webhook's failurePolicy.
+	IgnoreFailures bool
 	// NamespaceLabels, if not nil, holds the labels of a namespace that is written together with
 	// the object.
 	NamespaceLabels map[string]string
@@ -50,7 +55,7 @@ func (w *Write) request(res Resource, subject metav1.Object, next, old runtime.O
 	} else if w.New == nil && next == nil {
 		operation, options = admission.Delete, &metav1.DeleteOptions{TypeMeta: meta("DeleteOptions"), DryRun: dryRun}
 	}
-	return &request{namespaceLabels: w.NamespaceLabels, Attributes: admission.NewAttributesRecord(
+	return &request{namespaceLabels: w.NamespaceLabels, ignoreFailures: w.IgnoreFailures, Attributes: admission.NewAttributesRecord(
 		next, old, res.Kind, subject.GetNamespace(), subject.GetName(), res.GroupVersionResource, "", operation, options, w.DryRun, w.User)}
 }
 
@@ -124,6 +129,22 @@ func (a *Admitter) MatchesCreate(obj object.Object) bool { return a.Matches(&Wri
 // AdmitCreate is like AdmitStored for the creation of obj.
 func (a *Admitter) AdmitCreate(ctx context.Context, u user.Info, obj object.Object) (object.Object, error) {
 	return a.AdmitStored(ctx, &Write{User: u, New: obj})
+}
+
+// AdmitConnection calls the webhooks for a stream to a subresource of a Pod. Changes to the options
+// have no effect. a may be nil.
+func (a *Admitter) AdmitConnection(ctx context.Context, u user.Info, pod state.Key, subresource string, options runtime.Object) error {
+	if !a.Active() {
+		return nil
+	}
+	kind := corev1.SchemeGroupVersion.WithKind(reflect.TypeOf(options).Elem().Name())
+	options.GetObjectKind().SetGroupVersionKind(kind)
+	r := &request{Attributes: admission.NewAttributesRecord(
+		options, nil, kind, pod.Namespace, pod.Name, corev1.SchemeGroupVersion.WithResource("pods"), subresource, admission.Connect, nil, false, u)}
+	if _, err := a.mutate(ctx, r); err != nil {
+		return err
+	}
+	return a.validate(ctx, r)
 }
 
 // MutateView calls the mutating webhooks for an object that already has the form of the Kubernetes

@@ -15,6 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/store"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // evict deletes a Pod if its PodDisruptionBudgets allow that.
@@ -26,19 +27,19 @@ func (s *server) evict(ctx context.Context, req resource.Request, obj runtime.Ob
 	if eviction.Name != req.Name {
 		return nil, badRequest("name in URL does not match name in Eviction object")
 	}
-	opts, err := deleteOptions(cmp.Or(eviction.DeleteOptions, &metav1.DeleteOptions{}))
+	given := cmp.Or(eviction.DeleteOptions, &metav1.DeleteOptions{})
+	change, err := deletion(podKey(req), given)
 	if err != nil {
 		return nil, err
 	}
-	opts.DryRun = opts.DryRun || req.DryRun
+	opts := store.Options{DryRun: len(given.DryRun) > 0 || req.DryRun}
 	if _, err := s.pod(req); err != nil {
 		return nil, err
 	}
-	by := s.Writer(ctx)
-	by.Webhooks = nil // as in Kubernetes, webhooks see the Eviction but not the deletion
+	by := s.Writer(ctx).From(store.FromKubernetes) // as in Kubernetes, webhooks see the Eviction but not the deletion
 	blocked, err := s.Cfg.Evict(ctx, podKey(req), func() (uint64, error) {
 		before, _ := s.Cfg.Consensus.Store().Get(podKey(req))
-		result, err := s.Store.Remove(ctx, by, podKey(req), opts)
+		result, err := s.Store.Change(ctx, by, opts, change)
 		if after, _ := s.Cfg.Consensus.Store().Get(podKey(req)); opts.DryRun || after == before {
 			return 0, err
 		}
@@ -58,17 +59,17 @@ func (s *server) evict(ctx context.Context, req resource.Request, obj runtime.Ob
 	return &metav1.Status{Status: metav1.StatusSuccess, Code: http.StatusCreated}, nil
 }
 
-func deleteOptions(in *metav1.DeleteOptions) (store.DeleteOptions, error) {
-	out := store.DeleteOptions{Grace: in.GracePeriodSeconds, DryRun: len(in.DryRun) > 0}
+func deletion(pod state.Key, in *metav1.DeleteOptions) (store.Change, error) {
+	out := store.Deletion(pod, store.DeleteOptions{Grace: in.GracePeriodSeconds})
 	if errs := validation.ValidateDeleteOptions(in); len(errs) > 0 {
 		return out, apierrors.NewInvalid(schema.GroupKind{Group: metav1.GroupName, Kind: "DeleteOptions"}, "", errs)
 	}
 	if in.PropagationPolicy != nil {
-		out.Propagation = *in.PropagationPolicy
+		out.Delete.Propagation = *in.PropagationPolicy
 	}
 	preconditions := cmp.Or(in.Preconditions, &metav1.Preconditions{})
 	if preconditions.UID != nil {
-		out.UID = string(*preconditions.UID)
+		out.Delete.UID = string(*preconditions.UID)
 	}
 	if version := preconditions.ResourceVersion; version != nil {
 		var err error

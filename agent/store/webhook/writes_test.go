@@ -1,0 +1,407 @@
+package webhook_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+	admissionv1 "k8s.io/api/admission/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/skein-dev/skein/agent/api/apitest"
+	"github.com/skein-dev/skein/agent/api/peer"
+	"github.com/skein-dev/skein/agent/auth/audit"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/podsecurity"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	rpc "github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// An admin writes to a cluster that has the objects of newAdmin.
+type admin struct {
+	*fixture
+	rpc.ClusterServiceClient
+	ctx      context.Context //nolint:containedctx // that of the test
+	conn     *connect.Client
+	kube     *apitest.KubeClient
+	token    string // ID of another token
+	snapshot []byte // has the ConfigMap "saved"
+	dry      bool
+}
+
+const (
+	dialKind = `{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: %[1]ss.example.test}, spec: {
+  group: example.test, scope: Namespaced, names: {plural: %[1]ss, kind: %s}, versions: [
+  {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, properties: {level: {type: integer}}}}}]}}`
+	boundPod = `{apiVersion: v1, kind: Pod, metadata: {name: new}, spec: {nodeName: n2, containers: [{name: c, image: i}]}}`
+	// fullQuota is used up by the objects of newAdmin.
+	fullQuota = `{apiVersion: v1, kind: ResourceQuota, metadata: {name: full}, spec: {hard: {pods: 1, configmaps: 1, count/dials.example.test: 1}}}`
+)
+
+func newAdmin(t *testing.T) *admin {
+	t.Helper()
+	f := newFixture(t)
+	f.Backend.Cfg.Audit = audit.New(t.TempDir(), audit.DefaultFileSize)
+	f.Put(peer.NewNode("n2", "f2", netip.MustParseAddrPort("192.0.2.2:7373"), "node2", time.Now()))
+	f.Put(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "old", UID: "old", Labels: map[string]string{podsecurity.LabelEnforce: "baseline"}}})
+	f.MustApply(strings.Join([]string{
+		configMap("saved"), deployment("web"), fmt.Sprintf(dialKind, "dial", "Dial"), `{apiVersion: example.test/v1, kind: Dial, metadata: {name: a}, level: 1}`,
+		`{apiVersion: v1, kind: Secret, metadata: {name: unused, labels: {set: a}}}`,
+		`{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`,
+	}, "\n---\n"))
+	a := &admin{fixture: f, ctx: t.Context(), snapshot: f.SaveSnapshot()}
+	f.kube.Do("DELETE", core+"configmaps/saved", "").Want(200)
+	f.MustApply(configMap("a"))
+	f.RunPod("running")
+	var tokens [2]*skeinv1.CreateTokenResponse
+	for i := range tokens {
+		var err error
+		if tokens[i], err = f.Root.CreateToken(a.ctx, &skeinv1.CreateTokenRequest{Role: "admin", Description: "anna"}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	a.conn, a.kube, a.token = f.Dial(f.Server.ClientHandler(), tokens[0].GetToken()), f.Kube(tokens[0].GetToken()), tokens[1].GetId()
+	a.ClusterServiceClient = rpc.NewClusterServiceClient(a.conn)
+	return a
+}
+
+func (a *admin) apply(req *skeinv1.ApplyRequest, manifest string) error {
+	req.Manifest, req.DryRun = []byte(manifest), a.dry
+	return apitest.ErrorOf(a.ClusterServiceClient.Apply(a.ctx, req))
+}
+
+func (a *admin) patch(kind, name, patch string) error {
+	req := &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: kind, Name: name}, MergePatch: []byte(patch)}
+	if a.dry {
+		req = &skeinv1.PatchRequest{DryRun: req}
+	}
+	return apitest.ErrorOf(a.Patch(a.ctx, req))
+}
+
+func (a *admin) do(method, path, body string) error {
+	if a.dry {
+		path += "?dryRun=All"
+	}
+	if r := a.kube.Do(method, path, body); r.Code >= 300 {
+		return errors.New(r.Body)
+	}
+	return nil
+}
+
+// drain returns once the drain has finished, or has been refused.
+func (a *admin) drain(client rpc.ClusterServiceClient, req *skeinv1.DrainRequest) error {
+	stream, err := client.Drain(a.ctx, req)
+	for err == nil {
+		_, err = stream.Receive()
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+// These are the rules, as they are spelled in the table.
+const (
+	refusal  = "refusal"  // a validating webhook can refuse the request
+	mutation = "mutation" // a mutating webhook changes the stored object
+	quota    = "quota"
+	manager  = "manager" // the stored object names the writer in its managedFields
+	dryRun   = "dry-run"
+	audited  = "audit"
+)
+
+// A way is one way to write. Its rules are all that hold. Any other rule does not apply to the
+// request, or is an exemption that the webhook reference lists.
+type way struct {
+	name      string
+	procedure string // empty for the Kubernetes API
+	object    string // KIND/NAME of the object that it writes
+	rules     string
+	write     func(*admin) error
+}
+
+var ways = []way{
+	{"apply", "Apply", "ConfigMap/new", "refusal mutation quota manager dry-run audit", func(a *admin) error {
+		return a.apply(&skeinv1.ApplyRequest{}, configMap("new"))
+	}},
+	{"apply a Pod with a node", "Apply", "Pod/new", "refusal mutation quota manager dry-run audit", func(a *admin) error {
+		return a.apply(&skeinv1.ApplyRequest{}, boundPod)
+	}},
+	{"apply a custom object", "Apply", "dials.example.test/new", "refusal mutation quota manager dry-run audit", func(a *admin) error {
+		return a.apply(&skeinv1.ApplyRequest{}, `{apiVersion: example.test/v1, kind: Dial, metadata: {name: new}, level: 1}`)
+	}},
+	{"apply a definition", "Apply", "CustomResourceDefinition/knobs.example.test", "refusal mutation manager dry-run audit", func(a *admin) error {
+		return a.apply(&skeinv1.ApplyRequest{}, fmt.Sprintf(dialKind, "knob", "Knob"))
+	}},
+	{"apply --prune", "Apply", "Secret/unused", "refusal dry-run audit", func(a *admin) error {
+		return a.apply(&skeinv1.ApplyRequest{PruneSelector: "set=a"}, configMap("a"))
+	}},
+	{"apply --allow", "Apply", "Namespace/default", "refusal mutation manager dry-run audit", func(a *admin) error {
+		return a.apply(&skeinv1.ApplyRequest{Allow: true}, strings.Replace(pod("new"), "spec: {", "spec: {hostPID: true, ", 1))
+	}},
+	{"scale", "Patch", "Deployment/web", "refusal mutation manager dry-run audit", func(a *admin) error {
+		return a.patch("deployment", "web", `{"spec": {"replicas": 3}}`)
+	}},
+	{"cordon", "Patch", "Node/n2", "refusal mutation manager dry-run audit", func(a *admin) error {
+		return a.patch("node", "n2", `{"spec": {"unschedulable": true}}`)
+	}},
+	{"patch a custom object", "Patch", "dials.example.test/a", "refusal mutation manager dry-run audit", func(a *admin) error {
+		return a.patch("dials", "a", `{"level": 2}`)
+	}},
+	{"rollout pause", "ChangeRollout", "Deployment/web", "refusal mutation manager dry-run audit", func(a *admin) error {
+		req := &skeinv1.ChangeRolloutRequest{Object: &skeinv1.ObjectRef{Kind: "deployment", Name: "web"}, Change: skeinv1.RolloutChange_ROLLOUT_CHANGE_PAUSE}
+		if a.dry {
+			req = &skeinv1.ChangeRolloutRequest{DryRun: req}
+		}
+		return apitest.ErrorOf(rpc.NewRolloutServiceClient(a.conn).ChangeRollout(a.ctx, req))
+	}},
+	{"delete", "Delete", "ConfigMap/a", "refusal audit", func(a *admin) error {
+		return apitest.ErrorOf(a.Delete(a.ctx, &skeinv1.DeleteRequest{Objects: []*skeinv1.ObjectRef{{Kind: "configmap", Name: "a"}}}))
+	}},
+	{"volume rm", "RemoveVolumes", "PersistentVolumeClaim/data", "refusal audit", func(a *admin) error {
+		return apitest.ErrorOf(rpc.NewStorageServiceClient(a.conn).RemoveVolumes(a.ctx, &skeinv1.RemoveVolumesRequest{Claims: []string{"data"}}))
+	}},
+	{"node drain", "Drain", "Node/n2", "refusal mutation manager audit", func(a *admin) error {
+		return a.drain(a.ClusterServiceClient, &skeinv1.DrainRequest{Node: "n2"})
+	}},
+	{"node rm", "RemoveNode", "Node/n2", "refusal audit", func(a *admin) error {
+		return apitest.ErrorOf(a.RemoveNode(a.ctx, &skeinv1.RemoveNodeRequest{Node: "n2", Force: true}))
+	}},
+	{"auth activate", "ActivateBindings", "Namespace/old", "refusal mutation audit", func(a *admin) error {
+		return apitest.ErrorOf(a.ActivateBindings(a.ctx, &skeinv1.ActivateBindingsRequest{All: true}))
+	}},
+	{"snapshot restore", "RestoreSnapshot", "ConfigMap/saved", "quota manager dry-run audit", func(a *admin) error {
+		a.Root = a.ClusterServiceClient
+		return apitest.ErrorOf(a.World.RestoreSnapshot(a.snapshot, &skeinv1.RestoreSnapshotRequest{DryRun: a.dry}))
+	}},
+	{"token create", "CreateToken", "Token/", "audit", func(a *admin) error {
+		return apitest.ErrorOf(a.CreateToken(a.ctx, &skeinv1.CreateTokenRequest{}))
+	}},
+	{"token revoke", "RevokeToken", "Token/", "audit", func(a *admin) error {
+		return apitest.ErrorOf(a.RevokeToken(a.ctx, &skeinv1.RevokeTokenRequest{Id: a.token}))
+	}},
+	{"notify add", "AddNotificationTarget", "NotificationTarget/ops", "audit", func(a *admin) error {
+		req := &skeinv1.AddNotificationTargetRequest{Name: "ops", Type: "slack", Url: a.server.URL}
+		return apitest.ErrorOf(rpc.NewNotificationServiceClient(a.conn).AddNotificationTarget(a.ctx, req))
+	}},
+	{"notify silence", "SilenceNotifications", "NotificationSilence/", "audit", func(a *admin) error {
+		return apitest.ErrorOf(rpc.NewNotificationServiceClient(a.conn).SilenceNotifications(a.ctx, &skeinv1.SilenceNotificationsRequest{Seconds: 60}))
+	}},
+
+	{"POST", "", "ConfigMap/new", "refusal mutation quota manager dry-run audit", func(a *admin) error {
+		return a.do("POST", core+"configmaps", configMap("new"))
+	}},
+	{"POST a Pod with a node", "", "Pod/new", "refusal mutation quota manager dry-run audit", func(a *admin) error {
+		return a.do("POST", core+"pods", boundPod)
+	}},
+	{"POST a custom object", "", "dials.example.test/new", "refusal mutation quota manager dry-run audit", func(a *admin) error {
+		return a.do("POST", "/apis/example.test/v1/namespaces/default/dials", `{apiVersion: example.test/v1, kind: Dial, metadata: {name: new}, level: 1}`)
+	}},
+	{"PATCH", "", "Deployment/web", "refusal mutation manager dry-run audit", func(a *admin) error {
+		return a.do("PATCH", deployments+"/web", `{"spec": {"replicas": 3}}`)
+	}},
+	{"DELETE", "", "ConfigMap/a", "refusal dry-run audit", func(a *admin) error { return a.do("DELETE", core+"configmaps/a", "") }},
+}
+
+func (w way) key() (key state.Key, plural string) {
+	key.Kind, key.Name, _ = strings.Cut(w.object, "/")
+	kind, _ := object.KindNamed(key.Kind)
+	if kind.Namespaced || object.IsCustom(key.Kind) {
+		key.Namespace = "default"
+	}
+	plural, _, _ = strings.Cut(kind.Plural, ".")
+	return key, plural
+}
+
+// stored returns the metadata of the object that w writes. It is empty if the object does not exist.
+func (a *admin) stored(w way) metav1.Object {
+	key, _ := w.key()
+	if row, ok := a.Consensus.Store().Get(key); ok {
+		if meta, err := object.Meta(row); err == nil {
+			return meta
+		}
+	}
+	return &metav1.ObjectMeta{}
+}
+
+// refused reports whether a write fails with the given text. It fails the test if the write fails
+// otherwise, changes something although it fails, or succeeds without changing anything.
+func (a *admin) refused(w way, text string) bool {
+	a.T.Helper()
+	before := a.Consensus.Store().Index()
+	err := w.write(a)
+	if changed := a.Consensus.Store().Index() != before; changed != (err == nil && !a.dry) || err != nil && !strings.Contains(err.Error(), text) {
+		a.T.Errorf("got error %v, and changed = %v", err, changed)
+	}
+	return err != nil
+}
+
+// noError is a text that no error contains.
+const noError = "\x00"
+
+// holds reports for each rule whether it holds for a way to write.
+var holds = map[string]func(*admin, way) bool{
+	refusal: func(a *admin, w way) bool {
+		_, plural := w.key()
+		a.register("Validating", "no", plural, "", deny)
+		return a.refused(w, "not today")
+	},
+	mutation: func(a *admin, w way) bool {
+		_, plural := w.key()
+		a.register("Mutating", "mark", plural, "", func(r *admissionv1.AdmissionRequest) admissionv1.AdmissionResponse {
+			if r.Operation == admissionv1.Delete {
+				return allow(r)
+			}
+			return patch(`[{"op": "add", "path": "/metadata/finalizers", "value": ["example.test/seen"]}]`)(r)
+		})
+		return !a.refused(w, noError) && slices.Contains(a.stored(w).GetFinalizers(), "example.test/seen")
+	},
+	quota: func(a *admin, w way) bool {
+		a.MustApply(fullQuota)
+		return a.refused(w, `quota`)
+	},
+	manager: func(a *admin, w way) bool {
+		before := a.stored(w).GetManagedFields()
+		return !a.refused(w, noError) && slices.ContainsFunc(a.stored(w).GetManagedFields(), func(e metav1.ManagedFieldsEntry) bool {
+			return !slices.ContainsFunc(before, func(old metav1.ManagedFieldsEntry) bool { return old.Manager == e.Manager })
+		})
+	},
+	dryRun: func(a *admin, w way) bool {
+		before := a.Consensus.Store().Index()
+		a.dry = true
+		return w.write(a) == nil && a.Consensus.Store().Index() == before
+	},
+	audited: func(a *admin, w way) bool {
+		root := a.Root
+		refused := a.refused(w, noError)
+		log, err := root.AuditLog(a.ctx, &skeinv1.AuditLogRequest{User: "anna"})
+		return !refused && err == nil && len(log.GetEntries()) > 0
+	},
+}
+
+func TestRulesHoldForEveryWayToWrite(t *testing.T) {
+	t.Parallel()
+	for _, w := range ways {
+		for rule, check := range holds {
+			t.Run(w.name+"/"+rule, func(t *testing.T) {
+				if got, want := check(newAdmin(t), w), slices.Contains(strings.Fields(w.rules), rule); got != want {
+					t.Errorf("the rule holds = %v, want %v", got, want)
+				}
+			})
+		}
+	}
+}
+
+// withoutRow lists the procedures that need no row in ways, by reason.
+var withoutRow = map[string]string{
+	"they store nothing": `Version ReviewAccess ExplainFields ListCustomKinds Get Watch Describe Explain Await RolloutStatus RolloutHistory Top
+		UsageHistory Status Doctor ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup ListBackups ListImages ListTokens
+		AuditLog SaveSnapshot ExportCluster ListBackupSchedules ListNotifications TestNotificationTarget RemoveRemains`,
+	"TestWebhooksGuardStreams covers them": "Exec CopyIn CopyOut Attach PortForward",
+	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages InspectImage PutBackupSchedule
+		DeleteBackupSchedule RemoveNotificationTarget RunBackup`,
+	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume",
+	"the leader's controllers carry them out":       "CopyVolume MoveVolume FailoverVolume",
+}
+
+func TestEveryWritingProcedureHasARow(t *testing.T) {
+	t.Parallel()
+	var known []string
+	for _, names := range withoutRow {
+		known = append(known, strings.Fields(names)...)
+	}
+	for _, w := range ways {
+		known = append(known, w.procedure)
+	}
+	count := 0
+	protoregistry.GlobalFiles.RangeFilesByPackage("skein.v1", func(file protoreflect.FileDescriptor) bool {
+		for i := range file.Services().Len() {
+			service := file.Services().Get(i)
+			if strings.Contains(string(service.Name()), "Peer") || slices.Contains([]protoreflect.Name{"JoinService", "LayerService", "SourceService"}, service.Name()) {
+				continue // nodes call them
+			}
+			for j := range service.Methods().Len() {
+				if count++; !slices.Contains(known, string(service.Methods().Get(j).Name())) {
+					t.Errorf("%s has no row in ways, and no reason in withoutRow", service.Methods().Get(j).FullName())
+				}
+			}
+		}
+		return true
+	})
+	if count < len(ways) {
+		t.Errorf("found only %d procedures", count)
+	}
+}
+
+func TestWebhooksGuardStreams(t *testing.T) {
+	a := newAdmin(t)
+	a.register("Validating", "no", "pods/exec, pods/attach, pods/portforward", "", deny)
+	inside, ref := rpc.NewInsideServiceClient(a.conn), &skeinv1.ObjectRef{Kind: "pod", Name: "running"}
+
+	wantError(t, apitest.ErrorOf(a.World.Exec(a.ctx, a.ClusterServiceClient, "running").Receive()), "not today")
+	wantError(t, apitest.FirstError(inside.CopyOut(a.ctx, &skeinv1.CopyOutRequest{Pod: ref, Path: "/"})), "not today")
+	copyIn, _ := inside.CopyIn(a.ctx)
+	_ = copyIn.Send(&skeinv1.CopyInRequest{Start: &skeinv1.CopyInStart{Pod: ref, Path: "/"}})
+	wantError(t, apitest.ErrorOf(copyIn.CloseAndReceive()), "not today")
+	attach, _ := inside.Attach(a.ctx)
+	_ = attach.Send(&skeinv1.AttachRequest{Message: &skeinv1.AttachRequest_Start{Start: &skeinv1.AttachStart{Pod: ref}}})
+	wantError(t, apitest.ErrorOf(attach.Receive()), "not today")
+	forward, _ := inside.PortForward(a.ctx)
+	_ = forward.Send(&skeinv1.PortForwardRequest{Pod: ref, Port: 80})
+	wantError(t, apitest.ErrorOf(forward.Receive()), "not today")
+	a.wantCalls("CONNECT PodExecOptions running", "CONNECT PodExecOptions running", "CONNECT PodExecOptions running",
+		"CONNECT PodAttachOptions running", "CONNECT PodPortForwardOptions running")
+}
+
+func TestNodeRemovalWithFailingWebhook(t *testing.T) {
+	a := newAdmin(t)
+	a.MustApply(configuration("Validating", "lost", "service: {namespace: default, name: absent}", "nodes", ""))
+	wantError(t, apitest.ErrorOf(a.RemoveNode(a.ctx, &skeinv1.RemoveNodeRequest{Node: "n2"})), "failed calling webhook")
+	resp, err := a.RemoveNode(a.ctx, &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
+	if err != nil || !strings.Contains(resp.GetMessage(), `warning: skipped webhook "lost.example.test"`) {
+		t.Errorf("RemoveNode with force = %v, %v; want a warning", resp, err)
+	}
+}
+
+func TestWebhookCannotBlockShutdown(t *testing.T) {
+	a := newAdmin(t)
+	node, _ := a.Backend.Node("n2")
+	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
+	a.Put(node)
+	a.register("Validating", "no", "nodes", "", deny)
+	wantError(t, a.drain(a.ClusterServiceClient, &skeinv1.DrainRequest{Node: "n1", Shutdown: true}), "not today") // a user's request
+	if err := a.drain(a.Root, &skeinv1.DrainRequest{Shutdown: true, TimeoutMs: 1}); err != nil {
+		t.Error(err)
+	}
+	if node, _ := a.Backend.Node("n1"); node.Annotations[object.AnnotationDrain] == "" {
+		t.Error("the shutdown was not recorded")
+	}
+}
+
+func TestConflictRepeatsOnlyTheChangedObjectsWebhooks(t *testing.T) {
+	f := newFixture(t)
+	f.MustApply(configMap("a"))
+	interfered := false
+	f.register("Validating", "count", "configmaps", "", func(r *admissionv1.AdmissionRequest) admissionv1.AdmissionResponse {
+		if r.Name == "b" && !interfered {
+			interfered = true
+			row, _ := f.Consensus.Store().Get(state.Key{Kind: object.KindConfigMap, Namespace: "default", Name: "a"})
+			obj, _ := object.DecodeAny(row)
+			f.Put(obj)
+		}
+		return allow(r)
+	})
+	f.MustApply(strings.Replace(configMap("a"), "a: b", "a: c", 1) + "\n---\n" + configMap("b"))
+	f.wantCalls("UPDATE ConfigMap a", "CREATE ConfigMap b", "UPDATE ConfigMap a")
+}

@@ -1,0 +1,92 @@
+package store
+
+import (
+	"k8s.io/apiserver/pkg/authentication/user"
+
+	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// A Writer identifies the author of a change.
+type Writer struct {
+	Name    string    // recorded in managedFields
+	User    user.Info // sent to webhooks
+	Account bool      // the writer is a ServiceAccount, as operators are
+	// Can returns an error unless the writer may perform an action. If it is nil, every action is
+	// denied.
+	Can func(authz.Attributes) error
+	// Audit, if not nil, receives the violation of an object's Pod Security audit level. It is
+	// called each time the change is planned.
+	Audit func(key state.Key, violation string)
+
+	Source Source
+	Conventions
+}
+
+// Unrestricted is the Writer.Can of a writer that may do everything.
+func Unrestricted(authz.Attributes) error { return nil }
+
+// Cluster returns a Writer for a component of the cluster.
+func Cluster(name string) Writer { return Writer{Name: name, Can: Unrestricted, Source: FromCluster} }
+
+// From returns the writer with another source.
+func (w Writer) From(source Source) Writer {
+	w.Source = source
+	return w
+}
+
+// A Source is the way in which a change reaches the store. It determines the change's exemptions.
+type Source int
+
+// The zero Source has no exemptions.
+const (
+	FromCommand    Source = iota // a command or the dashboard
+	FromKubernetes               // the Kubernetes API
+	FromRestore                  // a snapshot or a backup
+	FromActivation               // "skein auth activate"
+	FromShutdown                 // the handover of a host that shuts down
+	FromCluster                  // a controller, or the bookkeeping of a command
+	fromPrecheck
+)
+
+// A rule is a part of admission from which a Source can be exempt.
+type rule int
+
+const (
+	ruleWebhooks   rule = 1 << iota
+	ruleMutations       // the steps in mutations, and the warnings
+	rulePolicies        // checks that a saved object may predate, such as LimitRanges
+	ruleActivation      // only the store decides whether a binding or a Pod Security label is active
+	ruleCapacity        // the limit on the size of the state
+)
+
+// exemptions lists the rules that each Source skips. The webhook reference lists them for users.
+var exemptions = map[Source]rule{
+	FromKubernetes: ruleWebhooks, // Kubernetes' handlers have called them, in the version of the request
+	FromRestore:    ruleWebhooks | ruleMutations | rulePolicies | ruleActivation | ruleCapacity,
+	FromActivation: ruleActivation,
+	FromShutdown:   ruleWebhooks | ruleCapacity, // the host does not wait
+	FromCluster:    ruleWebhooks | ruleCapacity,
+	fromPrecheck:   ruleWebhooks, // the request has already failed
+}
+
+func (w Writer) exempt(r rule) bool { return exemptions[w.Source]&r != 0 }
+
+// Conventions selects the behavior that the clients of an API expect. The zero value is that of
+// skein's own API.
+type Conventions struct {
+	MountAPIToken      bool // new workloads get an API token and read their configuration live
+	KubernetesRollouts bool // see [apps.FollowsKubernetes]; a checksum annotation replaces restart hints
+	DetectOperators    bool // new workloads count as operated if they or their writer have a role
+	AllowMissingOwners bool
+	LimitSize          bool // built-in kinds are subject to maxRow
+	ProtectNamespaces  bool // default, kube-system and kube-public cannot be deleted
+	WarnOnUpdate       bool // a change to the spec repeats the warnings about the whole object
+	KubectlHints       bool
+}
+
+// KubernetesConventions are those of the Kubernetes API.
+var KubernetesConventions = Conventions{
+	MountAPIToken: true, KubernetesRollouts: true, DetectOperators: true, AllowMissingOwners: true,
+	LimitSize: true, ProtectNamespaces: true, WarnOnUpdate: true, KubectlHints: true,
+}
