@@ -10,14 +10,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"runtime"
-	"time"
 
 	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/skein-dev/skein/agent/api"
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -34,14 +33,12 @@ import (
 	"github.com/skein-dev/skein/agent/network/routing/ports"
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/node/images"
-	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/observe/history"
 	"github.com/skein-dev/skein/agent/observe/notify"
 	"github.com/skein-dev/skein/agent/store"
 	nodevolume "github.com/skein-dev/skein/agent/volume"
 	"github.com/skein-dev/skein/consensus"
-	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/logfiles"
@@ -185,116 +182,6 @@ func New(ctx context.Context, cfg Config) (a *Agent, err error) {
 	return a, a.assemble()
 }
 
-// openConsensus opens the Raft stores, the Raft node and the local state.
-func (a *Agent) openConsensus() error {
-	var err error
-	if a.stores, err = a.cfg.Host.Stores(filepath.Join(a.cfg.DataDir, bootstrap.RaftDir), a.log); err != nil {
-		return fmt.Errorf("open Raft log: %w", err)
-	}
-	transport := consensus.NewTransport(consensus.TransportConfig{
-		Name: a.cfg.Name, Listener: a.ports.Mux.Listener(identity.ProtoRaft), Logger: a.log,
-		Dial: func(ctx context.Context, name string) (net.Conn, error) {
-			return a.cluster.Dial(ctx, identity.ProtoRaft, name)
-		},
-	})
-	timeout := consensus.ElectionTimeout()
-	a.raft, err = consensus.Open(consensus.Config{
-		Name: a.cfg.Name, Log: a.stores.Log, Stable: a.stores.Stable, Snapshots: a.stores.Snapshots,
-		Transport: transport, Logger: a.log, Bootstrap: bootstrap.Unseeded(a.cfg.DataDir),
-		HeartbeatTimeout: timeout, ElectionTimeout: timeout, LeaderLeaseTimeout: timeout,
-		CommitTimeout: commitTimeout, Writes: a.disk.Write,
-	})
-	if err != nil {
-		return fmt.Errorf("open consensus: %w", err)
-	}
-	a.disk.ProbeWhile(a.raft.IsLeader)
-	a.disk.TouchEvery(a.touchInterval)
-	a.volumesDisk.TouchEvery(a.touchInterval)
-	a.replica = consensus.NewReplica(consensus.ReplicaConfig{
-		Path: filepath.Join(a.cfg.DataDir, replicaFile), Source: a.cluster.Source, Logger: a.log, Writes: a.disk.Write,
-		Selectors: []state.Selector{
-			{Kind: object.KindNode},
-			{Kind: object.KindImage},
-			{Kind: object.KindKeyring},
-			{Kind: object.KindService},
-			{Kind: object.KindEndpointSlice},
-			{Kind: object.KindResolvedNetworkPolicy},
-			{Kind: object.KindAddressPool},
-			{Kind: object.KindRouter},
-			{Kind: object.KindSite},
-			{Kind: object.KindTLSCertificate},
-			{Kind: object.KindGatewayAddress},
-			{Kind: object.KindPod, Index: object.NodeIndex(a.cfg.Name)},
-			{Kind: object.KindVolumeAssignment, Index: object.NodeIndex(a.cfg.Name)},
-		},
-	})
-	return nil
-}
-
-// openGossip creates this node's gossip member.
-func (a *Agent) openGossip() error {
-	var incarnation uint64
-	err := a.disk.Do(func() (err error) {
-		incarnation, err = bootstrap.NextIncarnation(a.cfg.DataDir, a.cfg.Host.Now())
-		return err
-	})
-	if err != nil {
-		return fmt.Errorf("increment incarnation number: %w", err)
-	}
-	a.load = gossip.NewLoadCache(a.cfg.Host.Load(a.cfg), a.log)
-	a.gossip, err = gossip.New(gossip.Config{
-		Name: a.cfg.Name, Advertise: a.cfg.Advertise, Incarnation: incarnation,
-		Packets: a.ports.Packets, Streams: a.ports.Mux.Listener(identity.ProtoGossip),
-		Dial: func(ctx context.Context, name string, addr netip.AddrPort) (net.Conn, error) {
-			return a.cluster.DialAt(ctx, addr, identity.ProtoGossip, name)
-		},
-		DialPacket: a.cfg.Host.Network.DialPacket,
-		ProbeTCP:   a.cfg.Host.Network.ProbeTCP,
-		Keys:       a.id.GossipKeys(),
-		Meta: func() gossip.Meta {
-			return gossip.Meta{Format: a.cfg.Format, Incarnation: incarnation, Load: a.load.Load()}
-		},
-		Known:  a.cluster.Knows,
-		Domain: a.cluster.Zone,
-		Peers:  a.gossipPeers,
-		Report: a.suspect,
-		Sign:   a.id.Claim,
-		Verify: a.cluster.VerifyClaim,
-		Logger: a.log,
-	})
-	if err != nil {
-		return fmt.Errorf("open gossip: %w", err)
-	}
-	a.cluster.Connect(cluster.Parts{Raft: a.raft, Replica: a.replica, Gossip: a.gossip, Recheck: a.ports.Mux.Recheck})
-	a.peers = peers{a.cluster, a.gossip}
-	return nil
-}
-
-// commitTimeout bounds how long followers take to learn of the last commit in an idle cluster.
-// Components that act on commits follow the leader's change stream, so the delay affects only the
-// reads that are served while there is no leader. Notifying the followers makes up a third of an
-// idle leader's work.
-const commitTimeout = 250 * time.Millisecond
-
-// prepareRuntime opens the container driver, the image store and the volume store.
-func (a *Agent) prepareRuntime() error {
-	var err error
-	if a.driver, err = a.cfg.Host.Driver(a.cfg); err != nil {
-		return fmt.Errorf("open container runtime: %w", err)
-	}
-	if a.store, err = a.cfg.Host.Images(a.cfg); err != nil {
-		return fmt.Errorf("open image store: %w", err)
-	}
-	if a.volumes, err = a.cfg.Host.Volumes(a.cfg); err != nil {
-		return fmt.Errorf("open volume store: %w", err)
-	}
-	a.images = images.New(images.Config{
-		Name: a.cfg.Name, Store: a.store, Open: a.cfg.Host.Registry(a.cfg), Peers: imagePeers{a.cluster, a.cfg.Name, a.gossip}, Replica: a.replica,
-		Log: a.raft.Store(), Now: a.cfg.Host.Now, Logger: a.log,
-	})
-	return nil
-}
-
 // assemble creates the components that depend on the others.
 func (a *Agent) assemble() error {
 	hostInfo, err := a.cfg.Host.Machine(a.cfg)
@@ -352,17 +239,6 @@ func (a *Agent) assemble() error {
 	return nil
 }
 
-// leaderDuties combines the services that this node provides while it is the leader.
-type leaderDuties struct {
-	*api.Server
-	*leader.Leader
-}
-
-// followPodConfig delivers referenced ConfigMaps and Secrets to this node's Pods.
-func (a *Agent) followPodConfig(ctx context.Context) error {
-	return a.cluster.FollowPodConfig(ctx, a.node.UpdatePodConfig)
-}
-
 func randomNumber() uint64 {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails
@@ -418,3 +294,33 @@ func versions(cfg Config) *skeinv1.VersionResponse {
 
 // Consensus returns the agent's Raft node, for inspection by tests.
 func (a *Agent) Consensus() *consensus.Node { return a.raft }
+
+// together returns a layer that runs its components concurrently.
+func together(components ...func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		group, ctx := errgroup.WithContext(ctx)
+		for _, run := range components {
+			group.Go(func() error { return run(ctx) })
+		}
+		return group.Wait()
+	}
+}
+
+// runLayers starts layers bottom-up and stops them top-down: a layer's context is canceled only
+// after all layers above it have returned. A failure in any layer stops all of them.
+func runLayers(ctx context.Context, layers ...func(context.Context) error) error {
+	if len(layers) == 0 {
+		<-ctx.Done()
+		return nil
+	}
+	lower, stop := context.WithCancel(context.WithoutCancel(ctx))
+	upper, drain := context.WithCancel(ctx)
+	done := make(chan error, 1)
+	go func() {
+		defer drain() // upper layers must not outlive this one
+		done <- layers[0](lower)
+	}()
+	err := runLayers(upper, layers[1:]...)
+	stop()
+	return errors.Join(err, <-done)
+}

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"crypto"
+	"errors"
 
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/auth/identity"
@@ -26,4 +27,29 @@ func (a *Agent) renewServingCertificate(ctx context.Context) error {
 			return a.cluster.Renew(ctx, key)
 		},
 	}).Run(ctx)
+}
+
+// renew requests a new certificate for key.
+func (a *Agent) renew(ctx context.Context, key crypto.PublicKey) ([]byte, error) {
+	if a.cfg.Host.Now().After(a.id.Expires()) {
+		return nil, a.reattest(ctx)
+	}
+	return a.cluster.Renew(ctx, key)
+}
+
+// reattest obtains a new certificate after the old one has expired.
+func (a *Agent) reattest(ctx context.Context) error {
+	var errs []error
+	addrs := a.seeds(ctx)
+	for _, p := range a.cluster.Peers() {
+		addrs = append(addrs, p.Addr.String())
+	}
+	for _, addr := range addrs {
+		err := a.id.Reattest(ctx, addr, a.cfg.Advertise.String(), a.cfg.Host.Network.Dial)
+		if err == nil {
+			return nil
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
 }
