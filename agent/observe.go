@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/skein-dev/skein/agent/api"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/streaming"
@@ -21,7 +19,6 @@ import (
 	"github.com/skein-dev/skein/agent/observe/notify"
 	"github.com/skein-dev/skein/agent/observe/usagehistory"
 	"github.com/skein-dev/skein/consensus/state"
-	"github.com/skein-dev/skein/internal/usageseries"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/network"
 	"github.com/skein-dev/skein/runtime/shim"
@@ -159,7 +156,7 @@ func (a *Agent) usageHistory() *usagehistory.Recorder {
 		Owners: func() map[string]string {
 			owners := map[string]string{}
 			for _, pod := range a.replica.Store().List(object.KindPod, "", object.NodeIndex(a.cfg.Name)) {
-				owners[pod.UID] = usageOwner(pod)
+				owners[pod.UID] = usagehistory.OwnerOf(pod)
 			}
 			return owners
 		},
@@ -170,20 +167,4 @@ func (a *Agent) usageHistory() *usagehistory.Recorder {
 			return ""
 		},
 	})
-}
-
-// usageOwner returns the owner under which a Pod's usage is recorded.
-func usageOwner(row *state.Row) string {
-	pod, err := object.Decode[corev1.Pod](row)
-	if err != nil {
-		return ""
-	}
-	switch owner := object.BuiltinController(pod); {
-	case owner == nil:
-		return row.UID
-	case owner.Kind == object.KindRevision:
-		return usageseries.RevisionOwner(row.Key.Namespace, owner.Name)
-	default:
-		return string(owner.UID)
-	}
 }

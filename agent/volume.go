@@ -6,7 +6,6 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"connectrpc.com/connect/v2"
 
@@ -79,20 +78,7 @@ func (a *Agent) reportReplicas(ctx context.Context, copies []*skeinv1.CopyReport
 type volumeReplicas struct{ agent *Agent }
 
 func (v volumeReplicas) RecordReports(ctx context.Context, node string, copies []*skeinv1.CopyReport) error {
-	reports := make([]replica.Report, len(copies))
-	for i, c := range copies {
-		reports[i] = replica.Report{
-			Volume: c.GetVolume(), Generation: c.GetGeneration(), Node: c.GetNode(), Bytes: c.GetBytes(), Files: c.GetFiles(),
-			Problem: c.GetProblem(), Warning: c.GetWarning(), Sent: c.GetBytesSent(), Stopped: c.GetStopped(),
-		}
-		if c.GetMoveNs() != 0 {
-			reports[i].Move = time.Unix(0, c.GetMoveNs())
-		}
-		if c.GetTimeMs() > 0 {
-			reports[i].At = time.UnixMilli(c.GetTimeMs())
-		}
-	}
-	return v.agent.leader.ReportVolumes(ctx, node, reports)
+	return v.agent.leader.ReportVolumes(ctx, node, replica.ReportsOf(copies))
 }
 
 func (v volumeReplicas) Receive(ctx context.Context, from, id string, generation int64, images map[string]string, conn io.ReadWriteCloser) error {
@@ -116,13 +102,7 @@ func (v volumeReplicas) MoveVolume(ctx context.Context, claim state.Key, to stri
 }
 
 func (v volumeReplicas) FailoverVolume(ctx context.Context, claim state.Key, req *skeinv1.FailoverVolumeRequest) (string, error) {
-	consent := replica.Preview
-	if req.GetNodeIsOff() {
-		consent = replica.NodeIsOff
-		if req.GetForce() {
-			consent = replica.Force
-		}
-	}
+	consent := replica.ConsentOf(req)
 	if node := req.GetRemains(); node != "" {
 		return v.agent.leader.FailoverRemains(ctx, claim, node, consent)
 	}
@@ -130,21 +110,7 @@ func (v volumeReplicas) FailoverVolume(ctx context.Context, claim state.Key, req
 }
 
 func (v volumeReplicas) PlaceVolumes(_ context.Context, node string, req *skeinv1.PlaceVolumesRequest) (map[string]int64, error) {
-	places := replica.Places{Own: req.GetVolumes()}
-	if inventory := req.GetInventory(); inventory != nil {
-		places.Inventory = &replica.Inventory{Replicas: inventory.GetReplicas(), Deleted: inventory.GetDeleted()}
-	}
-	for _, a := range req.GetAsides() {
-		aside := storage.QuarantinedData{ID: a.GetVolume(), Name: a.GetName(), Generation: a.GetGeneration(), Since: time.Unix(a.GetSinceUnix(), 0).UTC()}
-		if at := a.GetWrittenUnix(); at != 0 {
-			aside.Written = time.Unix(at, 0).UTC()
-		}
-		places.Quarantined = append(places.Quarantined, aside)
-	}
-	for _, o := range req.GetOrigins() {
-		places.Origins = append(places.Origins, replica.Origin{ID: o.GetVolume(), Generation: o.GetGeneration(), At: time.UnixMilli(o.GetAtUnixMs())})
-	}
-	return v.agent.leader.PlaceVolumes(node, places)
+	return v.agent.leader.PlaceVolumes(node, replica.PlacesOf(req))
 }
 
 // reportDisk reports the volumes on this node's disk to the leader.

@@ -1,4 +1,4 @@
-package agent
+package usagehistory
 
 import (
 	"testing"
@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-func TestUsageOwner(t *testing.T) {
+func TestOwnerOf(t *testing.T) {
 	t.Parallel()
 	for want, owners := range map[string][]metav1.OwnerReference{
 		"pod":          nil,
@@ -22,7 +22,7 @@ func TestUsageOwner(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := usageOwner(state.RowOf(op.GetPut())); got != want {
+		if got := OwnerOf(state.RowOf(op.GetPut())); got != want {
 			t.Errorf("got owner %q, want %q", got, want)
 		}
 	}
