@@ -212,7 +212,10 @@ func (l *lab) disk(node string, add func(string, int)) {
 		if err != nil || entry.Name() == "agent.log" {
 			return nil //nolint:nilerr // deleted during the walk
 		}
-		add("files", 1)
+		// The archives of logs and usage outlive their Pods by design, so only their size is limited.
+		if !strings.Contains(path, "/data/history/") && !strings.Contains(path, "/data/usage/") {
+			add("files", 1)
+		}
 		if strings.Contains(path, "/data/raft/") {
 			add("raft KiB", int(info.Size()>>10))
 		} else if info.Mode().IsRegular() {
