@@ -62,7 +62,7 @@ for dir in $tests; do
 	dir=${dir#*/skein/}
 	mkdir -p "$in/src/$dir"
 	CGO_ENABLED=0 go test -c -tags kernel -trimpath -buildvcs=false -ldflags '-s -w' -o "$in/src/$dir/test" "./$dir"
-	[[ ! -d $dir/testdata ]] || cp -r "$dir/testdata" "$in/src/$dir/"
+	find "$dir" -name testdata -prune -exec cp -r --parents {} "$in/src/" \;
 done
 echo "${VM_RUN:-.}" >"$in/run" # pattern for -test.run
 cp $here/guest.sh $here/go "$in/"
