@@ -1,5 +1,5 @@
 # Test cases for "promtool test rules". Each lists every firing alert, using Prometheus' ALERTS metric.
-rule_files: [../../../docs/monitoring/alerts.yaml]
+rule_files: [../../../../docs/monitoring/alerts.yaml]
 tests:
 - name: a node is down and a stale cluster target points to it
   interval: 1m
