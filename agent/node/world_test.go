@@ -42,6 +42,8 @@ type world struct {
 
 	leaderless atomic.Bool // the local state comes from a voter without a leader
 
+	commitMu sync.Mutex // the test and the node's reports commit concurrently
+
 	mu         sync.Mutex
 	leaderDown bool // reports and lease requests fail
 	reports    []*skeinv1.ReportRequest
@@ -171,6 +173,8 @@ func (w *world) setLeaderDown(down bool) {
 }
 
 func (w *world) commit(op *logv1.Op) {
+	w.commitMu.Lock()
+	defer w.commitMu.Unlock()
 	if err := w.store.Apply(w.store.Index()+1, &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
 		w.t.Error(err)
 	}
