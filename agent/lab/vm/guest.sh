@@ -198,7 +198,7 @@ router() {
 		printf 'GET / HTTP/1.0\r\nHost: web.test\r\n\r\n' >&3
 		timeout 10 head -n 1 <&3 | grep -q ' 200 '
 	)
-	check "router: a host is exposed" skein expose deploy/web --port 8080 --host web.test --tls off
+	check "router: a host is exposed" skein expose deploy/web --port 8080 --host web.test --tls off --no-wait
 	check "router: the host responds" soon 60 answers
 	pid=$(router_pid)
 	check "router: the OOM killer prefers other processes" same -500 "$(cat "/proc/$pid/oom_score_adj")"
