@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,10 +38,10 @@ type kubeClient struct {
 
 func newKubeClient(t *testing.T) *kubeClient {
 	t.Parallel()
-	c, uids := &kubeClient{t: t, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}, 0
+	c, uids := &kubeClient{t: t, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}, new(atomic.Int64)
 	c.Store = New(Config{
 		Log: fakeLog{state.New()}, Sealer: objecttest.Sealer{}, Now: func() time.Time { return c.now },
-		UID: func() string { uids++; return "u" + strconv.Itoa(uids) },
+		UID: func() string { return "u" + strconv.FormatInt(uids.Add(1), 10) },
 	})
 	return c
 }
