@@ -58,7 +58,7 @@ func TestMain(m *testing.M) {
 	default:
 		lo := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: 1, Name: "lo"}}
 		addr := &netlink.Addr{IPNet: &net.IPNet{IP: backendIP.AsSlice(), Mask: net.CIDRMask(32, 32)}}
-		if err := errors.Join(netlink.LinkSetUp(lo), netlink.AddrAdd(lo, addr)); err != nil {
+		if err := errors.Join(netlink.LinkSetUp(lo), netlink.AddrReplace(lo, addr)); err != nil { // fuzz workers share the namespace
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
