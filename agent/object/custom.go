@@ -136,8 +136,8 @@ var customTemplate = kind.New(kind.Kind{
 	Restore: kind.RestoreLast, Deletion: kind.DeleteAtOnce, Writer: kind.RoleEdit, Awaits: kind.No, OnDrain: kind.DrainNothing,
 }, kind.Parts[Custom]{
 	Columns: []kind.ColumnOf[Custom]{
-		{Name: "NAME", Cell: func(c *Custom, _ *TableOptions) string { return c.Name }},
-		{Name: kind.ColumnAge, Cell: func(c *Custom, _ *TableOptions) string { return kind.Stamp(c.CreationTimestamp.Time) }},
+		kind.NameColumn[Custom](),
+		kind.AgeColumn[Custom](),
 	},
 	Spec: func(c *Custom) any {
 		spec := maps.Clone(c.Content)

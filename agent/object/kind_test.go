@@ -49,6 +49,9 @@ func incomplete(k *Kind) []string {
 				}
 				continue
 			}
+			if f.Name == "KubernetesColumns" { // derived, like Columns
+				continue
+			}
 			if f.Name == "NewIn" || f.Name == "Inherit" || f.Name == "Preview" || f.Name == "DeepCopy" { // optional
 				continue
 			}

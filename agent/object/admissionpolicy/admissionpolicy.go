@@ -74,8 +74,8 @@ func columns[T any, P interface {
 	kind.Object
 }]() []kind.ColumnOf[T] {
 	return []kind.ColumnOf[T]{
-		{Name: "NAME", Cell: func(obj *T, _ *kind.TableOptions) string { return P(obj).GetName() }},
+		kind.NameColumn[T](),
 		{Name: "ENFORCED", Cell: func(*T, *kind.TableOptions) string { return "no" }},
-		{Name: kind.ColumnAge, Cell: func(obj *T, _ *kind.TableOptions) string { return kind.Stamp(P(obj).GetCreationTimestamp().Time) }},
+		kind.AgeColumn[T](),
 	}
 }

@@ -134,8 +134,8 @@ func columns[T any, P interface {
 	kind.Object
 }]() []kind.ColumnOf[T] {
 	return []kind.ColumnOf[T]{
-		{Name: "NAME", Cell: func(c *T, _ *kind.TableOptions) string { return P(c).GetName() }},
-		{Name: "WEBHOOKS", Cell: func(c *T, _ *kind.TableOptions) string { return strconv.Itoa(len(Webhooks(P(c)))) }},
-		{Name: kind.ColumnAge, Cell: func(c *T, _ *kind.TableOptions) string { return kind.Stamp(P(c).GetCreationTimestamp().Time) }},
+		kind.NameColumn[T](),
+		{Name: "Webhooks", Type: kind.Integer, Cell: func(c *T, _ *kind.TableOptions) string { return strconv.Itoa(len(Webhooks(P(c)))) }},
+		kind.AgeColumn[T](),
 	}
 }

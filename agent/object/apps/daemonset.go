@@ -117,29 +117,29 @@ func validateLongRunning(p *schema.Problems, kindName string, template *corev1.P
 }
 
 var daemonSetColumns = []kind.ColumnOf[appsv1.DaemonSet]{
-	{Name: "NAME", Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string { return d.Name }},
-	{Name: "DESIRED", Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
+	kind.NameColumn[appsv1.DaemonSet](),
+	{Name: "Desired", Type: kind.Integer, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
 		return kind.Itoa(d.Status.DesiredNumberScheduled)
 	}},
-	{Name: "CURRENT", Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
+	{Name: "Current", Type: kind.Integer, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
 		return kind.Itoa(d.Status.CurrentNumberScheduled)
 	}},
-	{Name: "READY", Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string { return kind.Itoa(d.Status.NumberReady) }},
-	{Name: "UP-TO-DATE", Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
+	{Name: "Ready", Type: kind.Integer, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string { return kind.Itoa(d.Status.NumberReady) }},
+	{Name: "Up-to-date", Type: kind.Integer, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
 		return kind.Itoa(d.Status.UpdatedNumberScheduled)
 	}},
-	{Name: "AVAILABLE", Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string { return kind.Itoa(d.Status.NumberAvailable) }},
-	{Name: "NODE SELECTOR", Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
+	{Name: "Available", Type: kind.Integer, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string { return kind.Itoa(d.Status.NumberAvailable) }},
+	{Name: "Node Selector", Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
 		return kind.OrNone(metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: d.Spec.Template.Spec.NodeSelector}))
 	}},
-	{Name: kind.ColumnAge, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string { return kind.Stamp(d.CreationTimestamp.Time) }},
-	{Name: "CONTAINERS", Wide: true, Cell: func(d *appsv1.DaemonSet, opt *kind.TableOptions) string {
+	kind.AgeColumn[appsv1.DaemonSet](),
+	{Name: "Containers", Wide: true, Cell: func(d *appsv1.DaemonSet, opt *kind.TableOptions) string {
 		return kind.Containers(runningSpec(d, &d.Spec.Template, opt), func(c *corev1.Container) string { return c.Name })
 	}},
-	{Name: "IMAGES", Wide: true, Cell: func(d *appsv1.DaemonSet, opt *kind.TableOptions) string {
+	{Name: "Images", Wide: true, Cell: func(d *appsv1.DaemonSet, opt *kind.TableOptions) string {
 		return kind.Images(runningSpec(d, &d.Spec.Template, opt))
 	}},
-	{Name: "SELECTOR", Wide: true, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
+	{Name: "Selector", Wide: true, Cell: func(d *appsv1.DaemonSet, _ *kind.TableOptions) string {
 		return metav1.FormatLabelSelector(d.Spec.Selector)
 	}},
 }

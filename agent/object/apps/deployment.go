@@ -72,23 +72,23 @@ var deploymentRules = []schema.Rule{
 }
 
 var deploymentColumns = []kind.ColumnOf[appsv1.Deployment]{
-	{Name: "NAME", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return d.Name }},
-	{Name: "READY", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string {
+	kind.NameColumn[appsv1.Deployment](),
+	{Name: "Ready", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string {
 		return fmt.Sprintf("%d/%d", d.Status.ReadyReplicas, kind.Deref(d.Spec.Replicas))
 	}},
-	{Name: "UP-TO-DATE", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return kind.Itoa(d.Status.UpdatedReplicas) }},
-	{Name: "AVAILABLE", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return kind.Itoa(d.Status.AvailableReplicas) }},
-	{Name: kind.ColumnAge, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return kind.Stamp(d.CreationTimestamp.Time) }},
-	{Name: "CONTAINERS", Wide: true, Cell: func(d *appsv1.Deployment, opt *kind.TableOptions) string {
+	{Name: "Up-to-date", Type: kind.Integer, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return kind.Itoa(d.Status.UpdatedReplicas) }},
+	{Name: "Available", Type: kind.Integer, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return kind.Itoa(d.Status.AvailableReplicas) }},
+	kind.AgeColumn[appsv1.Deployment](),
+	{Name: "Containers", Wide: true, Cell: func(d *appsv1.Deployment, opt *kind.TableOptions) string {
 		return kind.Containers(runningSpec(d, &d.Spec.Template, opt), func(c *corev1.Container) string { return c.Name })
 	}},
-	{Name: "IMAGES", Wide: true, Cell: func(d *appsv1.Deployment, opt *kind.TableOptions) string {
+	{Name: "Images", Wide: true, Cell: func(d *appsv1.Deployment, opt *kind.TableOptions) string {
 		return kind.Images(runningSpec(d, &d.Spec.Template, opt))
 	}},
-	{Name: "SELECTOR", Wide: true, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string {
+	{Name: "Selector", Wide: true, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string {
 		return metav1.FormatLabelSelector(d.Spec.Selector)
 	}},
-	{Name: "STATUS", Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return State(d) }}, // last, because kubectl has no such column
+	{Name: "Status", SkeinOnly: true, Cell: func(d *appsv1.Deployment, _ *kind.TableOptions) string { return State(d) }}, // last, because kubectl has no such column
 }
 
 func validateDeployment(p *schema.Problems, d *appsv1.Deployment) {

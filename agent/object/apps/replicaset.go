@@ -140,15 +140,15 @@ func replicaColumns[T any](convert func(*T) Replicas) []kind.ColumnOf[T] {
 		return func(obj *T, _ *kind.TableOptions) string { r := convert(obj); return text(&r) }
 	}
 	return []kind.ColumnOf[T]{
-		{Name: "NAME", Cell: cell(func(r *Replicas) string { return r.Object.GetName() })},
-		{Name: "DESIRED", Cell: cell(func(r *Replicas) string { return kind.Itoa(r.Desired) })},
-		{Name: "CURRENT", Cell: cell(func(r *Replicas) string { return kind.Itoa(r.Status.Replicas) })},
-		{Name: "READY", Cell: cell(func(r *Replicas) string { return kind.Itoa(r.Status.ReadyReplicas) })},
-		{Name: kind.ColumnAge, Cell: cell(func(r *Replicas) string { return kind.Stamp(r.Object.GetCreationTimestamp().Time) })},
-		{Name: "CONTAINERS", Wide: true, Cell: cell(func(r *Replicas) string {
+		kind.NameColumn[T](),
+		{Name: "Desired", Type: kind.Integer, Cell: cell(func(r *Replicas) string { return kind.Itoa(r.Desired) })},
+		{Name: "Current", Type: kind.Integer, Cell: cell(func(r *Replicas) string { return kind.Itoa(r.Status.Replicas) })},
+		{Name: "Ready", Type: kind.Integer, Cell: cell(func(r *Replicas) string { return kind.Itoa(r.Status.ReadyReplicas) })},
+		kind.AgeColumn[T](),
+		{Name: "Containers", Wide: true, Cell: cell(func(r *Replicas) string {
 			return kind.Containers(&r.Template.Spec, func(c *corev1.Container) string { return c.Name })
 		})},
-		{Name: "IMAGES", Wide: true, Cell: cell(func(r *Replicas) string { return kind.Images(&r.Template.Spec) })},
-		{Name: "SELECTOR", Wide: true, Cell: cell(func(r *Replicas) string { return metav1.FormatLabelSelector(r.Selector) })},
+		{Name: "Images", Wide: true, Cell: cell(func(r *Replicas) string { return kind.Images(&r.Template.Spec) })},
+		{Name: "Selector", Wide: true, Cell: cell(func(r *Replicas) string { return metav1.FormatLabelSelector(r.Selector) })},
 	}
 }

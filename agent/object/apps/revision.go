@@ -32,12 +32,12 @@ func RevisionKind() *kind.Kind {
 }
 
 var revisionColumns = []kind.ColumnOf[Revision]{
-	{Name: "NAME", Cell: func(r *Revision, _ *kind.TableOptions) string { return r.Name }},
+	kind.NameColumn[Revision](),
 	{Name: "DEPLOYMENT", Cell: func(r *Revision, _ *kind.TableOptions) string { return kind.OrNone(kind.ControllerName(r)) }},
 	{Name: "REVISION", Cell: func(r *Revision, _ *kind.TableOptions) string { return strconv.FormatInt(r.Spec.Number, 10) }},
 	{Name: "PODS", Cell: func(r *Revision, _ *kind.TableOptions) string { return kind.Itoa(r.Status.Replicas) }},
 	{Name: "READY", Cell: func(r *Revision, _ *kind.TableOptions) string { return kind.Itoa(r.Status.ReadyReplicas) }},
-	{Name: kind.ColumnAge, Cell: func(r *Revision, _ *kind.TableOptions) string { return kind.Stamp(r.CreationTimestamp.Time) }},
+	kind.AgeColumn[Revision](),
 	{Name: "IMAGES", Wide: true, Cell: func(r *Revision, _ *kind.TableOptions) string { return kind.Images(&r.Spec.Template.Spec) }},
 }
 

@@ -181,18 +181,18 @@ func immutableStatefulSet(next, old *appsv1.StatefulSet, p *schema.Problems) {
 }
 
 var statefulSetColumns = []kind.ColumnOf[appsv1.StatefulSet]{
-	{Name: "NAME", Cell: func(s *appsv1.StatefulSet, _ *kind.TableOptions) string { return s.Name }},
-	{Name: "READY", Cell: func(s *appsv1.StatefulSet, _ *kind.TableOptions) string {
+	kind.NameColumn[appsv1.StatefulSet](),
+	{Name: "Ready", Cell: func(s *appsv1.StatefulSet, _ *kind.TableOptions) string {
 		return fmt.Sprintf("%d/%d", s.Status.ReadyReplicas, kind.Deref(s.Spec.Replicas))
 	}},
-	{Name: kind.ColumnAge, Cell: func(s *appsv1.StatefulSet, _ *kind.TableOptions) string { return kind.Stamp(s.CreationTimestamp.Time) }},
-	{Name: "CONTAINERS", Wide: true, Cell: func(s *appsv1.StatefulSet, opt *kind.TableOptions) string {
+	kind.AgeColumn[appsv1.StatefulSet](),
+	{Name: "Containers", Wide: true, Cell: func(s *appsv1.StatefulSet, opt *kind.TableOptions) string {
 		return kind.Containers(runningSpec(s, &s.Spec.Template, opt), func(c *corev1.Container) string { return c.Name })
 	}},
-	{Name: "IMAGES", Wide: true, Cell: func(s *appsv1.StatefulSet, opt *kind.TableOptions) string {
+	{Name: "Images", Wide: true, Cell: func(s *appsv1.StatefulSet, opt *kind.TableOptions) string {
 		return kind.Images(runningSpec(s, &s.Spec.Template, opt))
 	}},
-	{Name: "SELECTOR", Wide: true, Cell: func(s *appsv1.StatefulSet, _ *kind.TableOptions) string {
+	{Name: "Selector", Wide: true, SkeinOnly: true, Cell: func(s *appsv1.StatefulSet, _ *kind.TableOptions) string {
 		return metav1.FormatLabelSelector(s.Spec.Selector)
 	}},
 }

@@ -311,23 +311,30 @@ func validateBehavior(p *schema.Problems, r *autoscalingv2.HPAScalingRules, path
 }
 
 var horizontalPodAutoscalerColumns = []kind.ColumnOf[autoscalingv2.HorizontalPodAutoscaler]{
-	{Name: "NAME", Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string { return a.Name }},
-	{Name: "REFERENCE", Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
+	kind.NameColumn[autoscalingv2.HorizontalPodAutoscaler](),
+	{Name: "Reference", Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
 		return a.Spec.ScaleTargetRef.Kind + "/" + a.Spec.ScaleTargetRef.Name
 	}},
-	{Name: "TARGETS", Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
+	{Name: "Targets", Kubernetes: firstTargets, Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
 		return kind.OrNone(strings.Join(Targets(a), ", "))
 	}},
-	{Name: "MINPODS", Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
+	{Name: "MinPods", Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
 		return kind.Itoa(kind.Deref(a.Spec.MinReplicas))
 	}},
-	{Name: "MAXPODS", Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
+	{Name: "MaxPods", Type: kind.Integer, Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
 		return kind.Itoa(a.Spec.MaxReplicas)
 	}},
-	{Name: "REPLICAS", Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
+	{Name: "Replicas", Type: kind.Integer, Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
 		return kind.Itoa(a.Status.CurrentReplicas)
 	}},
-	{Name: kind.ColumnAge, Cell: func(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
-		return kind.Stamp(a.CreationTimestamp.Time)
-	}},
+	kind.AgeColumn[autoscalingv2.HorizontalPodAutoscaler](),
+}
+
+func firstTargets(a *autoscalingv2.HorizontalPodAutoscaler, _ *kind.TableOptions) string {
+	const shown = 2
+	all := Targets(a)
+	if len(all) > shown {
+		return fmt.Sprintf("%s + %d more...", strings.Join(all[:shown], ", "), len(all)-shown)
+	}
+	return kind.OrNone(strings.Join(all, ", "))
 }

@@ -156,29 +156,37 @@ func NextText(times []time.Time) string {
 func zoneText(t time.Time) string { return strings.ReplaceAll(t.Location().String(), "_", " ") }
 
 var cronJobColumns = []kind.ColumnOf[batchv1.CronJob]{
-	{Name: "NAME", Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string { return c.Name }},
-	{Name: "SCHEDULE", Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string { return c.Spec.Schedule }},
-	{Name: "TIMEZONE", Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string {
+	kind.NameColumn[batchv1.CronJob](),
+	{Name: "Schedule", Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string { return c.Spec.Schedule }},
+	{Name: "Timezone", Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string {
 		if c.Spec.TimeZone == nil {
 			return kind.None
 		}
 		return *c.Spec.TimeZone
 	}},
-	{Name: "SUSPEND", Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string {
+	{Name: "Suspend", Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string {
 		return map[bool]string{true: "True", false: "False"}[Suspended(c)]
 	}},
-	{Name: "ACTIVE", Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string { return fmt.Sprint(len(c.Status.Active)) }},
-	{Name: "LAST SCHEDULE", Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string {
+	{Name: "Active", Type: kind.Integer, Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string { return fmt.Sprint(len(c.Status.Active)) }},
+	{Name: "Last Schedule", Kubernetes: lastScheduleAge, Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string {
 		if c.Status.LastScheduleTime == nil {
 			return kind.None
 		}
 		return kind.Stamp(c.Status.LastScheduleTime.Time)
 	}},
-	{Name: kind.ColumnAge, Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string { return kind.Stamp(c.CreationTimestamp.Time) }},
-	{Name: "CONTAINERS", Wide: true, Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string {
+	kind.AgeColumn[batchv1.CronJob](),
+	{Name: "Containers", Wide: true, Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string {
 		return kind.Containers(&c.Spec.JobTemplate.Spec.Template.Spec, func(c *corev1.Container) string { return c.Name })
 	}},
-	{Name: "IMAGES", Wide: true, Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string {
+	{Name: "Images", Wide: true, Cell: func(c *batchv1.CronJob, _ *kind.TableOptions) string {
 		return kind.Images(&c.Spec.JobTemplate.Spec.Template.Spec)
 	}},
+	{Name: "Selector", Wide: true, Kubernetes: func(*batchv1.CronJob, *kind.TableOptions) string { return kind.None }},
+}
+
+func lastScheduleAge(c *batchv1.CronJob, opt *kind.TableOptions) string {
+	if c.Status.LastScheduleTime == nil {
+		return kind.None
+	}
+	return opt.Age(c.Status.LastScheduleTime.Time)
 }

@@ -99,21 +99,21 @@ func InheritLabels(j *batchv1.Job) {
 }
 
 var jobColumns = []kind.ColumnOf[batchv1.Job]{
-	{Name: "NAME", Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return j.Name }},
-	{Name: "STATUS", Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return JobState(j) }},
-	{Name: "COMPLETIONS", Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return formatCompletions(j) }},
-	{Name: "DURATION", Cell: func(j *batchv1.Job, opt *kind.TableOptions) string {
+	kind.NameColumn[batchv1.Job](),
+	{Name: "Status", Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return JobState(j) }},
+	{Name: "Completions", Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return formatCompletions(j) }},
+	{Name: "Duration", Cell: func(j *batchv1.Job, opt *kind.TableOptions) string {
 		if d, started := Duration(j, opt.Now); started {
 			return duration.HumanDuration(d)
 		}
 		return ""
 	}},
-	{Name: kind.ColumnAge, Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return kind.Stamp(j.CreationTimestamp.Time) }},
-	{Name: "CONTAINERS", Wide: true, Cell: func(j *batchv1.Job, _ *kind.TableOptions) string {
+	kind.AgeColumn[batchv1.Job](),
+	{Name: "Containers", Wide: true, Cell: func(j *batchv1.Job, _ *kind.TableOptions) string {
 		return kind.Containers(&j.Spec.Template.Spec, func(c *corev1.Container) string { return c.Name })
 	}},
-	{Name: "IMAGES", Wide: true, Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return kind.Images(&j.Spec.Template.Spec) }},
-	{Name: "SELECTOR", Wide: true, Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return metav1.FormatLabelSelector(SelectorOf(j)) }},
+	{Name: "Images", Wide: true, Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return kind.Images(&j.Spec.Template.Spec) }},
+	{Name: "Selector", Wide: true, Cell: func(j *batchv1.Job, _ *kind.TableOptions) string { return metav1.FormatLabelSelector(SelectorOf(j)) }},
 }
 
 // SelectorOf returns the selector for a Job's Pods: spec.selector if it is set, or else the

@@ -26,6 +26,7 @@ func ImageKind() *kind.Kind {
 }
 
 var imageColumns = []kind.ColumnOf[Image]{
+	{Name: "Name", Kubernetes: func(i *Image, _ *kind.TableOptions) string { return i.Name }},
 	{Name: "REFERENCE", Cell: func(i *Image, _ *kind.TableOptions) string { return i.Spec.Reference }},
 	{Name: "DIGEST", Cell: func(i *Image, opt *kind.TableOptions) string {
 		if opt.Wide {
@@ -40,7 +41,7 @@ var imageColumns = []kind.ColumnOf[Image]{
 		}
 		return strconv.Itoa(opt.Holders(i.Spec.Digest))
 	}},
-	{Name: kind.ColumnAge, Cell: func(i *Image, _ *kind.TableOptions) string { return kind.Stamp(i.CreationTimestamp.Time) }},
+	kind.AgeColumn[Image](),
 }
 
 // An Image is a container image that some node can serve to other nodes. ImageName computes its

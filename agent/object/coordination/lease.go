@@ -2,6 +2,7 @@
 package coordination
 
 import (
+	"cmp"
 	"math"
 
 	coordinationv1 "k8s.io/api/coordination/v1"
@@ -36,14 +37,16 @@ func validateLease(p *schema.Problems, l *coordinationv1.Lease) {
 }
 
 var leaseColumns = []kind.ColumnOf[coordinationv1.Lease]{
-	{Name: "NAME", Cell: func(l *coordinationv1.Lease, _ *kind.TableOptions) string { return l.Name }},
-	{Name: "HOLDER", Cell: func(l *coordinationv1.Lease, _ *kind.TableOptions) string {
+	kind.NameColumn[coordinationv1.Lease](),
+	{Name: "Holder", Kubernetes: rawHolder, Cell: func(l *coordinationv1.Lease, _ *kind.TableOptions) string {
 		if l.Spec.HolderIdentity == nil {
 			return kind.OrNone("")
 		}
 		return kind.OrNone(kind.OneLine(*l.Spec.HolderIdentity))
 	}},
-	{Name: kind.ColumnAge, Cell: func(l *coordinationv1.Lease, _ *kind.TableOptions) string {
-		return kind.Stamp(l.CreationTimestamp.Time)
-	}},
+	kind.AgeColumn[coordinationv1.Lease](),
+}
+
+func rawHolder(l *coordinationv1.Lease, _ *kind.TableOptions) string {
+	return *cmp.Or(l.Spec.HolderIdentity, new(""))
 }

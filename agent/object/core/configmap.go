@@ -87,9 +87,9 @@ func immutableConfigMap(next, old *corev1.ConfigMap, p *schema.Problems) {
 }
 
 var configMapColumns = []kind.ColumnOf[corev1.ConfigMap]{
-	{Name: "NAME", Cell: func(c *corev1.ConfigMap, _ *kind.TableOptions) string { return c.Name }},
-	{Name: "DATA", Cell: func(c *corev1.ConfigMap, _ *kind.TableOptions) string {
+	kind.NameColumn[corev1.ConfigMap](),
+	{Name: "Data", Type: kind.Integer, Cell: func(c *corev1.ConfigMap, _ *kind.TableOptions) string {
 		return kind.Itoa(int32(len(c.Data) + len(c.BinaryData))) //nolint:gosec // bounded by maxData
 	}},
-	{Name: kind.ColumnAge, Cell: func(c *corev1.ConfigMap, _ *kind.TableOptions) string { return kind.Stamp(c.CreationTimestamp.Time) }},
+	kind.AgeColumn[corev1.ConfigMap](),
 }

@@ -52,18 +52,33 @@ func validateEvent(p *schema.Problems, e *corev1.Event) {
 }
 
 var eventColumns = []kind.ColumnOf[corev1.Event]{
-	{Name: kind.ColumnLastSeen, Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return kind.Stamp(LastSeen(e)) }},
-	{Name: "TYPE", Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return e.Type }},
-	{Name: "REASON", Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return e.Reason }},
-	{Name: "OBJECT", Cell: func(e *corev1.Event, _ *kind.TableOptions) string {
+	{Name: "Last Seen", Kubernetes: lastSeenAge, Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return kind.Stamp(LastSeen(e)) }},
+	{Name: "Type", Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return e.Type }},
+	{Name: "Reason", Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return e.Reason }},
+	{Name: "Object", Cell: func(e *corev1.Event, _ *kind.TableOptions) string {
 		return strings.ToLower(e.InvolvedObject.Kind) + "/" + e.InvolvedObject.Name
 	}},
-	{Name: "MESSAGE", Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return kind.OneLine(e.Message) }},
-	{Name: "COUNT", Wide: true, Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return kind.Itoa(max(e.Count, 1)) }},
-	{Name: "FIRST SEEN", Wide: true, Cell: func(e *corev1.Event, opt *kind.TableOptions) string {
+	{Name: "Subobject", Wide: true, Kubernetes: func(e *corev1.Event, _ *kind.TableOptions) string {
+		return e.InvolvedObject.FieldPath
+	}},
+	{Name: "Source", Wide: true, Kubernetes: func(e *corev1.Event, _ *kind.TableOptions) string {
+		return strings.TrimSuffix(cmp.Or(e.Source.Component, e.ReportingController)+", "+cmp.Or(e.Source.Host, e.ReportingInstance), ", ")
+	}},
+	{Name: "Message", Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return kind.OneLine(e.Message) }},
+	{Name: "Count", Wide: true, SkeinOnly: true, Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return kind.Itoa(max(e.Count, 1)) }},
+	{Name: "First Seen", Wide: true, Kubernetes: firstSeenAge, Cell: func(e *corev1.Event, opt *kind.TableOptions) string {
 		return duration.HumanDuration(opt.Now.Sub(FirstSeen(e)))
 	}},
-	{Name: "SOURCE", Wide: true, Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return kind.OrNone(EventSource(e)) }},
+	{Name: "Source", Wide: true, SkeinOnly: true, Cell: func(e *corev1.Event, _ *kind.TableOptions) string { return kind.OrNone(EventSource(e)) }},
+	{Name: "Count", Wide: true, Type: kind.Integer, Kubernetes: func(e *corev1.Event, _ *kind.TableOptions) string {
+		if e.Series != nil {
+			return kind.Itoa(max(e.Series.Count, e.Count))
+		}
+		return kind.Itoa(max(e.Count, 1))
+	}},
+	{Name: "Name", Wide: true, Kubernetes: func(e *corev1.Event, _ *kind.TableOptions) string {
+		return e.Name
+	}},
 }
 
 // EventSource returns the component and node that reported an Event.
@@ -115,3 +130,14 @@ const (
 	// ReasonReconcileRecovered follows when the controller succeeds again.
 	ReasonReconcileRecovered = "ReconcileRecovered"
 )
+
+func lastSeenAge(e *corev1.Event, opt *kind.TableOptions) string {
+	if e.Series != nil {
+		return opt.Age(e.Series.LastObservedTime.Time)
+	}
+	return opt.Age(LastSeen(e))
+}
+
+func firstSeenAge(e *corev1.Event, opt *kind.TableOptions) string {
+	return opt.Age(FirstSeen(e))
+}

@@ -36,8 +36,8 @@ var KubernetesNamespaces = []string{"kube-system", "kube-public", corev1.Namespa
 const AnnotationUnused = "skein.dev/unused"
 
 var namespaceColumns = []kind.ColumnOf[corev1.Namespace]{
-	{Name: "NAME", Cell: func(n *corev1.Namespace, _ *kind.TableOptions) string { return n.Name }},
-	{Name: "STATUS", Cell: func(n *corev1.Namespace, _ *kind.TableOptions) string {
+	kind.NameColumn[corev1.Namespace](),
+	{Name: "Status", Cell: func(n *corev1.Namespace, _ *kind.TableOptions) string {
 		if n.DeletionTimestamp != nil {
 			return string(corev1.NamespaceTerminating)
 		}
@@ -46,7 +46,7 @@ var namespaceColumns = []kind.ColumnOf[corev1.Namespace]{
 		}
 		return string(n.Status.Phase)
 	}},
-	{Name: kind.ColumnAge, Cell: func(n *corev1.Namespace, _ *kind.TableOptions) string { return kind.Stamp(n.CreationTimestamp.Time) }},
+	kind.AgeColumn[corev1.Namespace](),
 }
 
 // Namespace annotations. Only administrators may set them; permission to create namespaces is not

@@ -2,6 +2,8 @@ package core
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -66,8 +68,8 @@ func TaintText(t *corev1.Taint) string {
 }
 
 var nodeColumns = []kind.ColumnOf[corev1.Node]{
-	{Name: "NAME", Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return n.Name }},
-	{Name: "STATUS", Cell: func(n *corev1.Node, _ *kind.TableOptions) string {
+	kind.NameColumn[corev1.Node](),
+	{Name: "Status", Kubernetes: kubernetesNodeStatus, Cell: func(n *corev1.Node, _ *kind.TableOptions) string {
 		status := NodeStatus(n)
 		if n.Spec.Unschedulable {
 			status += ",SchedulingDisabled"
@@ -79,35 +81,57 @@ var nodeColumns = []kind.ColumnOf[corev1.Node]{
 		}
 		return status
 	}},
-	{Name: "VOTER", Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return LabelText(n.Labels[LabelVoter]) }},
-	{Name: "LEADER", Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return LabelText(n.Labels[LabelLeader]) }},
-	{Name: "PODS", Cell: func(n *corev1.Node, opt *kind.TableOptions) string {
+	{Name: "Roles", Kubernetes: nodeRoles},
+	{Name: "Voter", SkeinOnly: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return LabelText(n.Labels[LabelVoter]) }},
+	{Name: "Leader", SkeinOnly: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return LabelText(n.Labels[LabelLeader]) }},
+	{Name: "Pods", SkeinOnly: true, Cell: func(n *corev1.Node, opt *kind.TableOptions) string {
 		if opt.PodsOn == nil {
 			return "-"
 		}
 		return strconv.Itoa(opt.PodsOn(n.Name))
 	}},
-	{Name: kind.ColumnAge, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return kind.Stamp(n.CreationTimestamp.Time) }},
-	{Name: "VERSION", Cell: func(n *corev1.Node, _ *kind.TableOptions) string {
-		return kind.OrNone(n.Status.NodeInfo.KubeletVersion)
-	}},
-	{Name: "TAINTS", Cell: func(n *corev1.Node, _ *kind.TableOptions) string {
+	kind.AgeColumn[corev1.Node](),
+	{
+		Name: "Version",
+		Cell: func(n *corev1.Node, _ *kind.TableOptions) string {
+			return kind.OrNone(n.Status.NodeInfo.KubeletVersion)
+		},
+		Kubernetes: func(n *corev1.Node, _ *kind.TableOptions) string { return n.Status.NodeInfo.KubeletVersion },
+	},
+	{Name: "Taints", SkeinOnly: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string {
 		out := make([]string, len(n.Spec.Taints))
 		for i := range n.Spec.Taints {
 			out[i] = TaintText(&n.Spec.Taints[i])
 		}
 		return cmp.Or(strings.Join(out, ","), "-")
 	}},
-	{Name: "ADDRESS", Wide: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return kind.OrNone(nodeAddress(n)) }},
-	{Name: "ZONE", Wide: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string {
+	{Name: "Address", Wide: true, SkeinOnly: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return kind.OrNone(nodeAddress(n)) }},
+	{Name: "Zone", Wide: true, SkeinOnly: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string {
 		return kind.OrNone(n.Labels[corev1.LabelTopologyZone])
 	}},
-	{Name: "CPU", Wide: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return n.Status.Allocatable.Cpu().String() }},
-	{Name: "MEMORY", Wide: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string {
+	{Name: "CPU", Wide: true, SkeinOnly: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return n.Status.Allocatable.Cpu().String() }},
+	{Name: "Memory", Wide: true, SkeinOnly: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string {
 		return bytesize.Binary(n.Status.Allocatable.Memory().Value())
 	}},
-	{Name: "OS-IMAGE", Wide: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return kind.OrNone(n.Status.NodeInfo.OSImage) }},
-	{Name: "KERNEL-VERSION", Wide: true, Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return kind.OrNone(n.Status.NodeInfo.KernelVersion) }},
+	addressColumn("Internal-IP", corev1.NodeInternalIP),
+	addressColumn("External-IP", corev1.NodeExternalIP),
+	{
+		Name: "OS-Image", Wide: true,
+		Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return kind.OrNone(n.Status.NodeInfo.OSImage) },
+		Kubernetes: func(n *corev1.Node, _ *kind.TableOptions) string {
+			return cmp.Or(n.Status.NodeInfo.OSImage, kind.Unknown)
+		},
+	},
+	{
+		Name: "Kernel-Version", Wide: true,
+		Cell: func(n *corev1.Node, _ *kind.TableOptions) string { return kind.OrNone(n.Status.NodeInfo.KernelVersion) },
+		Kubernetes: func(n *corev1.Node, _ *kind.TableOptions) string {
+			return cmp.Or(n.Status.NodeInfo.KernelVersion, kind.Unknown)
+		},
+	},
+	{Name: "Container-Runtime", Wide: true, Kubernetes: func(n *corev1.Node, _ *kind.TableOptions) string {
+		return cmp.Or(n.Status.NodeInfo.ContainerRuntimeVersion, kind.Unknown)
+	}},
 }
 
 // LabelText formats a boolean label for a table cell.
@@ -139,4 +163,40 @@ func nodeAddress(n *corev1.Node) string {
 		}
 	}
 	return n.Annotations[AnnotationAdvertise]
+}
+
+// addressColumn returns the Kubernetes API's column for a node's first address of type t.
+func addressColumn(name string, t corev1.NodeAddressType) kind.ColumnOf[corev1.Node] {
+	return kind.ColumnOf[corev1.Node]{Name: name, Wide: true, Kubernetes: func(n *corev1.Node, _ *kind.TableOptions) string {
+		if i := slices.IndexFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == t }); i >= 0 {
+			return n.Status.Addresses[i].Address
+		}
+		return kind.None
+	}}
+}
+
+func kubernetesNodeStatus(n *corev1.Node, _ *kind.TableOptions) string {
+	status := "Unknown"
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady {
+			if status = "NotReady"; c.Status == corev1.ConditionTrue {
+				status = "Ready"
+			}
+		}
+	}
+	if n.Spec.Unschedulable {
+		status += ",SchedulingDisabled"
+	}
+	return status
+}
+
+func nodeRoles(n *corev1.Node, _ *kind.TableOptions) string {
+	roles := map[string]bool{n.Labels["kubernetes.io/role"]: true}
+	for key := range n.Labels {
+		if role, ok := strings.CutPrefix(key, "node-role.kubernetes.io/"); ok {
+			roles[role] = true
+		}
+	}
+	delete(roles, "")
+	return kind.OrNone(strings.Join(slices.Sorted(maps.Keys(roles)), ","))
 }

@@ -69,24 +69,41 @@ func immutablePod(next, old *corev1.Pod, p *schema.Problems) {
 }
 
 var podColumns = []kind.ColumnOf[corev1.Pod]{
-	{Name: "NAME", Cell: func(p *corev1.Pod, _ *kind.TableOptions) string { return p.Name }},
-	{Name: "READY", Cell: func(p *corev1.Pod, _ *kind.TableOptions) string {
+	kind.NameColumn[corev1.Pod](),
+	{Name: "Ready", Cell: func(p *corev1.Pod, _ *kind.TableOptions) string {
 		s := Summarize(p)
 		return fmt.Sprintf("%d/%d", s.Ready, s.All)
 	}},
-	{Name: "STATUS", Cell: func(p *corev1.Pod, _ *kind.TableOptions) string { return PodStatus(p) }},
-	{Name: "RESTARTS", Cell: func(p *corev1.Pod, opt *kind.TableOptions) string {
+	{Name: "Status", Cell: func(p *corev1.Pod, _ *kind.TableOptions) string { return PodStatus(p) }},
+	{Name: "Restarts", Cell: func(p *corev1.Pod, opt *kind.TableOptions) string {
 		s := Summarize(p)
 		if s.Restarts == 0 || s.lastExit.IsZero() {
 			return strconv.Itoa(s.Restarts)
 		}
 		return fmt.Sprintf("%d (%s ago)", s.Restarts, duration.HumanDuration(opt.Now.Sub(s.lastExit)))
 	}},
-	{Name: kind.ColumnAge, Cell: func(p *corev1.Pod, _ *kind.TableOptions) string { return kind.Stamp(p.CreationTimestamp.Time) }},
+	kind.AgeColumn[corev1.Pod](),
 	{Name: "IP", Wide: true, Cell: func(p *corev1.Pod, _ *kind.TableOptions) string { return kind.OrNone(p.Status.PodIP) }},
-	{Name: "NODE", Wide: true, Cell: func(p *corev1.Pod, _ *kind.TableOptions) string { return kind.OrNone(p.Spec.NodeName) }},
-	{Name: "REVISION", Wide: true, Cell: func(p *corev1.Pod, _ *kind.TableOptions) string {
+	{Name: "Node", Wide: true, Cell: func(p *corev1.Pod, _ *kind.TableOptions) string { return kind.OrNone(p.Spec.NodeName) }},
+	{Name: "Revision", Wide: true, SkeinOnly: true, Cell: func(p *corev1.Pod, _ *kind.TableOptions) string {
 		revision := p.Labels[appsv1.ControllerRevisionHashLabelKey] // NAME-HASH for a StatefulSet Pod
 		return kind.OrNone(cmp.Or(p.Labels[LabelTemplateHash], revision[strings.LastIndexByte(revision, '-')+1:]))
 	}},
+	{Name: "Nominated Node", Wide: true, Kubernetes: func(p *corev1.Pod, _ *kind.TableOptions) string {
+		return kind.OrNone(p.Status.NominatedNodeName)
+	}},
+	{Name: "Readiness Gates", Wide: true, Kubernetes: readinessGatesCell},
+}
+
+func readinessGatesCell(p *corev1.Pod, _ *kind.TableOptions) string {
+	if len(p.Spec.ReadinessGates) == 0 {
+		return kind.None
+	}
+	passed := 0
+	for _, gate := range p.Spec.ReadinessGates {
+		if PodCondition(p, gate.ConditionType).Status == corev1.ConditionTrue {
+			passed++
+		}
+	}
+	return fmt.Sprintf("%d/%d", passed, len(p.Spec.ReadinessGates))
 }

@@ -144,8 +144,8 @@ func immutableSecret(next, old *corev1.Secret, p *schema.Problems) {
 }
 
 var secretColumns = []kind.ColumnOf[corev1.Secret]{
-	{Name: "NAME", Cell: func(s *corev1.Secret, _ *kind.TableOptions) string { return s.Name }},
-	{Name: "TYPE", Cell: func(s *corev1.Secret, _ *kind.TableOptions) string { return string(s.Type) }},
-	{Name: "DATA", Cell: func(s *corev1.Secret, _ *kind.TableOptions) string { return kind.Itoa(int32(len(s.Data))) }}, //nolint:gosec // bounded by maxData
-	{Name: kind.ColumnAge, Cell: func(s *corev1.Secret, _ *kind.TableOptions) string { return kind.Stamp(s.CreationTimestamp.Time) }},
+	kind.NameColumn[corev1.Secret](),
+	{Name: "Type", Cell: func(s *corev1.Secret, _ *kind.TableOptions) string { return string(s.Type) }},
+	{Name: "Data", Type: kind.Integer, Cell: func(s *corev1.Secret, _ *kind.TableOptions) string { return kind.Itoa(int32(len(s.Data))) }}, //nolint:gosec // bounded by maxData
+	kind.AgeColumn[corev1.Secret](),
 }

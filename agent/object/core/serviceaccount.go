@@ -55,8 +55,6 @@ func AccountOf(s *corev1.PodSpec) string {
 }
 
 var serviceAccountColumns = []kind.ColumnOf[corev1.ServiceAccount]{
-	{Name: "NAME", Cell: func(a *corev1.ServiceAccount, _ *kind.TableOptions) string { return a.Name }},
-	{Name: kind.ColumnAge, Cell: func(a *corev1.ServiceAccount, _ *kind.TableOptions) string {
-		return kind.Stamp(a.CreationTimestamp.Time)
-	}},
+	kind.NameColumn[corev1.ServiceAccount](),
+	kind.AgeColumn[corev1.ServiceAccount](),
 }

@@ -44,7 +44,7 @@ func health(d *definition, _ func() []*corev1.Pod) (h kind.Health) {
 }
 
 var columns = []kind.ColumnOf[definition]{
-	{Name: "NAME", Cell: func(d *definition, _ *kind.TableOptions) string { return d.Name }},
+	kind.NameColumn[definition](),
 	{Name: "KIND", Cell: func(d *definition, _ *kind.TableOptions) string { return d.Spec.Names.Kind }},
 	{Name: "SCOPE", Cell: func(d *definition, _ *kind.TableOptions) string { return string(d.Spec.Scope) }},
 	{Name: "VERSIONS", Cell: func(d *definition, _ *kind.TableOptions) string {
@@ -56,5 +56,5 @@ var columns = []kind.ColumnOf[definition]{
 		}
 		return kind.OrNone(strings.Join(served, ","))
 	}},
-	{Name: kind.ColumnAge, Cell: func(d *definition, _ *kind.TableOptions) string { return kind.Stamp(d.CreationTimestamp.Time) }},
+	kind.AgeColumn[definition](),
 }

@@ -14,7 +14,7 @@ import (
 const renewalGrace = 2 * time.Hour
 
 var certificateColumns = []kind.ColumnOf[TLSCertificate]{
-	{Name: "NAME", Cell: func(c *TLSCertificate, _ *kind.TableOptions) string { return c.Name }},
+	kind.NameColumn[TLSCertificate](),
 	{Name: "ISSUER", Cell: func(c *TLSCertificate, _ *kind.TableOptions) string { return string(c.Spec.Issuer) }},
 	{Name: "STATUS", Cell: func(c *TLSCertificate, opt *kind.TableOptions) string { return c.State(opt.Now) }},
 	{Name: "EXPIRES", Cell: func(c *TLSCertificate, _ *kind.TableOptions) string { return c.date(c.Status.NotAfter.Time) }},
@@ -24,7 +24,7 @@ var certificateColumns = []kind.ColumnOf[TLSCertificate]{
 		}
 		return c.date(c.Status.RenewTime.Time)
 	}},
-	{Name: kind.ColumnAge, Cell: func(c *TLSCertificate, _ *kind.TableOptions) string { return kind.Stamp(c.CreationTimestamp.Time) }},
+	kind.AgeColumn[TLSCertificate](),
 	{Name: "MESSAGE", Wide: true, Cell: func(c *TLSCertificate, _ *kind.TableOptions) string {
 		return kind.OrNone(kind.OneLine(cmp.Or(c.Status.Error, c.Status.Postponed)))
 	}},

@@ -41,9 +41,9 @@ func IngressClassKind() *kind.Kind {
 }
 
 var classColumns = []kind.ColumnOf[networkingv1.IngressClass]{
-	{Name: "NAME", Cell: func(c *networkingv1.IngressClass, _ *kind.TableOptions) string { return c.Name }},
-	{Name: "CONTROLLER", Cell: func(c *networkingv1.IngressClass, _ *kind.TableOptions) string { return c.Spec.Controller }},
-	{Name: "PARAMETERS", Cell: func(c *networkingv1.IngressClass, _ *kind.TableOptions) string {
+	kind.NameColumn[networkingv1.IngressClass](),
+	{Name: "Controller", Cell: func(c *networkingv1.IngressClass, _ *kind.TableOptions) string { return c.Spec.Controller }},
+	{Name: "Parameters", Cell: func(c *networkingv1.IngressClass, _ *kind.TableOptions) string {
 		ref := c.Spec.Parameters
 		switch {
 		case ref == nil:
@@ -53,9 +53,7 @@ var classColumns = []kind.ColumnOf[networkingv1.IngressClass]{
 		}
 		return kind.OneLine(ref.Kind + "/" + ref.Name)
 	}},
-	{Name: kind.ColumnAge, Cell: func(c *networkingv1.IngressClass, _ *kind.TableOptions) string {
-		return kind.Stamp(c.CreationTimestamp.Time)
-	}},
+	kind.AgeColumn[networkingv1.IngressClass](),
 }
 
 // maxController is the maximum length of a controller's name, as in Kubernetes.

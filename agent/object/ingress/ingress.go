@@ -46,11 +46,11 @@ var backendRules = []schema.Rule{
 }
 
 var ingressColumns = []kind.ColumnOf[networkingv1.Ingress]{
-	{Name: "NAME", Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string { return ing.Name }},
-	{Name: "CLASS", Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string {
+	kind.NameColumn[networkingv1.Ingress](),
+	{Name: "Class", Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string {
 		return kind.OrNone(kind.OneLine(ClassName(ing)))
 	}},
-	{Name: "HOSTS", Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string {
+	{Name: "Hosts", Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string {
 		var hosts []string
 		for _, r := range ing.Spec.Rules {
 			if r.Host != "" && !slices.Contains(hosts, r.Host) {
@@ -62,16 +62,14 @@ var ingressColumns = []kind.ColumnOf[networkingv1.Ingress]{
 		}
 		return cmp.Or(strings.Join(hosts, ","), "*")
 	}},
-	{Name: "ADDRESS", Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string { return strings.Join(Addresses(ing), ",") }},
-	{Name: "PORTS", Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string {
+	{Name: "Address", Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string { return strings.Join(Addresses(ing), ",") }},
+	{Name: "Ports", Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string {
 		if len(ing.Spec.TLS) > 0 || RequestedIssuer(ing) != "" {
 			return "80, 443"
 		}
 		return "80"
 	}},
-	{Name: kind.ColumnAge, Cell: func(ing *networkingv1.Ingress, _ *kind.TableOptions) string {
-		return kind.Stamp(ing.CreationTimestamp.Time)
-	}},
+	kind.AgeColumn[networkingv1.Ingress](),
 }
 
 // Addresses returns the addresses in an Ingress's status.

@@ -43,11 +43,11 @@ func (r *Router) DeepCopyObject() runtime.Object {
 }
 
 var routerColumns = []kind.ColumnOf[Router]{
-	{Name: "NAME", Cell: func(r *Router, _ *kind.TableOptions) string { return r.Name }},
+	kind.NameColumn[Router](),
 	{Name: "ADDRESS", Cell: func(r *Router, _ *kind.TableOptions) string { return cmp.Or(r.Spec.Address, "<every node>") }},
 	{Name: "CA", Cell: func(r *Router, _ *kind.TableOptions) string { return cmp.Or(r.Spec.ACME.Directory, "<default>") }},
 	{Name: "ACCESS LOG", Cell: func(r *Router, _ *kind.TableOptions) string { return strconv.FormatBool(r.Spec.AccessLog) }},
-	{Name: kind.ColumnAge, Cell: func(r *Router, _ *kind.TableOptions) string { return kind.Stamp(r.CreationTimestamp.Time) }},
+	kind.AgeColumn[Router](),
 }
 
 // maxSources is the maximum length of a list of addresses and CIDR blocks.

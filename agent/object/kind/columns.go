@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
 )
 
 // ClipTo truncates s to limit bytes and appends "..." if it was longer.
@@ -38,27 +39,100 @@ const (
 	ColumnLastSeen = "LAST SEEN"
 )
 
-// None is the cell text for a missing value.
-const None = "<none>"
+// Cell texts for missing values.
+const (
+	None    = "<none>"
+	Unknown = "<unknown>"
+)
+
+// Types of columns in the Kubernetes API. The default is "string".
+const (
+	Integer = "integer"
+	Boolean = "boolean"
+)
 
 // A Column is one column of a kind's table.
 type Column struct {
 	Name string
 	Wide bool
+	Type string // only set in Kind.KubernetesColumns
 	Cell func(Object, *TableOptions) string
 }
 
-// ColumnOf is a Column whose cell function takes the kind's concrete type.
+// ColumnOf defines a column for both "skein get" and the Kubernetes API. For a kind of Kubernetes,
+// the latter must have Kubernetes' columns in Kubernetes' order, because k9s and scripts depend on
+// them.
 type ColumnOf[T any] struct {
-	Name string
+	Name string // as the Kubernetes API spells it; "skein get" prints it in upper case
 	Wide bool
+	Type string
+	// Cell returns the cell. If it is nil, only the Kubernetes API has the column.
 	Cell func(*T, *TableOptions) string
+	// Kubernetes, if not nil, replaces Cell in the Kubernetes API.
+	Kubernetes func(*T, *TableOptions) string
+	SkeinOnly  bool // the Kubernetes API omits the column
+}
+
+// NameColumn returns the column with the object's name.
+func NameColumn[T any]() ColumnOf[T] {
+	return ColumnOf[T]{Name: "Name", Cell: func(obj *T, _ *TableOptions) string { return any(obj).(Object).GetName() }}
+}
+
+// AgeColumn returns the column with the object's age.
+func AgeColumn[T any]() ColumnOf[T] {
+	return ColumnOf[T]{
+		Name:       "Age",
+		Cell:       func(obj *T, _ *TableOptions) string { return Stamp(created(obj)) },
+		Kubernetes: func(obj *T, opt *TableOptions) string { return opt.Age(created(obj)) },
+	}
+}
+
+// CreatedColumn returns the column with the creation time that Kubernetes has for a few kinds
+// instead of the age.
+func CreatedColumn[T any]() ColumnOf[T] {
+	return ColumnOf[T]{Name: "Created At", Type: "date", Kubernetes: AgeColumn[T]().Cell}
+}
+
+// SkeinAgeColumn returns the age column for the kinds with a [CreatedColumn].
+func SkeinAgeColumn[T any]() ColumnOf[T] {
+	c := AgeColumn[T]()
+	c.SkeinOnly = true
+	return c
+}
+
+func created(obj any) time.Time { return obj.(Object).GetCreationTimestamp().Time }
+
+// tables returns the columns of "skein get" and those of the Kubernetes API.
+func tables[T any](columns []ColumnOf[T]) (skein, kubernetes []Column) {
+	untyped := func(cell func(*T, *TableOptions) string) func(Object, *TableOptions) string {
+		return func(obj Object, opt *TableOptions) string { return cell(any(obj).(*T), opt) }
+	}
+	for _, c := range columns {
+		if c.Cell != nil {
+			skein = append(skein, Column{Name: strings.ToUpper(c.Name), Wide: c.Wide, Cell: untyped(c.Cell)})
+		}
+		if c.Kubernetes == nil {
+			c.Kubernetes = c.Cell
+		}
+		if !c.SkeinOnly {
+			kubernetes = append(kubernetes, Column{Name: c.Name, Wide: c.Wide, Type: c.Type, Cell: untyped(c.Kubernetes)})
+		}
+	}
+	return skein, kubernetes
+}
+
+// Age formats the time since t for the Kubernetes API, whose clients print cells as they are.
+func (o *TableOptions) Age(t time.Time) string {
+	if t.IsZero() {
+		return Unknown
+	}
+	return duration.HumanDuration(o.Now.Sub(t))
 }
 
 // Stamp formats a time for an age column.
 func Stamp(t time.Time) string {
 	if t.IsZero() {
-		return "<unknown>"
+		return Unknown
 	}
 	return t.UTC().Format(time.RFC3339)
 }

@@ -77,8 +77,9 @@ type Kind struct {
 	Fields []schema.Rule
 	// Selectable lists the fields that field selectors may use in addition to name and namespace.
 	Selectable []string
-	// Columns are the columns of the kind's table.
-	Columns []Column
+	// Columns are the columns of "skein get", and KubernetesColumns those of the Kubernetes API. New
+	// derives both from Parts.Columns.
+	Columns, KubernetesColumns []Column
 
 	Default     func(obj Object)                           // sets default values
 	Validate    func(obj Object, p *schema.Problems)       // validates all but the metadata
@@ -301,9 +302,7 @@ func New[T any, P interface {
 	if _, ok := k.New().(copier); ok {
 		k.DeepCopy = func(from, to Object) { from.(copier).DeepCopyInto(cast(to)) }
 	}
-	for _, c := range p.Columns {
-		k.Columns = append(k.Columns, Column{Name: c.Name, Wide: c.Wide, Cell: func(obj Object, opt *TableOptions) string { return c.Cell(cast(obj), opt) }})
-	}
+	k.Columns, k.KubernetesColumns = tables(p.Columns)
 	if p.Default != nil {
 		k.Default = func(obj Object) { p.Default(cast(obj)) }
 	}

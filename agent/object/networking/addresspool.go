@@ -100,12 +100,12 @@ func AddressPoolKind() *kind.Kind {
 }
 
 var poolColumns = []kind.ColumnOf[AddressPool]{
-	{Name: "NAME", Cell: func(p *AddressPool, _ *kind.TableOptions) string { return p.Name }},
+	kind.NameColumn[AddressPool](),
 	{Name: "ADDRESSES", Cell: func(p *AddressPool, _ *kind.TableOptions) string { return strings.Join(p.Spec.Addresses, ",") }},
 	{Name: "USED", Cell: func(p *AddressPool, _ *kind.TableOptions) string {
 		return fmt.Sprintf("%d/%d", len(p.Status.Uses), len(PoolAddresses(p)))
 	}},
-	{Name: kind.ColumnAge, Cell: func(p *AddressPool, _ *kind.TableOptions) string { return kind.Stamp(p.CreationTimestamp.Time) }},
+	kind.AgeColumn[AddressPool](),
 }
 
 // poolHealth reports conflicts. A conflict is a problem only if a Service has the address.

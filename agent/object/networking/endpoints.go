@@ -177,8 +177,8 @@ func EndpointsOf(s *corev1.Service, parts []*discoveryv1.EndpointSlice) *Endpoin
 }
 
 var endpointsColumns = []kind.ColumnOf[Endpoints]{
-	{Name: "NAME", Cell: func(e *Endpoints, _ *kind.TableOptions) string { return e.Name }},
-	{Name: "ENDPOINTS", Cell: func(e *Endpoints, _ *kind.TableOptions) string {
+	kind.NameColumn[Endpoints](),
+	{Name: "Endpoints", Cell: func(e *Endpoints, _ *kind.TableOptions) string {
 		var out []string
 		for i := range e.Subsets {
 			for _, a := range e.Subsets[i].Addresses {
@@ -192,7 +192,7 @@ var endpointsColumns = []kind.ColumnOf[Endpoints]{
 		}
 		return kind.OrNone(abbreviateList(out))
 	}},
-	{Name: kind.ColumnAge, Cell: func(e *Endpoints, _ *kind.TableOptions) string { return kind.Stamp(e.CreationTimestamp.Time) }},
+	kind.AgeColumn[Endpoints](),
 }
 
 // podAddressIndex returns the index strings for the Pod addresses in annotations.

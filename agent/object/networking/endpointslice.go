@@ -42,9 +42,9 @@ func EndpointSliceKind() *kind.Kind {
 }
 
 var sliceColumns = []kind.ColumnOf[discoveryv1.EndpointSlice]{
-	{Name: "NAME", Cell: func(s *discoveryv1.EndpointSlice, _ *kind.TableOptions) string { return s.Name }},
-	{Name: "ADDRESSTYPE", Cell: func(s *discoveryv1.EndpointSlice, _ *kind.TableOptions) string { return string(s.AddressType) }},
-	{Name: "PORTS", Cell: func(s *discoveryv1.EndpointSlice, _ *kind.TableOptions) string {
+	kind.NameColumn[discoveryv1.EndpointSlice](),
+	{Name: "AddressType", Cell: func(s *discoveryv1.EndpointSlice, _ *kind.TableOptions) string { return string(s.AddressType) }},
+	{Name: "Ports", Cell: func(s *discoveryv1.EndpointSlice, _ *kind.TableOptions) string {
 		var out []string
 		for _, p := range s.Ports {
 			if p.Port != nil {
@@ -53,16 +53,14 @@ var sliceColumns = []kind.ColumnOf[discoveryv1.EndpointSlice]{
 		}
 		return kind.OrNone(abbreviateList(slices.Compact(out)))
 	}},
-	{Name: "ENDPOINTS", Cell: func(s *discoveryv1.EndpointSlice, _ *kind.TableOptions) string {
+	{Name: "Endpoints", Cell: func(s *discoveryv1.EndpointSlice, _ *kind.TableOptions) string {
 		var out []string
 		for _, e := range s.Endpoints {
 			out = append(out, e.Addresses...)
 		}
 		return kind.OrNone(abbreviateList(out))
 	}},
-	{Name: kind.ColumnAge, Cell: func(s *discoveryv1.EndpointSlice, _ *kind.TableOptions) string {
-		return kind.Stamp(s.CreationTimestamp.Time)
-	}},
+	kind.AgeColumn[discoveryv1.EndpointSlice](),
 }
 
 // abbreviateList lists the first three items and counts the rest, as kubectl does.

@@ -196,11 +196,9 @@ type ResolvedNamedPort struct {
 }
 
 var networkPolicyColumns = []kind.ColumnOf[networkingv1.NetworkPolicy]{
-	{Name: "NAME", Cell: func(n *networkingv1.NetworkPolicy, _ *kind.TableOptions) string { return n.Name }},
-	{Name: "POD-SELECTOR", Cell: func(n *networkingv1.NetworkPolicy, _ *kind.TableOptions) string {
+	kind.NameColumn[networkingv1.NetworkPolicy](),
+	{Name: "Pod-Selector", Cell: func(n *networkingv1.NetworkPolicy, _ *kind.TableOptions) string {
 		return metav1.FormatLabelSelector(&n.Spec.PodSelector)
 	}},
-	{Name: kind.ColumnAge, Cell: func(n *networkingv1.NetworkPolicy, _ *kind.TableOptions) string {
-		return kind.Stamp(n.CreationTimestamp.Time)
-	}},
+	kind.AgeColumn[networkingv1.NetworkPolicy](),
 }

@@ -1,6 +1,7 @@
 package networking
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -338,19 +339,20 @@ func immutableService(next, old *corev1.Service, p *schema.Problems) {
 }
 
 var serviceColumns = []kind.ColumnOf[corev1.Service]{
-	{Name: "NAME", Cell: func(s *corev1.Service, _ *kind.TableOptions) string { return s.Name }},
-	{Name: "TYPE", Cell: func(s *corev1.Service, _ *kind.TableOptions) string { return string(s.Spec.Type) }},
-	{Name: "CLUSTER-IP", Cell: func(s *corev1.Service, _ *kind.TableOptions) string { return kind.OrNone(s.Spec.ClusterIP) }},
-	{Name: "PORT(S)", Cell: func(s *corev1.Service, _ *kind.TableOptions) string { return kind.OrNone(servicePortText(s)) }},
-	{Name: "PUBLISHED", Wide: true, Cell: func(s *corev1.Service, _ *kind.TableOptions) string {
+	kind.NameColumn[corev1.Service](),
+	{Name: "Type", Cell: func(s *corev1.Service, _ *kind.TableOptions) string { return string(s.Spec.Type) }},
+	{Name: "Cluster-IP", Cell: func(s *corev1.Service, _ *kind.TableOptions) string { return kind.OrNone(s.Spec.ClusterIP) }},
+	{Name: "External-IP", Kubernetes: kubernetesExternalIP},
+	{Name: "Port(s)", Kubernetes: kubernetesPorts, Cell: func(s *corev1.Service, _ *kind.TableOptions) string { return kind.OrNone(servicePortText(s)) }},
+	{Name: "Published", Wide: true, SkeinOnly: true, Cell: func(s *corev1.Service, _ *kind.TableOptions) string {
 		return kind.OrNone(s.Annotations[AnnotationPublish])
 	}},
-	{Name: kind.ColumnAge, Cell: func(s *corev1.Service, _ *kind.TableOptions) string { return kind.Stamp(s.CreationTimestamp.Time) }},
-	{Name: "SELECTOR", Wide: true, Cell: func(s *corev1.Service, _ *kind.TableOptions) string {
+	kind.AgeColumn[corev1.Service](),
+	{Name: "Selector", Wide: true, Cell: func(s *corev1.Service, _ *kind.TableOptions) string {
 		return kind.OrNone(labels.Set(s.Spec.Selector).String())
 	}},
 	// Last, because scripts may rely on the positions of the older columns.
-	{Name: "EXTERNAL-IP", Cell: func(s *corev1.Service, _ *kind.TableOptions) string { return externalText(s) }},
+	{Name: "External-IP", SkeinOnly: true, Cell: func(s *corev1.Service, _ *kind.TableOptions) string { return externalText(s) }},
 }
 
 // servicePortText formats ports as kubectl does: 80:30080/TCP.
@@ -358,6 +360,10 @@ func servicePortText(s *corev1.Service) string {
 	if AllPorts(s) {
 		return "all"
 	}
+	return portList(s)
+}
+
+func portList(s *corev1.Service) string {
 	var out []string
 	for _, p := range s.Spec.Ports {
 		text := strconv.Itoa(int(p.Port))
@@ -368,3 +374,21 @@ func servicePortText(s *corev1.Service) string {
 	}
 	return strings.Join(out, ",")
 }
+
+func kubernetesExternalIP(s *corev1.Service, _ *kind.TableOptions) string {
+	if s.Spec.Type == corev1.ServiceTypeExternalName {
+		return s.Spec.ExternalName
+	}
+	var out []string
+	if s.Spec.Type == corev1.ServiceTypeLoadBalancer {
+		for _, ingress := range s.Status.LoadBalancer.Ingress {
+			out = append(out, cmp.Or(ingress.IP, ingress.Hostname))
+		}
+		if len(out)+len(s.Spec.ExternalIPs) == 0 {
+			return "<pending>"
+		}
+	}
+	return kind.OrNone(strings.Join(append(out, s.Spec.ExternalIPs...), ","))
+}
+
+func kubernetesPorts(s *corev1.Service, _ *kind.TableOptions) string { return kind.OrNone(portList(s)) }

@@ -70,19 +70,17 @@ func scaled(v *intstr.IntOrString, total int) int {
 }
 
 var podDisruptionBudgetColumns = []kind.ColumnOf[policyv1.PodDisruptionBudget]{
-	{Name: "NAME", Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string { return b.Name }},
-	{Name: "MIN AVAILABLE", Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string {
+	kind.NameColumn[policyv1.PodDisruptionBudget](),
+	{Name: "Min Available", Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string {
 		return budgetText(b.Spec.MinAvailable)
 	}},
-	{Name: "MAX UNAVAILABLE", Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string {
+	{Name: "Max Unavailable", Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string {
 		return budgetText(b.Spec.MaxUnavailable)
 	}},
-	{Name: "ALLOWED DISRUPTIONS", Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string {
+	{Name: "Allowed Disruptions", Type: kind.Integer, Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string {
 		return fmt.Sprint(b.Status.DisruptionsAllowed)
 	}},
-	{Name: kind.ColumnAge, Cell: func(b *policyv1.PodDisruptionBudget, _ *kind.TableOptions) string {
-		return kind.Stamp(b.CreationTimestamp.Time)
-	}},
+	kind.AgeColumn[policyv1.PodDisruptionBudget](),
 }
 
 func budgetText(v *intstr.IntOrString) string {

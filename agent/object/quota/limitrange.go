@@ -164,8 +164,8 @@ func RangesOf(r *corev1.LimitRange) (out []usage.Range) {
 }
 
 var rangeColumns = []kind.ColumnOf[corev1.LimitRange]{
-	{Name: "NAME", Cell: func(r *corev1.LimitRange, _ *kind.TableOptions) string { return r.Name }},
-	{Name: "DEFAULTS", Cell: func(r *corev1.LimitRange, _ *kind.TableOptions) string {
+	kind.NameColumn[corev1.LimitRange](),
+	{Name: "Defaults", SkeinOnly: true, Cell: func(r *corev1.LimitRange, _ *kind.TableOptions) string {
 		var out []string
 		for i := range r.Spec.Limits {
 			l := &r.Spec.Limits[i]
@@ -180,18 +180,17 @@ var rangeColumns = []kind.ColumnOf[corev1.LimitRange]{
 		}
 		return kind.OrNone(strings.Join(out, ", "))
 	}},
-	{Name: "MIN", Cell: func(r *corev1.LimitRange, _ *kind.TableOptions) string {
+	{Name: "Min", SkeinOnly: true, Cell: func(r *corev1.LimitRange, _ *kind.TableOptions) string {
 		return boundsText(r, func(l *corev1.LimitRangeItem) corev1.ResourceList { return l.Min })
 	}},
-	{Name: "MAX", Cell: func(r *corev1.LimitRange, _ *kind.TableOptions) string {
+	{Name: "Max", SkeinOnly: true, Cell: func(r *corev1.LimitRange, _ *kind.TableOptions) string {
 		return boundsText(r, func(l *corev1.LimitRangeItem) corev1.ResourceList { return l.Max })
 	}},
-	{Name: "RATIO", Wide: true, Cell: func(r *corev1.LimitRange, _ *kind.TableOptions) string {
+	{Name: "Ratio", Wide: true, SkeinOnly: true, Cell: func(r *corev1.LimitRange, _ *kind.TableOptions) string {
 		return boundsText(r, func(l *corev1.LimitRangeItem) corev1.ResourceList { return l.MaxLimitRequestRatio })
 	}},
-	{Name: kind.ColumnAge, Cell: func(r *corev1.LimitRange, _ *kind.TableOptions) string {
-		return kind.Stamp(r.CreationTimestamp.Time)
-	}},
+	kind.SkeinAgeColumn[corev1.LimitRange](),
+	kind.CreatedColumn[corev1.LimitRange](),
 }
 
 // boundsText formats one kind of bound for all types: "memory: 2Gi, Pod memory: 4Gi".

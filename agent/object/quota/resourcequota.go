@@ -208,12 +208,10 @@ func validateScope(p *schema.Problems, at string, name corev1.ResourceQuotaScope
 }
 
 var quotaColumns = []kind.ColumnOf[corev1.ResourceQuota]{
-	{Name: "NAME", Cell: func(q *corev1.ResourceQuota, _ *kind.TableOptions) string { return q.Name }},
-	{Name: "REQUEST", Cell: func(q *corev1.ResourceQuota, _ *kind.TableOptions) string { return usedText(q, false) }},
-	{Name: "LIMIT", Cell: func(q *corev1.ResourceQuota, _ *kind.TableOptions) string { return usedText(q, true) }},
-	{Name: kind.ColumnAge, Cell: func(q *corev1.ResourceQuota, _ *kind.TableOptions) string {
-		return kind.Stamp(q.CreationTimestamp.Time)
-	}},
+	kind.NameColumn[corev1.ResourceQuota](),
+	{Name: "Request", Cell: func(q *corev1.ResourceQuota, _ *kind.TableOptions) string { return usedText(q, false) }},
+	{Name: "Limit", Cell: func(q *corev1.ResourceQuota, _ *kind.TableOptions) string { return usedText(q, true) }},
+	kind.AgeColumn[corev1.ResourceQuota](),
 }
 
 // usedText formats usage and hard limits as kubectl does, either for the limits.* resources or for

@@ -19,14 +19,15 @@ func ClusterRoleKind() *kind.Kind {
 		Fields:  slices.Concat(ruleRules, schema.LabelSelectorRules("aggregationRule.clusterRoleSelectors")),
 	}, kind.Parts[rbacv1.ClusterRole]{
 		Columns: []kind.ColumnOf[rbacv1.ClusterRole]{
-			{Name: "NAME", Cell: func(r *rbacv1.ClusterRole, _ *kind.TableOptions) string { return r.Name }},
-			{Name: "RULES", Cell: func(r *rbacv1.ClusterRole, _ *kind.TableOptions) string {
+			kind.NameColumn[rbacv1.ClusterRole](),
+			{Name: "Rules", SkeinOnly: true, Cell: func(r *rbacv1.ClusterRole, _ *kind.TableOptions) string {
 				if r.AggregationRule != nil {
 					return "aggregated"
 				}
 				return strconv.Itoa(len(r.Rules))
 			}},
-			{Name: kind.ColumnAge, Cell: func(r *rbacv1.ClusterRole, _ *kind.TableOptions) string { return kind.Stamp(r.CreationTimestamp.Time) }},
+			kind.SkeinAgeColumn[rbacv1.ClusterRole](),
+			kind.CreatedColumn[rbacv1.ClusterRole](),
 		},
 		Validate: func(p *schema.Problems, r *rbacv1.ClusterRole) {
 			validateRules(p, r.Rules, true)

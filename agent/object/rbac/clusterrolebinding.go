@@ -16,12 +16,19 @@ func ClusterRoleBindingKind() *kind.Kind {
 		Fields:  bindingRules,
 	}, kind.Parts[rbacv1.ClusterRoleBinding]{
 		Columns: []kind.ColumnOf[rbacv1.ClusterRoleBinding]{
-			{Name: "NAME", Cell: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string { return b.Name }},
-			{Name: "ROLE", Cell: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string { return roleText(b.RoleRef) }},
-			{Name: kind.ColumnAge, Cell: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string {
-				return kind.Stamp(b.CreationTimestamp.Time)
+			kind.NameColumn[rbacv1.ClusterRoleBinding](),
+			{Name: "Role", Cell: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string { return roleText(b.RoleRef) }},
+			kind.AgeColumn[rbacv1.ClusterRoleBinding](),
+			{Name: "Subjects", Wide: true, SkeinOnly: true, Cell: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string { return SubjectsText(b.Subjects) }},
+			{Name: "Users", Wide: true, Kubernetes: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string {
+				return subjectNames(b.Subjects, rbacv1.UserKind)
 			}},
-			{Name: "SUBJECTS", Wide: true, Cell: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string { return SubjectsText(b.Subjects) }},
+			{Name: "Groups", Wide: true, Kubernetes: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string {
+				return subjectNames(b.Subjects, rbacv1.GroupKind)
+			}},
+			{Name: "ServiceAccounts", Wide: true, Kubernetes: func(b *rbacv1.ClusterRoleBinding, _ *kind.TableOptions) string {
+				return subjectNames(b.Subjects, rbacv1.ServiceAccountKind)
+			}},
 		},
 		Default: func(b *rbacv1.ClusterRoleBinding) { defaultBinding(&b.RoleRef, b.Subjects) },
 		Validate: func(p *schema.Problems, b *rbacv1.ClusterRoleBinding) {

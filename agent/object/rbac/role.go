@@ -29,9 +29,10 @@ func RoleKind() *kind.Kind {
 		Fields:  ruleRules,
 	}, kind.Parts[rbacv1.Role]{
 		Columns: []kind.ColumnOf[rbacv1.Role]{
-			{Name: "NAME", Cell: func(r *rbacv1.Role, _ *kind.TableOptions) string { return r.Name }},
-			{Name: "RULES", Cell: func(r *rbacv1.Role, _ *kind.TableOptions) string { return strconv.Itoa(len(r.Rules)) }},
-			{Name: kind.ColumnAge, Cell: func(r *rbacv1.Role, _ *kind.TableOptions) string { return kind.Stamp(r.CreationTimestamp.Time) }},
+			kind.NameColumn[rbacv1.Role](),
+			{Name: "Rules", SkeinOnly: true, Cell: func(r *rbacv1.Role, _ *kind.TableOptions) string { return strconv.Itoa(len(r.Rules)) }},
+			kind.SkeinAgeColumn[rbacv1.Role](),
+			kind.CreatedColumn[rbacv1.Role](),
 		},
 		Validate: func(p *schema.Problems, r *rbacv1.Role) { validateRules(p, r.Rules, false) },
 	})

@@ -19,10 +19,19 @@ func RoleBindingKind() *kind.Kind {
 		Fields:  bindingRules,
 	}, kind.Parts[rbacv1.RoleBinding]{
 		Columns: []kind.ColumnOf[rbacv1.RoleBinding]{
-			{Name: "NAME", Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return b.Name }},
-			{Name: "ROLE", Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return roleText(b.RoleRef) }},
-			{Name: kind.ColumnAge, Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return kind.Stamp(b.CreationTimestamp.Time) }},
-			{Name: "SUBJECTS", Wide: true, Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return SubjectsText(SubjectsOf(b)) }},
+			kind.NameColumn[rbacv1.RoleBinding](),
+			{Name: "Role", Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return roleText(b.RoleRef) }},
+			kind.AgeColumn[rbacv1.RoleBinding](),
+			{Name: "Subjects", Wide: true, SkeinOnly: true, Cell: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string { return SubjectsText(SubjectsOf(b)) }},
+			{Name: "Users", Wide: true, Kubernetes: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string {
+				return subjectNames(b.Subjects, rbacv1.UserKind)
+			}},
+			{Name: "Groups", Wide: true, Kubernetes: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string {
+				return subjectNames(b.Subjects, rbacv1.GroupKind)
+			}},
+			{Name: "ServiceAccounts", Wide: true, Kubernetes: func(b *rbacv1.RoleBinding, _ *kind.TableOptions) string {
+				return subjectNames(b.Subjects, rbacv1.ServiceAccountKind)
+			}},
 		},
 		Default: func(b *rbacv1.RoleBinding) { defaultBinding(&b.RoleRef, b.Subjects) },
 		Validate: func(p *schema.Problems, b *rbacv1.RoleBinding) {
@@ -100,4 +109,19 @@ func SubjectsText(subjects []rbacv1.Subject) string {
 		out = append(out, s.Kind+" "+name)
 	}
 	return kind.OrNone(strings.Join(out, ", "))
+}
+
+// subjectNames lists the subjects of one kind.
+func subjectNames(subjects []rbacv1.Subject, subjectKind string) string {
+	var out []string
+	for _, s := range subjects {
+		switch {
+		case s.Kind != subjectKind:
+		case s.Kind == rbacv1.ServiceAccountKind:
+			out = append(out, s.Namespace+"/"+s.Name)
+		default:
+			out = append(out, s.Name)
+		}
+	}
+	return strings.Join(out, ", ")
 }

@@ -72,15 +72,13 @@ func immutable(next, old *schedulingv1.PriorityClass, p *schema.Problems) {
 }
 
 var columns = []kind.ColumnOf[schedulingv1.PriorityClass]{
-	{Name: "NAME", Cell: func(c *schedulingv1.PriorityClass, _ *kind.TableOptions) string { return c.Name }},
-	{Name: "VALUE", Cell: func(c *schedulingv1.PriorityClass, _ *kind.TableOptions) string { return kind.Itoa(c.Value) }},
-	{Name: "GLOBAL-DEFAULT", Cell: func(c *schedulingv1.PriorityClass, _ *kind.TableOptions) string {
+	kind.NameColumn[schedulingv1.PriorityClass](),
+	{Name: "Value", Type: kind.Integer, Cell: func(c *schedulingv1.PriorityClass, _ *kind.TableOptions) string { return kind.Itoa(c.Value) }},
+	{Name: "Global-Default", Type: kind.Boolean, Cell: func(c *schedulingv1.PriorityClass, _ *kind.TableOptions) string {
 		return strconv.FormatBool(c.GlobalDefault)
 	}},
-	{Name: kind.ColumnAge, Cell: func(c *schedulingv1.PriorityClass, _ *kind.TableOptions) string {
-		return kind.Stamp(c.CreationTimestamp.Time)
-	}},
-	{Name: "PREEMPTIONPOLICY", Cell: func(c *schedulingv1.PriorityClass, _ *kind.TableOptions) string {
+	kind.AgeColumn[schedulingv1.PriorityClass](),
+	{Name: "PreemptionPolicy", Cell: func(c *schedulingv1.PriorityClass, _ *kind.TableOptions) string {
 		if c.PreemptionPolicy == nil {
 			return "-"
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/kube/resource"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -68,15 +69,13 @@ func replicaSetOf(row *state.Row) (runtime.Object, error) {
 
 // controllerRevisions describes the Revisions of StatefulSets and DaemonSets.
 func controllerRevisions() resource.Resource {
-	type revision = appsv1.ControllerRevision
 	return resource.Resource{
 		GroupVersionResource: appsv1.SchemeGroupVersion.WithResource("controllerrevisions"),
 		Kind:                 appsv1.SchemeGroupVersion.WithKind("ControllerRevision"), Namespaced: true,
-		New: newObject[revision], NewList: newObject[appsv1.ControllerRevisionList],
+		New: newObject[appsv1.ControllerRevision], NewList: newObject[appsv1.ControllerRevisionList],
 		Stored: &resource.Stored{
 			Sources: []resource.Source{{Kind: object.KindRevision, Out: controllerRevisionOf}},
-			Table: table(nameColumn, text("Controller", func(r *revision) string { return controllerText(r) }),
-				integer("Revision", func(r *revision) int64 { return r.Revision }), ageColumn),
+			Table:   table(text("Name", object.Object.GetName), text("Controller", controllerText), revisionColumn, ageColumn),
 		},
 	}
 }
@@ -110,3 +109,7 @@ func templatePatch(template *corev1.PodTemplateSpec) ([]byte, error) {
 	fields["$patch"] = "replace"
 	return json.Marshal(map[string]any{"spec": map[string]any{"template": fields}})
 }
+
+var revisionColumn = kind.Column{Name: "Revision", Type: kind.Integer, Cell: func(obj object.Object, _ *kind.TableOptions) string {
+	return strconv.FormatInt(obj.(*appsv1.ControllerRevision).Revision, 10)
+}}

@@ -156,7 +156,7 @@ func TestDefaultsMatchKubernetes(t *testing.T) {
 			var row []string
 			for i, c := range table.ColumnDefinitions {
 				cell := c.Name + strings.Repeat(" (wide)", int(c.Priority))
-				if c.Name != ageColumn.Name && c.Name != createdColumn.Name {
+				if c.Name != ageColumn.Name && c.Type != "date" {
 					cell += fmt.Sprintf("=%#v", table.Rows[0].Cells[i])
 				}
 				row = append(row, cell)
