@@ -16,7 +16,6 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/runtime/overlay"
-	"github.com/skein-dev/skein/runtime/runc"
 )
 
 // DefaultPort is the TCP and UDP port that agents listen on.
@@ -38,7 +37,6 @@ type Config struct {
 	RunDir    string // volatile state: namespaces and runc's state
 	Socket    string // local API socket for root; empty disables it
 	ShimDir   string // directory shared by the shim and the agents that it starts
-	UsersDir  string // root file systems of Pods with user namespaces; must be traversable by all users
 	Listen    netip.AddrPort
 	Advertise netip.AddrPort // address that other nodes use; detected if zero
 	Name      string
@@ -134,9 +132,6 @@ func (c *Config) check() error {
 	}
 	if c.ShimDir == "" {
 		c.ShimDir = filepath.Join(c.DataDir, "keeper")
-	}
-	if c.UsersDir == "" {
-		c.UsersDir = runc.UsersDir(c.DataDir)
 	}
 	if !c.Listen.IsValid() {
 		c.Listen = netip.AddrPortFrom(netip.IPv4Unspecified(), DefaultPort)

@@ -175,7 +175,7 @@ func openRunc(cfg Config, log *slog.Logger) (Driver, error) {
 		CgroupParent: cfg.CgroupParent,
 		Volumes:      volumeDirs(cfg),
 		SeccompDir:   cfg.SeccompDir,
-		UsersDir:     cfg.UsersDir,
+		UsersDir:     runc.UsersDir(cfg.DataDir),
 		PauseProgram: cfg.PauseProgram,
 		CopyCommand:  cfg.CopyArgs,
 		Logger:       log,

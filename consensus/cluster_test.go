@@ -282,3 +282,19 @@ func (r *terms) count() int {
 }
 
 func newTerms(t *testing.T) *terms { return &terms{t: t, running: make(map[string]uint64)} }
+
+// ReadIndex returns an index such that any store that has reached it contains every write
+// acknowledged before the call. It must be called on the leader, and it contacts a quorum.
+func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
+	if !n.IsLeader() { // a ready leader has applied the writes of earlier leaders
+		return 0, ErrNotLeader
+	}
+	index := n.store.Index() // includes the writes that this leader acknowledged
+	if err := n.Confirm(ctx); err != nil {
+		return 0, err
+	}
+	return index, nil
+}
+
+// Stalled reports whether a log write is currently stalled or being rejected by the disk.
+func (n *Node) Stalled() bool { return n.writes.isStalled() }

@@ -9,6 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// stallTimeout is how long a log write may take before the node isolates itself.
+const stallTimeout = 2 * time.Second
+
 // writeRetryInterval is the delay between attempts at a write that the disk rejected.
 const writeRetryInterval = 100 * time.Millisecond
 
@@ -20,11 +23,10 @@ var errStopping = errors.New("node is stopping and its disk is not accepting wri
 // error. If raft saw the error, a leader would step down and immediately campaign again. A node
 // that could not persist a new term would panic, and the agent would stop sending heartbeats.
 type diskWatch struct {
-	stallTimeout time.Duration
-	onWrite      func() func(error) // Config.Writes
-	onStall      func()             // called when a write stalls or is rejected
-	onRecover    func()             // called by the writer when a stalled write ends
-	stopping     chan struct{}
+	onWrite   func() func(error) // Config.Writes
+	onStall   func()             // called when a write stalls or is rejected
+	onRecover func()             // called by the writer when a stalled write ends
+	stopping  chan struct{}
 
 	mu         sync.Mutex
 	numStalled int
@@ -32,7 +34,7 @@ type diskWatch struct {
 }
 
 func newDiskWatch(cfg *Config, onStall, onRecover func()) *diskWatch {
-	return &diskWatch{stallTimeout: cfg.StallAfter, onWrite: cfg.Writes, onStall: onStall, onRecover: onRecover, stopping: make(chan struct{})}
+	return &diskWatch{onWrite: cfg.Writes, onStall: onStall, onRecover: onRecover, stopping: make(chan struct{})}
 }
 
 // isRetryable reports whether a write that failed with err may succeed later. Each attempt rewrites
@@ -49,7 +51,7 @@ func isRetryable(err error) bool {
 // do calls write, and retries it for as long as the error is retryable.
 func (w *diskWatch) do(write func() error) error {
 	stall := &alarm{writes: w}
-	timer := time.AfterFunc(w.stallTimeout, stall.raise)
+	timer := time.AfterFunc(stallTimeout, stall.raise)
 	defer stall.end()
 	defer timer.Stop()
 	for attempt := 0; ; attempt++ {

@@ -107,9 +107,6 @@ func (n *Node) Contact() time.Time {
 	return lastContact.Add(-2 * n.cfg.CommitTimeout)
 }
 
-// Stalled reports whether a log write is currently stalled or being rejected by the disk.
-func (n *Node) Stalled() bool { return n.writes.isStalled() }
-
 // Isolated reports whether this node has disconnected from the other members because it cannot
 // write its log. An isolated node does not know the leader.
 func (n *Node) Isolated() bool { return n.gate.closed() }
@@ -234,19 +231,6 @@ func (n *Node) Confirm(ctx context.Context) error {
 			return fmt.Errorf("confirm leadership: %w", context.Cause(ctx))
 		}
 	}
-}
-
-// ReadIndex returns an index such that any store that has reached it contains every write
-// acknowledged before the call. It must be called on the leader, and it contacts a quorum.
-func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
-	if !n.IsLeader() { // a ready leader has applied the writes of earlier leaders
-		return 0, ErrNotLeader
-	}
-	index := n.store.Index() // includes the writes that this leader acknowledged
-	if err := n.Confirm(ctx); err != nil {
-		return 0, err
-	}
-	return index, nil
 }
 
 // settleTime limits how long a membership change waits to reach all voters.

@@ -53,7 +53,6 @@ type Config struct {
 	SnapshotInterval   time.Duration // 30 s; how often SnapshotThreshold is checked
 	SnapshotThreshold  uint64        // 50,000 entries since the last snapshot; the log size limit may trigger one sooner
 	TrailingLogs       uint64        // 20,000 entries kept after compaction; the log size limit may reduce it
-	StallAfter         time.Duration // 2 s; a slower log write isolates the node
 
 	// Writes, if not nil, is called before each attempt to write to the log. It returns a function,
 	// done, that is called with the result of the attempt. If the disk is full, done can free
@@ -82,7 +81,6 @@ func (c *Config) complete() error {
 		&c.LeaderLeaseTimeout: 300 * time.Millisecond,
 		&c.CommitTimeout:      50 * time.Millisecond,
 		&c.SnapshotInterval:   30 * time.Second,
-		&c.StallAfter:         2 * time.Second,
 	} {
 		if *value == 0 {
 			*value = defaultValue

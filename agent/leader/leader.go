@@ -112,16 +112,13 @@ type Config struct {
 	Recovered func() bool
 	// Admitter admits the Pods, Jobs and claims that controllers create. If nil, no webhook is called.
 	Admitter controller.Admitter
-	// AgentGrace is how long an agent may be down on a running host before its Pods are replaced.
-	// The default is 30s.
-	AgentGrace time.Duration
-	Now        func() time.Time // wall clock for reported times; defaults to time.Now
-	UID        func() string
-	Sealer     object.Sealer // encrypts Secrets; nil if there are none
-	Random     func() uint64
-	Format     func() uint32 // stored format that all nodes support; nil means the newest
-	Ranges     networking.Ranges
-	Logger     *slog.Logger
+	Now      func() time.Time // wall clock for reported times; defaults to time.Now
+	UID      func() string
+	Sealer   object.Sealer // encrypts Secrets; nil if there are none
+	Random   func() uint64
+	Format   func() uint32 // stored format that all nodes support; nil means the newest
+	Ranges   networking.Ranges
+	Logger   *slog.Logger
 }
 
 // A Leader runs the leader-only controllers while this node is the leader.
@@ -137,9 +134,6 @@ type Leader struct {
 
 // New returns a Leader. It is idle until Run is called.
 func New(cfg Config) *Leader {
-	if cfg.AgentGrace == 0 {
-		cfg.AgentGrace = 30 * time.Second
-	}
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
@@ -180,7 +174,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	replicas := replicaset.New(t, disruptions)
 	owners[object.KindReplicaSet], owners[object.KindReplicationController] = replicas, replicas
 	health := nodehealth.New(t, nodehealth.Config{
-		Prober: l.cfg.Prober, Leaders: l.cfg.Voting, Answers: l.cfg.Answers, Observers: l.cfg.Observers, AgentGrace: l.cfg.AgentGrace,
+		Prober: l.cfg.Prober, Leaders: l.cfg.Voting, Answers: l.cfg.Answers, Observers: l.cfg.Observers,
 	}, owners)
 	services, volumes := service.New(t, l.acks), replica.New(t, replica.Config{DiskUsed: l.cfg.DiskUsed, Budgets: disruptions, Recovered: l.cfg.Recovered})
 	r := &leadership{Term: t, health: health, services: services, volumes: volumes, disruptions: disruptions, preemption: preemption.New(t, disruptions), owners: owners, controllers: []*controller.Controller{

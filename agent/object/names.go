@@ -41,7 +41,6 @@ const (
 
 // Kind-specific labels and annotations. See packages core and apps.
 const (
-	LabelHostname          = corev1.LabelHostname
 	LabelZone              = corev1.LabelTopologyZone
 	LabelLeader            = core.LabelLeader
 	LabelVoter             = core.LabelVoter
@@ -87,7 +86,6 @@ const (
 	ReasonNodeLost     = core.ReasonNodeLost
 	ReasonLeaseHeld    = core.ReasonLeaseHeld
 	ReasonLeaseLost    = core.ReasonLeaseLost
-	ReasonSuspect      = core.ReasonSuspect
 
 	ReasonStartError   = core.ReasonStartError
 	ReasonProbeFailing = core.ReasonProbeFailing

@@ -218,7 +218,7 @@ func TestSelectors(t *testing.T) {
 		"": true, "metadata.name=web-1": true, "metadata.name==web-2": false, "metadata.namespace=ns,spec.nodeName=n1": true, "spec.nodeName!=n1": false,
 		"status.phase=Running": true, "status.phase!=Running": false, "status.podIP=": true, " status.phase = Running ": true,
 	} {
-		match, err := MatchFields(KindPod, selector)
+		match, err := MatchFields(KindOf(&corev1.Pod{}), selector)
 		if err != nil {
 			t.Errorf("MatchFields(%q): %v", selector, err)
 		} else if match(row) != want {
@@ -228,14 +228,14 @@ func TestSelectors(t *testing.T) {
 	for selector, want := range map[string]string{
 		"spec.nodename=n1": "did you mean spec.nodeName?", "spec.nodeName": "use FIELD=VALUE", "metadata.name=a=b": "escape", "involvedObject.name=x": "is not supported for pod",
 	} {
-		if _, err := MatchFields(KindPod, selector); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := MatchFields(KindOf(&corev1.Pod{}), selector); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("MatchFields(%q) returned %v, want an error with %q", selector, err, want)
 		}
 	}
 	event := rowOf(t, &corev1.Event{
 		ObjectMeta: metav1.ObjectMeta{Name: "e", Namespace: "ns", UID: "u"}, InvolvedObject: corev1.ObjectReference{Kind: "Pod", Name: "web-1", UID: "p"}, Type: "Warning",
 	}, 1)
-	match, err := MatchFields(KindEvent, "involvedObject.kind=Pod,involvedObject.name=web-1,type!=Normal")
+	match, err := MatchFields(KindOf(&corev1.Event{}), "involvedObject.kind=Pod,involvedObject.name=web-1,type!=Normal")
 	if err != nil || !match(event) {
 		t.Errorf("the Event selector does not match the Event (error: %v)", err)
 	}
@@ -248,7 +248,7 @@ func FuzzSelectors(f *testing.F) {
 		if match, err := MatchLabels(labels); err == nil {
 			match(map[string]string{"a": "b"})
 		}
-		if match, err := MatchFields(KindPod, fields); err == nil {
+		if match, err := MatchFields(KindOf(&corev1.Pod{}), fields); err == nil {
 			match(row)
 		}
 	})

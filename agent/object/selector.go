@@ -35,14 +35,7 @@ var statusCounts = map[string]string{"status.successful": "succeeded", "status.r
 
 // MatchFields parses a field selector ("spec.nodeName=n1,status.phase!=Running") for a kind and
 // returns a predicate on rows.
-func MatchFields(kind, selector string) (func(row *state.Row) bool, error) {
-	k, _ := KindNamed(kind)
-	k.Name = kind
-	return MatchFieldsOf(&k, selector)
-}
-
-// MatchFieldsOf is like [MatchFields] for a descriptor, which may be that of a custom kind.
-func MatchFieldsOf(k *Kind, selector string) (func(row *state.Row) bool, error) {
+func MatchFields(k *Kind, selector string) (func(row *state.Row) bool, error) {
 	sel, err := parseFields(k.Name, k.Selectable, selector)
 	if err != nil {
 		return nil, err

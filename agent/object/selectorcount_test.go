@@ -7,6 +7,7 @@ import (
 )
 
 func TestSelectJobsBySuccessCount(t *testing.T) {
+	job, _ := KindNamed(KindJob)
 	for _, tt := range []struct {
 		selector, body string
 		want           bool
@@ -16,7 +17,7 @@ func TestSelectJobsBySuccessCount(t *testing.T) {
 		{"status.successful=0", `{"status":{}}`, true},
 		{"status.successful!=0", `{"status":{"succeeded":2}}`, true},
 	} {
-		match, err := MatchFields(KindJob, tt.selector)
+		match, err := MatchFields(&job, tt.selector)
 		if err != nil {
 			t.Fatal(err)
 		}

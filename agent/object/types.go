@@ -23,7 +23,6 @@ type (
 // Deletion policies and roles. See package kind.
 const (
 	Yes            = kind.Yes
-	DeleteAtOnce   = kind.DeleteAtOnce
 	DeleteOwned    = kind.DeleteOwned
 	DeleteInOrder  = kind.DeleteInOrder
 	DeleteContents = kind.DeleteContents
@@ -54,14 +53,13 @@ type (
 	Authority     = cluster.Authority
 	AuthoritySpec = cluster.AuthoritySpec
 
-	AddressPool               = networking.AddressPool
-	Endpoints                 = networking.Endpoints
-	AddressUse                = networking.AddressUse
-	ResolvedNetworkPolicy     = networking.ResolvedNetworkPolicy
-	ResolvedNetworkPolicySpec = networking.ResolvedNetworkPolicySpec
-	ResolvedRule              = networking.ResolvedRule
-	ResolvedPort              = networking.ResolvedPort
-	ResolvedNamedPort         = networking.ResolvedNamedPort
+	AddressPool           = networking.AddressPool
+	Endpoints             = networking.Endpoints
+	AddressUse            = networking.AddressUse
+	ResolvedNetworkPolicy = networking.ResolvedNetworkPolicy
+	ResolvedRule          = networking.ResolvedRule
+	ResolvedPort          = networking.ResolvedPort
+	ResolvedNamedPort     = networking.ResolvedNamedPort
 )
 
 // Names of singleton objects, and limits.

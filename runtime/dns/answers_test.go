@@ -147,7 +147,7 @@ func TestCacheIsBounded(t *testing.T) {
 	f := newForwarder(Config{})
 	big := new(dns.Msg)
 	for range 500 {
-		big.Answer = append(big.Answer, &dns.TXT{Hdr: rrHeader("example.com.", dns.TypeTXT, 60), Txt: []string{strings.Repeat("x", 100)}})
+		big.Answer = append(big.Answer, &dns.TXT{Hdr: rrHeader("example.com.", dns.TypeTXT), Txt: []string{strings.Repeat("x", 100)}})
 	}
 	for i := range 300 {
 		q := dns.Question{Name: fmt.Sprintf("n%d.example.com.", i), Qtype: dns.TypeTXT, Qclass: dns.ClassINET}

@@ -231,7 +231,7 @@ func (s *Server) answerScoped(c *client, src netip.Addr, out *dns.Msg, q dns.Que
 	if addr, ok := parseReverseName(name); ok && q.Qtype == dns.TypePTR {
 		target := s.zone.pointerScoped(&c.Client, addr)
 		if target != "" {
-			out.Authoritative, out.Answer = true, []dns.RR{&dns.PTR{Hdr: rrHeader(q.Name, dns.TypePTR, s.cfg.TTL), Ptr: target}}
+			out.Authoritative, out.Answer = true, []dns.RR{&dns.PTR{Hdr: rrHeader(q.Name, dns.TypePTR), Ptr: target}}
 		}
 		return target != ""
 	}
@@ -246,11 +246,11 @@ func (s *Server) answerScoped(c *client, src netip.Addr, out *dns.Msg, q dns.Que
 	out.Authoritative = true
 	for _, addr := range addrs {
 		if q.Qtype == dns.TypeA && addr.Is4() {
-			out.Answer = append(out.Answer, &dns.A{Hdr: rrHeader(q.Name, dns.TypeA, s.cfg.TTL), A: addr.AsSlice()})
+			out.Answer = append(out.Answer, &dns.A{Hdr: rrHeader(q.Name, dns.TypeA), A: addr.AsSlice()})
 		}
 	}
 	if len(out.Answer) == 0 {
-		out.Ns = []dns.RR{s.zone.rootSOA(s.cfg.TTL)}
+		out.Ns = []dns.RR{s.zone.rootSOA()}
 	}
 	return true
 }
@@ -280,7 +280,7 @@ func (s *Server) answerUnscoped(c *client, src netip.Addr, out, req *dns.Msg) {
 	switch {
 	case full != "" && (single || strings.HasSuffix(name, ".svc.")):
 	case single && len(c.Upstreams) == 0 && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA):
-		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.rootSOA(s.cfg.TTL)}
+		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.rootSOA()}
 		return
 	default:
 		if s.forward(c.forwarder, src, out, req); full == "" || out.Rcode == dns.RcodeSuccess {

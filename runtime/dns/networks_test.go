@@ -39,7 +39,7 @@ func dialZone(records map[string]string) func(context.Context, string, string) (
 			}
 			out, name := new(dns.Msg).SetRcode(req, dns.RcodeNameError), req.Question[0].Name
 			if addr, ok := records[name]; ok {
-				out.Rcode, out.Answer = dns.RcodeSuccess, []dns.RR{&dns.A{Hdr: rrHeader(name, dns.TypeA, 5), A: net.ParseIP(addr)}}
+				out.Rcode, out.Answer = dns.RcodeSuccess, []dns.RR{&dns.A{Hdr: rrHeader(name, dns.TypeA), A: net.ParseIP(addr)}}
 			}
 			conn.WriteMsg(out)
 		}()

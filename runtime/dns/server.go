@@ -1,7 +1,6 @@
 package dns
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +34,6 @@ type Config struct {
 	Upstreams func() []string
 	// Dial connects to an upstream. If it is nil, the host's network is used.
 	Dial   func(ctx context.Context, network, addr string) (net.Conn, error)
-	TTL    uint32 // for cluster names, in seconds; defaults to 5
 	Logger *slog.Logger
 }
 
@@ -63,7 +61,6 @@ type Server struct {
 
 // New returns a Server. It does not listen until Run is called.
 func New(cfg Config) *Server {
-	cfg.TTL = cmp.Or(cfg.TTL, 5)
 	if cfg.Upstreams == nil {
 		cfg.Upstreams = func() []string { return nil }
 	}
@@ -82,23 +79,6 @@ func (s *Server) Set(all map[string]Entry) { s.zone.set(all) }
 // Apply deletes the entries in deleted, and adds or replaces those in put. Its cost does not depend
 // on the number of other entries.
 func (s *Server) Apply(put map[string]Entry, deleted []string) { s.zone.apply(put, deleted) }
-
-// Lookup returns the addresses or names that the server would answer with for a cluster name. It is
-// meant for checks and tests.
-func (s *Server) Lookup(name string, qtype uint16) (found []string, exists bool) {
-	a := s.zone.lookup(dns.Question{Name: dns.CanonicalName(name), Qtype: qtype, Qclass: dns.ClassINET}, s.cfg.TTL, s.cfg.Pods)
-	for _, rr := range a.rrs {
-		switch rr := rr.(type) {
-		case *dns.A:
-			found = append(found, rr.A.String())
-		case *dns.CNAME:
-			found = append(found, rr.Target)
-		case *dns.SRV:
-			found = append(found, fmt.Sprintf("%s:%d", rr.Target, rr.Port))
-		}
-	}
-	return found, a.rcode == dns.RcodeSuccess
-}
 
 // Run serves queries until ctx is done. If it cannot listen, it keeps retrying.
 func (s *Server) Run(ctx context.Context) error {
@@ -257,9 +237,9 @@ func (s *Server) answer(src netip.Addr, req *dns.Msg) *dns.Msg {
 	}
 	if name == HostName+"." && s.cfg.Host.Is4() {
 		if q.Qtype == dns.TypeA {
-			out.Answer = []dns.RR{&dns.A{Hdr: rrHeader(q.Name, dns.TypeA, s.cfg.TTL), A: s.cfg.Host.AsSlice()}}
+			out.Answer = []dns.RR{&dns.A{Hdr: rrHeader(q.Name, dns.TypeA), A: s.cfg.Host.AsSlice()}}
 		} else {
-			out.Ns = []dns.RR{soa(name, s.cfg.TTL)}
+			out.Ns = []dns.RR{soa(name)}
 		}
 		return out
 	}
@@ -267,15 +247,15 @@ func (s *Server) answer(src netip.Addr, req *dns.Msg) *dns.Msg {
 		if target, known := s.zone.pointer(addr); known {
 			out.Authoritative = true
 			if q.Qtype == dns.TypePTR {
-				out.Answer = []dns.RR{&dns.PTR{Hdr: rrHeader(q.Name, dns.TypePTR, s.cfg.TTL), Ptr: target}}
+				out.Answer = []dns.RR{&dns.PTR{Hdr: rrHeader(q.Name, dns.TypePTR), Ptr: target}}
 			} else {
-				out.Ns = []dns.RR{soa(reverseZone(addr), s.cfg.TTL)}
+				out.Ns = []dns.RR{soa(reverseZone(addr))}
 			}
 			return out
 		}
 		if s.cfg.Pods.Contains(addr) || s.cfg.Services.Contains(addr) {
 			out.Authoritative, out.Rcode = true, dns.RcodeNameError
-			out.Ns = []dns.RR{soa(reverseZone(addr), s.cfg.TTL)}
+			out.Ns = []dns.RR{soa(reverseZone(addr))}
 			return out
 		}
 	}
@@ -292,20 +272,20 @@ func (s *Server) answer(src netip.Addr, req *dns.Msg) *dns.Msg {
 		s.forward(s.forwarder, src, out, req)
 	}
 	if clusterOnly || short && out.Rcode == dns.RcodeServerFailure {
-		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.rootSOA(s.cfg.TTL)}
+		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.rootSOA()}
 	}
 	return out
 }
 
 // answerLocal answers a query for a cluster name.
 func (s *Server) answerLocal(src netip.Addr, out *dns.Msg, q dns.Question) {
-	a := s.zone.lookup(q, s.cfg.TTL, s.cfg.Pods)
+	a := s.zone.lookup(q, s.cfg.Pods)
 	out.Authoritative, out.Rcode, out.Answer, out.Extra = true, a.rcode, a.rrs, a.extra
 	if a.follow != "" {
 		next := new(dns.Msg)
 		next.SetQuestion(a.follow, q.Qtype)
 		if s.zone.contains(a.follow) { // follow one CNAME; the client follows longer chains
-			b := s.zone.lookup(next.Question[0], s.cfg.TTL, s.cfg.Pods)
+			b := s.zone.lookup(next.Question[0], s.cfg.Pods)
 			out.Rcode, out.Answer = b.rcode, append(out.Answer, b.rrs...)
 		} else if found := s.forwarder.resolve(src, next); found != nil {
 			out.Rcode, out.Answer = found.Rcode, append(out.Answer, found.Answer...)
@@ -314,7 +294,7 @@ func (s *Server) answerLocal(src netip.Addr, out *dns.Msg, q dns.Question) {
 		}
 	}
 	if len(out.Answer) == 0 {
-		out.Ns = []dns.RR{soa(s.zone.domain, s.cfg.TTL)}
+		out.Ns = []dns.RR{soa(s.zone.domain)}
 	}
 }
 

@@ -190,7 +190,7 @@ func upstream(t *testing.T, answer func(req *dns.Msg) *dns.Msg) string {
 func replyWithA(req *dns.Msg) *dns.Msg {
 	out := new(dns.Msg)
 	out.SetReply(req)
-	out.Answer = []dns.RR{&dns.A{Hdr: rrHeader(req.Question[0].Name, dns.TypeA, 60), A: net.IPv4(192, 0, 2, 1)}}
+	out.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: req.Question[0].Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 60}, A: net.IPv4(192, 0, 2, 1)}}
 	return out
 }
 

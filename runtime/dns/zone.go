@@ -285,8 +285,8 @@ func (z *zone) isShortName(name string, qtype uint16) (short, only bool) {
 
 // rootSOA returns the SOA record for a negative response that belongs to none of the server's
 // zones.
-func (z *zone) rootSOA(ttl uint32) dns.RR {
-	out := soa(z.domain, ttl)
+func (z *zone) rootSOA() dns.RR {
+	out := soa(z.domain)
 	out.Header().Name = "."
 	return out
 }
@@ -299,9 +299,8 @@ type answer struct {
 	follow string // CNAME target that the caller must resolve
 }
 
-// lookup answers a query for a name in the zone. ttl is in seconds, and pods is the Pod address
-// range.
-func (z *zone) lookup(q dns.Question, ttl uint32, pods netip.Prefix) answer {
+// lookup answers a query for a name in the zone. pods is the Pod address range.
+func (z *zone) lookup(q dns.Question, pods netip.Prefix) answer {
 	name := strings.ToLower(q.Name)
 	z.mu.RLock()
 	defer z.mu.RUnlock()
@@ -309,21 +308,21 @@ func (z *zone) lookup(q dns.Question, ttl uint32, pods netip.Prefix) answer {
 	if !found {
 		switch {
 		case name == z.domain && q.Qtype == dns.TypeSOA:
-			return answer{rrs: []dns.RR{soa(z.domain, ttl)}}
+			return answer{rrs: []dns.RR{soa(z.domain)}}
 		case name == z.domain && q.Qtype == dns.TypeNS:
-			return answer{rrs: []dns.RR{&dns.NS{Hdr: rrHeader(q.Name, dns.TypeNS, ttl), Ns: "ns.dns." + z.domain}}}
+			return answer{rrs: []dns.RR{&dns.NS{Hdr: rrHeader(q.Name, dns.TypeNS), Ns: "ns.dns." + z.domain}}}
 		case z.descendants[name] > 0:
 			return answer{}
 		case name == "dns-version."+z.domain:
 			if q.Qtype == dns.TypeTXT {
-				return answer{rrs: []dns.RR{&dns.TXT{Hdr: rrHeader(q.Name, dns.TypeTXT, ttl), Txt: []string{"1.1.0"}}}}
+				return answer{rrs: []dns.RR{&dns.TXT{Hdr: rrHeader(q.Name, dns.TypeTXT), Txt: []string{"1.1.0"}}}}
 			}
 			return answer{}
 		}
-		return z.podAddress(name, q, ttl, pods)
+		return z.podAddress(name, q, pods)
 	}
 	if r.alias != "" {
-		out := answer{rrs: []dns.RR{&dns.CNAME{Hdr: rrHeader(q.Name, dns.TypeCNAME, ttl), Target: r.alias}}}
+		out := answer{rrs: []dns.RR{&dns.CNAME{Hdr: rrHeader(q.Name, dns.TypeCNAME), Target: r.alias}}}
 		if q.Qtype != dns.TypeCNAME {
 			out.follow = r.alias
 		}
@@ -334,33 +333,33 @@ func (z *zone) lookup(q dns.Question, ttl uint32, pods netip.Prefix) answer {
 	case dns.TypeA:
 		for _, a := range r.addrs {
 			if a.Is4() {
-				out.rrs = append(out.rrs, &dns.A{Hdr: rrHeader(q.Name, dns.TypeA, ttl), A: a.AsSlice()})
+				out.rrs = append(out.rrs, &dns.A{Hdr: rrHeader(q.Name, dns.TypeA), A: a.AsSlice()})
 			}
 		}
 	case dns.TypeAAAA:
 		for _, a := range r.addrs {
 			if a.Is6() {
-				out.rrs = append(out.rrs, &dns.AAAA{Hdr: rrHeader(q.Name, dns.TypeAAAA, ttl), AAAA: a.AsSlice()})
+				out.rrs = append(out.rrs, &dns.AAAA{Hdr: rrHeader(q.Name, dns.TypeAAAA), AAAA: a.AsSlice()})
 			}
 		}
 	case dns.TypeSRV:
 		seen := map[string]bool{}
 		for _, s := range r.services {
-			out.rrs = append(out.rrs, &dns.SRV{Hdr: rrHeader(q.Name, dns.TypeSRV, ttl), Weight: 100, Port: s.port, Target: s.target})
+			out.rrs = append(out.rrs, &dns.SRV{Hdr: rrHeader(q.Name, dns.TypeSRV), Weight: 100, Port: s.port, Target: s.target})
 			if s.addr.Is4() && !seen[s.target] {
 				seen[s.target] = true
-				out.extra = append(out.extra, &dns.A{Hdr: rrHeader(s.target, dns.TypeA, ttl), A: s.addr.AsSlice()})
+				out.extra = append(out.extra, &dns.A{Hdr: rrHeader(s.target, dns.TypeA), A: s.addr.AsSlice()})
 			}
 		}
 	case dns.TypeANY: // RFC 8482: one record is enough
-		out.rrs = []dns.RR{&dns.HINFO{Hdr: rrHeader(q.Name, dns.TypeHINFO, ttl), Cpu: "RFC8482"}}
+		out.rrs = []dns.RR{&dns.HINFO{Hdr: rrHeader(q.Name, dns.TypeHINFO), Cpu: "RFC8482"}}
 	}
 	rand.Shuffle(len(out.rrs), func(i, j int) { out.rrs[i], out.rrs[j] = out.rrs[j], out.rrs[i] })
 	return out
 }
 
 // podAddress answers for names like 10-64-1-5.default.pod, which encode their address.
-func (z *zone) podAddress(name string, q dns.Question, ttl uint32, pods netip.Prefix) answer {
+func (z *zone) podAddress(name string, q dns.Question, pods netip.Prefix) answer {
 	base := "pod." + z.domain
 	if name == base || strings.HasSuffix(name, "."+base) && strings.Count(strings.TrimSuffix(name, "."+base), ".") == 0 {
 		return answer{}
@@ -377,7 +376,7 @@ func (z *zone) podAddress(name string, q dns.Question, ttl uint32, pods netip.Pr
 	if q.Qtype != dns.TypeA {
 		return answer{}
 	}
-	return answer{rrs: []dns.RR{&dns.A{Hdr: rrHeader(q.Name, dns.TypeA, ttl), A: addr.AsSlice()}}}
+	return answer{rrs: []dns.RR{&dns.A{Hdr: rrHeader(q.Name, dns.TypeA), A: addr.AsSlice()}}}
 }
 
 // pointer returns the target of the PTR record for addr.
@@ -393,10 +392,10 @@ func (z *zone) pointer(addr netip.Addr) (string, bool) {
 
 // soa returns the SOA record of a zone. In a negative response, this record determines how long
 // clients cache the response (RFC 2308).
-func soa(zone string, ttl uint32) dns.RR {
+func soa(zone string) dns.RR {
 	return &dns.SOA{
-		Hdr: rrHeader(zone, dns.TypeSOA, ttl), Ns: "ns.dns." + zone, Mbox: "hostmaster." + zone,
-		Serial: 1, Refresh: 7200, Retry: 1800, Expire: 86400, Minttl: ttl,
+		Hdr: rrHeader(zone, dns.TypeSOA), Ns: "ns.dns." + zone, Mbox: "hostmaster." + zone,
+		Serial: 1, Refresh: 7200, Retry: 1800, Expire: 86400, Minttl: recordTTL,
 	}
 }
 
@@ -406,8 +405,11 @@ func reverseZone(addr netip.Addr) string {
 	return strconv.Itoa(int(b[1])) + "." + strconv.Itoa(int(b[0])) + ".in-addr.arpa."
 }
 
-func rrHeader(name string, qtype uint16, ttl uint32) dns.RR_Header {
-	return dns.RR_Header{Name: name, Rrtype: qtype, Class: dns.ClassINET, Ttl: ttl}
+// recordTTL is the lifetime of the records for cluster names, in seconds.
+const recordTTL = 5
+
+func rrHeader(name string, qtype uint16) dns.RR_Header {
+	return dns.RR_Header{Name: name, Rrtype: qtype, Class: dns.ClassINET, Ttl: recordTTL}
 }
 
 // parseReverseName returns the address that an in-addr.arpa name encodes.

@@ -163,25 +163,6 @@ func New(cfg Config) (*Driver, error) {
 // not propagate out of this mount namespace. runc's state directory is mounted separately.
 var ownMounts = []string{"bundles", "pods", "ns", "exec", "hold"}
 
-// Purge removes all Pods and everything that New set up on the host, except the directories
-// themselves. The Driver must not be used afterwards.
-func (d *Driver) Purge(ctx context.Context) error {
-	pods, err := d.Sandboxes(ctx)
-	if err != nil {
-		return err
-	}
-	var errs []error
-	for _, p := range pods {
-		errs = append(errs, d.RemoveSandbox(ctx, p.Pod))
-	}
-	d.server.Close()
-	errs = append(errs, d.groups.remove(d.cfg.CgroupParent), d.namespaces.Close())
-	for _, name := range ownMounts {
-		errs = append(errs, unmountAll(filepath.Join(d.cfg.RunDir, name)))
-	}
-	return errors.Join(append(errs, unmountAll(d.runcRoot()), unmountAll(d.shim.Memory()))...)
-}
-
 // Run watches for container exits until ctx is done. The containers keep running after Run returns.
 func (d *Driver) Run(ctx context.Context) error {
 	defer d.server.Close()

@@ -5,6 +5,7 @@ package runc
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -314,7 +315,7 @@ func cleanUp(t testing.TB, dir string) {
 	for _, left := range leftovers(d) {
 		t.Errorf("left behind: %s", left)
 	}
-	if err := errors.Join(err, d.Purge(ctx)); err != nil {
+	if err := errors.Join(err, d.purge(ctx)); err != nil {
 		t.Errorf("clean up: %v", err)
 	}
 	_ = d.groups.remove(filepath.Dir(cfg.CgroupParent)) // succeeds for the last fixture
@@ -377,4 +378,23 @@ func TestDriverConformance(t *testing.T) {
 		s.serve()
 		return containertest.Fixture{Driver: s.Driver, RootFS: s.root, Program: "/prog"}
 	})
+}
+
+// purge removes all Pods and everything that New set up on the host, except the directories
+// themselves. The Driver must not be used afterwards.
+func (d *Driver) purge(ctx context.Context) error {
+	pods, err := d.Sandboxes(ctx)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, p := range pods {
+		errs = append(errs, d.RemoveSandbox(ctx, p.Pod))
+	}
+	d.server.Close()
+	errs = append(errs, d.groups.remove(d.cfg.CgroupParent), d.namespaces.Close())
+	for _, name := range ownMounts {
+		errs = append(errs, unmountAll(filepath.Join(d.cfg.RunDir, name)))
+	}
+	return errors.Join(append(errs, unmountAll(d.runcRoot()), unmountAll(d.shim.Memory()))...)
 }

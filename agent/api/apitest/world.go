@@ -56,7 +56,7 @@ func New(t *testing.T) *World {
 // test as parallel. Use it for benchmarks and for additional servers in a test.
 func Start(t testing.TB) *World {
 	t.Helper()
-	ca, err := identity.NewAuthority("c1", time.Now(), rand.Reader)
+	ca, err := identity.NewAuthority("c1", nil, time.Now(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}

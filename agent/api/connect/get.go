@@ -52,7 +52,7 @@ func (s *Server) selection(ctx context.Context, req *skeinv1.GetRequest) (*selec
 	if sel.labels, err = object.MatchLabels(req.GetLabelSelector()); err != nil {
 		return nil, backend.BadRequest("%v", err)
 	}
-	if sel.fields, err = object.MatchFieldsOf(&kind, req.GetFieldSelector()); err != nil {
+	if sel.fields, err = object.MatchFields(&kind, req.GetFieldSelector()); err != nil {
 		return nil, backend.BadRequest("%v", err)
 	}
 	if backend.MayNameOthers(kind.Name) && !isTable(req.GetFormat()) {

@@ -37,18 +37,14 @@ type Authority struct {
 	rand io.Reader
 }
 
-// NewAuthority creates the CA of a new cluster, valid for ten years from now.
-func NewAuthority(clusterID string, now time.Time, rand io.Reader) (*Authority, error) {
-	return NewAuthorityWithSettings(clusterID, nil, now, rand)
-}
-
 // settingsURI is the name in the CA certificate whose query holds the cluster's settings.
 var settingsURI = url.URL{Scheme: "skein", Opaque: "settings"}
 
-// NewAuthorityWithSettings is like NewAuthority, but also records settings that never change. Like
-// the cluster ID, they are part of the certificate. Every node therefore has them before it opens
-// its store, and a joining node can verify them with its token before it is enrolled.
-func NewAuthorityWithSettings(clusterID string, settings url.Values, now time.Time, rand io.Reader) (*Authority, error) {
+// NewAuthority creates the CA of a new cluster, valid for ten years from now. The settings never
+// change. Like the cluster ID, they are part of the certificate. Every node therefore has them
+// before it opens its store, and a joining node can verify them with its token before it is
+// enrolled.
+func NewAuthority(clusterID string, settings url.Values, now time.Time, rand io.Reader) (*Authority, error) {
 	if clusterID == "" {
 		return nil, errors.New("create certificate authority: no cluster ID")
 	}

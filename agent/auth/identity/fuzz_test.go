@@ -14,7 +14,7 @@ import (
 // FuzzJoinAnswer checks that a join response is rejected, before anything is saved, unless the
 // cluster issued it for this key.
 func FuzzJoinAnswer(f *testing.F) {
-	ca, err := NewAuthority("c1", time.Now(), rand.Reader)
+	ca, err := NewAuthority("c1", nil, time.Now(), rand.Reader)
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 // newMember returns a node of a new cluster, and the cluster's CA.
 func newMember(t *testing.T) (*Identity, *Authority) {
 	t.Helper()
-	ca, err := NewAuthority("c-"+rand.Text(), time.Now(), rand.Reader)
+	ca, err := NewAuthority("c-"+rand.Text(), nil, time.Now(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}

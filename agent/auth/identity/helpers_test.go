@@ -28,7 +28,7 @@ type cluster struct {
 
 func newCluster(t *testing.T, id string) *cluster {
 	t.Helper()
-	ca, err := NewAuthority(id, time.Now(), rand.Reader)
+	ca, err := NewAuthority(id, nil, time.Now(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -113,7 +113,7 @@ func (e *Enrollment) create() (*identity.Identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create node key: %w", err)
 	}
-	ca, err := identity.NewAuthorityWithSettings(uuid.NewString(), settingsFor(ranges), now, rand.Reader)
+	ca, err := identity.NewAuthority(uuid.NewString(), settingsFor(ranges), now, rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("create cluster CA: %w", err)
 	}

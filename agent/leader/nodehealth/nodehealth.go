@@ -73,9 +73,6 @@ type Config struct {
 	// Observers returns a snapshot of each node's observers in this agent's view of the ring. Only
 	// their reports count. If nil, every node observes every other.
 	Observers func() func(node string) []string
-	// AgentGrace is how long an agent may be down on a running host before the node's Pods are
-	// replaced.
-	AgentGrace time.Duration
 }
 
 // Prober checks whether nodes are alive by sending them new datagrams.
@@ -93,10 +90,8 @@ type Leaders interface {
 }
 
 func New(t *controller.Term, cfg Config, owners workload.Planners) *Monitor {
-	rules := verdict.Defaults()
-	rules.Grace = cfg.AgentGrace
 	c := &Monitor{
-		Term: t, Config: cfg, owners: owners, machine: verdict.New(t.Name, rules),
+		Term: t, Config: cfg, owners: owners, machine: verdict.New(t.Name, verdict.Defaults()),
 		signal: notify.New(), changed: notify.New(), lost: controller.NewQueue(),
 		Throttles: &throttles{held: map[Throttle]Throttle{}}, alive: map[string]bool{t.Name: true},
 	}
@@ -221,7 +216,7 @@ func (c *Monitor) members() verdict.Members {
 			member.State = verdict.Lost
 		case n.Away():
 			member.State = verdict.Gone
-			member.Until = n.Since.Add(c.AgentGrace)
+			member.Until = n.Since.Add(verdict.Defaults().Grace)
 		}
 		ev.Nodes = append(ev.Nodes, member)
 	}

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -16,7 +17,7 @@ func TestOutageIsRecordedOnRecovery(t *testing.T) {
 	lost := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 	for name, reasons := range map[string][]string{
 		"immediately ready": {object.ReasonNodeLost, "Ready"}, "disconnected first": {object.ReasonNodeLost, object.ReasonDisconnected, "Ready"},
-		"agent returns last": {object.ReasonAgentGone, object.ReasonSuspect, "Ready"},
+		"agent returns last": {object.ReasonAgentGone, core.ReasonSuspect, "Ready"},
 	} {
 		row := newRow(t, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1", UID: "u1"}})
 		for i, reason := range reasons {

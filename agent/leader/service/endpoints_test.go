@@ -20,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 )
@@ -372,7 +373,7 @@ func TestResolvePolicy(t *testing.T) {
 	key := object.KeyOf(n)
 	m.policies[key] = p
 	got := m.resolvePolicy(key).Spec
-	want := object.ResolvedNetworkPolicySpec{
+	want := networking.ResolvedNetworkPolicySpec{
 		Ingress: &[]object.ResolvedRule{
 			{Peers: []string{"10.64.0.2"}, Ports: []object.ResolvedPort{{Protocol: "TCP", Name: "http"}}},
 			{Peers: []string{"10.64.0.3"}},

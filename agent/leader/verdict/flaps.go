@@ -69,7 +69,7 @@ func (m *Machine) flapped(now time.Time, n *node, points int) {
 	}
 	n.flaps.until = now.Add(backoff(baseTrustDelay, excess, maxTrustDelay))
 	m.activate(n)
-	m.emit(Distrust{Node: n.name, Points: n.flaps.points, Until: n.flaps.until})
+	m.emit(Distrust{Node: n.name, Until: n.flaps.until})
 }
 
 // countDistrusted returns the number of nodes that would be distrusted if n were.

@@ -191,9 +191,8 @@ type SlowOver struct{}
 
 // Distrust reports that a node is flapping and must get no new Pods until Until.
 type Distrust struct {
-	Node   string
-	Points int // see flaps
-	Until  time.Time
+	Node  string
+	Until time.Time
 }
 
 // Trust withdraws a Distrust.

@@ -22,6 +22,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/network/dataplane/dataplanetest"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/consensus/state"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	"github.com/skein-dev/skein/runtime/container"
@@ -396,7 +397,7 @@ func TestAdmitAppliesPolicies(t *testing.T) {
 		w.expectEqual("Pods from the previous agent", "[10.64.0.9]", func() any { return podAddrs(w.table.Config().LocalPods) })
 		w.put(&object.ResolvedNetworkPolicy{
 			ObjectMeta: metav1.ObjectMeta{Name: "fence", Namespace: "default"},
-			Spec: object.ResolvedNetworkPolicySpec{
+			Spec: networking.ResolvedNetworkPolicySpec{
 				PodSelector: metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}},
 				Ingress:     &[]object.ResolvedRule{{Peers: []string{"10.64.1.1"}, Ports: []object.ResolvedPort{{Protocol: "TCP", Name: "http"}}}},
 			},
@@ -445,7 +446,7 @@ func TestPoliciesSurviveAgentRestart(t *testing.T) {
 		none := []object.ResolvedRule{}
 		w.put(old, &object.ResolvedNetworkPolicy{
 			ObjectMeta: metav1.ObjectMeta{Name: "fence", Namespace: "default"},
-			Spec:       object.ResolvedNetworkPolicySpec{PodSelector: metav1.LabelSelector{}, Ingress: &none},
+			Spec:       networking.ResolvedNetworkPolicySpec{PodSelector: metav1.LabelSelector{}, Ingress: &none},
 		})
 		addr := netip.MustParseAddr("10.64.0.9")
 		restarted := newFixtureWithStore(t, store, w.index, container.Sandbox{Pod: "default/web", Address: addr, Namespace: "default"})

@@ -41,9 +41,6 @@ func NewRegistry(current func() *state.Store) *Registry {
 	return &Registry{state: current, schemas: map[string]*cachedSchema{}, heavy: make(chan struct{}, 1)}
 }
 
-// Selector selects the rows on which a Set depends.
-func Selector() state.Selector { return state.Selector{Kind: object.KindCustomResourceDefinition} }
-
 // Current returns the definitions in the state. It returns the same Set, with the same Definitions,
 // until their rows change.
 func (r *Registry) Current() *Set {

@@ -441,10 +441,3 @@ func parentPath(path string) string {
 	}
 	return ""
 }
-
-// Validate validates a defaulted object. The error is an [*Error] without a file.
-func Validate(obj object.Object) error {
-	var p schema.Problems
-	object.Validate(obj, &p)
-	return join(locateProblems("", title(obj), 0, nil, p.List))
-}

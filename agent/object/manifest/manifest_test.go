@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/objecttest"
+	"github.com/skein-dev/skein/agent/object/schema"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -396,7 +397,7 @@ func FuzzParse(f *testing.F) {
 			if _, err := object.Encode(obj); err != nil {
 				t.Fatal(err)
 			}
-			if err := Validate(m.Object); err != nil {
+			if err := validateObject(m.Object); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -466,4 +467,11 @@ func benchPod(b *testing.B) *state.Row {
 	pod.Spec = template.Spec
 	pod.Spec.NodeName = "n1"
 	return objecttest.Row(b, pod, 12)
+}
+
+// validateObject validates a defaulted object. The error is an [*Error] without a file.
+func validateObject(obj object.Object) error {
+	var p schema.Problems
+	object.Validate(obj, &p)
+	return join(locateProblems("", title(obj), 0, nil, p.List))
 }

@@ -49,7 +49,7 @@ func TestUlimitErrors(t *testing.T) {
 	ns := &corev1.Namespace{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Namespace"}, ObjectMeta: metav1.ObjectMeta{
 		Name: "n", Annotations: map[string]string{podspec.AnnotationUlimit + "core": "0"},
 	}}
-	if err := Validate(ns); err == nil || !strings.Contains(err.Error(), "is only valid on Pods") {
+	if err := validateObject(ns); err == nil || !strings.Contains(err.Error(), "is only valid on Pods") {
 		t.Errorf("ulimit on a Namespace: got %v, want an error that it is only valid on Pods", err)
 	}
 }

@@ -237,15 +237,11 @@ func (p *specValidator) toleration(t *corev1.Toleration, path string) {
 		p.Hint(path+".key", "set a key, or set operator: Exists to tolerate every taint", "is required")
 	}
 	if t.Effect != "" {
-		p.taintEffect(t.Effect, path)
+		ValidateTaintEffect(p.Problems, t.Effect, path)
 	}
 	if t.TolerationSeconds != nil && t.Effect != corev1.TaintEffectNoExecute {
 		p.Hint(path+".tolerationSeconds", "set effect: NoExecute", "requires the effect NoExecute")
 	}
-}
-
-func (p *specValidator) taintEffect(e corev1.TaintEffect, path string) {
-	ValidateTaintEffect(p.Problems, e, path)
 }
 
 // ValidateTaintEffect validates a taint effect.

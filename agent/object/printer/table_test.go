@@ -18,6 +18,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/autoscaling"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -187,7 +188,7 @@ func node(name string, ready corev1.NodeCondition, change func(*corev1.Node)) *c
 	ready.Type, ready.LastTransitionTime = corev1.NodeReady, objecttest.Before(5*time.Minute)
 	n := &corev1.Node{ObjectMeta: objecttest.Meta(name, 48*time.Hour)}
 	n.Namespace = ""
-	n.Labels = map[string]string{object.LabelHostname: name, object.LabelZone: "eu-1"}
+	n.Labels = map[string]string{corev1.LabelHostname: name, object.LabelZone: "eu-1"}
 	n.Annotations = map[string]string{object.AnnotationAdvertise: "192.0.2.1:7373"}
 	yes, no := true, false
 	n.Status = corev1.NodeStatus{
@@ -213,7 +214,7 @@ func nodeRows(t *testing.T) []*state.Row {
 		objecttest.Row(t, node("n1", corev1.NodeCondition{Status: "True"}, func(n *corev1.Node) { n.Labels[object.LabelLeader], n.Labels[object.LabelVoter] = "true", "true" }), 1),
 		objecttest.Row(t, node("n2", corev1.NodeCondition{Status: "True"}, func(n *corev1.Node) { n.Spec.Unschedulable = true; n.Labels[object.LabelVoter] = "never" }), 2),
 		objecttest.Row(t, node("n3", corev1.NodeCondition{Status: "Unknown", Reason: object.ReasonNodeLost}, nil), 3),
-		objecttest.Row(t, node("n4", corev1.NodeCondition{Status: "Unknown", Reason: object.ReasonSuspect}, nil), 4),
+		objecttest.Row(t, node("n4", corev1.NodeCondition{Status: "Unknown", Reason: core.ReasonSuspect}, nil), 4),
 		objecttest.Row(t, node("n5", corev1.NodeCondition{Status: "False", Reason: object.ReasonAgentGone}, nil), 5),
 		objecttest.Row(t, node("n6", corev1.NodeCondition{Status: "True"}, func(n *corev1.Node) {
 			n.Status.Conditions = append(n.Status.Conditions,

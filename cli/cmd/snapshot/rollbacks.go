@@ -35,13 +35,6 @@ func (r *rolledBack) add(o *logv1.Object) error {
 	return nil
 }
 
-// created returns the Deployments that a restore recreated with their newest template. The
-// remaining Deployments either kept their revisions or were recreated with the last revision that
-// served traffic.
-func (r rolledBack) created(applied []*skeinv1.Applied) rolledBack {
-	return filterCreated(r, applied)
-}
-
 // filterCreated returns the objects that a restore created exactly as they are in the snapshot.
 func filterCreated(refs []*skeinv1.ObjectRef, applied []*skeinv1.Applied) []*skeinv1.ObjectRef {
 	return slices.DeleteFunc(refs, func(ref *skeinv1.ObjectRef) bool {

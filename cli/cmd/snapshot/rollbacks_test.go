@@ -41,11 +41,11 @@ func TestSnapshotWarnsAboutRollbacks(t *testing.T) {
 	applied := func(action string) []*skeinv1.Applied {
 		return []*skeinv1.Applied{{Object: &skeinv1.ObjectRef{Kind: "deployment", Namespace: "shop", Name: "bad"}, Action: action}}
 	}
-	if n := len(rollbacks.created(applied("created"))); n != 1 {
+	if n := len(filterCreated(rollbacks, applied("created"))); n != 1 {
 		t.Errorf("got %d warnings for a recreated Deployment, want 1", n)
 	}
 	for _, action := range []string{"unchanged", "created with revision 2, the last complete one"} {
-		if n := len(rollbacks.created(applied(action))); n != 0 {
+		if n := len(filterCreated(rollbacks, applied(action))); n != 0 {
 			t.Errorf("action %q: got %d warnings, want 0", action, n)
 		}
 	}

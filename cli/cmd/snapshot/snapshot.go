@@ -278,7 +278,7 @@ func restoreSnapshot(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	printRestored(s, response, dryRun)
-	warnRolledBack(s, rollbacks.created(response.GetApplied()))
+	warnRolledBack(s, filterCreated(rollbacks, response.GetApplied()))
 	outcome := "it will run again"
 	if dryRun {
 		outcome = "it would run again"
