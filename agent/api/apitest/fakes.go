@@ -26,6 +26,7 @@ type Consensus struct {
 	NoQuorum    bool                 // if set, Confirm fails as it would without a quorum
 	Behind      bool                 // this node has not caught up with the log
 	OtherVoters map[string]time.Time // last contact with each other voter; zero means never
+	Removed     []string             // the members that Remove was called for
 
 	store   *state.Store
 	mu      sync.Mutex
@@ -96,7 +97,12 @@ func (a *Consensus) Progress(name string) (consensus.Progress, bool) {
 	return consensus.Progress{LastContact: a.OtherVoters[name]}, a.IsLeader() && !a.OtherVoters[name].IsZero()
 }
 
-func (a *Consensus) Remove(context.Context, string, uint64) error { return nil }
+func (a *Consensus) Remove(_ context.Context, name string, _ uint64) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.Removed = append(a.Removed, name)
+	return nil
+}
 
 func (a *Consensus) TransferLeadership(context.Context, string) error { return nil }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"strings"
@@ -21,6 +22,8 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/auth/audit"
+	"github.com/skein-dev/skein/agent/leader/autoscale"
+	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/consensus/state"
@@ -45,6 +48,9 @@ const (
   group: example.test, scope: Namespaced, names: {plural: %[1]ss, kind: %s}, versions: [
   {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, properties: {level: {type: integer}}}}}]}}`
 	boundPod = `{apiVersion: v1, kind: Pod, metadata: {name: new}, spec: {nodeName: n2, containers: [{name: c, image: i}]}}`
+	// raisedMinimum makes the autoscaler add replicas, without any metrics.
+	raisedMinimum = `{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: scaled}, spec: {
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: scaled}, minReplicas: 3, maxReplicas: 5}}`
 	// fullQuota is used up by the objects of newAdmin.
 	fullQuota = `{apiVersion: v1, kind: ResourceQuota, metadata: {name: full}, spec: {hard: {pods: 1, configmaps: 1, count/dials.example.test: 1}}}`
 )
@@ -62,7 +68,7 @@ func newAdmin(t *testing.T) *admin {
 	}, "\n---\n"))
 	a := &admin{fixture: f, ctx: t.Context(), snapshot: f.SaveSnapshot()}
 	f.kube.Do("DELETE", core+"configmaps/saved", "").Want(200)
-	f.MustApply(configMap("a"))
+	f.MustApply(strings.Join([]string{configMap("a"), deployment("scaled"), raisedMinimum}, "\n---\n"))
 	f.RunPod("running")
 	var tokens [2]*skeinv1.CreateTokenResponse
 	for i := range tokens {
@@ -111,6 +117,27 @@ func (a *admin) drain(client rpc.ClusterServiceClient, req *skeinv1.DrainRequest
 	return err
 }
 
+// soleWriter adapts the fake consensus for a controller that has no competing writers.
+type soleWriter struct{ *apitest.Consensus }
+
+func (soleWriter) Reserve(ctx context.Context, _ []state.Key) (context.Context, func()) {
+	return ctx, func() {}
+}
+
+// autoscale runs the leader's autoscaler once, with the webhooks that the agent gives to controllers.
+func (a *admin) autoscale() error {
+	term := controller.NewTerm(controller.Config{
+		Consensus: soleWriter{a.Consensus}, Now: time.Now, Admitter: a.Backend.Webhooks,
+	}, slog.New(slog.DiscardHandler))
+	defer term.Close()
+	before := a.Replicas("scaled")
+	result := autoscale.New(term, nil, nil).Controller().Reconcile(a.ctx, controller.Everything) // a delay, also on success
+	if after := a.Replicas("scaled"); before != 1 || after != 3 {
+		return fmt.Errorf("scaled from %d to %d replicas, want from 1 to 3: %w", before, after, result)
+	}
+	return nil
+}
+
 // These are the rules, as they are spelled in the table.
 const (
 	refusal  = "refusal"  // a validating webhook can refuse the request
@@ -125,7 +152,7 @@ const (
 // request, or is an exemption that the webhook reference lists.
 type way struct {
 	name      string
-	procedure string // empty for the Kubernetes API
+	procedure string // empty for the Kubernetes API and for controllers
 	object    string // KIND/NAME of the object that it writes
 	rules     string
 	write     func(*admin) error
@@ -212,6 +239,10 @@ var ways = []way{
 		return a.do("PATCH", deployments+"/web", `{"spec": {"replicas": 3}}`)
 	}},
 	{"DELETE", "", "ConfigMap/a", "refusal dry-run audit", func(a *admin) error { return a.do("DELETE", core+"configmaps/a", "") }},
+
+	// The leader's controllers commit their own transactions, so no rule holds for the new replica
+	// count. Webhooks and quotas apply to the Pods that follow from it.
+	{"autoscaler", "", "Deployment/scaled", "", (*admin).autoscale},
 }
 
 func (w way) key() (key state.Key, plural string) {
@@ -371,6 +402,21 @@ func TestNodeRemovalWithFailingWebhook(t *testing.T) {
 	resp, err := a.RemoveNode(a.ctx, &skeinv1.RemoveNodeRequest{Node: "n2", Force: true})
 	if err != nil || !strings.Contains(resp.GetMessage(), `warning: skipped webhook "lost.example.test"`) {
 		t.Errorf("RemoveNode with force = %v, %v; want a warning", resp, err)
+	}
+}
+
+func TestNodeRemovalPassesAdmissionBeforeRaftChanges(t *testing.T) {
+	a := newAdmin(t)
+	a.Consensus.OtherVoters = map[string]time.Time{"n2": time.Now()}
+	a.register("Validating", "guard", "nodes", "", deny)
+	req := &skeinv1.RemoveNodeRequest{Node: "n2", Force: true}
+	wantError(t, apitest.ErrorOf(a.RemoveNode(a.ctx, req)), "not today")
+	if removed := a.Consensus.Removed; len(removed) > 0 {
+		t.Errorf("a refused request removed the members %v", removed)
+	}
+	a.kube.Do("DELETE", "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/guard", "").Want(200)
+	if _, err := a.RemoveNode(a.ctx, req); err != nil || !slices.Equal(a.Consensus.Removed, []string{"n2"}) {
+		t.Errorf("RemoveNode = %v and removed the members %v, want n2", err, a.Consensus.Removed)
 	}
 }
 
