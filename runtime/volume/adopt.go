@@ -15,7 +15,7 @@ func (s *Store) Adopt(ctx context.Context, id string, generation int64, quaranti
 		return err
 	}
 	defer s.lockVolume(id)()
-	_, err := s.find(ctx, Persistent{ID: id, Generation: generation, Quarantined: quarantined})
+	err := s.find(ctx, Persistent{ID: id, Generation: generation, Quarantined: quarantined})
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, ErrNoData) {
 		return nil
 	}

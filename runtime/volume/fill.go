@@ -57,7 +57,7 @@ func (s *Store) fill(part, id string, fill func(string, int64) error) error {
 	if err := syncAll(part); err != nil {
 		return err
 	}
-	if err := s.writeIdentity(part, identity{ID: id, Generation: 1}); err != nil {
+	if err := writeIdentity(part, identity{ID: id, Generation: 1}); err != nil {
 		return err
 	}
 	return os.Rename(part, s.persistent(id))

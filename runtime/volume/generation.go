@@ -22,57 +22,45 @@ import (
 // movedFile marks a volume whose data has all been sent to its next owner.
 const movedFile = "moved.json"
 
-// find returns the identity of the volume for a Pod to mount. It uses the local volume, restores
-// the volume from the trash, promotes quarantined data or a local replica, or creates a new volume.
-// It returns fs.ErrNotExist if none of these applies.
-func (s *Store) find(ctx context.Context, v Persistent) (identity, error) {
+// find makes the directory that a Pod should mount the local volume. It restores the volume from
+// the trash, or promotes quarantined data or a local replica. It returns fs.ErrNotExist if this
+// node has no data of the volume at all.
+func (s *Store) find(ctx context.Context, v Persistent) error {
 	if err := s.Present(); err != nil {
-		return identity{}, err
+		return err
 	}
 	ident, err := s.readIdentity(v.ID)
 	if errors.Is(err, fs.ErrNotExist) && s.undelete(v.ID) == nil {
 		ident, err = s.readIdentity(v.ID)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) || err == nil && ident.Generation >= v.Generation {
-		return ident, err // local data of a later generation than requested is the newest
+		return err // local data of a later generation than requested is the newest
 	}
-	localGen := ident.Generation
 	if v.Quarantined != "" {
 		err := s.Yield(ctx, v.ID, v.Generation)
 		if err == nil {
 			err = s.ReplicaStore.PromoteQuarantined(ctx, v.ID, v.Quarantined, v.Generation)
 		}
 		if errors.Is(err, replication.ErrNoVolume) {
-			return ident, fmt.Errorf("volume %s: %w: quarantined data %s no longer exists", v.ID, ErrNoData, v.Quarantined)
+			return fmt.Errorf("volume %s: %w: quarantined data %s no longer exists", v.ID, ErrNoData, v.Quarantined)
 		}
-		if err != nil {
-			return ident, err
-		}
-		return s.readIdentity(v.ID)
+		return err
 	}
-	replica, replicaErr := s.ReplicaStore.Replica(v.ID)
-	if replicaErr == nil && replica.Generation < v.Generation {
-		if localGen > 0 {
-			if err := s.Yield(ctx, v.ID, v.Generation); err != nil {
-				return ident, err
-			}
+	switch replica, err := s.ReplicaStore.Replica(v.ID); {
+	case err == nil && replica.Generation < v.Generation:
+		if err := s.Yield(ctx, v.ID, v.Generation); err != nil {
+			return err
 		}
-		if _, err := s.ReplicaStore.Promote(ctx, v.ID, v.Generation); err != nil {
-			return ident, err
-		}
-		return s.readIdentity(v.ID)
+		_, err := s.ReplicaStore.Promote(ctx, v.ID, v.Generation)
+		return err
+	case err != nil && !errors.Is(err, replication.ErrNoReplica):
+		return err
+	case ident.Generation > 0:
+		return fmt.Errorf("volume %s: %w: found only stale data of generation %d, need generation %d", v.ID, ErrNoData, ident.Generation, v.Generation)
+	case err == nil:
+		return fmt.Errorf("volume %s: %w: found only a replica of generation %d, but the latest known generation is %d", v.ID, ErrNoData, replica.Generation, v.Generation)
 	}
-	switch {
-	case replicaErr != nil && !errors.Is(replicaErr, replication.ErrNoReplica):
-		return ident, replicaErr
-	case localGen > 0:
-		return ident, fmt.Errorf("volume %s: %w: found only stale data of generation %d, need generation %d", v.ID, ErrNoData, localGen, v.Generation)
-	case replicaErr == nil:
-		return ident, fmt.Errorf("volume %s: %w: found only a replica of generation %d, but the latest known generation is %d", v.ID, ErrNoData, replica.Generation, v.Generation)
-	case v.New:
-		return s.create(ctx, v)
-	}
-	return ident, fs.ErrNotExist
+	return fs.ErrNotExist
 }
 
 // moveRecord is the content of movedFile.
@@ -109,27 +97,31 @@ func (s *Store) clearMoved(id string) error {
 	return atomicfile.SyncDir(s.persistent(id))
 }
 
-// Yield gives up a volume to the owner with the given generation. If all of the local data was sent
-// to the next owner, the data becomes a replica. Otherwise the data is quarantined, because it may
-// contain writes that exist nowhere else. Yield does nothing if the local volume has that
-// generation or a later one. No Pod may have the volume mounted.
+// Yield gives up a volume to the owner with the given generation. It does nothing if the local
+// volume has that generation or a later one. No Pod may have the volume mounted.
 func (s *Store) Yield(ctx context.Context, id string, generation int64) error {
-	ident, err := s.readIdentity(id)
+	return s.backend.Detach(ctx, id, generation)
+}
+
+// Detach makes the local data a replica if all of it was sent to the next owner. Otherwise it
+// quarantines the data, because the data may contain writes that exist nowhere else.
+func (d directories) Detach(ctx context.Context, id string, generation int64) error {
+	ident, err := d.readIdentity(id)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && ident.Generation >= generation {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	body, err := os.ReadFile(s.persistent(id, movedFile))
+	body, err := os.ReadFile(d.persistent(id, movedFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	var record moveRecord
 	if err == nil && json.Unmarshal(body, &record) == nil && record.Generation == ident.Generation {
-		return s.ReplicaStore.Demote(ctx, id, record.At)
+		return d.ReplicaStore.Demote(ctx, id, record.At)
 	}
-	return s.ReplicaStore.Quarantine(ctx, id, fmt.Sprintf("owner-%d", ident.Generation))
+	return d.ReplicaStore.Quarantine(ctx, id, fmt.Sprintf("owner-%d", ident.Generation))
 }
 
 // Owned returns the generation of each local volume by ID, excluding those in the trash. If a

@@ -67,9 +67,12 @@ func applyFSGroupToEntry(e *disk.Entry, group int, bits fs.FileMode) error {
 // applyGroup applies a Pod's fsGroup to a persistent volume, unless the same fsGroup was applied to
 // the data before. Applying it again would undo the modes that the application has set. PostgreSQL,
 // for example, refuses a data directory whose mode has changed from 0700 to 2770.
-func (s *Store) applyGroup(ident identity, o Owner) error {
-	dir := s.persistent(ident.ID, dataDir)
-	applied := ident.Group
+func applyGroup(root string, v Persistent) error {
+	ident, err := readIdentity(root, v.ID)
+	if err != nil {
+		return err
+	}
+	dir, o, applied := filepath.Join(root, dataDir), v.Owner, ident.Group
 	if applied == 0 { // also zero after a restore, because that writes a new volume.json
 		applied = appliedGroup(dir)
 	}
@@ -84,7 +87,7 @@ func (s *Store) applyGroup(ident identity, o Owner) error {
 		return nil
 	}
 	ident.Group = applied
-	return s.writeIdentity(s.persistent(ident.ID), ident)
+	return writeIdentity(root, ident)
 }
 
 // appliedGroup returns the fsGroup that was last applied to the files in dir, or 0. Data from older

@@ -67,28 +67,28 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 		return "", err
 	}
 	defer s.lockVolume(v.ID)() // Pods that share a new volume must not create it concurrently
-	ident, err := s.find(ctx, v)
+	root, err := s.backend.Attach(ctx, v)
+	if errors.Is(err, fs.ErrNotExist) && v.New {
+		if err := s.backend.Create(ctx, v, func(dir string) error { return s.initialize(ctx, v, dir) }); err != nil {
+			return "", err
+		}
+		root, err = s.backend.Attach(ctx, v)
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("volume %s: %w", v.ID, ErrNoData)
 	}
 	if err != nil {
 		return "", err
 	}
-	if err := s.clearMoved(v.ID); err != nil {
-		return "", err
-	}
+	dir := filepath.Join(root, dataDir)
 	if v.Populate && v.Seed != nil {
-		if err := s.populate(ctx, v); err != nil {
+		if err := s.populate(ctx, v, dir); err != nil {
 			return "", err
 		}
 	}
-	if err := s.applyGroup(ident, v.Owner); err != nil {
+	if err := applyGroup(root, v); err != nil {
 		return "", err
 	}
-	// A quota problem must not keep the Pod from starting. Limit reports the problem, and the next
-	// mount tries again.
-	_ = s.assignProject(v.ID)
-	dir := s.persistent(v.ID, dataDir)
 	if sub != "" {
 		return s.Sub(pod, container, number, dir, sub)
 	}
@@ -108,66 +108,81 @@ func (s *Store) lockVolume(id string) (unlock func()) {
 	return mu.Unlock
 }
 
-// readIdentity reads a volume's identity. It returns fs.ErrNotExist if the volume is missing, and
-// another error if it is damaged.
-func (s *Store) readIdentity(id string) (identity, error) {
+// readIdentity reads the identity of the volume in dir. It returns fs.ErrNotExist if the volume is
+// missing, and another error if it is damaged.
+func readIdentity(dir, id string) (identity, error) {
 	var ident identity
-	body, err := os.ReadFile(s.persistent(id, identityFile))
+	path := filepath.Join(dir, identityFile)
+	body, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		if _, statErr := os.Lstat(s.persistent(id)); statErr == nil {
-			return ident, fmt.Errorf("%s has no %s", s.persistent(id), identityFile)
+		if _, statErr := os.Lstat(dir); statErr == nil {
+			return ident, fmt.Errorf("%s has no %s", dir, identityFile)
 		}
 	}
 	if err != nil {
 		return ident, err
 	}
 	if err := json.Unmarshal(body, &ident); err != nil {
-		return ident, fmt.Errorf("read %s: %w", s.persistent(id, identityFile), err)
+		return ident, fmt.Errorf("read %s: %w", path, err)
 	}
 	if ident.ID != id {
-		return ident, fmt.Errorf("%s contains volume %q", s.persistent(id), ident.ID)
+		return ident, fmt.Errorf("%s contains volume %q", dir, ident.ID)
 	}
 	return ident, nil
 }
 
-// create creates a volume atomically, either empty or with the files of v.Seed.
-func (s *Store) create(ctx context.Context, v Persistent) (identity, error) {
-	id, seed := v.ID, v.Seed
-	ident := identity{ID: id, Generation: max(1, v.Generation)}
-	part := filepath.Join(s.cfg.KeepDir, creatingPrefix+id)
-	if err := os.RemoveAll(part); err != nil { // left by a killed agent; it was never mounted
-		return ident, err
-	}
-	data := filepath.Join(part, dataDir)
+func (s *Store) readIdentity(id string) (identity, error) { return readIdentity(s.persistent(id), id) }
+
+// initialize writes the content of a new volume to dir: either nothing or the files of v.Seed.
+func (s *Store) initialize(ctx context.Context, v Persistent, dir string) error {
+	data := filepath.Join(dir, dataDir)
 	if err := os.MkdirAll(data, 0o700); err != nil {
-		return ident, err
+		return err
 	}
 	if err := v.Root.apply(data); err != nil {
-		return ident, err
+		return err
 	}
-	if seed != nil {
-		from, err := seed(ctx)
+	if v.Seed != nil {
+		from, err := v.Seed(ctx)
 		if err == nil {
-			err = s.copyImage(ctx, from, id, data)
+			err = s.copyImage(ctx, from, v.ID, data)
 		}
 		if err == nil {
-			err = syncAll(part)
+			err = syncAll(dir)
 		}
 		if err != nil {
-			return ident, errors.Join(fmt.Errorf("copy the image's files: %w", err), os.RemoveAll(part))
+			return fmt.Errorf("copy the image's files: %w", err)
 		}
 	}
 	markGroup(data, 0) // a setgid bit from the image must not be mistaken for an fsGroup
-	if err := s.writeIdentity(part, ident); err != nil {
-		return ident, err
-	}
-	if err := os.Rename(part, s.persistent(id)); err != nil {
-		return ident, err
-	}
-	return ident, atomicfile.SyncDir(s.cfg.KeepDir)
+	return writeIdentity(dir, identity{ID: v.ID, Generation: max(1, v.Generation)})
 }
 
-func (s *Store) writeIdentity(dir string, ident identity) error {
+func (d directories) Create(_ context.Context, v Persistent, fill func(dir string) error) error {
+	part := filepath.Join(d.cfg.KeepDir, creatingPrefix+v.ID)
+	if err := os.RemoveAll(part); err != nil { // left by a killed agent; it was never mounted
+		return err
+	}
+	if err := fill(part); err != nil {
+		return errors.Join(err, os.RemoveAll(part))
+	}
+	if err := os.Rename(part, d.persistent(v.ID)); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(d.cfg.KeepDir)
+}
+
+func (d directories) Attach(ctx context.Context, v Persistent) (string, error) {
+	if err := d.find(ctx, v); err != nil {
+		return "", err
+	}
+	// A quota problem must not keep the Pod from starting. Limit reports the problem, and the next
+	// mount tries again.
+	_ = d.assignProject(v.ID)
+	return d.persistent(v.ID), d.clearMoved(v.ID)
+}
+
+func writeIdentity(dir string, ident identity) error {
 	body, err := json.Marshal(ident)
 	if err != nil {
 		return err

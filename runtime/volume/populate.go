@@ -36,8 +36,7 @@ func (r *Root) apply(dir string) error {
 // be mounted, so the copy is made in place. The volume's root directory takes the owner and mode of
 // the image's directory only if its owner and mode still equal v.Root. Otherwise they are kept,
 // because another container may have set them.
-func (s *Store) populate(ctx context.Context, v Persistent) error {
-	dir := s.persistent(v.ID, dataDir)
+func (s *Store) populate(ctx context.Context, v Persistent, dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {
 		return err

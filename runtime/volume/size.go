@@ -52,14 +52,18 @@ func (s *Store) Use(id string, deleted bool) (Usage, error) {
 	if err := validateNames(id); err != nil {
 		return Usage{}, err
 	}
-	dir := s.persistent(id)
+	return s.backend.Usage(id, deleted)
+}
+
+func (d directories) Usage(id string, deleted bool) (Usage, error) {
+	dir := d.persistent(id)
 	if deleted {
-		dir = filepath.Join(s.cfg.KeepDir, trashPrefix+id)
+		dir = filepath.Join(d.cfg.KeepDir, trashPrefix+id)
 	}
 	u := Usage{ID: id, Deleted: deleted}
-	if s.quota.Enforced(dir) {
-		if project, err := s.quota.Project(dir); err == nil && isVolumeProject(project) {
-			u.Bytes, u.Files, u.Limit, err = s.quota.Used(dir, project)
+	if d.quota.Enforced(dir) {
+		if project, err := d.quota.Project(dir); err == nil && isVolumeProject(project) {
+			u.Bytes, u.Files, u.Limit, err = d.quota.Used(dir, project)
 			return u, err
 		}
 	}

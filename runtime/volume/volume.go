@@ -40,6 +40,7 @@ type Store struct {
 	ReplicaStore *replication.Store
 
 	cfg     Config
+	backend Backend
 	quota   quota
 	markMu  sync.Mutex // serializes writeMarkers
 	locks   sync.Map   // *sync.Mutex by volume ID
@@ -85,7 +86,7 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg, quota: projects{}, ReplicaStore: replication.Open(cfg.KeepDir), network: network, projects: map[string]uint32{}}
-	s.ReplicaStore.Present = s.Present
+	s.backend, s.ReplicaStore.Present = directories{s}, s.Present
 	return s, errors.Join(s.writeMarkers(), os.MkdirAll(filepath.Join(cfg.RunDir, keptDir), 0o700))
 }
 
