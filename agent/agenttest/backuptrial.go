@@ -49,7 +49,7 @@ func drawBackupFault(seed uint64) backupFault {
 func (c *Cluster) damageBackup(f backupFault) {
 	var claims []string
 	for _, v := range allVolumes(c.stores.latest()) {
-		if v.Annotations[storage.AnnotationVolumeNew] == "" {
+		if !storage.OwnershipOf(v.PersistentVolume).New {
 			claims = append(claims, v.Spec.ClaimRef.Name)
 		}
 	}

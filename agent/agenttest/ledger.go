@@ -158,7 +158,7 @@ func (l *ledger) observeVolume(full volumeWithState, ready map[string]bool) {
 	if move := full.state.Move; move != nil {
 		report.move = storage.VolumeMove{To: move.To, Stopping: move.Stopping}
 	}
-	rec, generation := l.record(v.Name), storage.VolumeGeneration(v)
+	rec, generation := l.record(v.Name), storage.OwnershipOf(v).Generation
 	if before, known := rec.reports[generation-1]; known && rec.reports[generation].owner == "" {
 		before.available = before.available && ready[before.owner] // the owner may have been lost since
 		rec.reports[generation-1] = before

@@ -50,7 +50,7 @@ func BackupMemberOf(store Getter, namespace, name string) (*BackupMember, error)
 
 // HasData reports whether a container has used the volume and the claim is not being deleted.
 func (m *BackupMember) HasData() bool {
-	return m.Claim.DeletionTimestamp == nil && m.Volume.Annotations[storage.AnnotationVolumeNew] == ""
+	return m.Claim.DeletionTimestamp == nil && !storage.OwnershipOf(m.Volume).New
 }
 
 // others returns the other claims of m's consistency group.

@@ -39,7 +39,7 @@ func BackupTarget(store *state.Store, sealer Sealer, plan *backup.Plan, namespac
 // BackupSource describes a volume to the node that will back it up.
 func BackupSource(claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) (*skeinv1.BackupSource, error) {
 	size := claim.Spec.Resources.Requests[corev1.ResourceStorage]
-	out := &skeinv1.BackupSource{Volume: volume.Spec.CSI.VolumeHandle, Generation: storage.VolumeGeneration(volume), Claim: claim.Namespace + "/" + claim.Name, Size: size.String()}
+	out := &skeinv1.BackupSource{Volume: volume.Spec.CSI.VolumeHandle, Generation: storage.OwnershipOf(volume).Generation, Claim: claim.Namespace + "/" + claim.Name, Size: size.String()}
 	if claim.Spec.StorageClassName != nil {
 		out.StorageClass = *claim.Spec.StorageClassName
 	}

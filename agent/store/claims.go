@@ -103,7 +103,7 @@ func (s *Store) reusedDataWarnings(set *appsv1.StatefulSet, from int, scaleFlags
 			if err != nil {
 				return nil, err
 			}
-			if v == nil || v.Annotations[storage.AnnotationVolumeNew] != "" {
+			if v == nil || storage.OwnershipOf(v).New {
 				continue
 			}
 			claims = append(claims, name)

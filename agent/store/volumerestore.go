@@ -203,7 +203,7 @@ func (s *Store) RecordBackup(ctx context.Context, members []*object.BackupMember
 func (s *Store) restoredVolume(claim *corev1.PersistentVolumeClaim, id, node string) *corev1.PersistentVolume {
 	pv := storage.ProvisionedVolume{Claim: claim, Node: node, UID: s.cfg.UID(), Now: metav1.Time{Time: s.cfg.Now()}.Rfc3339Copy()}.Object()
 	pv.Name, pv.Spec.CSI.VolumeHandle = id, id
-	delete(pv.Annotations, storage.AnnotationVolumeNew) // the node must never substitute an empty directory
+	storage.SetOwnership(pv, storage.Ownership{Generation: 1}) // not new: the node must never substitute an empty directory
 	return pv
 }
 

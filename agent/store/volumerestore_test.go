@@ -36,7 +36,7 @@ func TestBindRestored(t *testing.T) {
 	}
 	row, _ := s.state().Get(state.Key{Kind: object.KindPersistentVolume, Name: "pvc-1"})
 	v, err := object.Decode[corev1.PersistentVolume](row)
-	if err != nil || storage.VolumeNode(v) != "n2" || v.Annotations[storage.AnnotationVolumeNew] != "" {
+	if err != nil || storage.VolumeNode(v) != "n2" || storage.OwnershipOf(v).New {
 		t.Errorf("the volume is on %s with annotations %v, error %v; want it on n2 and not marked as new", storage.VolumeNode(v), v.Annotations, err)
 	}
 

@@ -175,7 +175,7 @@ func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.Pers
 		case volume == nil:
 		case storage.IsManual(volume):
 			inv.warn("the data of %s is not in the backup: skein does not manage its %s volume %s", describe(claim), sourceOf(volume), volume.Name)
-		case volume.Annotations[storage.AnnotationVolumeNew] != "" && !mounted[claim.Namespace+"/"+claim.Name]:
+		case storage.OwnershipOf(volume).New && !mounted[claim.Namespace+"/"+claim.Name]:
 			// No container has used the claim, so it is restored without data.
 		default:
 			name := storage.VolumeNode(volume)

@@ -111,7 +111,7 @@ func (d *drain) remainingVolumes() (string, error) {
 		if _, released := storage.KeptUntil(v); released && !d.movesDeleted(v) {
 			continue
 		}
-		if storage.IsManaged(v) && v.Annotations[storage.AnnotationVolumeNew] == "" && !d.usedByPinnedPod(v) {
+		if storage.IsManaged(v) && !storage.OwnershipOf(v).New && !d.usedByPinnedPod(v) {
 			remaining = append(remaining, v)
 		}
 	}

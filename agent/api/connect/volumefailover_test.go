@@ -30,8 +30,7 @@ func putGroup(t *testing.T, w *apitest.World, recorded storage.VolumeState) {
 			metav1.SetMetaDataAnnotation(&claim.ObjectMeta, storage.AnnotationOnNodeLoss, "copy-after=1m")
 		}
 		v := storage.ProvisionedVolume{Claim: claim, Node: "n2", UID: "v-" + name}.Object()
-		delete(v.Annotations, storage.AnnotationVolumeNew)
-		storage.SetVolumeLeased(v, name == "data")
+		storage.SetOwnership(v, storage.Ownership{Generation: 1, Leased: name == "data"})
 		storage.RecordVolumeUse(v, false, time.Now())
 		storage.BindClaim(claim, v)
 		w.Put(v)

@@ -20,7 +20,7 @@ func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 			return "", err
 		}
 		volume := dg.VolumeOf(claim.Namespace, claim.Name)
-		if volume == nil || volume.Annotations[storage.AnnotationVolumeNew] != "" {
+		if volume == nil || storage.OwnershipOf(volume).New {
 			continue // nothing to replicate yet
 		}
 		if node, ok := dg.Node(storage.VolumeNode(volume)); !ok || core.NodeStatus(node) != "Ready" {

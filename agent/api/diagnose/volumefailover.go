@@ -35,7 +35,7 @@ func (dg *Diagnoser) automaticFailover(v *corev1.PersistentVolume) (after time.D
 			continue // an unused volume does not block the failover of the others
 		}
 		delay, enabled := dg.copyAfter(member)
-		if !enabled || !storage.VolumeLeased(member) {
+		if !enabled || !storage.OwnershipOf(member).Leased {
 			return 0, false
 		}
 		after = max(after, delay)
@@ -63,9 +63,9 @@ func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
 		switch {
 		case recorded.FailoverProblem != "":
 			note = "cannot fail over: " + recorded.FailoverProblem
-		case !requested || automatic || v.Annotations[storage.AnnotationVolumeNew] != "":
+		case !requested || automatic || storage.OwnershipOf(v).New:
 			continue
-		case storage.VolumeLeased(v):
+		case storage.OwnershipOf(v).Leased:
 			note = "does not fail over automatically: set " + storage.AnnotationOnNodeLoss + " on the other claims that its Pods use"
 		default:
 			note = "does not fail over automatically until its Pods are restarted, because they started before " + storage.AnnotationOnNodeLoss + " was set"

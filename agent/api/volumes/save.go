@@ -96,7 +96,7 @@ func (s *Server) otherSources(volume *corev1.PersistentVolume) (sources []*skein
 		if v == nil || v.Name == volume.Name || !storage.IsManaged(v) || storage.VolumeNode(v) != storage.VolumeNode(volume) {
 			continue
 		}
-		if v.Annotations[storage.AnnotationVolumeNew] != "" && !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return core.StartedWith(p, name) }) {
+		if storage.OwnershipOf(v).New && !slices.ContainsFunc(pods, func(p *corev1.Pod) bool { return core.StartedWith(p, name) }) {
 			continue // no container has mounted it, so it may have no directory
 		}
 		src, err := object.BackupSource(h.claim, v)

@@ -190,7 +190,7 @@ func (c *Cache) setVolume(v *corev1.PersistentVolume) error {
 			return err
 		}
 	}
-	out := &Volume{Missing: s.Missing(), Name: v.Name, Node: storage.VolumeNode(v), New: v.Annotations[storage.AnnotationVolumeNew] != "", Gone: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v)}
+	out := &Volume{Missing: s.Missing(), Name: v.Name, Node: storage.VolumeNode(v), New: storage.OwnershipOf(v).New, Gone: v.DeletionTimestamp != nil, Discarded: storage.Discarded(v)}
 	if s.Move != nil && s.Move.Stopping {
 		out.MovesTo = s.Move.To
 	}

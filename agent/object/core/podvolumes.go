@@ -81,13 +81,35 @@ type ManualVolume struct {
 	ReadOnly bool                `json:"readOnly,omitempty"`
 }
 
-// HasLeasedVolume reports whether annotations belong to a Pod that has a leased volume.
-func HasLeasedVolume(annotations map[string]string) bool {
-	return strings.Contains(annotations[AnnotationVolumes], `"leased":true`) // matches the encoding of SetPodVolumes
+// PodVolumes holds the volumes that a Pod's claims are bound to, by claim name.
+type PodVolumes map[string]PodVolume
+
+// PodVolumesOf returns the volumes of the Pod with the given annotations. A Pod that has not been
+// scheduled has none.
+func PodVolumesOf(annotations map[string]string) (volumes PodVolumes) {
+	if text := annotations[AnnotationVolumes]; text != "" && json.Unmarshal([]byte(text), &volumes) != nil {
+		return nil // unreachable: only SetPodVolumes writes the annotation
+	}
+	return volumes
 }
 
-// SetPodVolumes stores a Pod's volumes, keyed by claim name.
-func SetPodVolumes(p *corev1.Pod, volumes map[string]PodVolume) error {
+// Any reports whether match returns true for any of the volumes.
+func (volumes PodVolumes) Any(match func(PodVolume) bool) bool {
+	for _, v := range volumes {
+		if match(v) {
+			return true
+		}
+	}
+	return false
+}
+
+// HasLeasedVolume reports whether annotations belong to a Pod that has a leased volume.
+func HasLeasedVolume(annotations map[string]string) bool {
+	return PodVolumesOf(annotations).Any(func(v PodVolume) bool { return v.Leased })
+}
+
+// SetPodVolumes stores a Pod's volumes.
+func SetPodVolumes(p *corev1.Pod, volumes PodVolumes) error {
 	body, err := json.Marshal(volumes)
 	if err != nil {
 		return err
@@ -101,11 +123,7 @@ func SetPodVolumes(p *corev1.Pod, volumes map[string]PodVolume) error {
 
 // PodVolumeOf returns the volume that one of a Pod's claims is bound to.
 func PodVolumeOf(p *corev1.Pod, claim string) (PodVolume, error) {
-	var volumes map[string]PodVolume
-	if err := json.Unmarshal([]byte(p.Annotations[AnnotationVolumes]), &volumes); err != nil {
-		return PodVolume{}, fmt.Errorf("parse annotation %s: %w", AnnotationVolumes, err)
-	}
-	v, ok := volumes[claim]
+	v, ok := PodVolumesOf(p.Annotations)[claim]
 	if !ok {
 		return v, fmt.Errorf("persistentvolumeclaim %s was not bound when the Pod was scheduled", claim)
 	}
@@ -114,16 +132,7 @@ func PodVolumeOf(p *corev1.Pod, claim string) (PodVolume, error) {
 
 // UsesVolume reports whether one of a Pod's claims is bound to the volume with the given ID.
 func UsesVolume(p *corev1.Pod, id string) bool {
-	var volumes map[string]PodVolume
-	if json.Unmarshal([]byte(p.Annotations[AnnotationVolumes]), &volumes) != nil {
-		return false // the Pod has no volumes
-	}
-	for _, v := range volumes {
-		if v.ID == id {
-			return true
-		}
-	}
-	return false
+	return PodVolumesOf(p.Annotations).Any(func(v PodVolume) bool { return v.ID == id })
 }
 
 // Started reports whether any of a Pod's containers has ever started, according to its status.

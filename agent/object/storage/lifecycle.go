@@ -22,10 +22,6 @@ func IsManaged(v *corev1.PersistentVolume) bool {
 	return v.Spec.CSI != nil && (v.Spec.CSI.Driver == VolumeDriver || v.Spec.CSI.Driver == "")
 }
 
-// AnnotationVolumeNew is "true" on a PersistentVolume until a container has been started with the
-// volume. A node may create the volume's directory only while the annotation is set.
-const AnnotationVolumeNew = "skein.dev/volume-new"
-
 // KeepDeleted is how long the data of a deleted claim is retained.
 const KeepDeleted = 7 * 24 * time.Hour
 

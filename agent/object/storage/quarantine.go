@@ -10,16 +10,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 )
 
-// Annotations that the leader sets on a PersistentVolume that can fail over.
-const (
-	// AnnotationVolumeLeased is "true" if every Pod that may write to the volume runs under a
-	// lease. Only then can the volume fail over without confirmation from a user.
-	AnnotationVolumeLeased = "skein.dev/volume-leased"
-	// AnnotationVolumeFrom names the QuarantinedData from which the volume resumes. That data is on
-	// the volume's node.
-	AnnotationVolumeFrom = "skein.dev/volume-from-aside"
-)
-
 // QuarantinedData is the data left on a node that used to own a volume. The node was lost, and by
 // the time it returned the volume had failed over.
 type QuarantinedData struct {
@@ -29,25 +19,6 @@ type QuarantinedData struct {
 	Generation int64     `json:"generation"`
 	Since      time.Time `json:"since"`
 	Written    time.Time `json:"written,omitzero"` // time of the last known write
-}
-
-// SetVolumeNode makes a node the owner of a volume.
-func SetVolumeNode(v *corev1.PersistentVolume, node string) {
-	v.Spec.NodeAffinity = ProvisionedVolume{Claim: &corev1.PersistentVolumeClaim{}, Node: node}.Object().Spec.NodeAffinity
-}
-
-// VolumeLeased reports whether every Pod that may write to a volume runs under a lease.
-func VolumeLeased(v *corev1.PersistentVolume) bool {
-	return v.Annotations[AnnotationVolumeLeased] == "true"
-}
-
-// SetVolumeLeased sets or removes AnnotationVolumeLeased.
-func SetVolumeLeased(v *corev1.PersistentVolume, leased bool) { //nolint:revive // leased is a fact, not a mode
-	if !leased {
-		delete(v.Annotations, AnnotationVolumeLeased)
-		return
-	}
-	annotate(v, AnnotationVolumeLeased, "true")
 }
 
 // QuarantinedOn returns the newest quarantined data on a node, or nil. An empty node name matches
@@ -78,16 +49,6 @@ func QuarantineAdvice(v *corev1.PersistentVolume, a *QuarantinedData) string {
 	return fmt.Sprintf("run \"skein volume failover %s -n %s --remains %s --node-is-off\" to switch to that data, or \"skein "+
 		"volume backup %s FILE -n %s --remains %s\" to save it",
 		claim.Name, claim.Namespace, a.Node, claim.Name, claim.Namespace, a.Node)
-}
-
-// SetVolumeFrom records the quarantined data from which a volume resumes. An empty name means that
-// the volume resumes from its replica.
-func SetVolumeFrom(v *corev1.PersistentVolume, name string) {
-	if name == "" {
-		delete(v.Annotations, AnnotationVolumeFrom)
-		return
-	}
-	annotate(v, AnnotationVolumeFrom, name)
 }
 
 // StuckDiskAdvice explains how to recover a volume whose node has a faulty disk.

@@ -118,10 +118,6 @@ func CopyCommand(text string) ([]string, error) {
 	return args, nil
 }
 
-// AnnotationVolumeGeneration counts the nodes that have owned a PersistentVolume in turn. Data on
-// disk with a lower generation was written by an earlier owner.
-const AnnotationVolumeGeneration = "skein.dev/volume-generation"
-
 // ClusterAnnotations are the PersistentVolume annotations that only the cluster writes.
 var ClusterAnnotations = []string{
 	AnnotationVolumeNew, AnnotationKeptUntil, AnnotationVolumeUnused, AnnotationVolumeDiscarded, AnnotationVolumeGeneration, AnnotationVolumeCopies, AnnotationVolumeMove,
@@ -168,21 +164,6 @@ func ReplicaOn(replicas []VolumeReplica, node string) *VolumeReplica {
 		return &replicas[i]
 	}
 	return nil
-}
-
-// VolumeGeneration returns a volume's generation, which starts at 1 and increases with each change
-// of owner.
-func VolumeGeneration(v *corev1.PersistentVolume) int64 {
-	n, err := strconv.ParseInt(v.Annotations[AnnotationVolumeGeneration], 10, 64)
-	if err != nil || n < 1 {
-		return 1
-	}
-	return n
-}
-
-// SetVolumeGeneration sets a volume's generation.
-func SetVolumeGeneration(v *corev1.PersistentVolume, n int64) {
-	annotate(v, AnnotationVolumeGeneration, strconv.FormatInt(n, 10))
 }
 
 func annotate(v *corev1.PersistentVolume, name, text string) {

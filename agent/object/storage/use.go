@@ -47,7 +47,7 @@ func RecordVolumeUse(v *corev1.PersistentVolume, used bool, now time.Time) (chan
 	switch {
 	case used && unused:
 		delete(v.Annotations, AnnotationVolumeUnused)
-	case !used && !unused && v.Annotations[AnnotationVolumeNew] == "":
+	case !used && !unused && !OwnershipOf(v).New:
 		annotate(v, AnnotationVolumeUnused, now.UTC().Format(time.RFC3339))
 	default:
 		return false

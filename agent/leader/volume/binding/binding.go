@@ -45,7 +45,7 @@ func (b *Transaction) Bind(pod *corev1.Pod, node string) (ready bool, err error)
 	if own, err := b.ownsClaims(pod); err != nil || !own {
 		return false, err
 	}
-	podVolumes, picked := map[string]core.PodVolume{}, map[state.Key]*corev1.PersistentVolume{}
+	podVolumes, picked := core.PodVolumes{}, map[state.Key]*corev1.PersistentVolume{}
 	for _, name := range names {
 		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: name}
 		v, err := b.volume(key)
@@ -77,12 +77,17 @@ func (b *Transaction) Bind(pod *corev1.Pod, node string) (ready bool, err error)
 		if err != nil {
 			return false, err
 		}
-		podVolumes[name] = podVolume(v)
+		claim, _, err := b.claim(key)
+		if err != nil {
+			return false, err
+		}
+		bound := podVolume(v)
+		// Only a lease guarantees that the Pod has stopped on a lost node.
+		_, automatic := storage.FailoverAfter(claim)
+		bound.Leased = automatic && b.Format() >= storage.FormatVolumeCopies
+		podVolumes[name] = bound
 	}
-	if err := core.SetPodVolumes(pod, podVolumes); err != nil {
-		return false, err
-	}
-	return true, b.lease(pod)
+	return true, core.SetPodVolumes(pod, podVolumes)
 }
 
 // ownsClaims reports whether a Pod controls the claims of its ephemeral volumes. An unrelated claim

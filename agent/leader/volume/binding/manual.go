@@ -44,7 +44,8 @@ func podVolume(v *corev1.PersistentVolume) core.PodVolume {
 	if m := storage.Manual(v); m != nil {
 		return core.PodVolume{ID: v.Name, Manual: m}
 	}
-	return core.PodVolume{ID: v.Spec.CSI.VolumeHandle, New: v.Annotations[storage.AnnotationVolumeNew] != "", Generation: storage.VolumeGeneration(v), Quarantined: v.Annotations[storage.AnnotationVolumeFrom]}
+	own := storage.OwnershipOf(v)
+	return core.PodVolume{ID: v.Spec.CSI.VolumeHandle, New: own.New, Generation: own.Generation, Quarantined: own.Quarantined}
 }
 
 // newVolume returns a new volume for a claim and binds the claim to it.

@@ -181,14 +181,14 @@ func (s *syncPass) bound(v *corev1.PersistentVolume, version uint64, claim *core
 		v.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: size}
 		changed = true
 	}
-	if v.Annotations[storage.AnnotationVolumeNew] != "" {
+	if own := storage.OwnershipOf(v); own.New {
 		used, err := s.used(v)
 		if err != nil {
 			return err
 		}
 		if used {
-			delete(v.Annotations, storage.AnnotationVolumeNew)
-			changed = true
+			own.New, changed = false, true
+			storage.SetOwnership(v, own)
 		}
 	}
 	if changed {

@@ -139,6 +139,7 @@ var steps = []func(*pass, *volume) error{
 type volume struct {
 	*corev1.PersistentVolume
 	Claim  *corev1.PersistentVolumeClaim // nil if deleted
+	own    storage.Ownership             // working copy
 	Copies []storage.VolumeReplica       // working copy of state.Replicas
 	Move   *storage.VolumeMove           // working copy of state.Move
 	state  *storage.VolumeState
@@ -219,7 +220,7 @@ func (c *Controller) read(row *state.Row) (*volume, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &volume{PersistentVolume: pv}
+	v := &volume{PersistentVolume: pv, own: storage.OwnershipOf(pv)}
 	if !storage.IsManaged(pv) || pv.Spec.ClaimRef == nil || v.owner() == "" || pv.DeletionTimestamp != nil {
 		return nil, nil
 	}
@@ -256,6 +257,7 @@ func (p *pass) write() error {
 
 func (p *pass) put(v *volume) error {
 	v.state.Replicas, v.state.Move = v.Copies, v.Move
+	storage.SetOwnership(v.PersistentVolume, v.own)
 	ops, err := object.PutVolumeState(p.Store, p.Format(), v.PersistentVolume, v.state)
 	p.ops = append(p.ops, ops...)
 	return err

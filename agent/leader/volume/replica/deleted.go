@@ -20,7 +20,7 @@ func (p *pass) moveAny(v *volume) error {
 // moveDeleted moves a deleted claim's data separately from other volumes, since no Pod uses it.
 func (p *pass) moveDeleted(v *volume) error {
 	g, draining := &group{volumes: []*volume{v}}, p.drainedByUser(v.owner())
-	if v.Annotations[storage.AnnotationVolumeNew] != "" || v.Move == nil && !draining {
+	if v.own.New || v.Move == nil && !draining {
 		v.Move = nil
 		return nil
 	}
@@ -66,6 +66,6 @@ func (v *volume) shouldSend(c storage.VolumeReplica) bool {
 	if v.Claim != nil {
 		return true
 	}
-	first := c.At.IsZero() && v.Annotations[storage.AnnotationVolumeNew] == ""
+	first := c.At.IsZero() && !v.own.New
 	return first || v.Move != nil && v.Move.To == c.Node
 }

@@ -47,21 +47,21 @@ func (p *pass) failover(v *volume) error {
 	if owner == nil || missing == nil && !owner.Lost() && !owner.Away() {
 		return nil
 	}
-	if !storage.VolumeLeased(v.PersistentVolume) {
+	if !v.own.Leased {
 		p.warnOnce(v, "FailoverImpossible", "cannot fail over automatically: the Pods that use this claim were started before "+
 			"automatic failover was enabled and may still be running on "+v.owner())
 		return nil
 	}
 	g := p.failingOver(p.moveGroup(v), v, func(other *volume) bool {
 		_, enabled := storage.FailoverAfter(other.Claim)
-		return enabled && storage.VolumeLeased(other.PersistentVolume) && other.replicated()
+		return enabled && other.own.Leased && other.replicated()
 	})
 	if g.volumes[0] != v {
 		return nil
 	}
 	for _, other := range g.volumes {
 		delay, enabled := storage.FailoverAfter(other.Claim)
-		if !enabled || !storage.VolumeLeased(other.PersistentVolume) {
+		if !enabled || !other.own.Leased {
 			p.warnOnce(v, "FailoverImpossible", "cannot fail over automatically: its Pods also use "+other.claimName()+", which does not fail over automatically")
 			return nil
 		}
@@ -123,7 +123,7 @@ func (p *pass) cached(node string) *cache.Node {
 // recorded in advance because it cannot be determined while the node is down.
 func (p *pass) recordLeased(v *volume, automatic bool) error { //nolint:revive // automatic is data, not a mode
 	leased := automatic
-	if automatic && !storage.VolumeLeased(v.PersistentVolume) && p.lacks(v) {
+	if automatic && !v.own.Leased && p.lacks(v) {
 		return nil // the node was replaced by another host with the same name
 	}
 	for _, row := range p.Store.List(object.KindPod, v.Spec.ClaimRef.Namespace, object.NodeIndex(v.owner())) {
@@ -136,7 +136,7 @@ func (p *pass) recordLeased(v *volume, automatic bool) error { //nolint:revive /
 		}
 		leased = !core.UsesVolume(pod, v.id()) || core.HasLeasedVolume(pod.Annotations) || core.PodFinished(pod)
 	}
-	storage.SetVolumeLeased(v.PersistentVolume, leased)
+	v.own.Leased = leased
 	return nil
 }
 

@@ -344,7 +344,7 @@ func TestNodeCannotClaimUnassignedVolume(t *testing.T) {
 		v := d.VolumeOf("data")
 		thief := slices.DeleteFunc([]string{"n1", "n2", "n3", "n4"}, func(n string) bool { return n == primary || n == d.Self || n == replicasOf(d.World, "data")[0].Node })[0]
 		d.mu.Lock()
-		d.byNode[thief].own[v.Name] = &volumeDir{generation: storage.VolumeGeneration(v) + 7}
+		d.byNode[thief].own[v.Name] = &volumeDir{generation: storage.OwnershipOf(v).Generation + 7}
 		d.mu.Unlock()
 		time.Sleep(time.Minute)
 		if current := d.VolumeNode("data"); current != primary {

@@ -63,9 +63,9 @@ func (c *Controller) absences(node string, places Places) map[absence]bool {
 
 // expectedOn returns the data of v that a node should have according to the store.
 func (v *volume) expectedOn(node string) (key absence, expected bool) {
-	key = absence{volume: v.id(), generation: storage.VolumeGeneration(v.PersistentVolume)}
+	key = absence{volume: v.id(), generation: v.own.Generation}
 	if node == v.owner() {
-		return key, v.Claim != nil && v.Annotations[storage.AnnotationVolumeNew] == ""
+		return key, v.Claim != nil && !v.own.New
 	}
 	c := storage.ReplicaOn(v.Copies, node)
 	if c == nil || c.At.IsZero() {

@@ -180,11 +180,11 @@ func (p *pass) moveState(g *group, requested bool) *moveState { //nolint:revive 
 	s.stuck = p.stuckDisk(first)
 	s.fromLost, s.toLost = p.isLost(first.owner()), p.isLost(first.Move.To)
 	for _, v := range g.volumes {
-		mv := moveVolume{since: v.Move.Since, empty: v.Annotations[storage.AnnotationVolumeNew] != ""}
+		mv := moveVolume{since: v.Move.Since, empty: v.own.New}
 		if c := storage.ReplicaOn(v.Copies, v.Move.To); c != nil {
 			mv.replica = *c
 		}
-		if r, ok := p.lastReport(v.id(), v.Move.To); ok && r.Generation == storage.VolumeGeneration(v.PersistentVolume) {
+		if r, ok := p.lastReport(v.id(), v.Move.To); ok && r.Generation == v.own.Generation {
 			mv.report = r
 		}
 		s.volumes = append(s.volumes, mv)
@@ -284,8 +284,7 @@ func (p *pass) finish(g *group) {
 // setOwner makes a node the owner of a volume.
 func (p *pass) setOwner(v *volume, node string) {
 	storage.SetVolumeNode(v.PersistentVolume, node)
-	storage.SetVolumeGeneration(v.PersistentVolume, storage.VolumeGeneration(v.PersistentVolume)+1)
-	storage.SetVolumeFrom(v.PersistentVolume, "")
+	v.own.Generation, v.own.Quarantined = v.own.Generation+1, ""
 	v.Move, v.state.MissingSince = nil, time.Time{}
 	v.Copies = without(v.Copies, node)
 }

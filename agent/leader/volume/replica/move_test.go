@@ -116,7 +116,7 @@ func TestOnlyOwnerCompletesMove(t *testing.T) {
 			var err error
 			if move := d.VolumeStateOf("data").Move; move != nil {
 				err = d.Leader().ReportVolumes(d.Ctx, to, []replica.Report{{
-					Volume: v.Name, Generation: storage.VolumeGeneration(v), Node: to, At: time.Now(), Stopped: true, Move: move.Since,
+					Volume: v.Name, Generation: storage.OwnershipOf(v).Generation, Node: to, At: time.Now(), Stopped: true, Move: move.Since,
 				}})
 			}
 			if err != nil {

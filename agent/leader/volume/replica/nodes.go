@@ -66,7 +66,7 @@ func (p *pass) assign() error {
 	}
 	for _, v := range p.volumes {
 		ownerEntry := storage.NodeVolume{
-			Claim: v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name, Generation: storage.VolumeGeneration(v.PersistentVolume),
+			Claim: v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name, Generation: v.own.Generation,
 			Size: v.Spec.Capacity.Storage().Value(),
 		}
 		replicaEntry := ownerEntry
@@ -81,13 +81,13 @@ func (p *pass) assign() error {
 			}
 		}
 		if len(v.state.Group) > 0 {
-			ownerEntry.Group, ownerEntry.New = v.state.Group[0], v.Annotations[storage.AnnotationVolumeNew] != ""
+			ownerEntry.Group, ownerEntry.New = v.state.Group[0], v.own.New
 		}
 		if v.Move != nil && v.Move.To != "" {
 			ownerEntry.Move = v.Move
 		}
 		p.keepQuarantined(v, assigned, replicaEntry, set)
-		ownerEntry.Quarantined = v.Annotations[storage.AnnotationVolumeFrom]
+		ownerEntry.Quarantined = v.own.Quarantined
 		set(v.owner(), v.id(), ownerEntry)
 	}
 	if err := p.removeReplicas(set); err != nil {
@@ -154,7 +154,7 @@ func (p *pass) removeReplicas(set func(node, id string, v storage.NodeVolume)) e
 			return err
 		}
 		for _, c := range recorded.Replicas {
-			set(c.Node, v.Spec.CSI.VolumeHandle, storage.NodeVolume{Generation: storage.VolumeGeneration(v), Remove: true})
+			set(c.Node, v.Spec.CSI.VolumeHandle, storage.NodeVolume{Generation: storage.OwnershipOf(v).Generation, Remove: true})
 		}
 	}
 	return nil

@@ -85,7 +85,7 @@ func (c *Controller) Placed(node string, places Places) map[string]int64 {
 			continue
 		}
 		if v, err := c.read(row); err == nil && v != nil && v.owner() != node {
-			out[id] = storage.VolumeGeneration(v.PersistentVolume)
+			out[id] = v.own.Generation
 			if changed && places.Own[id] > out[id] && !c.mayBeNewer(v, node) {
 				c.Log.Warn("ignoring a volume reported by a node that it was never assigned to", "node", node, "volume", id, "owner", v.owner())
 			}
@@ -118,9 +118,9 @@ func (c *Controller) mayBeNewer(v *volume, node string) bool {
 func (p *pass) place(v *volume) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	generation := storage.VolumeGeneration(v.PersistentVolume)
+	generation := v.own.Generation
 	if p.places[v.owner()].Own[v.id()] > 0 {
-		delete(v.Annotations, storage.AnnotationVolumeNew) // the volume's Pod may have exited before it was reported as running
+		v.own.New = false // the volume's Pod may have exited before it was reported as running
 	}
 	best, bestGeneration := "", generation
 	var quarantined []storage.QuarantinedData
@@ -152,7 +152,7 @@ func (p *pass) place(v *volume) error {
 		v.Copies = without(v.Copies, best)
 	}
 	v.Move, v.state.MissingSince = nil, time.Time{}
-	storage.SetVolumeGeneration(v.PersistentVolume, bestGeneration)
+	v.own.Generation = bestGeneration
 	return nil
 }
 
@@ -216,8 +216,7 @@ func (p *pass) recoverVolumes() error {
 		delete(found, id) // bind the volume to only one claim
 		v := storage.ProvisionedVolume{Claim: claim, Node: node, UID: p.UID(), Now: controller.Stamp(p.now)}.Object()
 		v.Name, v.Spec.CSI.VolumeHandle = id, id
-		delete(v.Annotations, storage.AnnotationVolumeNew)
-		storage.SetVolumeGeneration(v, p.places[node].Own[id])
+		storage.SetOwnership(v, storage.Ownership{Generation: p.places[node].Own[id]})
 		storage.BindClaim(claim, v)
 		for _, write := range []struct {
 			obj     object.Object

@@ -93,7 +93,7 @@ func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node 
 			text := "failed over to quarantined data because " + member.owner() + " is lost: " + sources[i].text()
 			p.setOwner(member, node)
 			if sources[i].quarantined != nil {
-				storage.SetVolumeFrom(member.PersistentVolume, sources[i].quarantined.Name)
+				member.own.Quarantined = sources[i].quarantined.Name
 			}
 			p.event(member, "Warning", "FailedOver", text)
 		}

@@ -33,7 +33,7 @@ func nodeVolume(w *leadertest.World, node, claim string) (v storage.NodeVolume, 
 func reportReplica(w *leadertest.World, claim string, r replica.Report) {
 	w.T.Helper()
 	v := w.VolumeOf(claim)
-	r.Volume, r.Generation = v.Name, storage.VolumeGeneration(v)
+	r.Volume, r.Generation = v.Name, storage.OwnershipOf(v).Generation
 	if err := w.Leader().ReportVolumes(w.Ctx, storage.VolumeNode(v), []replica.Report{r}); err != nil {
 		w.T.Fatal(err)
 	}

@@ -76,7 +76,7 @@ func (c *Controller) report(ctx context.Context, node string, reports []Report) 
 			}
 			volumes[r.Volume] = v
 		}
-		if v == nil || v.id() != r.Volume || v.owner() != node || storage.VolumeGeneration(v.PersistentVolume) != r.Generation {
+		if v == nil || v.id() != r.Volume || v.owner() != node || v.own.Generation != r.Generation {
 			continue // the owner has changed
 		}
 		replica := storage.ReplicaOn(v.Copies, r.Node)

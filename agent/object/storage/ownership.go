@@ -1,0 +1,63 @@
+package storage
+
+import (
+	"strconv"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// An Ownership describes the data of a managed PersistentVolume on the node that owns the volume.
+type Ownership struct {
+	// Generation starts at 1 and increases with each change of owner. Data on disk with a lower
+	// generation was written by an earlier owner.
+	Generation int64
+	// New is true until a container has been started with the volume. A node may create the
+	// volume's directory only while it is true.
+	New bool
+	// Leased is true if every Pod that may write to the volume runs under a lease. Only then can
+	// the volume fail over without confirmation from a user.
+	Leased bool
+	// Quarantined names the owner's QuarantinedData from which the volume resumes. If it is empty,
+	// the volume resumes from its replica.
+	Quarantined string
+}
+
+// The annotations that store an Ownership. Use OwnershipOf and SetOwnership to access them.
+const (
+	AnnotationVolumeGeneration = "skein.dev/volume-generation"
+	AnnotationVolumeNew        = "skein.dev/volume-new"
+	AnnotationVolumeLeased     = "skein.dev/volume-leased"
+	AnnotationVolumeFrom       = "skein.dev/volume-from-aside"
+)
+
+// OwnershipOf returns the Ownership of a volume.
+func OwnershipOf(v *corev1.PersistentVolume) Ownership {
+	generation, err := strconv.ParseInt(v.Annotations[AnnotationVolumeGeneration], 10, 64)
+	if err != nil {
+		generation = 1
+	}
+	return Ownership{
+		Generation: max(1, generation), New: v.Annotations[AnnotationVolumeNew] != "",
+		Leased: v.Annotations[AnnotationVolumeLeased] == "true", Quarantined: v.Annotations[AnnotationVolumeFrom],
+	}
+}
+
+// SetOwnership stores the fields of o that differ from the volume's Ownership.
+func SetOwnership(v *corev1.PersistentVolume, o Ownership) {
+	old := OwnershipOf(v)
+	store := func(annotation, value string, changed, present bool) {
+		if changed && present {
+			metav1.SetMetaDataAnnotation(&v.ObjectMeta, annotation, value)
+		} else if changed {
+			delete(v.Annotations, annotation)
+		}
+	}
+	store(AnnotationVolumeGeneration, strconv.FormatInt(o.Generation, 10), o.Generation != old.Generation, true)
+	store(AnnotationVolumeNew, "true", o.New != old.New, o.New)
+	store(AnnotationVolumeLeased, "true", o.Leased != old.Leased, o.Leased)
+	store(AnnotationVolumeFrom, o.Quarantined, o.Quarantined != old.Quarantined, o.Quarantined != "")
+}
+
+// SetVolumeNode makes a node the owner of a volume.
+func SetVolumeNode(v *corev1.PersistentVolume, node string) { v.Spec.NodeAffinity = OnNode(node) }
