@@ -142,8 +142,8 @@ var bugs = []bug{
 		"agent/volume/copy/job.go", "				j.copier.reports.add(true, j.stopped...)\n",
 		"				if !BUG {\n					j.copier.reports.add(true, j.stopped...)\n				}\n",
 	}}},
-	{name: "Pods with automatic failover get no lease", seed: 4, edits: []edit{{
-		"agent/leader/volume/binding/leased.go", "v.Leased, leased = true, true", "v.Leased, leased = v.Leased || !BUG, true",
+	{name: "Pods with automatic failover get no lease", test: "TestVolumesFailOverAutomatically", edits: []edit{{
+		"agent/leader/volume/binding/binding.go", "bound.Leased = automatic && ", "bound.Leased = !BUG && automatic && ",
 	}}},
 	{name: "the volumes of a Pod are replicated without a common freeze", seed: 2, edits: []edit{{
 		"agent/volume/copy/copy.go", "replication.Group{Freeze: freezer,", "replication.Group{Freeze: plantedIf(BUG, nil, freezer),",

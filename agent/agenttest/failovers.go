@@ -87,6 +87,10 @@ func (c *Cluster) failOver(random *rand.Rand) {
 	if victim == nil || len(c.up()) < len(c.machines) {
 		return
 	}
+	c.failOverFrom(victim, random)
+}
+
+func (c *Cluster) failOverFrom(victim *Machine, random *rand.Rand) {
 	switch mode := random.IntN(4); {
 	case c.autoFailover && mode == 0: // the node keeps running, so its Pods must be fenced
 		c.isolate(victim)

@@ -3,6 +3,7 @@ package agenttest
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -67,6 +68,31 @@ func TestMoveSurvivesLeaderFailureAfterFinalSync(t *testing.T) {
 			return ""
 		})
 		c.eventually(time.Minute, "the cluster is healthy", c.settled)
+	})
+}
+
+// A seed skips its failover trial if no volume has a replica at that point.
+func TestVolumesFailOverAutomatically(t *testing.T) {
+	t.Parallel()
+	inCluster(t, 3, func(c *Cluster) {
+		c.autoFailover = true
+		c.applyStatefulSet(1)
+		victim := c.machines[1]
+		if !c.eventually(time.Minute, "the cluster is healthy", c.settled) || !c.eventually(10*time.Minute, "both volumes of a Pod have replicas", func() string {
+			if n := len(c.replicatedVolumes(victim)); n < 2 {
+				return fmt.Sprintf("%s has %d replicated volumes", victim.Name, n)
+			}
+			return ""
+		}) {
+			return
+		}
+		before := c.replicatedVolumes(victim)
+		c.failOverFrom(victim, rand.New(rand.NewPCG(1, 0)))
+		for _, v := range allVolumes(c.stores.latest()) {
+			if v.Name == before[0].Name && storage.OwnershipOf(v.PersistentVolume).Generation <= storage.OwnershipOf(before[0]).Generation {
+				c.fail("%s has not failed over", v.Spec.ClaimRef.Name)
+			}
+		}
 	})
 }
 
