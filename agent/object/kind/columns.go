@@ -59,6 +59,9 @@ type Column struct {
 	Cell func(Object, *TableOptions) string
 }
 
+// UndeclaredBoolean is the type of a column with boolean cells that Kubernetes declares as strings.
+const UndeclaredBoolean = "undeclared boolean"
+
 // ColumnOf defines a column for both "skein get" and the Kubernetes API. For a kind of Kubernetes,
 // the latter must have Kubernetes' columns in Kubernetes' order, because k9s and scripts depend on
 // them.

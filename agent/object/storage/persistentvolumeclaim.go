@@ -2,7 +2,6 @@ package storage
 
 import (
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -81,51 +80,4 @@ func immutableClaim(next, old *corev1.PersistentVolumeClaim, p *schema.Problems)
 			p.Hint("spec."+f.name, hint, "cannot be changed on an existing claim")
 		}
 	}
-}
-
-var claimColumns = []kind.ColumnOf[corev1.PersistentVolumeClaim]{
-	{Name: "NAME", Cell: func(c *corev1.PersistentVolumeClaim, _ *kind.TableOptions) string { return c.Name }},
-	{Name: "STATUS", Cell: func(c *corev1.PersistentVolumeClaim, _ *kind.TableOptions) string {
-		if c.DeletionTimestamp != nil {
-			return "Terminating"
-		}
-		return string(c.Status.Phase)
-	}},
-	{Name: "VOLUME", Cell: func(c *corev1.PersistentVolumeClaim, _ *kind.TableOptions) string {
-		return kind.OrNone(c.Spec.VolumeName)
-	}},
-	{Name: "CAPACITY", Cell: func(c *corev1.PersistentVolumeClaim, _ *kind.TableOptions) string {
-		size, ok := c.Status.Capacity[corev1.ResourceStorage]
-		if !ok {
-			return kind.None
-		}
-		return size.String()
-	}},
-	{Name: "ACCESS MODES", Cell: func(c *corev1.PersistentVolumeClaim, _ *kind.TableOptions) string {
-		return accessModes(c.Spec.AccessModes)
-	}},
-	{Name: "STORAGECLASS", Cell: func(c *corev1.PersistentVolumeClaim, _ *kind.TableOptions) string {
-		if c.Spec.StorageClassName == nil {
-			return kind.None
-		}
-		return kind.OrNone(*c.Spec.StorageClassName)
-	}},
-	{Name: kind.ColumnAge, Cell: func(c *corev1.PersistentVolumeClaim, _ *kind.TableOptions) string {
-		return kind.Stamp(c.CreationTimestamp.Time)
-	}},
-}
-
-var shortModes = map[corev1.PersistentVolumeAccessMode]string{
-	corev1.ReadWriteOnce: "RWO", corev1.ReadWriteOncePod: "RWOP", corev1.ReadWriteMany: "RWX", corev1.ReadOnlyMany: "ROX",
-}
-
-// accessModes abbreviates access modes as kubectl does.
-func accessModes(modes []corev1.PersistentVolumeAccessMode) string {
-	var out []string
-	for _, m := range modes {
-		if short := shortModes[m]; !slices.Contains(out, short) {
-			out = append(out, short)
-		}
-	}
-	return strings.Join(out, ",")
 }

@@ -104,27 +104,6 @@ func IsDefault(c *storagev1.StorageClass) bool {
 	return c.Annotations[AnnotationDefaultClass] == "true" || c.Annotations["storageclass.beta.kubernetes.io/is-default-class"] == "true"
 }
 
-var classColumns = []kind.ColumnOf[storagev1.StorageClass]{
-	{Name: "NAME", Cell: func(c *storagev1.StorageClass, _ *kind.TableOptions) string {
-		if IsDefault(c) {
-			return c.Name + " (default)"
-		}
-		return c.Name
-	}},
-	{Name: "PROVISIONER", Cell: func(c *storagev1.StorageClass, _ *kind.TableOptions) string { return c.Provisioner }},
-	{Name: "RECLAIMPOLICY", Cell: func(c *storagev1.StorageClass, _ *kind.TableOptions) string { return string(*c.ReclaimPolicy) }},
-	{Name: "VOLUMEBINDINGMODE", Cell: func(c *storagev1.StorageClass, _ *kind.TableOptions) string { return string(*c.VolumeBindingMode) }},
-	{Name: "ALLOWVOLUMEEXPANSION", Cell: func(c *storagev1.StorageClass, _ *kind.TableOptions) string {
-		if AllowsExpansion(c) {
-			return "true"
-		}
-		return "false"
-	}},
-	{Name: kind.ColumnAge, Cell: func(c *storagev1.StorageClass, _ *kind.TableOptions) string {
-		return kind.Stamp(c.CreationTimestamp.Time)
-	}},
-}
-
 // AllowsExpansion reports whether claims of a class can be expanded. A nil class allows it.
 func AllowsExpansion(c *storagev1.StorageClass) bool {
 	return c == nil || c.AllowVolumeExpansion == nil || *c.AllowVolumeExpansion

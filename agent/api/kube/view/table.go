@@ -14,9 +14,6 @@ import (
 	"github.com/skein-dev/skein/agent/object/kind"
 )
 
-// undeclaredBoolean is the type of a column with boolean cells that Kubernetes declares as strings.
-const undeclaredBoolean = "undeclared boolean"
-
 // text returns a column for a table that no descriptor defines.
 func text[T object.Object](name string, cell func(T) string) kind.Column {
 	return kind.Column{Name: name, Cell: func(obj object.Object, _ *kind.TableOptions) string { return cell(obj.(T)) }}
@@ -31,7 +28,7 @@ func table(columns ...kind.Column) func([]runtime.Object) (*metav1.Table, error)
 		out := &metav1.Table{Rows: make([]metav1.TableRow, len(objs))}
 		for _, c := range columns {
 			d := metav1.TableColumnDefinition{Name: c.Name, Type: c.Type}
-			if c.Type == "" || c.Type == undeclaredBoolean {
+			if c.Type == "" || c.Type == kind.UndeclaredBoolean {
 				d.Type = "string"
 			}
 			if c.Name == "Name" {
@@ -56,7 +53,7 @@ func table(columns ...kind.Column) func([]runtime.Object) (*metav1.Table, error)
 // cellValue converts the text of a cell to the type of its column.
 func cellValue(columnType, cell string) any {
 	switch columnType {
-	case kind.Boolean, undeclaredBoolean:
+	case kind.Boolean, kind.UndeclaredBoolean:
 		return cell == "true"
 	case kind.Integer:
 		if n, err := strconv.ParseInt(cell, 10, 64); err == nil {
@@ -68,9 +65,6 @@ func cellValue(columnType, cell string) any {
 
 // tableOf returns the table of a kind. For skein's own kinds, the age is the last column.
 func tableOf(k *object.Kind) func([]runtime.Object) (*metav1.Table, error) {
-	if columns := storageColumns(k); columns != nil {
-		return table(columns...)
-	}
 	if k.APIVersion != object.Group {
 		return table(k.KubernetesColumns...)
 	}
