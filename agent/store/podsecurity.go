@@ -181,19 +181,19 @@ func (s *Store) InactivePodSecurity() (out []*corev1.Namespace) {
 	return out
 }
 
-// ActivatePodSecurity makes the enforce label of a namespace take effect. It reports whether the
-// label was inactive.
-func (s *Store) ActivatePodSecurity(ctx context.Context, by Writer, key state.Key) (changed bool, err error) {
+// ActivatePodSecurity makes the enforce label of a namespace take effect. The action is
+// manifest.Configured if the label was inactive.
+func (s *Store) ActivatePodSecurity(ctx context.Context, by Writer, key state.Key) (Result, error) {
 	name := key.Name
 	key = state.Key{Kind: object.KindNamespace, Name: name}
 	if !s.enforcesPodSecurity() {
-		return false, errorf(Refused, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
+		return Result{}, errorf(Refused, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
 			"Pod Security labels cannot be activated while a node is down or runs an older version%s", nothingChanged)
 	}
 	if err := by.can(changePodPolicy(name)); err != nil {
-		return false, err
+		return Result{}, err
 	}
-	result, err := s.Change(ctx, by.From(FromActivation), Options{}, Change{Key: key, MustExist: true, Edit: func(live object.Object) (object.Object, error) {
+	return s.Change(ctx, by.From(FromActivation), Options{}, Change{Key: key, MustExist: true, Edit: func(live object.Object) (object.Object, error) {
 		ns := live.(*corev1.Namespace)
 		if !podsecurity.AwaitsActivation(ns) && !podsecurity.IsActive(ns) {
 			return nil, errorf(Invalid, "set it to privileged, baseline or restricted", "namespace %q has no valid label %s", name, podsecurity.LabelEnforce)
@@ -201,7 +201,6 @@ func (s *Store) ActivatePodSecurity(ctx context.Context, by Writer, key state.Ke
 		podsecurity.SetActive(ns, true)
 		return ns, nil
 	}})
-	return result.Action == manifest.Configured, err
 }
 
 // warnPodSecurity warns about a Pod or template that violates the namespace's warn or enforce level.

@@ -136,8 +136,8 @@ func TestOldPodSecurityLabelsOnlyWarn(t *testing.T) {
 				if _, err := s.ActivatePodSecurity(t.Context(), Writer{Can: editor(errors.New("denied"))}, opsKey); err == nil {
 					t.Error("an editor activated the label")
 				}
-				if changed, err := s.ActivatePodSecurity(t.Context(), admin, opsKey); !changed || err != nil {
-					t.Fatalf("ActivatePodSecurity() = %t, %v", changed, err)
+				if result, err := s.ActivatePodSecurity(t.Context(), admin, opsKey); result.Action != "configured" || err != nil {
+					t.Fatalf("ActivatePodSecurity() = %q, %v", result.Action, err)
 				}
 				wantApply(t, s, admin, opsPod("b", tt.spec), tt.after)
 

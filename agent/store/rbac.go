@@ -133,14 +133,14 @@ func checkEscalation(by Writer, key state.Key, override authz.Attributes, rules 
 	return errorf(Forbidden, hint, "%s is attempting to grant RBAC permissions not currently held: %s%s", describeKey(key), strings.Join(list, ", "), nothingChanged)
 }
 
-// ActivateBinding makes a binding that an earlier release stored take effect. It reports whether
-// the binding was inactive.
-func (s *Store) ActivateBinding(ctx context.Context, by Writer, key state.Key) (changed bool, err error) {
+// ActivateBinding makes a binding that an earlier release stored take effect. The action is
+// manifest.Configured if the binding was inactive.
+func (s *Store) ActivateBinding(ctx context.Context, by Writer, key state.Key) (Result, error) {
 	if !s.enforcesBindings() {
-		return false, errorf(Refused, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
+		return Result{}, errorf(Refused, `upgrade all nodes (run "skein get nodes -o wide" to see their versions)`,
 			"bindings cannot be activated while a node is down or runs an older version%s", nothingChanged)
 	}
-	result, err := s.Change(ctx, by.From(FromActivation), Options{}, Change{Key: key, MustExist: true, Edit: func(live object.Object) (object.Object, error) {
+	return s.Change(ctx, by.From(FromActivation), Options{}, Change{Key: key, MustExist: true, Edit: func(live object.Object) (object.Object, error) {
 		b, ok := authz.BindingOf(live)
 		if !ok {
 			return nil, errorf(Invalid, "", "%s is not a RoleBinding or ClusterRoleBinding", describeKey(key))
@@ -150,7 +150,6 @@ func (s *Store) ActivateBinding(ctx context.Context, by Writer, key state.Key) (
 		}
 		return live, nil
 	}})
-	return result.Action == manifest.Configured, err
 }
 
 // warnInactiveBinding warns about an applied binding that grants nothing.

@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/podsecurity"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -137,11 +138,11 @@ func (c *ClusterHandler) ActivateBindings(ctx context.Context, req *skeinv1.Acti
 		if key.Kind == object.KindNamespace {
 			activate = c.Store.ActivatePodSecurity
 		}
-		changed, err := activate(ctx, c.Writer(ctx), key)
+		result, err := activate(ctx, c.Writer(ctx), key)
 		if c.AuditResult(ctx, authz.OnKey("activate", key), err); err != nil {
 			return nil, err
 		}
-		if changed {
+		if out.Warnings = append(out.Warnings, result.Warnings...); result.Action == manifest.Configured {
 			out.Activated = append(out.Activated, backend.RefOf(key))
 		}
 	}

@@ -151,7 +151,7 @@ func (r *handler) ChangeRollout(ctx context.Context, req *skeinv1.ChangeRolloutR
 	if err != nil {
 		return nil, err
 	}
-	out.Applied = backend.AppliedOne(done)
+	out.Applied, out.Warnings = backend.AppliedOne(done), done.Warnings
 	return out, nil
 }
 

@@ -49,6 +49,7 @@ func activate(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	s.Warn(resp.GetWarnings())
 	for _, ref := range resp.GetActivated() {
 		fmt.Fprintln(s.Stdout, textutil.Sanitize(ref.GetKind()+"/"+ref.GetName()+" activated"))
 	}

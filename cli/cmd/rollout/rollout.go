@@ -322,6 +322,7 @@ func changeRollout(s *cmdutil.Session, change skeinv1.RolloutChange) cli.ActionF
 		if err != nil {
 			return err
 		}
+		s.Warn(resp.GetWarnings())
 		fmt.Fprintf(s.Text(), "%s %s%s\n", textutil.Sanitize(resource.FormatRef(resp.GetApplied().GetObject())), textutil.Sanitize(s.Qualify(resp.GetMessage())), cmdutil.DryRunNote(c))
 		if rolledBack {
 			fmt.Fprintln(s.Stderr, textutil.Sanitize(s.Qualify(fmt.Sprintf("no rollout was started, because the current template of %s was already rolled back; see "+

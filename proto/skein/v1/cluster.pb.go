@@ -3203,6 +3203,7 @@ type ActivateBindingsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Activated     []*ObjectRef           `protobuf:"bytes,1,rep,name=activated,proto3" json:"activated,omitempty"`
 	Inactive      []*InactiveBinding     `protobuf:"bytes,2,rep,name=inactive,proto3" json:"inactive,omitempty"`
+	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"` // from admission webhooks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3247,6 +3248,13 @@ func (x *ActivateBindingsResponse) GetActivated() []*ObjectRef {
 func (x *ActivateBindingsResponse) GetInactive() []*InactiveBinding {
 	if x != nil {
 		return x.Inactive
+	}
+	return nil
+}
+
+func (x *ActivateBindingsResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -4520,10 +4528,11 @@ const file_skein_v1_cluster_proto_rawDesc = "" +
 	"\tnamespace\x18\x06 \x01(\tR\tnamespace\"\\\n" +
 	"\x17ActivateBindingsRequest\x12/\n" +
 	"\bbindings\x18\x01 \x03(\v2\x13.skein.v1.ObjectRefR\bbindings\x12\x10\n" +
-	"\x03all\x18\x02 \x01(\bR\x03all\"\x84\x01\n" +
+	"\x03all\x18\x02 \x01(\bR\x03all\"\xa0\x01\n" +
 	"\x18ActivateBindingsResponse\x121\n" +
 	"\tactivated\x18\x01 \x03(\v2\x13.skein.v1.ObjectRefR\tactivated\x125\n" +
-	"\binactive\x18\x02 \x03(\v2\x19.skein.v1.InactiveBindingR\binactive\"X\n" +
+	"\binactive\x18\x02 \x03(\v2\x19.skein.v1.InactiveBindingR\binactive\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"X\n" +
 	"\x0fInactiveBinding\x12-\n" +
 	"\abinding\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\abinding\x12\x16\n" +
 	"\x06grants\x18\x02 \x01(\tR\x06grants\"t\n" +

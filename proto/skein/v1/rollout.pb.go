@@ -358,8 +358,9 @@ func (x *ChangeRolloutRequest) GetDryRun() *ChangeRolloutRequest {
 
 type ChangeRolloutResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Applied       *Applied               `protobuf:"bytes,1,opt,name=applied,proto3" json:"applied,omitempty"` // for use with Await
-	Message       string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"` // describes the action, such as "back to revision 2"
+	Applied       *Applied               `protobuf:"bytes,1,opt,name=applied,proto3" json:"applied,omitempty"`   // for use with Await
+	Message       string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`   // describes the action, such as "back to revision 2"
+	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"` // from admission webhooks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -408,6 +409,13 @@ func (x *ChangeRolloutResponse) GetMessage() string {
 	return ""
 }
 
+func (x *ChangeRolloutResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 var File_skein_v1_rollout_proto protoreflect.FileDescriptor
 
 const file_skein_v1_rollout_proto_rawDesc = "" +
@@ -430,10 +438,11 @@ const file_skein_v1_rollout_proto_rawDesc = "" +
 	"\x06change\x18\x02 \x01(\x0e2\x17.skein.v1.RolloutChangeR\x06change\x12\x1f\n" +
 	"\vto_revision\x18\x03 \x01(\x03R\n" +
 	"toRevision\x127\n" +
-	"\adry_run\x18\x04 \x01(\v2\x1e.skein.v1.ChangeRolloutRequestR\x06dryRun\"^\n" +
+	"\adry_run\x18\x04 \x01(\v2\x1e.skein.v1.ChangeRolloutRequestR\x06dryRun\"z\n" +
 	"\x15ChangeRolloutResponse\x12+\n" +
 	"\aapplied\x18\x01 \x01(\v2\x11.skein.v1.AppliedR\aapplied\x12\x18\n" +
-	"\amessage\x18\x02 \x01(\tR\amessage*\xb3\x01\n" +
+	"\amessage\x18\x02 \x01(\tR\amessage\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings*\xb3\x01\n" +
 	"\rRolloutChange\x12\x1e\n" +
 	"\x1aROLLOUT_CHANGE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ROLLOUT_CHANGE_UNDO\x10\x01\x12\x18\n" +
