@@ -222,7 +222,12 @@ func (p *proxy) handle(ctx context.Context, client net.Conn) {
 	defer context.AfterFunc(ctx, func() { _ = client.Close(); _ = agent.Close() })()
 	var monitors sync.WaitGroup
 	if p.target == nil {
-		monitors.Go(func() { p.health.monitor(ctx, l, n, cancel) })
+		monitors.Go(func() {
+			p.health.monitor(ctx, l, n, agent, func() {
+				p.log.Warn("closing connection", "node", n.Name, "err", errUnresponsive)
+				cancel()
+			})
+		})
 	}
 	var copies sync.WaitGroup
 	copies.Go(func() { pipe(agent, client) })

@@ -3,8 +3,11 @@ package lab
 import (
 	"context"
 	"errors"
+	"net"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Health checks of agents. A successful dial proves nothing: the kernel still accepts connections
@@ -57,14 +60,41 @@ func (h *healthChecker) healthy(ctx context.Context, l *Lab, n *node) bool {
 
 // monitor calls onFailure when the agent of n fails two consecutive checks. It returns after that,
 // or when ctx is done.
-func (h *healthChecker) monitor(ctx context.Context, l *Lab, n *node, onFailure func()) {
+//
+// On an overloaded host, checks time out although the agent is running. A check therefore also
+// passes if the agent has sent data on conn since the previous check. conn may be nil.
+func (h *healthChecker) monitor(ctx context.Context, l *Lab, n *node, conn net.Conn, onFailure func()) {
+	received := bytesReceived(conn)
 	for missed := 0; missed < 2; {
 		if !sleep(ctx, h.interval) {
 			return
 		}
-		if missed++; h.healthy(ctx, l, n) {
+		healthy, before := h.healthy(ctx, l, n), received
+		received = bytesReceived(conn)
+		if missed++; healthy || received > before {
 			missed = 0
 		}
 	}
-	onFailure()
+	if ctx.Err() == nil {
+		onFailure()
+	}
+}
+
+// bytesReceived returns how many bytes the kernel has received on conn, including those that have
+// not been read yet. It returns 0 unless conn is an open TCP connection.
+func bytesReceived(conn net.Conn) (n uint64) {
+	tcp, ok := conn.(*net.TCPConn)
+	if !ok {
+		return 0
+	}
+	raw, err := tcp.SyscallConn()
+	if err != nil {
+		return 0
+	}
+	_ = raw.Control(func(fd uintptr) { // fails only if conn is closed
+		if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+			n = info.Bytes_received
+		}
+	})
+	return n
 }

@@ -149,7 +149,7 @@ func watchForwards[T any, P interface {
 	defer cancel()
 	client, closeClient := l.client(n)
 	defer closeClient()
-	wg.Go(func() { newHealthChecker().monitor(ctx, l, n, cancel) })
+	wg.Go(func() { newHealthChecker().monitor(ctx, l, n, nil, cancel) })
 	stream, err := client.Watch(ctx, &skeinv1.GetRequest{Kind: kind, AllNamespaces: true, Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
 		return err

@@ -186,8 +186,59 @@ func TestHealthCheckerDetectsHungAgent(t *testing.T) {
 		t.Error("an unresponsive agent is reported as healthy")
 	}
 	failed := make(chan struct{})
-	go v.monitor(t.Context(), l, l.Nodes[0], func() { close(failed) })
+	go v.monitor(t.Context(), l, l.Nodes[0], nil, func() { close(failed) })
 	<-failed // monitor must report the failure
+}
+
+// An agent that fails its health checks keeps a connection for as long as it sends data on it.
+func TestHealthCheckerKeepsActiveConnection(t *testing.T) {
+	l := &Lab{dir: t.TempDir(), state: state{Nodes: []*node{{Name: "n1"}}}}
+	ln, err := net.Listen("tcp4", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = ln.Close() }()
+	conn, err := net.Dial("tcp4", ln.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = conn.Close() }()
+	agent, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = agent.Close() }()
+
+	// All checks fail. During the first few, the agent sends a byte on the connection.
+	const active = 5
+	var checks atomic.Int32
+	if err := os.MkdirAll(l.nodeDir(l.Nodes[0]), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	socket, err := net.Listen("unix", l.socket(l.Nodes[0]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if checks.Add(1) <= active {
+			if _, err := agent.Write([]byte{0}); err != nil {
+				t.Error(err)
+			} else if _, err := conn.Read(make([]byte, 1)); err != nil {
+				t.Error(err)
+			}
+		}
+		w.WriteHeader(http.StatusServiceUnavailable)
+	})}
+	go func() { _ = server.Serve(socket) }()
+	defer func() { _ = server.Close() }()
+
+	h := newHealthChecker()
+	h.timeout, h.interval = time.Minute, healthCacheTTL
+	failedAt := int32(0)
+	h.monitor(t.Context(), l, l.Nodes[0], conn, func() { failedAt = checks.Load() })
+	if want := int32(active + 2); failedAt != want {
+		t.Errorf("the connection failed after %d checks, want %d", failedAt, want)
+	}
 }
 
 func TestPublisherRetriesBusyPort(t *testing.T) {
