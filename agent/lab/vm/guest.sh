@@ -427,6 +427,9 @@ copies() {
 	local volumes=/run/skein/lab/default/*/data/persistent
 	install -m 0755 $in/bin/skeind $in/bin/skein /usr/local/bin/
 	check "copy: two nodes start" skeind lab up --nodes 2
+	# With equal weights, the Pod takes half of the emulated CPU, and the other half is too slow for
+	# two agents to replicate a volume and answer each other's probes.
+	check "copy: the agents get ten times the Pods' CPU weight" systemctl set-property --runtime system.slice CPUWeight=1000
 	busybox_image $state/busybox.tar
 	check "copy: an image is imported" skein image import $state/busybox.tar
 	counter >$state/counter.yaml
@@ -454,6 +457,7 @@ copies() {
 	done
 	{ skein events; tail -n 60 /run/skein/lab/*/*/agent.log; } >/dev/console 2>&1
 	check "copy: down" skeind lab down
+	systemctl set-property --runtime system.slice CPUWeight=100
 }
 
 # claimed NAME OPTIONS prints a PersistentVolume on the VM's NFS server, and a claim bound to it.
