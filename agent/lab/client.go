@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -50,13 +51,18 @@ func (l *Lab) responds(ctx context.Context, n *node) bool {
 	return err == nil
 }
 
-// createToken creates a token, retrying until there is a leader. It tries each node in turn,
-// because root is an administrator only on voters. It gives up if a process in watch exits.
+// createToken creates a token, retrying until there is a leader. It tries each member in turn,
+// because root is an administrator only on voters. watch holds the agents that are creating the
+// cluster. They get as much time as joining agents, and createToken gives up if one of them exits.
 func (l *Lab) createToken(ctx context.Context, role string, watch ...*launch) (*skeinv1.CreateTokenResponse, error) {
 	req := &skeinv1.CreateTokenRequest{Role: role, Description: "lab " + l.Name}
 	var res *skeinv1.CreateTokenResponse
 	var lastErr error
-	done := poll(ctx, startTimeout, func() bool {
+	timeout := startTimeout
+	if len(watch) > 0 {
+		timeout = joinTimeout
+	}
+	done := poll(ctx, timeout, func() bool {
 		for _, w := range watch {
 			if w.exited() {
 				lastErr = l.startError(ctx, w)
@@ -64,7 +70,8 @@ func (l *Lab) createToken(ctx context.Context, role string, watch ...*launch) (*
 			}
 		}
 		for _, n := range l.Nodes {
-			if !n.Joined && len(watch) == 0 || l.removed(n) {
+			starting := slices.ContainsFunc(watch, func(w *launch) bool { return w.node == n })
+			if !n.Joined && !starting || l.removed(n) {
 				continue
 			}
 			res, lastErr = call(ctx, l, n, func(ctx context.Context, c skeinv1connect.ClusterServiceClient) (*skeinv1.CreateTokenResponse, error) {

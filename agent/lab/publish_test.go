@@ -89,6 +89,11 @@ type watchAgent struct {
 	changes chan *skeinv1.WatchResponse
 	watches atomic.Int32
 	hung    atomic.Bool // never respond to health checks
+	token   string
+}
+
+func (c *watchAgent) CreateToken(context.Context, *skeinv1.CreateTokenRequest) (*skeinv1.CreateTokenResponse, error) {
+	return &skeinv1.CreateTokenResponse{Token: c.token}, nil
 }
 
 func (c *watchAgent) Version(ctx context.Context, _ *skeinv1.VersionRequest) (*skeinv1.VersionResponse, error) {
