@@ -1,0 +1,45 @@
+package mirrorstate
+
+import "time"
+
+// Limits on a volume's size.
+const (
+	MinSize = 16 << 20 // a smaller ext4 has no useful space beside its journal
+	MaxSize = 16 << 40
+)
+
+// A Status is what a node knows about its copy of a volume. Only the Record in Raft says whether
+// the copy is current.
+type Status struct {
+	// Record is the newest record that the copy has stored.
+	Record Record `json:"record"`
+	// Blank is true if the copy has never received the volume's data, or has lost it.
+	Blank bool `json:"blank,omitempty"`
+	// Partial is true if a resync has changed the copy and has not finished. If the copy is not in
+	// sync, its file system is then unusable.
+	Partial bool `json:"partial,omitempty"`
+	// Failed is true if the copy cannot be opened, read or written. Problem has the cause.
+	Failed  bool   `json:"failed,omitempty"`
+	Problem string `json:"problem,omitempty"`
+
+	// The remaining fields are set only by the primary.
+
+	// Epoch is the epoch in which the primary serves I/O, or 0 while it does not.
+	Epoch     uint64        `json:"epoch,omitempty"`
+	Size      int64         `json:"size,omitempty"` // of the device
+	Mirrors   []Mirror      `json:"mirrors,omitempty"`
+	Flushes   uint64        `json:"flushes,omitempty"`   // completed in this epoch
+	FlushTime time.Duration `json:"flushTime,omitempty"` // their total duration
+}
+
+// A Mirror is the primary's view of another copy. Its counters start at zero in each epoch.
+type Mirror struct {
+	Node string `json:"node"`
+	// Remaining is the number of bytes that the running resync has yet to compare, out of Total.
+	Remaining int64 `json:"remaining,omitempty"`
+	Total     int64 `json:"total,omitempty"`
+	Sent      int64 `json:"sent,omitempty"` // bytes that resyncs and scrubs have sent
+	// Repaired is the number of bytes that scrubs found to differ.
+	Repaired int64  `json:"repaired,omitempty"`
+	Problem  string `json:"problem,omitempty"` // why the mirror is not connected
+}
