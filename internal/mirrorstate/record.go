@@ -150,8 +150,12 @@ func (r Record) HandOver(image string) (Record, bool) {
 }
 
 // Force makes a member the primary although it may lack acknowledged writes. The other members get
-// new image IDs, because their data no longer belongs to the volume's history.
+// new image IDs, because their data no longer belongs to the volume's history. Force changes
+// nothing unless the image is a member.
 func (r Record) Force(image string, newID func() string) Record {
+	if r.Member(image).Image == "" {
+		return r
+	}
 	r = r.next()
 	r.Epoch, r.Primary, r.Term, r.Lost, r.Released = r.Epoch+1, image, "", "", false
 	for i, m := range r.Members {
@@ -162,8 +166,11 @@ func (r Record) Force(image string, newID func() string) Record {
 	return r
 }
 
-// Add adds a member, which is not in sync.
+// Add adds a member, which is not in sync. It changes nothing if the image or the node is a member.
 func (r Record) Add(image, node string) Record {
+	if r.Member(image).Image != "" || r.On(node).Image != "" {
+		return r
+	}
 	r = r.next()
 	r.Members = append(r.Members, Member{Image: image, Node: node})
 	return r

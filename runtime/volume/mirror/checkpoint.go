@@ -47,31 +47,45 @@ func (p *primary) checkpoint() {
 	img.writing.Lock()
 	keep := p.recent.grown(img.size())
 	p.recent = nil
-	p.mu.Lock()
-	before, ok := p.syncedStreams()
-	if ok = ok && !bytes.Equal(img.dirty.intersect(keep), img.dirty); ok {
-		p.written++ // forces a flush, whose reply shows that the previous checkpoint has arrived
-	}
-	p.mu.Unlock()
+	due := !bytes.Equal(img.dirty.intersect(keep), img.dirty)
 	img.writing.Unlock()
-	if !ok || p.flush(func(m *peer) bool { return slices.Contains(before, m.stream) }) != nil {
-		return
+	p.mu.Lock()
+	streams, ok := p.syncedStreams()
+	// A Blank copy may lead an unformatted volume, and its number must not be behind.
+	ok = ok && p.record.Formatted
+	p.mu.Unlock()
+	// The first step clears nothing. A disk that is restored to a state without the cleared writes
+	// is therefore two steps behind.
+	if due && ok && p.advance(streams, nil) {
+		p.advance(streams, keep)
 	}
+}
 
+// advance increases the checkpoint number of all members, and clears the bits that keep lacks. It
+// returns false unless the streams are still those of all members.
+func (p *primary) advance(streams []*stream, keep bitmap) bool {
+	img := p.image
+	p.mu.Lock()
+	p.written++ // forces a flush, whose reply shows that the previous step has arrived
+	p.mu.Unlock()
+	if p.flush(func(m *peer) bool { return slices.Contains(streams, m.stream) }) != nil {
+		return false
+	}
+	p.mu.Lock()
+	current, ok := p.syncedStreams()
+	p.mu.Unlock()
+	if !ok || !slices.Equal(streams, current) || img.save(func(next *Meta) { next.Checkpoint++ }) != nil {
+		return false
+	}
 	img.writing.Lock()
 	defer img.writing.Unlock()
-	p.mu.Lock()
-	after, ok := p.syncedStreams()
-	p.mu.Unlock()
-	if !ok || !slices.Equal(before, after) || p.ctx.Err() != nil {
-		return
-	}
-	if img.save(func(next *Meta) { next.Checkpoint++ }) != nil || img.settle(keep.union(p.recent)) != nil {
-		return
+	if img.settle(keep.union(p.recent)) != nil {
+		return false
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, s := range after {
+	for _, s := range streams {
 		s.send(frame{op: opSettle, a: img.meta.Load().Checkpoint, b: stageSynced, data: newBitmap(s.size).union(img.dirty)})
 	}
+	return true
 }

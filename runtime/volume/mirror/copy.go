@@ -80,15 +80,14 @@ type Copy struct {
 	primary     *primary
 	secondary   *secondary
 	roleChanged chan struct{}
-	// granted is when this copy last granted a lease, or may have before a restart.
-	granted time.Duration
+	grants      grants
 }
 
 // New returns the Copy that is the member of record on cfg.Node. Call Run to start it.
 func New(cfg Config, record mirrorstate.Record) *Copy {
 	return &Copy{
 		cfg: cfg, log: cfg.Logger.With("volume", cfg.Volume), wake: notify.New(),
-		offered: record, roleChanged: make(chan struct{}), granted: cfg.Now(),
+		offered: record, roleChanged: make(chan struct{}), grants: grants{last: cfg.Now()},
 	}
 }
 

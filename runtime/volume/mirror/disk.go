@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -20,7 +21,8 @@ type Disk interface {
 	Open(name string) (File, error)
 	// ReadFile returns fs.ErrNotExist if the file does not exist.
 	ReadFile(name string) ([]byte, error)
-	// WriteFile replaces a file atomically and durably.
+	// WriteFile replaces a file atomically and durably. From the third time on, it works on a full
+	// disk.
 	WriteFile(name string, data []byte) error
 }
 
@@ -45,11 +47,34 @@ type File interface {
 type Dir string
 
 func (d Dir) ReadFile(name string) ([]byte, error) {
-	return os.ReadFile(filepath.Join(string(d), name))
+	// WriteFile reuses the previous version, so a slow reader can see a mixture.
+	for previous := []byte(nil); ; {
+		data, err := os.ReadFile(filepath.Join(string(d), name))
+		if err != nil || bytes.Equal(data, previous) {
+			return data, err
+		}
+		previous = data
+	}
 }
 
+// WriteFile overwrites the previous version and exchanges the two, which needs no free space.
 func (d Dir) WriteFile(name string, data []byte) error {
-	return atomicfile.Write(filepath.Join(string(d), name), data)
+	path := filepath.Join(string(d), name)
+	spare, err := os.OpenFile(path+".spare", os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = spare.Write(data)
+	if err := errors.Join(err, spare.Truncate(int64(len(data))), spare.Sync(), spare.Close()); err != nil {
+		return err
+	}
+	// The exchange fails for the first version, and on some file systems.
+	if unix.Renameat2(unix.AT_FDCWD, spare.Name(), unix.AT_FDCWD, path, unix.RENAME_EXCHANGE) != nil {
+		if err := os.Rename(spare.Name(), path); err != nil {
+			return err
+		}
+	}
+	return atomicfile.SyncDir(string(d))
 }
 
 func (d Dir) Open(name string) (File, error) {
@@ -118,6 +143,10 @@ func (f *osFile) ReadAt(p []byte, off int64) (int, error) {
 }
 
 func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
+	// A write would extend a truncated file, whose holes would then read as zeros.
+	if err := f.checkIntact(); err != nil {
+		return 0, err
+	}
 	defer f.account(len(p))
 	n, err := f.File.WriteAt(p, off)
 	if err == nil && n >= largeWrite {
@@ -129,15 +158,26 @@ func (f *osFile) WriteAt(p []byte, off int64) (int, error) {
 func (f *osFile) Size() int64 { return f.size.Load() }
 
 func (f *osFile) Sync() error {
+	if err := f.control("sync", unix.Fdatasync); err != nil {
+		return err
+	}
+	return f.checkIntact()
+}
+
+func (f *osFile) checkIntact() error {
 	var st unix.Stat_t
-	err := f.control("sync", func(fd int) error { return errors.Join(unix.Fdatasync(fd), unix.Fstat(fd, &st)) })
-	if err == nil && (st.Nlink == 0 || st.Size < f.Size()) {
+	size := f.Size()
+	err := f.control("stat", func(fd int) error { return unix.Fstat(fd, &st) })
+	if err == nil && (st.Nlink == 0 || st.Size < size) {
 		return fmt.Errorf("%s was deleted or truncated", f.Name())
 	}
 	return err
 }
 
 func (f *osFile) Reserve(size int64) error {
+	if err := f.checkIntact(); err != nil {
+		return err
+	}
 	err := f.control("reserve space for", func(fd int) error {
 		var st unix.Statfs_t
 		// A failed allocation would leave the disk full until it is undone.
@@ -160,7 +200,7 @@ func (f *osFile) Reserve(size int64) error {
 }
 
 func (f *osFile) Zero(off, n int64) error {
-	return f.control("zero", func(fd int) error {
+	err := f.control("zero", func(fd int) error {
 		err := unix.Fallocate(fd, unix.FALLOC_FL_ZERO_RANGE|unix.FALLOC_FL_KEEP_SIZE, off, n)
 		if !errors.Is(err, unix.EOPNOTSUPP) {
 			return err
@@ -173,6 +213,15 @@ func (f *osFile) Zero(off, n int64) error {
 		}
 		return nil
 	})
+	if !errors.Is(err, unix.EOPNOTSUPP) {
+		return err
+	}
+	for end := off + n; off < end; off += blockSize {
+		if _, err := f.WriteAt(zeros[:min(blockSize, end-off)], off); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (f *osFile) NextData(off int64) (next int64) {
@@ -181,7 +230,7 @@ func (f *osFile) NextData(off int64) (next int64) {
 		return err
 	})
 	switch {
-	case errors.Is(err, unix.ENXIO):
+	case errors.Is(err, unix.ENXIO) && f.checkIntact() == nil: // lost data must not pass for zeros
 		return max(off, f.Size())
 	case err != nil:
 		return off

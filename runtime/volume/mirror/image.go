@@ -29,8 +29,8 @@ type Meta struct {
 	// Blank and Partial are described at [mirrorstate.Status].
 	Blank   bool `json:"blank,omitempty"`
 	Partial bool `json:"partial,omitempty"`
-	// Checkpoint counts the times that all members have cleared their bitmaps together. Members
-	// differ by at most one, unless a disk was restored from a snapshot.
+	// Checkpoint increases twice whenever all members clear their bitmaps together. Members differ
+	// by at most one, unless a disk was restored from a snapshot.
 	Checkpoint uint64             `json:"checkpoint,omitempty"`
 	Scrubbed   time.Time          `json:"scrubbed,omitzero"`
 	Record     mirrorstate.Record `json:"record"`
@@ -70,12 +70,15 @@ type image struct {
 	writing lock
 	dirty   bitmap
 
+	syncing lock // guards syncErr
+	syncErr error
+
 	saving lock // serializes changes to meta
 	meta   atomic.Pointer[Meta]
 }
 
 func openImage(d Disk, fail func(error)) (_ *image, err error) {
-	m := &image{disk: d, fail: fail, writing: newLock(), saving: newLock()}
+	m := &image{disk: d, fail: fail, writing: newLock(), syncing: newLock(), saving: newLock()}
 	if m.data, err = d.Open(ImageFile); err != nil {
 		return nil, err
 	}
@@ -218,7 +221,16 @@ func (m *image) read(p []byte, off int64) error {
 	return nil
 }
 
-func (m *image) sync() error { return m.check(m.data.Sync()) }
+// sync makes the data durable. The kernel reports lost writes to only one caller, so syncs take turns
+// and the first error is final.
+func (m *image) sync() error {
+	m.syncing.Lock()
+	defer m.syncing.Unlock()
+	if m.syncErr == nil {
+		m.syncErr = m.data.Sync()
+	}
+	return m.check(m.syncErr)
+}
 
 // settle clears the bits that keep lacks. The data of those regions must be durable.
 func (m *image) settle(keep bitmap) error {

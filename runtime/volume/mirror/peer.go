@@ -26,7 +26,7 @@ type peer struct {
 
 	leaseUntil time.Duration
 	silent     bool // a lease request is unanswered, since silentSince
-	// behindSince is when the mirror last had a synced stream.
+	// behindSince is when the mirror last had a stream that completed a flush.
 	silentSince, behindSince time.Duration
 
 	stream  *stream // nil while it is not connected
@@ -71,7 +71,8 @@ func (m *peer) review(now time.Duration) (include bool) {
 	if m.inSync {
 		return !lost && (m.hasSynced() || now-m.behindSince < stallTimeout)
 	}
-	healthy := m.ready && m.hasSynced() && m.leaseUntil > now+leaseDuration/2
+	// A mirror whose disk cannot complete one flush must not delay the others.
+	healthy := m.ready && m.hasSynced() && m.flushed > 0 && m.leaseUntil > now+leaseDuration/2
 	switch {
 	case healthy && !m.joining:
 		// Flushes that completed before now did not wait for the mirror.
@@ -108,7 +109,7 @@ func (m *peer) keepConnected(ctx context.Context, use func(context.Context) erro
 }
 
 // connect opens a connection, which is closed when ctx is done.
-func (m *peer) connect(ctx context.Context, lease bool) (conn net.Conn, h Hello, w welcome, err error) {
+func (m *peer) connect(ctx context.Context, lease bool) (_ net.Conn, h Hello, w welcome, _ error) {
 	m.mu.Lock()
 	h = Hello{
 		Version: version, Volume: m.copy.cfg.Volume, Generation: m.record.Generation, Epoch: m.epoch, From: m.self, To: m.image,
@@ -117,7 +118,8 @@ func (m *peer) connect(ctx context.Context, lease bool) (conn net.Conn, h Hello,
 	m.mu.Unlock()
 	dialCtx, cancel := context.WithTimeout(ctx, leaseDuration)
 	defer cancel()
-	if conn, err = m.copy.cfg.Dial(dialCtx, m.node); err != nil {
+	conn, err := m.copy.cfg.Dial(dialCtx, m.node)
+	if err != nil {
 		return nil, h, w, err
 	}
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
@@ -147,6 +149,11 @@ func (m *peer) renewLease(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	m.mu.Lock()
+	if m.stream != nil {
+		m.stream.probe() // the mirror may have restarted, which an idle connection does not reveal
+	}
+	m.mu.Unlock()
 	for r := (frameReader{Reader: conn}); ; {
 		m.mu.Lock()
 		sent := m.copy.cfg.Now()

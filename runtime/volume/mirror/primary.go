@@ -144,9 +144,9 @@ func (p *primary) describe(s *mirrorstate.Status) {
 func (p *primary) run() {
 	defer p.copy.wake.Notify()
 	defer close(p.done)
-	epoch, released := p.claim()
+	epoch, notBefore := p.claim()
 	if epoch != 0 {
-		p.tasks.Go(func() { p.start(epoch, released) })
+		p.tasks.Go(func() { p.start(epoch, notBefore) })
 		p.steer(epoch)
 		if err := p.copy.cfg.Lease(epoch, 0); err != nil {
 			p.copy.log.Warn("cannot end the lease early", "err", err)
@@ -155,7 +155,8 @@ func (p *primary) run() {
 	}
 	p.change(func() {}) // update starts no tasks after this
 	p.tasks.Wait()
-	p.image.writing.Lock() // a write that is in progress
+	p.image.writing.Lock() // waits for a write that is in progress
+	p.recent = nil
 	p.image.writing.Unlock()
 	if errors.Is(context.Cause(p.ctx), errRolledBack) {
 		_ = p.image.reset(p.self) // an error closes the image
@@ -163,20 +164,21 @@ func (p *primary) run() {
 }
 
 // claim starts a new epoch, which invalidates any proposal of an earlier primary that is still in
-// flight. It returns 0 if the role ends first. released is true if no other node can have a lease.
-func (p *primary) claim() (epoch uint64, released bool) {
-	released = true
+// flight. It returns 0 if the role ends first. Another node may have a lease until notBefore.
+func (p *primary) claim() (epoch uint64, notBefore time.Duration) {
 	for p.ctx.Err() == nil {
 		p.mu.Lock()
 		epoch, r := p.epoch, p.record
 		p.mu.Unlock()
 		if epoch != 0 {
-			return epoch, released
+			return epoch, notBefore
 		}
-		released = released && (r.Released || !r.Formatted)
+		p.copy.mu.Lock()
+		notBefore = max(notBefore, p.copy.grants.expiry(r))
+		p.copy.mu.Unlock()
 		p.propose(r, slices.DeleteFunc(r.InSync(), func(image string) bool { return image == r.Lost }), false)
 	}
-	return 0, false
+	return 0, 0
 }
 
 // propose sends a proposal. It returns when there is a newer record, or when it is time to retry.
@@ -207,17 +209,12 @@ func (p *primary) await(done func() bool) bool {
 }
 
 // start opens the device for I/O, and then takes checkpoints.
-func (p *primary) start(epoch uint64, released bool) {
-	if p.image.meta.Load().Blank && p.image.save(func(next *Meta) { next.Blank = false }) != nil {
+func (p *primary) start(epoch uint64, notBefore time.Duration) {
+	if p.image.meta.Load().Blank && p.image.save(func(next *Meta) { next.Blank, next.Scrubbed = false, time.Now() }) != nil {
 		return
 	}
-	if !released {
-		p.copy.mu.Lock()
-		wait := p.copy.granted + leaseWait - p.copy.cfg.Now()
-		p.copy.mu.Unlock()
-		if !sleep(p.ctx, wait) {
-			return
-		}
+	if !sleep(p.ctx, notBefore-p.copy.cfg.Now()) {
+		return
 	}
 	// The copies may differ in writes that were never flushed. The file system must not build on
 	// those before every mirror that is in sync has them.

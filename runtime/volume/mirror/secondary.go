@@ -23,8 +23,8 @@ type secondary struct {
 	conns  sync.WaitGroup
 
 	mu      sync.Mutex
-	current net.Conn // the newest data connection
-	turn    lock     // held by the data connection that may change the image
+	abandon context.CancelFunc // ends the newest data connection
+	turn    lock               // held by the data connection that may change the image
 }
 
 func newSecondary(ctx context.Context, c *Copy, img *image, record mirrorstate.Record, self string) *secondary {
@@ -52,7 +52,7 @@ func (s *secondary) grantLeases(conn net.Conn) error {
 			return fmt.Errorf("%w: a frame of type %d on a lease connection", errProtocol, f.op)
 		}
 		s.copy.mu.Lock()
-		s.copy.granted = s.copy.cfg.Now()
+		s.copy.grants.add(s.record, s.copy.cfg.Now())
 		s.copy.mu.Unlock()
 		if err := writeFrame(conn, frame{op: opPong}); err != nil {
 			return err
@@ -65,20 +65,26 @@ const progressInterval = 256 << 10
 
 // receive applies the primary's stream, strictly in order.
 func (s *secondary) receive(conn net.Conn, h Hello) error {
+	ctx, cancel := context.WithCancel(s.ctx)
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	s.mu.Lock()
-	previous := s.current
-	s.current = conn
-	s.mu.Unlock()
-	if previous != nil {
-		_ = previous.Close() // the primary has abandoned it
+	if s.abandon != nil {
+		s.abandon()
 	}
-	s.turn.Lock()
-	defer s.turn.Unlock()
+	s.abandon = cancel
+	s.mu.Unlock()
+	select {
+	case s.turn <- struct{}{}:
+		defer s.turn.Unlock()
+	case <-ctx.Done(): // connections must not pile up behind a disk that hangs
+		return ctx.Err()
+	}
 	if err := s.welcome(conn, h); err != nil {
 		return err
 	}
 	in := receiver{secondary: s, size: h.Size}
-	for r := (frameReader{Reader: bufio.NewReaderSize(conn, 32<<10)}); s.ctx.Err() == nil; {
+	for r := (frameReader{Reader: bufio.NewReaderSize(conn, 32<<10)}); ctx.Err() == nil; {
 		f, err := r.next()
 		if err != nil {
 			return err
@@ -168,8 +174,10 @@ func (r *receiver) settle(f frame) error {
 		return err
 	}
 	keep := bitmap(f.data)
-	for region := regions(r.size); region < min(8*len(keep), regions(r.image.size())); region++ {
-		keep.set(region) // this copy has grown before the primary
+	if size := r.image.size(); size > r.size { // this copy has grown before the primary
+		for region := int(r.size / regionSize); region < min(8*len(keep), regions(size)); region++ {
+			keep.set(region)
+		}
 	}
 	r.image.writing.Lock()
 	err := r.image.settle(keep)

@@ -51,7 +51,7 @@ func (s *stream) close(cause error) {
 	if m := s.peer; m.stream == s {
 		if now := m.copy.cfg.Now(); errors.Is(cause, errStalled) {
 			m.behindSince = now - stallTimeout // flushes have waited long enough
-		} else if s.synced {
+		} else if m.flushed > 0 {
 			m.behindSince = now
 		}
 		m.stream, m.status.Remaining, m.status.Total = nil, 0, 0
@@ -95,6 +95,13 @@ func (s *stream) requestFlush() {
 	if written := s.peer.written; s.synced && s.requested < written {
 		s.requested = written
 		s.enqueue(frame{op: opFlush, a: written})
+	}
+}
+
+// probe makes the stream fail if the mirror has lost its end. The caller holds the mutex.
+func (s *stream) probe() {
+	if s.synced && s.pending == 0 {
+		s.enqueue(frame{op: opFlush, a: s.requested})
 	}
 }
 
@@ -151,13 +158,15 @@ func (s *stream) handle(f frame) error {
 	defer m.mu.Unlock()
 	s.heard = m.copy.cfg.Now()
 	switch {
+	case m.stream != s && s.ctx.Err() != nil: // flushed may already describe the next stream
+		return context.Cause(s.ctx)
 	case f.op == opProgress:
 		return nil
 	case s.pending == 0:
 	case f.op == opFlushed && f.a <= s.requested:
 		s.pending, m.flushed = s.pending-1, max(m.flushed, f.a)
 		m.progress.Broadcast()
-		if m.joining {
+		if !m.inSync {
 			m.wake.Notify()
 		}
 		return nil

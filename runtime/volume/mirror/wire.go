@@ -143,7 +143,8 @@ type welcome struct {
 
 // ReadHello reads the first message of a connection that another node has opened.
 func ReadHello(conn net.Conn) (h Hello, err error) {
-	return h, readMessage(conn, opHello, &h)
+	err = readMessage(conn, opHello, &h)
+	return h, err
 }
 
 // Refuse answers a Hello for which there is no Copy.
