@@ -84,8 +84,11 @@ func (p *primary) advance(streams []*stream, keep bitmap) bool {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, s := range streams {
-		s.send(frame{op: opSettle, a: img.meta.Load().Checkpoint, b: stageSynced, data: newBitmap(s.size).union(img.dirty)})
+	// A mirror that has reconnected meanwhile may have received the previous number.
+	for _, m := range slices.Clone(p.peers) { // send releases the mutex
+		if s := m.stream; m.hasSynced() {
+			s.send(frame{op: opSettle, a: img.meta.Load().Checkpoint, b: stageSynced, data: newBitmap(s.size).union(img.dirty)})
+		}
 	}
 	return true
 }

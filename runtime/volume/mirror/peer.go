@@ -63,9 +63,12 @@ var (
 // review applies the timeouts, and reports whether the mirror should be in sync.
 func (m *peer) review(now time.Duration) (include bool) {
 	lost := m.silent && now-m.silentSince >= lostTimeout
-	if s := m.stream; s != nil && lost {
+	switch s := m.stream; {
+	case s == nil:
+	// On a slow link, a resync itself delays lease requests. It continues while no I/O waits for it.
+	case lost && (m.required() || s.synced || len(s.queue) >= maxQueued):
 		s.close(errSilent)
-	} else if s != nil && s.pending > 0 && now-s.heard >= stallTimeout {
+	case s.pending > 0 && now-s.heard >= stallTimeout:
 		s.close(errStalled)
 	}
 	if m.inSync {

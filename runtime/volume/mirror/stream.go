@@ -99,11 +99,7 @@ func (s *stream) requestFlush() {
 }
 
 // probe makes the stream fail if the mirror has lost its end. The caller holds the mutex.
-func (s *stream) probe() {
-	if s.synced && s.pending == 0 {
-		s.enqueue(frame{op: opFlush, a: s.requested})
-	}
-}
+func (s *stream) probe() { s.enqueue(frame{op: opFlush, a: s.requested}) }
 
 // transmit sends the queued frames until the stream ends.
 func (s *stream) transmit() error {
