@@ -1,0 +1,111 @@
+package mirrorstate
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// serving returns a record whose primary is a. The mirror b is in sync, and c is not.
+func serving() Record {
+	return Record{
+		Generation: 1, Revision: 7, Epoch: 3, Primary: "a", Term: "t", Size: MinSize, Formatted: true,
+		Members: []Member{{"a", "n1", true}, {"b", "n2", true}, {"c", "n3", false}},
+	}
+}
+
+func TestTransitions(t *testing.T) {
+	t.Parallel()
+	accept := func(term string, inSync ...string) func(Record) Record {
+		return func(r Record) Record {
+			r, _ = r.Accept("n1", Proposal{Generation: 1, Revision: 7, Term: term, InSync: inSync})
+			return r
+		}
+	}
+	move := func(change func(Record, string) (Record, bool), image string) func(Record) Record {
+		return func(r Record) Record {
+			next, ok := change(r, image)
+			if ok != next.After(r) {
+				t.Errorf("moving to %s returned %v with %+v", image, ok, next)
+			}
+			return next
+		}
+	}
+	newID := func() string { return "new" }
+	for name, tc := range map[string]struct {
+		change func(Record) Record
+		want   func(*Record) // nil if the record must not change
+	}{
+		"the primary changes the set": {accept("t", "a", "c"), func(r *Record) { r.Members[1].InSync, r.Members[2].InSync = false, true }},
+		"the primary starts again":    {accept("u", "a", "b"), func(r *Record) { r.Epoch, r.Term = 4, "u" }},
+		"promote":                     {move(Record.Promote, "b"), func(r *Record) { r.Epoch, r.Primary, r.Term, r.Lost = 4, "b", "", "a" }},
+		"promote a stale copy":        {move(Record.Promote, "c"), nil},
+		"promote the primary":         {move(Record.Promote, "a"), nil},
+		"promote an unknown image":    {move(Record.Promote, ""), nil},
+		"hand over":                   {move(Record.HandOver, "b"), func(r *Record) { r.Epoch, r.Primary, r.Term, r.Released = 4, "b", "", true }},
+		"hand over to a stale copy":   {move(Record.HandOver, "c"), nil},
+		"force": {func(r Record) Record { return r.Force("c", newID) }, func(r *Record) {
+			r.Epoch, r.Primary, r.Term, r.Members = 4, "c", "", []Member{{"new", "n1", false}, {"new", "n2", false}, {"c", "n3", true}}
+		}},
+		"force an unknown image": {func(r Record) Record { return r.Force("d", newID) }, nil},
+		"add":                    {func(r Record) Record { return r.Add("d", "n4") }, func(r *Record) { r.Members = append(r.Members, Member{"d", "n4", false}) }},
+		"add a node twice":       {func(r Record) Record { return r.Add("d", "n2") }, nil},
+		"add an image twice":     {func(r Record) Record { return r.Add("b", "n4") }, nil},
+		"remove":                 {func(r Record) Record { return r.Remove("b") }, func(r *Record) { r.Members = slices.Delete(r.Members, 1, 2) }},
+		"remove the primary":     {func(r Record) Record { return r.Remove("a") }, func(*Record) {}},
+		"grow":                   {func(r Record) Record { return r.Grow(2 * MinSize) }, func(r *Record) { r.Size = 2 * MinSize }},
+		"shrink":                 {func(r Record) Record { return r.Grow(1) }, nil},
+		"confirm":                {func(r Record) Record { return r.Confirm(2) }, func(r *Record) { r.Generation = 2 }},
+	} {
+		before, want := serving(), serving()
+		if tc.want != nil {
+			want.Revision++
+			tc.want(&want)
+		}
+		if diff := cmp.Diff(want, tc.change(before)); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", name, diff)
+		}
+		if !cmp.Equal(before, serving()) {
+			t.Errorf("%s modified the original", name)
+		}
+	}
+}
+
+func TestAcceptRejectsProposals(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		node     string
+		proposal Proposal
+		want     error
+	}{
+		"old revision":        {"n1", Proposal{Generation: 1, Revision: 6, Term: "t", InSync: []string{"a"}}, ErrConflict},
+		"old generation":      {"n1", Proposal{Revision: 7, Term: "t", InSync: []string{"a"}}, ErrConflict},
+		"from a mirror":       {"n2", Proposal{Generation: 1, Revision: 7, Term: "t", InSync: []string{"a", "b"}}, ErrInvalid},
+		"without a term":      {"n1", Proposal{Generation: 1, Revision: 7, InSync: []string{"a"}}, ErrInvalid},
+		"without the primary": {"n1", Proposal{Generation: 1, Revision: 7, Term: "t", InSync: []string{"b"}}, ErrInvalid},
+	} {
+		if got, err := serving().Accept(tc.node, tc.proposal); !errors.Is(err, tc.want) || !cmp.Equal(got, serving()) {
+			t.Errorf("%s: got %+v, %v; want no change and %v", name, got, err, tc.want)
+		}
+	}
+}
+
+func TestReleaseCoversOneMove(t *testing.T) {
+	t.Parallel()
+	moved, _ := serving().HandOver("b")
+	promoted, _ := moved.Promote("a")
+	started, err := moved.Accept("n2", Proposal{Generation: 1, Revision: moved.Revision, Term: "u", InSync: moved.InSync()})
+	if promoted.Released || started.Released || err != nil {
+		t.Errorf("after a promotion: %+v; after a start: %+v, %v", promoted, started, err)
+	}
+}
+
+func TestLaterGenerationIsNewer(t *testing.T) {
+	t.Parallel()
+	old, recovered := serving(), Record{Generation: 2, Revision: 1}
+	if !recovered.After(old) || old.After(recovered) || old.After(old) {
+		t.Error("records are not ordered by generation first")
+	}
+}

@@ -1,0 +1,112 @@
+package mirror_test
+
+import (
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// A bug is a deliberate defect that the simulation must find. It replaces text that occurs exactly
+// once in a file. In the new text, BUG is true if the bug is enabled; otherwise the code must behave
+// as before. All bugs are compiled into one test binary.
+type bug struct{ name, file, old, planted string }
+
+var bugs = []bug{
+	{"a flush does not wait for a mirror", "device.go", "m.flushed < target && wait(m)", "!BUG && m.flushed < target && wait(m)"},
+	{"a flush does not sync the primary", "device.go", "	err := p.image.sync()\n", "	var err error\n	if !BUG {\n		err = p.image.sync()\n	}\n"},
+	{"a mirror acknowledges a flush without a sync", "secondary.go", "		r.unreported = 0\n", "		r.unreported = 0\n		if BUG {\n			return frame{op: opFlushed, a: f.a}, nil\n		}\n"},
+	{"a failed sync is ignored", "image.go", "	return m.check(m.syncErr)\n", "	if BUG {\n		m.syncErr = nil\n	}\n	return m.check(m.syncErr)\n"},
+	{"a new primary does not wait for the lease", "primary.go", "if !sleep(p.ctx, notBefore-", "if !BUG && !sleep(p.ctx, notBefore-"},
+	{"a move ignores the leases of earlier epochs", "grants.go", "	case !r.Formatted:", "	case BUG && r.Released, !r.Formatted:"},
+	{"the Pods need only the last mirror's lease", "primary.go", "			if m.required() {\n", "			if m.required() {\n				if BUG {\n					until = Forever\n				}\n"},
+	{"a bit is not durable before the write", "image.go", "		if err := m.storeRange(first/8, last/8+1); err != nil {", "		if BUG {\n			_, _ = m.bits.WriteAt(m.dirty, 0)\n		} else if err := m.storeRange(first/8, last/8+1); err != nil {"},
+	{"the bitmap is cleared without a flush", "checkpoint.go", "	if p.flush(func", "	if !BUG && p.flush(func"},
+	{"the bitmap is cleared while a member is absent", "checkpoint.go", "		if !m.hasSynced() {\n", "		if !m.hasSynced() {\n			if BUG {\n				continue\n			}\n"},
+	{"a resync ignores the mirror's bitmap", "resync.go", "	img.writing.Lock()\n	todo := ", "	if BUG {\n		w.Dirty = nil\n	}\n	img.writing.Lock()\n	todo := "},
+	{"flushes do not wait for a join that is in doubt", "peer.go", "m.joining && !m.record.After(m.proposed)", "!BUG && m.joining && !m.record.After(m.proposed)"},
+	{"a mirror accepts an old epoch", "secondary.go", "	return self == s.self && ", "	return BUG && self == s.self && r.Primary != self && r.Primary != s.record.Primary || self == s.self && "},
+	{"the device opens before the copies are reconciled", "primary.go", "	if p.flush((*peer).required) != nil {\n", "	if BUG {\n		p.change(func() { p.written = 0 })\n	}\n	if p.flush((*peer).required) != nil {\n"},
+	{"a Blank copy leads", "copy.go", "case !img.meta.Load().Blank || ", "case BUG || !img.meta.Load().Blank || "},
+	{"a truncated image is not detected", "image.go", "	case m.data.Size() < meta.Size:", "	case BUG && m.data.Size() < meta.Size:\n		return m.data.Reserve(meta.Size)\n	case m.data.Size() < meta.Size:"},
+	{"a restored primary is not detected", "peer.go", "	if !w.Blank && w.Checkpoint", "	if !BUG && !w.Blank && w.Checkpoint"},
+}
+
+const bugVariable = "SKEIN_PLANTED_BUG"
+
+// plantAll returns the changed and added files by name.
+func plantAll(t *testing.T) map[string]string {
+	t.Helper()
+	files := map[string]string{"planted.go": fmt.Sprintf("package mirror\nimport \"os\"\nvar plantedBug = os.Getenv(%q)\n", bugVariable)}
+	for _, b := range bugs {
+		if files[b.file] == "" {
+			data, err := os.ReadFile(b.file)
+			must(t, err)
+			files[b.file] = string(data)
+		}
+		if n := strings.Count(files[b.file], b.old); n != 1 {
+			t.Fatalf("plant %q: %q occurs %d times in %s, want once", b.name, b.old, n, b.file)
+		}
+		files[b.file] = strings.Replace(files[b.file], b.old, strings.ReplaceAll(b.planted, "BUG", fmt.Sprintf("(plantedBug == %q)", b.name)), 1)
+	}
+	return files
+}
+
+func TestPlantedBugsStillApply(t *testing.T) {
+	t.Parallel()
+	plantAll(t)
+}
+
+var (
+	plantFlag = flag.Bool("plant", false, "build the simulation with the planted bugs and check that it finds each")
+	violation = regexp.MustCompile(`violation: .*`)
+)
+
+// TestPlantedBugsAreFound runs only with -plant, as in "make sim-bugs".
+func TestPlantedBugsAreFound(t *testing.T) {
+	t.Parallel()
+	if !*plantFlag {
+		t.Skip("needs -plant")
+	}
+	dir, replace := t.TempDir(), map[string]string{}
+	for name, text := range plantAll(t) {
+		path, err := filepath.Abs(name)
+		replace[path] = filepath.Join(dir, name)
+		must(t, err, os.WriteFile(replace[path], []byte(text), 0o600))
+	}
+	overlay, program := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "simulation")
+	body, err := json.Marshal(map[string]any{"Replace": replace})
+	must(t, err, os.WriteFile(overlay, body, 0o600))
+	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-trimpath", "-overlay", overlay, "-o", program).CombinedOutput(); err != nil {
+		t.Fatalf("build with planted bugs: %v\n%s", err, out)
+	}
+	simulate := func(t *testing.T, bug string, seed int) ([]byte, error) {
+		cmd := exec.CommandContext(t.Context(), program, "-test.run=^TestSimulation$", "-test.timeout=1m", fmt.Sprint("-seed=", seed))
+		cmd.Env = append(cmd.Environ(), bugVariable+"="+bug)
+		return cmd.CombinedOutput()
+	}
+	if out, err := simulate(t, "", 1); err != nil {
+		t.Fatalf("seed 1 fails with no bug enabled: %v\n%s", err, out)
+	}
+	for _, b := range bugs {
+		t.Run(b.name, func(t *testing.T) {
+			t.Parallel()
+			for seed := 1; seed <= 200; seed++ {
+				out, err := simulate(t, b.name, seed)
+				if _, exited := errors.AsType[*exec.ExitError](err); exited && violation.Match(out) {
+					t.Logf("found by seed %d: %.200s", seed, violation.Find(out))
+					return
+				} else if err != nil {
+					t.Fatalf("seed %d failed without a violation: %v\n%s", seed, err, out)
+				}
+			}
+			t.Error("no seed found the bug")
+		})
+	}
+}

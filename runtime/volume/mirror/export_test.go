@@ -1,0 +1,64 @@
+package mirror
+
+import (
+	"encoding/json"
+	"net"
+	"testing"
+	"time"
+)
+
+// Age moves the last scrub of a copy that is not running into the past.
+func Age(t *testing.T, d Disk, by time.Duration) {
+	t.Helper()
+	meta, _ := ReadMeta(d)
+	meta.Scrubbed = meta.Scrubbed.Add(-by)
+	body, _ := json.Marshal(meta)
+	if err := d.WriteFile(metaFile, body); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Greet sends a Hello and returns the refusal, if there is one.
+func Greet(conn net.Conn, h Hello) (refusal string, err error) {
+	if err := writeMessage(conn, opHello, h); err != nil {
+		return "", err
+	}
+	var w welcome
+	err = readMessage(conn, opWelcome, &w)
+	return w.Refusal, err
+}
+
+func encode(frames ...frame) (out []byte) {
+	for _, f := range frames {
+		out = f.append(out)
+	}
+	return out
+}
+
+// Requests returns streams that a primary might send to a mirror, as seeds for fuzzing.
+func Requests(size uint64) [][]byte {
+	return [][]byte{
+		encode(frame{op: opWrite, a: 5, data: []byte("data")}, frame{op: opZero, a: 1, b: 9000}, frame{op: opSum}, frame{op: opPing},
+			frame{op: opSettle, b: stageSynced, data: []byte{1}}, frame{op: opFlush, a: 1}),
+		encode(frame{op: opWrite, a: size - 1, data: []byte("data")}),
+		encode(frame{op: opWrite, a: 1<<64 - 1, data: []byte("data")}),
+		encode(frame{op: opZero, a: size - 1, b: 1<<64 - 1}),
+		encode(frame{op: opZero, a: size, b: 1}),
+		encode(frame{op: opSum, a: 1 << 62}),
+		encode(frame{op: opSettle, b: stageScrubbed}),
+	}
+}
+
+// Replies returns streams that a mirror might send to a primary, as seeds for fuzzing.
+func Replies() [][]byte {
+	greeting := func(body string) frame { return frame{op: opWelcome, data: []byte(body)} }
+	ok, sums := greeting(`{"dirty":"AQ==","allocated":"AQ=="}`), frame{op: opSums, data: make([]byte, 8*blocksPerRegion)}
+	return [][]byte{
+		encode(ok, sums, frame{op: opProgress}, frame{op: opFlushed, a: 1}),
+		encode(ok, frame{op: opSums, data: []byte{1}}),
+		encode(ok, frame{op: opFlushed, a: 1 << 60}, frame{op: opPong}),
+		encode(greeting(`{"dirty":"////","allocated":"////","sinceScrub":-1}`), sums, sums, sums, sums, sums, sums),
+		encode(greeting(`{"dirty":""}`)),
+		encode(greeting(`{"refusal":"no"}`)),
+	}
+}

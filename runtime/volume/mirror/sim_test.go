@@ -1,0 +1,223 @@
+package mirror_test
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/internal/testtier"
+	"github.com/skein-dev/skein/runtime/volume/mirror"
+)
+
+var (
+	seedFlag  = flag.Uint64("seed", 0, "run only this seed of the simulation")
+	seedsFlag = flag.Uint64("seeds", 0, "run this many seeds of the simulation")
+)
+
+// TestSimulation injects random faults while the model checks every read, flush and lease. A seed
+// fixes the random numbers but not the order of goroutines, so a failure may need -count to recur.
+func TestSimulation(t *testing.T) {
+	t.Parallel()
+	first, last := uint64(1), testtier.Size[uint64](3, 16, 1000)
+	if *seedFlag != 0 {
+		first, last = *seedFlag, *seedFlag
+	} else if *seedsFlag != 0 {
+		last = *seedsFlag
+	}
+	for seed := first; seed <= last; seed++ {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			t.Parallel()
+			run(t, options{seed: seed, copies: 2 + int(seed%2), pace: 100 * time.Millisecond}, func(c *cluster) {
+				if seed%4 > 0 { // otherwise faults also hit the first start
+					c.awaitHealthy()
+				}
+				for range 40 {
+					c.injectFault()
+					c.sleep(c.upTo([]time.Duration{20 * time.Millisecond, time.Second, 3 * time.Second, 6 * time.Second}[c.intN(4)]))
+				}
+				c.finish()
+			})
+		})
+	}
+}
+
+func (c *cluster) anyMember() *node {
+	members := c.record().Members
+	return c.node(members[c.intN(len(members))].Node)
+}
+
+func (c *cluster) injectFault() {
+	n, other := c.anyMember(), c.anyMember()
+	faults := []struct {
+		name   string
+		weight int
+		inject func()
+	}{
+		{"heal", 22, c.heal},
+		{"power loss", 4, func() { c.powerOff(n) }},
+		{"reboot", 5, func() { c.powerOff(n); c.sleep(c.upTo(time.Second)); c.boot(n) }},
+		{"crash", 3, func() { c.crash(n); c.boot(n) }},
+		{"blackout", 3, func() {
+			for _, n := range c.nodes {
+				c.powerOff(n)
+			}
+			c.boot(n)
+			c.boot(other)
+		}},
+		{"pause", 4, func() { c.pause(n, true) }},
+		{"isolation", 4, func() { c.isolate(n, c.intN(3) > 0, c.intN(3) > 0) }},
+		{"one-way cut", 4, func() { c.network.Cut(n.name, other.name) }},
+		{"reset", 3, func() { c.network.Reset(n.name) }},
+		{"slow network", 2, func() { c.network.SetSpeed(c.upTo(300*time.Millisecond), 100<<10) }},
+		{"slow disk", 4, func() { n.disk.SetLatency(c.upTo(800 * time.Millisecond)) }},
+		{"hung disk", 2, func() { n.disk.SetHung(true) }},
+		{"failed sync", 2, n.disk.FailSync},
+		{"full disk", 1, func() { n.disk.SetFull(true) }},
+		{"no leader", 2, func() { c.locked(func() { c.leader.absent = true }) }},
+		{"flaky leader", 4, func() { c.locked(func() { c.leader.flaky = true }) }},
+		{"late records", 4, func() { c.locked(func() { c.leader.lagging = true }) }},
+		{"false promotion", 6, func() { c.promote(n) }},
+		{"move", 4, func() { c.handOver(n) }},
+		{"move after a failover", 2, func() {
+			first, last := c.twoMirrors()
+			c.isolate(c.primary(), true, true)
+			c.promote(first)
+			c.sleep(c.upTo(time.Second))
+			c.handOver(last)
+		}},
+		{"leader with one mirror", 2, func() {
+			first, last := c.twoMirrors()
+			for _, other := range []*node{c.primary(), last} {
+				c.isolate(other, false, false)
+				c.network.Cut(first.name, other.name)
+				c.network.Cut(other.name, first.name)
+			}
+			c.sleep(c.upTo(6 * time.Second))
+		}},
+		{"new member", 3, func() {
+			if len(c.record().Members) < 3 {
+				c.add(c.nodes[c.intN(len(c.nodes))])
+			}
+		}},
+		{"replaced member", 2, func() { c.remove(n); c.add(c.nodes[c.intN(len(c.nodes))]) }},
+		{"growth", 1, func() { c.grow(c.record().Size + 5*mib) }},
+		{"checkpoint", 6, c.withDevice((*mirror.Device).Idle)},
+		{"new epoch", 1, c.withDevice(func(d *mirror.Device) { d.End(errors.New("ended by the test")) })},
+		{"failed join", 2, c.interruptJoin},
+		{"lost files", 2, c.loseFiles},
+		{"rollback", 1, func() { c.calm(); c.rollBack(c.anyMember()) }},
+	}
+	total := 0
+	for _, f := range faults {
+		total += f.weight
+	}
+	pick := c.intN(total)
+	for _, f := range faults {
+		if pick -= f.weight; pick < 0 {
+			c.tracef("fault: %s (%s, %s)", f.name, n.name, other.name)
+			f.inject()
+			return
+		}
+	}
+}
+
+func (c *cluster) withDevice(use func(*mirror.Device)) func() {
+	return func() {
+		if d := c.device(); d != nil {
+			use(d)
+		}
+	}
+}
+
+// calm waits until the volume has several good copies and no proposal is in flight. Only then must
+// it survive the loss of a disk.
+func (c *cluster) calm() {
+	c.heal()
+	for _, n := range c.nodes {
+		if len(c.record().Members) < 2 {
+			c.add(n)
+		}
+	}
+	for before := uint64(0); before != c.record().Revision; {
+		c.awaitHealthy()
+		before = c.record().Revision
+		c.sleep(maxProposalDelay + 2*time.Second)
+	}
+}
+
+// twoMirrors ends all faults and returns two members other than the primary. They are the same if
+// the volume has fewer than three copies.
+func (c *cluster) twoMirrors() (a, b *node) {
+	c.heal()
+	c.awaitHealthy()
+	r := c.record()
+	mirrors := r.Members
+	if len(mirrors) > 1 {
+		mirrors = slices.DeleteFunc(slices.Clone(mirrors), func(m mirrorstate.Member) bool { return m.Image == r.Primary })
+	}
+	i := c.intN(len(mirrors))
+	return c.node(mirrors[i].Node), c.node(mirrors[(i+1)%len(mirrors)].Node)
+}
+
+// interruptJoin cuts a mirror off while the proposal to add it is in flight.
+func (c *cluster) interruptJoin() {
+	c.heal()
+	n := c.anyMember()
+	if n == c.primary() {
+		return
+	}
+	c.crash(n)
+	c.sleep(2 * time.Second)
+	c.locked(func() { c.leader.flaky = true })
+	c.boot(n)
+	c.sleep(c.upTo(2 * time.Second))
+	c.crash(n)
+	c.sleep(maxProposalDelay)
+}
+
+func (c *cluster) loseFiles() {
+	c.calm()
+	n := c.anyMember()
+	c.powerOff(n)
+	switch c.intN(5) {
+	case 0:
+		n.disk.Wipe()
+	case 1:
+		n.disk.Truncate(mirror.ImageFile, 5*mib)
+	case 2:
+		n.disk.Remove(mirror.ImageFile)
+	case 3:
+		n.disk.Remove("copy.json")
+	case 4:
+		n.disk.Remove("dirty")
+	}
+	c.boot(n)
+}
+
+// rollBack restores a disk to its state before one checkpoint.
+func (c *cluster) rollBack(n *node) {
+	checkpoint := func() uint64 {
+		meta, _ := mirror.ReadMeta(n.disk.Mount())
+		return meta.Checkpoint
+	}
+	restore, before := n.disk.Snapshot(), checkpoint()
+	c.sleep(2 * time.Second)
+	c.await(2*time.Minute, "a checkpoint", func() bool {
+		if checkpoint() >= before+2 && c.healthy() {
+			return true
+		}
+		c.withDevice((*mirror.Device).Idle)()
+		return false
+	})
+	c.powerOff(n)
+	c.locked(func() { n.restored = true })
+	restore()
+	c.boot(n)
+	c.sleep(time.Second)
+	c.awaitHealthy()
+	c.locked(func() { n.restored = false })
+}
