@@ -23,8 +23,21 @@ func (p *primary) takeCheckpoints() {
 			clear(p.recent)
 			p.image.writing.Unlock()
 		case <-ticker.C:
+			p.probeMirrors()
 		}
 		p.checkpoint()
+	}
+}
+
+// probeMirrors reveals a mirror whose disk has failed or whose image was deleted while the volume is
+// idle.
+func (p *primary) probeMirrors() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, m := range p.peers {
+		if m.hasSynced() {
+			m.stream.probe()
+		}
 	}
 }
 

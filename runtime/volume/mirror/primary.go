@@ -166,6 +166,10 @@ func (p *primary) run() {
 // claim starts a new epoch, which invalidates any proposal of an earlier primary that is still in
 // flight. It returns 0 if the role ends first. Another node may have a lease until notBefore.
 func (p *primary) claim() (epoch uint64, notBefore time.Duration) {
+	// The claim removes the lost primary, which may have the only good copy if this one is damaged.
+	if p.image.sync() != nil {
+		return 0, 0
+	}
 	for p.ctx.Err() == nil {
 		p.mu.Lock()
 		epoch, r := p.epoch, p.record

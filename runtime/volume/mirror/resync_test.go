@@ -216,6 +216,24 @@ func TestImageDeletedWhileInUse(t *testing.T) {
 	}
 }
 
+func TestImageDeletedOnIdleMirror(t *testing.T) {
+	t.Parallel()
+	for _, promoted := range []bool{false, true} {
+		scenario(t, options{}, func(c *cluster) {
+			n := c.nodes[1]
+			c.populate(1, 1, sectorSize)
+			c.awaitClean()
+			c.sleep(time.Second)
+			if n.disk.Remove(mirror.ImageFile); promoted {
+				c.promote(n)
+			}
+			c.await(time.Minute, "a new image", func() bool { return len(n.disk.Durable(mirror.ImageFile)) > 0 })
+			c.awaitHealthy()
+			c.expect(1, 0, sectorSize)
+		})
+	}
+}
+
 func TestRestoredDiskIsDetected(t *testing.T) {
 	t.Parallel()
 	for i := range 2 {

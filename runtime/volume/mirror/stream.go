@@ -98,7 +98,7 @@ func (s *stream) requestFlush() {
 	}
 }
 
-// probe makes the stream fail if the mirror has lost its end. The caller holds the mutex.
+// probe makes the stream fail if the mirror has lost its end or its image. The caller holds the mutex.
 func (s *stream) probe() { s.enqueue(frame{op: opFlush, a: s.requested}) }
 
 // transmit sends the queued frames until the stream ends.
