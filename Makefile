@@ -192,7 +192,7 @@ test-race: test-deps ## Run the unit and kernel tests under the race detector, i
 
 .PHONY: sim-bugs
 sim-bugs: ## Plant known bugs one at a time and check that the simulation finds each
-	$(TEST) -count=1 -timeout 0 -v ./agent/agenttest -run '^TestPlantedBugsAreFound$$' -plant
+	$(TEST) -count=1 -timeout 0 -v ./agent/agenttest ./runtime/volume/mirror -run '^TestPlantedBugsAreFound$$' -plant
 
 COMPOSE := $(CACHE)/docker-compose
 $(COMPOSE)/bin/docker-compose:
