@@ -106,10 +106,9 @@ type Config struct {
 	// DiskFree returns the free bytes of a node's disk and whether they are known. If nil, none are
 	// known.
 	DiskFree func(node string) (int64, bool)
-	// Recovered reports whether the cluster has ever been recovered from an older Raft log. After a
-	// recovery, disks may record volume owners that the log does not. If nil, the cluster is
-	// assumed never to have been recovered.
-	Recovered func() bool
+	// Generation returns how often the cluster has been recovered from an older Raft log. After a
+	// recovery, the nodes may have newer volume data than the log records.
+	Generation func() uint64
 	// Admitter admits the Pods, Jobs and claims that controllers create. If nil, no webhook is called.
 	Admitter controller.Admitter
 	Now      func() time.Time // wall clock for reported times; defaults to time.Now
@@ -176,7 +175,7 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	health := nodehealth.New(t, nodehealth.Config{
 		Prober: l.cfg.Prober, Leaders: l.cfg.Voting, Answers: l.cfg.Answers, Observers: l.cfg.Observers,
 	}, owners)
-	services, volumes := service.New(t, l.acks), replica.New(t, replica.Config{DiskUsed: l.cfg.DiskUsed, Budgets: disruptions, Recovered: l.cfg.Recovered})
+	services, volumes := service.New(t, l.acks), replica.New(t, replica.Config{DiskUsed: l.cfg.DiskUsed, Budgets: disruptions, Generation: l.cfg.Generation})
 	r := &leadership{Term: t, health: health, services: services, volumes: volumes, disruptions: disruptions, preemption: preemption.New(t, disruptions), owners: owners, controllers: []*controller.Controller{
 		daemons.Controller(), replicas.Controller(),
 		deployments.Controller(), sets.Controller(), jobs.Controller(), cronjob.New(t).Controller(), scheduler.New(t).Controller(), health.Controller(), gc.Controller(), t.Events.Controller(),

@@ -4,8 +4,10 @@ import (
 	"context"
 
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
 // MoveVolume starts moving a claim's data to another node, or to any suitable node if to is empty.
@@ -45,4 +47,23 @@ func (l *Leader) PlaceVolumes(node string, places replica.Places) (map[string]in
 		return nil, consensus.ErrNotLeader
 	}
 	return r.volumes.Placed(node, places), nil
+}
+
+// ProposeMirror applies the proposal of a mirrored volume's primary, and returns the current record.
+func (l *Leader) ProposeMirror(ctx context.Context, node, id string, p mirrorstate.Proposal) (mirrorstate.Record, error) {
+	r := l.active()
+	if r == nil {
+		return mirrorstate.Record{}, consensus.ErrNotLeader
+	}
+	return r.volumes.ProposeMirror(ctx, node, id, p)
+}
+
+// ReportMirrors records a node's copies of mirrored volumes. It returns the IDs of those that the
+// node should remove.
+func (l *Leader) ReportMirrors(node string, copies []storage.MirrorCopy) (unneeded []string, err error) {
+	r := l.active()
+	if r == nil {
+		return nil, consensus.ErrNotLeader
+	}
+	return r.volumes.ReportMirrors(node, copies), nil
 }

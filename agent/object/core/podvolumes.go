@@ -66,6 +66,8 @@ type PodVolume struct {
 	// Leased makes the Pod run under a lease, because the volume may fail over to its replica if
 	// the node is lost.
 	Leased bool `json:"leased,omitempty"`
+	// Mirrored is true for a mirrored volume. The Pod then runs under the leases of its mirrors.
+	Mirrored bool `json:"mirrored,omitempty"`
 	// Manual locates the data of a manually created volume. It is nil for volumes that skein
 	// manages.
 	Manual *ManualVolume `json:"manual,omitempty"`

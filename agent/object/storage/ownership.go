@@ -21,6 +21,9 @@ type Ownership struct {
 	// Quarantined names the owner's QuarantinedData from which the volume resumes. If it is empty,
 	// the volume resumes from its replica.
 	Quarantined string
+	// Mirrored is true if the data is a mirrored block device instead of a directory. The owner is
+	// then its primary.
+	Mirrored bool
 }
 
 // The annotations that store an Ownership. Use OwnershipOf and SetOwnership to access them.
@@ -29,6 +32,7 @@ const (
 	AnnotationVolumeNew        = "skein.dev/volume-new"
 	AnnotationVolumeLeased     = "skein.dev/volume-leased"
 	AnnotationVolumeFrom       = "skein.dev/volume-from-aside"
+	AnnotationVolumeMirrored   = "skein.dev/volume-mirrored"
 )
 
 // OwnershipOf returns the Ownership of a volume.
@@ -40,6 +44,7 @@ func OwnershipOf(v *corev1.PersistentVolume) Ownership {
 	return Ownership{
 		Generation: max(1, generation), New: v.Annotations[AnnotationVolumeNew] != "",
 		Leased: v.Annotations[AnnotationVolumeLeased] == "true", Quarantined: v.Annotations[AnnotationVolumeFrom],
+		Mirrored: v.Annotations[AnnotationVolumeMirrored] == "true",
 	}
 }
 
@@ -56,6 +61,7 @@ func SetOwnership(v *corev1.PersistentVolume, o Ownership) {
 	store(AnnotationVolumeGeneration, strconv.FormatInt(o.Generation, 10), o.Generation != old.Generation, true)
 	store(AnnotationVolumeNew, "true", o.New != old.New, o.New)
 	store(AnnotationVolumeLeased, "true", o.Leased != old.Leased, o.Leased)
+	store(AnnotationVolumeMirrored, "true", o.Mirrored != old.Mirrored, o.Mirrored)
 	store(AnnotationVolumeFrom, o.Quarantined, o.Quarantined != old.Quarantined, o.Quarantined != "")
 }
 

@@ -28,7 +28,7 @@ type ReplicaStatus struct {
 // ReplicaStatusOf returns the replica status of a claim's volume, or nil if skein does not
 // replicate the volume.
 func ReplicaStatusOf(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume, s *VolumeState) *ReplicaStatus {
-	if !IsManaged(v) || VolumeNode(v) == "" {
+	if !IsManaged(v) || VolumeNode(v) == "" || OwnershipOf(v).Mirrored {
 		return nil
 	}
 	replicas := slices.Clone(s.Replicas)

@@ -30,6 +30,8 @@ type VolumeState struct {
 	Group    []string        `json:"group,omitempty"`
 	Replicas []VolumeReplica `json:"copies,omitempty"`
 	Move     *VolumeMove     `json:"move,omitempty"`
+	// Mirror is set for a mirrored volume, which has no Replicas.
+	Mirror *MirrorState `json:"mirror,omitempty"`
 	// Quarantined lists the data that earlier owners still have.
 	Quarantined []QuarantinedData `json:"asides,omitempty"`
 	// Pods are bare Pods that were stopped for a move or failover and must be created again.
@@ -69,6 +71,8 @@ type VolumeAssignment struct {
 	// Volumes is keyed by volume ID. It is nil until the leader has assigned volumes for the first
 	// time. Once the map is not nil, the node removes any replica that is missing from the map.
 	Volumes map[string]NodeVolume `json:"volumes"`
+	// Mirrors holds the node's copies of mirrored volumes, by volume ID. They are not in Volumes.
+	Mirrors map[string]NodeMirror `json:"mirrors,omitempty"`
 	// Deleted maps the node's volumes whose claims were deleted to their retention deadlines.
 	Deleted map[string]time.Time `json:"deleted,omitempty"`
 }

@@ -560,7 +560,7 @@ var File_skein_v1_volume_proto protoreflect.FileDescriptor
 
 const file_skein_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x15skein/v1/volume.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x19skein/v1/volumemove.proto\"G\n" +
+	"\x15skein/v1/volume.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x1bskein/v1/volumemirror.proto\x1a\x19skein/v1/volumemove.proto\"G\n" +
 	"\x11CopyVolumeRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\"\x97\x02\n" +
@@ -618,12 +618,14 @@ const file_skein_v1_volume_proto_rawDesc = "" +
 	"CopyVolume\x12\x1b.skein.v1.CopyVolumeRequest\x1a\x1c.skein.v1.CopyVolumeResponse0\x01\x12D\n" +
 	"\n" +
 	"MoveVolume\x12\x1b.skein.v1.MoveVolumeRequest\x1a\x17.skein.v1.AwaitResponse0\x01\x12S\n" +
-	"\x0eFailoverVolume\x12\x1f.skein.v1.FailoverVolumeRequest\x1a .skein.v1.FailoverVolumeResponse2\xbd\x02\n" +
+	"\x0eFailoverVolume\x12\x1f.skein.v1.FailoverVolumeRequest\x1a .skein.v1.FailoverVolumeResponse2\xe1\x03\n" +
 	"\x11VolumePeerService\x12E\n" +
 	"\bTakeCopy\x12\x19.skein.v1.TakeCopyRequest\x1a\x1a.skein.v1.TakeCopyResponse(\x010\x01\x12M\n" +
 	"\fReportCopies\x12\x1d.skein.v1.ReportCopiesRequest\x1a\x1e.skein.v1.ReportCopiesResponse\x12C\n" +
 	"\aCopyNow\x12\x18.skein.v1.CopyNowRequest\x1a\x1c.skein.v1.CopyVolumeResponse0\x01\x12M\n" +
-	"\fPlaceVolumes\x12\x1d.skein.v1.PlaceVolumesRequest\x1a\x1e.skein.v1.PlaceVolumesResponseB\x8f\x01\n" +
+	"\fPlaceVolumes\x12\x1d.skein.v1.PlaceVolumesRequest\x1a\x1e.skein.v1.PlaceVolumesResponse\x12P\n" +
+	"\rProposeMirror\x12\x1e.skein.v1.ProposeMirrorRequest\x1a\x1f.skein.v1.ProposeMirrorResponse\x12P\n" +
+	"\rReportMirrors\x12\x1e.skein.v1.ReportMirrorsRequest\x1a\x1f.skein.v1.ReportMirrorsResponseB\x8f\x01\n" +
 	"\fcom.skein.v1B\vVolumeProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -652,9 +654,13 @@ var file_skein_v1_volume_proto_goTypes = []any{
 	(*MoveVolumeRequest)(nil),      // 9: skein.v1.MoveVolumeRequest
 	(*FailoverVolumeRequest)(nil),  // 10: skein.v1.FailoverVolumeRequest
 	(*PlaceVolumesRequest)(nil),    // 11: skein.v1.PlaceVolumesRequest
-	(*AwaitResponse)(nil),          // 12: skein.v1.AwaitResponse
-	(*FailoverVolumeResponse)(nil), // 13: skein.v1.FailoverVolumeResponse
-	(*PlaceVolumesResponse)(nil),   // 14: skein.v1.PlaceVolumesResponse
+	(*ProposeMirrorRequest)(nil),   // 12: skein.v1.ProposeMirrorRequest
+	(*ReportMirrorsRequest)(nil),   // 13: skein.v1.ReportMirrorsRequest
+	(*AwaitResponse)(nil),          // 14: skein.v1.AwaitResponse
+	(*FailoverVolumeResponse)(nil), // 15: skein.v1.FailoverVolumeResponse
+	(*PlaceVolumesResponse)(nil),   // 16: skein.v1.PlaceVolumesResponse
+	(*ProposeMirrorResponse)(nil),  // 17: skein.v1.ProposeMirrorResponse
+	(*ReportMirrorsResponse)(nil),  // 18: skein.v1.ReportMirrorsResponse
 }
 var file_skein_v1_volume_proto_depIdxs = []int32{
 	8,  // 0: skein.v1.TakeCopyRequest.images:type_name -> skein.v1.TakeCopyRequest.ImagesEntry
@@ -666,15 +672,19 @@ var file_skein_v1_volume_proto_depIdxs = []int32{
 	4,  // 6: skein.v1.VolumePeerService.ReportCopies:input_type -> skein.v1.ReportCopiesRequest
 	7,  // 7: skein.v1.VolumePeerService.CopyNow:input_type -> skein.v1.CopyNowRequest
 	11, // 8: skein.v1.VolumePeerService.PlaceVolumes:input_type -> skein.v1.PlaceVolumesRequest
-	1,  // 9: skein.v1.VolumeService.CopyVolume:output_type -> skein.v1.CopyVolumeResponse
-	12, // 10: skein.v1.VolumeService.MoveVolume:output_type -> skein.v1.AwaitResponse
-	13, // 11: skein.v1.VolumeService.FailoverVolume:output_type -> skein.v1.FailoverVolumeResponse
-	3,  // 12: skein.v1.VolumePeerService.TakeCopy:output_type -> skein.v1.TakeCopyResponse
-	5,  // 13: skein.v1.VolumePeerService.ReportCopies:output_type -> skein.v1.ReportCopiesResponse
-	1,  // 14: skein.v1.VolumePeerService.CopyNow:output_type -> skein.v1.CopyVolumeResponse
-	14, // 15: skein.v1.VolumePeerService.PlaceVolumes:output_type -> skein.v1.PlaceVolumesResponse
-	9,  // [9:16] is the sub-list for method output_type
-	2,  // [2:9] is the sub-list for method input_type
+	12, // 9: skein.v1.VolumePeerService.ProposeMirror:input_type -> skein.v1.ProposeMirrorRequest
+	13, // 10: skein.v1.VolumePeerService.ReportMirrors:input_type -> skein.v1.ReportMirrorsRequest
+	1,  // 11: skein.v1.VolumeService.CopyVolume:output_type -> skein.v1.CopyVolumeResponse
+	14, // 12: skein.v1.VolumeService.MoveVolume:output_type -> skein.v1.AwaitResponse
+	15, // 13: skein.v1.VolumeService.FailoverVolume:output_type -> skein.v1.FailoverVolumeResponse
+	3,  // 14: skein.v1.VolumePeerService.TakeCopy:output_type -> skein.v1.TakeCopyResponse
+	5,  // 15: skein.v1.VolumePeerService.ReportCopies:output_type -> skein.v1.ReportCopiesResponse
+	1,  // 16: skein.v1.VolumePeerService.CopyNow:output_type -> skein.v1.CopyVolumeResponse
+	16, // 17: skein.v1.VolumePeerService.PlaceVolumes:output_type -> skein.v1.PlaceVolumesResponse
+	17, // 18: skein.v1.VolumePeerService.ProposeMirror:output_type -> skein.v1.ProposeMirrorResponse
+	18, // 19: skein.v1.VolumePeerService.ReportMirrors:output_type -> skein.v1.ReportMirrorsResponse
+	11, // [11:20] is the sub-list for method output_type
+	2,  // [2:11] is the sub-list for method input_type
 	2,  // [2:2] is the sub-list for extension type_name
 	2,  // [2:2] is the sub-list for extension extendee
 	0,  // [0:2] is the sub-list for field type_name
@@ -686,6 +696,7 @@ func file_skein_v1_volume_proto_init() {
 		return
 	}
 	file_skein_v1_cluster_proto_init()
+	file_skein_v1_volumemirror_proto_init()
 	file_skein_v1_volumemove_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

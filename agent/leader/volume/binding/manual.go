@@ -45,7 +45,7 @@ func podVolume(v *corev1.PersistentVolume) core.PodVolume {
 		return core.PodVolume{ID: v.Name, Manual: m}
 	}
 	own := storage.OwnershipOf(v)
-	return core.PodVolume{ID: v.Spec.CSI.VolumeHandle, New: own.New, Generation: own.Generation, Quarantined: own.Quarantined}
+	return core.PodVolume{ID: v.Spec.CSI.VolumeHandle, New: own.New, Generation: own.Generation, Quarantined: own.Quarantined, Mirrored: own.Mirrored}
 }
 
 // newVolume returns a new volume for a claim and binds the claim to it.
@@ -55,6 +55,7 @@ func newVolume(t *controller.Term, inventory *storage.Inventory, c *corev1.Persi
 		v.Spec.StorageClassName, v.Spec.PersistentVolumeReclaimPolicy = class.Name, *class.ReclaimPolicy
 		c.Spec.StorageClassName = &class.Name
 	}
+	storage.SetOwnership(v, storage.Ownership{Generation: 1, New: true, Mirrored: inventory.Mirrors(c) && t.Format() >= storage.FormatMirrored})
 	storage.BindClaim(c, v)
 	if storage.Shared(c) {
 		return v, controller.NewEvent(controller.AboutObject(c), corev1.EventTypeWarning, "ProvisionedLocally",

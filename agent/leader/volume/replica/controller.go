@@ -35,9 +35,9 @@ type Config struct {
 	DiskUsed func(node string) (float64, bool)
 	// Budgets decides which Pods may be stopped for a move.
 	Budgets *disruption.Controller
-	// Recovered reports whether the cluster has ever been recovered from an older Raft log. If nil,
-	// the cluster is assumed never to have been recovered.
-	Recovered func() bool
+	// Generation returns how often the cluster has been recovered from an older Raft log. If nil,
+	// it never has.
+	Generation func() uint64
 }
 
 // A Controller decides where volume data is stored.
@@ -48,19 +48,23 @@ type Controller struct {
 	seenGeneration uint64 // last VolumeGeneration seen; guarded by the cache's lock
 
 	termState
-	mu      sync.Mutex            // guards reports, places and absent
+	mu      sync.Mutex            // guards reports, places, absent and mirrors
 	reports map[replicaKey]Report // latest report on each replica in this term
 	places  map[string]Places     // by node
 	// absent holds the data that was missing from each node's last report. The value is true if the
 	// data was also missing from the report before.
-	absent map[string]map[absence]bool
+	absent  map[string]map[absence]bool
+	mirrors map[string]map[string]storage.MirrorCopy // latest reports in this term, by node and volume ID
 
 	nodesChanged atomic.Bool // a node changed since the suitabilities were computed
 }
 
 // New returns a controller for one term.
 func New(t *controller.Term, cfg Config) *Controller {
-	return &Controller{Term: t, cfg: cfg, queue: controller.NewQueue(), reports: map[replicaKey]Report{}, places: map[string]Places{}, absent: map[string]map[absence]bool{}, termState: newTermState()}
+	return &Controller{
+		Term: t, cfg: cfg, queue: controller.NewQueue(), reports: map[replicaKey]Report{}, places: map[string]Places{}, absent: map[string]map[absence]bool{},
+		mirrors: map[string]map[string]storage.MirrorCopy{}, termState: newTermState(),
+	}
 }
 
 // Controller returns the controller for the leader to run.
@@ -131,8 +135,8 @@ func (c *Controller) sync(ctx context.Context) (time.Duration, error) {
 // steps run in order for each volume. Each sees the previous step's changes, and may modify the
 // volume and add operations and events to the pass. A step requests another pass with [pass.after].
 var steps = []func(*pass, *volume) error{
-	(*pass).place, (*pass).checkInventory, (*pass).failover, (*pass).moveAny, (*pass).chooseReplicas, (*pass).recreatePods,
-	(*pass).recordFailoverProblem,
+	(*pass).place, (*pass).checkInventory, (*pass).confirmMirror, (*pass).failoverMirrored, (*pass).failover, (*pass).moveAny,
+	(*pass).chooseReplicas, (*pass).recreatePods, (*pass).recordFailoverProblem,
 }
 
 // A volume is a PersistentVolume in a pass. Changes are written at the end of the pass.
@@ -202,7 +206,9 @@ func (c *Controller) begin() (*pass, error) {
 		if v == nil {
 			continue
 		}
-		p.volumes = append(p.volumes, v)
+		if p.volumes = append(p.volumes, v); v.own.Mirrored {
+			p.readMirror(v)
+		}
 		for _, replica := range v.Copies {
 			if n := p.nodes[replica.Node]; n != nil {
 				n.replicas++
@@ -246,6 +252,9 @@ func (c *Controller) read(row *state.Row) (*volume, error) {
 // write adds the operations for all changes to the volumes and to the nodes' assignments.
 func (p *pass) write() error {
 	for _, v := range p.volumes {
+		if v.own.Mirrored {
+			p.writeMirror(v)
+		}
 		if err := p.put(v); err != nil {
 			return err
 		}
@@ -256,7 +265,9 @@ func (p *pass) write() error {
 }
 
 func (p *pass) put(v *volume) error {
-	v.state.Replicas, v.state.Move = v.Copies, v.Move
+	if v.state.Replicas, v.state.Move = v.Copies, v.Move; v.own.Mirrored {
+		v.state.Replicas = nil
+	}
 	storage.SetOwnership(v.PersistentVolume, v.own)
 	ops, err := object.PutVolumeState(p.Store, p.Format(), v.PersistentVolume, v.state)
 	p.ops = append(p.ops, ops...)

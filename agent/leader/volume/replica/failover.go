@@ -35,7 +35,7 @@ const (
 
 // failover starts an automatic failover if the claim asks for it and the delay has passed.
 func (p *pass) failover(v *volume) error {
-	if v.Claim == nil {
+	if v.Claim == nil || v.own.Mirrored {
 		return nil
 	}
 	after, automatic := storage.FailoverAfter(v.Claim)
@@ -54,12 +54,13 @@ func (p *pass) failover(v *volume) error {
 	}
 	g := p.failingOver(p.moveGroup(v), v, func(other *volume) bool {
 		_, enabled := storage.FailoverAfter(other.Claim)
-		return enabled && other.own.Leased && other.replicated()
+		return (other.own.Mirrored || enabled && other.own.Leased) && other.replicated()
 	})
-	if g.volumes[0] != v {
+	directories := g.filter(func(other *volume) bool { return !other.own.Mirrored }).volumes
+	if len(directories) == 0 || directories[0] != v {
 		return nil
 	}
-	for _, other := range g.volumes {
+	for _, other := range directories {
 		delay, enabled := storage.FailoverAfter(other.Claim)
 		if !enabled || !other.own.Leased {
 			p.warnOnce(v, "FailoverImpossible", "cannot fail over automatically: its Pods also use "+other.claimName()+", which does not fail over automatically")
@@ -102,7 +103,7 @@ func (p *pass) failover(v *volume) error {
 		p.after(left)
 		return nil
 	}
-	p.promote(g, plan)
+	p.promote(g, plan, "node "+v.owner()+" is lost")
 	return nil
 }
 
@@ -180,9 +181,13 @@ func (p *pass) dropPods(g *group, localPods []*cache.Pod) {
 }
 
 // promote makes the node plan.to the owner of a group's volumes, using its replicas.
-func (p *pass) promote(g *group, plan plan) {
+func (p *pass) promote(g *group, plan plan, cause string) {
 	to := plan.to
 	for _, v := range g.volumes {
+		if v.own.Mirrored {
+			p.promoteMirror(v, to, cause)
+			continue
+		}
 		from, replica := v.owner(), storage.ReplicaOn(v.Copies, to)
 		text := fmt.Sprintf("failed over to the replica on %s because %s is lost: the replica is from %s", to, from, p.describeLoss(v, replica))
 		p.setOwner(v, to)
@@ -232,12 +237,16 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 		if disk := p.stuckDisk(v); disk != "" {
 			alternative = "the disk of node " + v.owner() + " " + disk + ": " + storage.StuckDiskAdvice(v.PersistentVolume, v.state, disk)
 		}
-		if err := p.checkFailover(v, alternative); err != nil {
+		if err := p.checkFailover(v, alternative); err != nil && (!v.own.Mirrored || p.confirmed(v) && p.primaryProblem(v) == "") {
 			return err
 		}
 		g := p.failingOver(all, v, func(other *volume) bool { return other.replicated() && p.checkFailover(other, "") == nil })
 		plan := p.plan(g)
 		if plan.to == "" {
+			var possible bool
+			if summary, possible, err = p.forceMirrored(g, v, consent); possible {
+				return err
+			}
 			hint := p.recoveryHint(g, v)
 			if left, older := p.remains(g, time.Time{}); left != "" {
 				plan.problem, hint = plan.problem+"; "+left, hint+"; "+older
@@ -261,7 +270,7 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 			summary += fmt.Sprintf("; %s stays on %s because node %s has no complete replica of it", left.names(), v.owner(), plan.to)
 		}
 		localPods := g.localPods()
-		p.promote(g, plan)
+		p.promote(g, plan, "a user requested it")
 		p.dropPods(g, localPods)
 		return nil
 	})
@@ -274,7 +283,10 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 func (g *group) representativeReplica(v *volume, node string) *storage.VolumeReplica {
 	c := storage.ReplicaOn(v.Copies, node)
 	for _, other := range v.group.volumes {
-		if replica := storage.ReplicaOn(other.Copies, node); c.Empty() && slices.Contains(g.volumes, other) && !replica.Empty() {
+		if other.own.Mirrored || !slices.Contains(g.volumes, other) {
+			continue // a mirror loses nothing
+		}
+		if replica := storage.ReplicaOn(other.Copies, node); v.own.Mirrored || c.Empty() && !replica.Empty() {
 			return replica
 		}
 	}

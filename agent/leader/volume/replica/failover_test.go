@@ -320,7 +320,7 @@ func TestNewestDataWinsOverRestoredLog(t *testing.T) {
 				}
 				restore(d, old)
 				d.Configure(func(cfg *leader.Config) {
-					cfg.Recovered = func() bool { return true }
+					cfg.Generation = func() uint64 { return 1 }
 				})
 				d.reconnect(primary)
 				d.StartLeader()

@@ -162,6 +162,9 @@ func (g *group) names() string {
 func (g *group) mixed(node string) bool {
 	first := map[*group]*storage.VolumeReplica{}
 	for _, v := range g.volumes {
+		if v.own.Mirrored {
+			continue // always newer than the replicas of directories
+		}
 		c := storage.ReplicaOn(v.Copies, node)
 		if other := first[v.group]; other != nil && !other.At.Equal(c.At) {
 			return true

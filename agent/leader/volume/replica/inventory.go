@@ -78,7 +78,7 @@ func (v *volume) expectedOn(node string) (key absence, expected bool) {
 // checkInventory records data that is missing from two consecutive reports of a node. One report is
 // not enough: the node may have listed its disk just before the data arrived.
 func (p *pass) checkInventory(v *volume) error {
-	if p.Format() < storage.FormatVolumeState {
+	if p.Format() < storage.FormatVolumeState || v.own.Mirrored {
 		return nil
 	}
 	p.mu.Lock()

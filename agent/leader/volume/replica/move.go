@@ -187,6 +187,9 @@ func (p *pass) moveState(g *group, requested bool) *moveState { //nolint:revive 
 		if r, ok := p.lastReport(v.id(), v.Move.To); ok && r.Generation == v.own.Generation {
 			mv.report = r
 		}
+		if v.own.Mirrored {
+			mv = p.mirrorMoveState(v, mv.replica)
+		}
 		s.volumes = append(s.volumes, mv)
 	}
 	return s
@@ -273,8 +276,9 @@ func (p *pass) finish(g *group) {
 	for _, v := range g.volumes {
 		from, to := v.owner(), v.Move.To
 		r, _ := p.lastReport(v.id(), to)
-		p.setOwner(v, to)
-		if !r.At.IsZero() {
+		if v.own.Mirrored {
+			p.handOver(v)
+		} else if p.setOwner(v, to); !r.At.IsZero() {
 			v.Copies = append(v.Copies, storage.VolumeReplica{Node: from, At: r.At.UTC().Truncate(time.Millisecond), Bytes: r.Bytes, Files: r.Files})
 		}
 		p.event(v, corev1.EventTypeNormal, "VolumeMoved", fmt.Sprintf("moved the data to %s from %s", to, from))

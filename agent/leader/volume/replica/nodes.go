@@ -65,6 +65,9 @@ func (p *pass) assign() error {
 		assigned[node][id] = v
 	}
 	for _, v := range p.volumes {
+		if v.own.Mirrored {
+			continue
+		}
 		ownerEntry := storage.NodeVolume{
 			Claim: v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name, Generation: v.own.Generation,
 			Size: v.Spec.Capacity.Storage().Value(),
@@ -90,7 +93,16 @@ func (p *pass) assign() error {
 		ownerEntry.Quarantined = v.own.Quarantined
 		set(v.owner(), v.id(), ownerEntry)
 	}
-	if err := p.removeReplicas(set); err != nil {
+	err := p.forEachDeleted(func(v *corev1.PersistentVolume, s *storage.VolumeState) {
+		for _, c := range s.Replicas {
+			set(c.Node, v.Spec.CSI.VolumeHandle, storage.NodeVolume{Generation: storage.OwnershipOf(v).Generation, Remove: true})
+		}
+	})
+	if err != nil {
+		return err
+	}
+	mirrors, err := p.assignMirrors()
+	if err != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.nodes)) {
@@ -98,7 +110,7 @@ func (p *pass) assign() error {
 			continue
 		}
 		ops, err := object.UpdateVolumeAssignment(p.Store, p.Format(), name, func(a *storage.VolumeAssignment) {
-			if len(p.volumes) > 0 || a.Volumes != nil {
+			if a.Mirrors = mirrors[name]; len(p.volumes) > 0 || a.Volumes != nil {
 				a.Volumes = map[string]storage.NodeVolume{}
 				maps.Copy(a.Volumes, assigned[name])
 			}
@@ -137,25 +149,4 @@ func (p *pass) keepQuarantined(v *volume, assigned map[string]map[string]storage
 		replicaEntry.KeepQuarantined = true
 		set(a.Node, v.id(), replicaEntry)
 	}
-}
-
-// removeReplicas makes nodes remove the replicas of volumes that are being deleted.
-func (p *pass) removeReplicas(set func(node, id string, v storage.NodeVolume)) error {
-	for _, row := range p.Store.List(object.KindPersistentVolume, "", "") {
-		v, err := object.Decode[corev1.PersistentVolume](row)
-		if err != nil {
-			return err
-		}
-		if v.DeletionTimestamp == nil || !storage.IsManaged(v) {
-			continue
-		}
-		recorded, err := object.VolumeStateOf(p.Store, v)
-		if err != nil {
-			return err
-		}
-		for _, c := range recorded.Replicas {
-			set(c.Node, v.Spec.CSI.VolumeHandle, storage.NodeVolume{Generation: storage.OwnershipOf(v).Generation, Remove: true})
-		}
-	}
-	return nil
 }

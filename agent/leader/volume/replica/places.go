@@ -53,13 +53,14 @@ type termState struct {
 	start         time.Time
 	podsGoneSince map[string]time.Time // by volume ID: since when the lost owner has had no Pods in the store
 	lastWarning   map[string]string    // last failover warning, by ID
+	failing       map[string]time.Time // by image ID: since when a mirror has had a problem
 
 	suitable      map[suitabilityKey]suitability
 	suitableSince time.Time
 }
 
 func newTermState() termState {
-	return termState{start: time.Now(), podsGoneSince: map[string]time.Time{}, lastWarning: map[string]string{}}
+	return termState{start: time.Now(), podsGoneSince: map[string]time.Time{}, lastWarning: map[string]string{}, failing: map[string]time.Time{}}
 }
 
 // Placed records which volumes a node has on its disk. It returns the current generation of each
@@ -103,6 +104,7 @@ func (c *Controller) forgetRemovedNodes() {
 		if _, exists := c.Store.Get(state.Key{Kind: object.KindNode, Name: name}); !exists {
 			delete(c.places, name)
 			delete(c.absent, name)
+			delete(c.mirrors, name)
 		}
 	}
 }
@@ -110,7 +112,7 @@ func (c *Controller) forgetRemovedNodes() {
 // mayBeNewer reports whether a node can legitimately have a later generation of a volume than the
 // Raft log.
 func (c *Controller) mayBeNewer(v *volume, node string) bool {
-	return node == v.owner() || c.cfg.Recovered != nil && c.cfg.Recovered()
+	return node == v.owner() || c.generation() > 0
 }
 
 // place assigns a volume to the node that has its newest generation, and records which nodes have
@@ -126,7 +128,8 @@ func (p *pass) place(v *volume) error {
 	var quarantined []storage.QuarantinedData
 	for _, name := range slices.Sorted(maps.Keys(p.places)) {
 		places := p.places[name]
-		if g := places.Own[v.id()]; g > bestGeneration && p.mayBeNewer(v, name) || g == bestGeneration && (p.nodes[v.owner()] == nil || v.state.Missing() && name != v.owner()) && p.nodes[name] != nil {
+		if g := places.Own[v.id()]; !v.own.Mirrored && (g > bestGeneration && p.mayBeNewer(v, name) ||
+			g == bestGeneration && (p.nodes[v.owner()] == nil || v.state.Missing() && name != v.owner()) && p.nodes[name] != nil) {
 			best, bestGeneration = name, g
 		}
 		for _, a := range places.Quarantined {
@@ -196,6 +199,14 @@ func (p *pass) recoverVolumes() error {
 			}
 		}
 	}
+	mirrored := map[string]bool{}
+	for _, name := range slices.Sorted(maps.Keys(p.mirrors)) {
+		for id := range p.mirrors[name] {
+			if _, ok := p.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: id}); !ok && p.generation() > 0 {
+				found[id], mirrored[id] = name, true // confirmMirror finds the primary
+			}
+		}
+	}
 	if len(found) == 0 {
 		return nil
 	}
@@ -216,7 +227,7 @@ func (p *pass) recoverVolumes() error {
 		delete(found, id) // bind the volume to only one claim
 		v := storage.ProvisionedVolume{Claim: claim, Node: node, UID: p.UID(), Now: controller.Stamp(p.now)}.Object()
 		v.Name, v.Spec.CSI.VolumeHandle = id, id
-		storage.SetOwnership(v, storage.Ownership{Generation: p.places[node].Own[id]})
+		storage.SetOwnership(v, storage.Ownership{Generation: max(1, p.places[node].Own[id]), Mirrored: mirrored[id]})
 		storage.BindClaim(claim, v)
 		for _, write := range []struct {
 			obj     object.Object

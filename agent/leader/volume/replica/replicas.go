@@ -14,7 +14,7 @@ import (
 // chooseReplicas decides which nodes keep replicas of a volume. A replica is removed only once its
 // replacement is complete, even if the replica's node is down.
 func (p *pass) chooseReplicas(v *volume) error {
-	if v.placed {
+	if v.placed || v.state.Mirror != nil && !p.confirmed(v) {
 		return nil
 	}
 	v.placed = true
@@ -37,7 +37,9 @@ func (p *pass) chooseReplicas(v *volume) error {
 	}
 	lead, want := v.group.lead()
 	if lead == v {
-		p.addReplicas(v, want)
+		if !v.own.Mirrored || len(p.nodes) >= storage.MinMirrorNodes {
+			p.addReplicas(v, want)
+		}
 		p.dropReplicas(v, want, nil)
 		return nil
 	}
@@ -46,7 +48,7 @@ func (p *pass) chooseReplicas(v *volume) error {
 		return err
 	}
 	for _, c := range lead.Copies {
-		if p.canSend(v) && p.healthy(lead, c) {
+		if p.canSend(v) && p.healthy(lead, c) && (!v.own.Mirrored || len(p.nodes) >= storage.MinMirrorNodes) {
 			p.placeReplica(v, p.nodes[c.Node])
 		}
 	}
@@ -71,6 +73,9 @@ func (g *group) lead() (lead *volume, want int) {
 
 // size returns the bytes in the largest replica of a volume.
 func (v *volume) size() (size int64) {
+	if v.own.Mirrored {
+		return storage.MirrorSize(v.PersistentVolume)
+	}
 	for _, c := range v.Copies {
 		size = max(size, c.Bytes)
 	}
@@ -107,7 +112,11 @@ func (p *pass) usable(v *volume, node string) bool { return p.suitability(v.grou
 func (p *pass) placeReplica(v *volume, n *node) {
 	if v.addReplica(n.name) {
 		n.replicas++
-		p.event(v, corev1.EventTypeNormal, "CopyPlaced", "node "+n.name+" will keep a replica; the volume is on "+v.owner())
+		kind := "replica"
+		if v.own.Mirrored {
+			kind = "mirror"
+		}
+		p.event(v, corev1.EventTypeNormal, "CopyPlaced", "node "+n.name+" will keep a "+kind+"; the volume is on "+v.owner())
 	}
 }
 
@@ -132,6 +141,9 @@ func (p *pass) replaceDeletedReplica(v *volume) {
 // healthy reports whether a replica can be expected to stay up to date.
 func (p *pass) healthy(v *volume, c storage.VolumeReplica) bool {
 	n := p.nodes[c.Node]
+	if v.own.Mirrored {
+		return n.lost < replaceMirrorAfter && (c.Problem == "" || p.now.Sub(c.Since) < replaceMirrorAfter)
+	}
 	if n.lost >= replaceReplicaAfter {
 		return false
 	}

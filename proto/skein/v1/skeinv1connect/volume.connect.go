@@ -43,6 +43,12 @@ const (
 	// VolumePeerServicePlaceVolumesProcedure is the procedure name of the VolumePeerService's
 	// PlaceVolumes RPC.
 	VolumePeerServicePlaceVolumesProcedure = "/skein.v1.VolumePeerService/PlaceVolumes"
+	// VolumePeerServiceProposeMirrorProcedure is the procedure name of the VolumePeerService's
+	// ProposeMirror RPC.
+	VolumePeerServiceProposeMirrorProcedure = "/skein.v1.VolumePeerService/ProposeMirror"
+	// VolumePeerServiceReportMirrorsProcedure is the procedure name of the VolumePeerService's
+	// ReportMirrors RPC.
+	VolumePeerServiceReportMirrorsProcedure = "/skein.v1.VolumePeerService/ReportMirrors"
 )
 
 var (
@@ -282,6 +288,20 @@ var (
 			Procedure:  VolumePeerServicePlaceVolumesProcedure,
 		}
 	})
+	volumePeerServiceProposeMirrorSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_volume_proto.Services().ByName("VolumePeerService").Methods().ByName("ProposeMirror"),
+			Procedure:  VolumePeerServiceProposeMirrorProcedure,
+		}
+	})
+	volumePeerServiceReportMirrorsSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_volume_proto.Services().ByName("VolumePeerService").Methods().ByName("ReportMirrors"),
+			Procedure:  VolumePeerServiceReportMirrorsProcedure,
+		}
+	})
 )
 
 // VolumePeerServiceClient is a client for the skein.v1.VolumePeerService service.
@@ -296,6 +316,11 @@ type VolumePeerServiceClient interface {
 	CopyNow(context.Context, *v1.CopyNowRequest) (VolumePeerServiceCopyNowClientStream, error)
 	// PlaceVolumes reports the volumes on the caller's disk to the leader.
 	PlaceVolumes(context.Context, *v1.PlaceVolumesRequest) (*v1.PlaceVolumesResponse, error)
+	// ProposeMirror asks the leader to change the record of a mirrored volume whose primary is the
+	// caller.
+	ProposeMirror(context.Context, *v1.ProposeMirrorRequest) (*v1.ProposeMirrorResponse, error)
+	// ReportMirrors reports the caller's copies of mirrored volumes to the leader.
+	ReportMirrors(context.Context, *v1.ReportMirrorsRequest) (*v1.ReportMirrorsResponse, error)
 }
 
 // NewVolumePeerServiceClient constructs a client for the skein.v1.VolumePeerService service.
@@ -374,6 +399,11 @@ type VolumePeerServiceHandler interface {
 	CopyNow(context.Context, *v1.CopyNowRequest, VolumePeerServiceCopyNowServerStream) error
 	// PlaceVolumes reports the volumes on the caller's disk to the leader.
 	PlaceVolumes(context.Context, *v1.PlaceVolumesRequest) (*v1.PlaceVolumesResponse, error)
+	// ProposeMirror asks the leader to change the record of a mirrored volume whose primary is the
+	// caller.
+	ProposeMirror(context.Context, *v1.ProposeMirrorRequest) (*v1.ProposeMirrorResponse, error)
+	// ReportMirrors reports the caller's copies of mirrored volumes to the leader.
+	ReportMirrors(context.Context, *v1.ReportMirrorsRequest) (*v1.ReportMirrorsResponse, error)
 }
 
 // RegisterVolumePeerServiceHandler registers svc as the skein.v1.VolumePeerService implementation
@@ -385,6 +415,8 @@ func RegisterVolumePeerServiceHandler(server *connect.Server, svc VolumePeerServ
 		connect.Method{Spec: volumePeerServiceReportCopiesSpec(), Handler: adapter.reportCopies},
 		connect.Method{Spec: volumePeerServiceCopyNowSpec(), Handler: adapter.copyNow},
 		connect.Method{Spec: volumePeerServicePlaceVolumesSpec(), Handler: adapter.placeVolumes},
+		connect.Method{Spec: volumePeerServiceProposeMirrorSpec(), Handler: adapter.proposeMirror},
+		connect.Method{Spec: volumePeerServiceReportMirrorsSpec(), Handler: adapter.reportMirrors},
 	)
 }
 
@@ -448,6 +480,14 @@ func (UnimplementedVolumePeerServiceHandler) PlaceVolumes(context.Context, *v1.P
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumePeerService.PlaceVolumes is not implemented")
 }
 
+func (UnimplementedVolumePeerServiceHandler) ProposeMirror(context.Context, *v1.ProposeMirrorRequest) (*v1.ProposeMirrorResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumePeerService.ProposeMirror is not implemented")
+}
+
+func (UnimplementedVolumePeerServiceHandler) ReportMirrors(context.Context, *v1.ReportMirrorsRequest) (*v1.ReportMirrorsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumePeerService.ReportMirrors is not implemented")
+}
+
 type volumePeerServiceClient struct {
 	client *connect.Client
 }
@@ -479,6 +519,22 @@ func (c *volumePeerServiceClient) CopyNow(ctx context.Context, req *v1.CopyNowRe
 func (c *volumePeerServiceClient) PlaceVolumes(ctx context.Context, req *v1.PlaceVolumesRequest) (*v1.PlaceVolumesResponse, error) {
 	var res v1.PlaceVolumesResponse
 	if err := c.client.CallUnary(ctx, volumePeerServicePlaceVolumesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumePeerServiceClient) ProposeMirror(ctx context.Context, req *v1.ProposeMirrorRequest) (*v1.ProposeMirrorResponse, error) {
+	var res v1.ProposeMirrorResponse
+	if err := c.client.CallUnary(ctx, volumePeerServiceProposeMirrorSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *volumePeerServiceClient) ReportMirrors(ctx context.Context, req *v1.ReportMirrorsRequest) (*v1.ReportMirrorsResponse, error) {
+	var res v1.ReportMirrorsResponse
+	if err := c.client.CallUnary(ctx, volumePeerServiceReportMirrorsSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -516,6 +572,30 @@ func (h volumePeerServiceHandler) placeVolumes(ctx context.Context, _ connect.Sp
 		return err
 	}
 	res, err := h.svc.PlaceVolumes(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumePeerServiceHandler) proposeMirror(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ProposeMirrorRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ProposeMirror(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h volumePeerServiceHandler) reportMirrors(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ReportMirrorsRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ReportMirrors(ctx, &req)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,86 @@
+package storage
+
+import (
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/internal/mirrorstate"
+)
+
+const (
+	// FormatMirrored is the first stored format with mirrored volumes.
+	FormatMirrored = 13
+	// ClassMirrored is the built-in class of mirrored volumes. A StorageClass with this name takes
+	// precedence.
+	ClassMirrored = "mirrored"
+	// MirroredProvisioner makes a StorageClass provision mirrored volumes.
+	MirroredProvisioner = "skein.dev/mirrored"
+	// MinMirrorNodes is the smallest cluster in which volumes get a mirror. A smaller cluster has
+	// one voter, and a volume could not outlive that node.
+	MinMirrorNodes = 3
+)
+
+// Mirrors reports whether a new volume for the claim is mirrored.
+func (s *Inventory) Mirrors(c *corev1.PersistentVolumeClaim) bool {
+	name := s.ClassOf(c)
+	if class := s.Classes[name]; class != nil {
+		return class.Provisioner == MirroredProvisioner
+	}
+	return name == ClassMirrored
+}
+
+// MirrorSize returns the size of a mirrored volume's block device.
+func MirrorSize(v *corev1.PersistentVolume) int64 {
+	const unit = 1 << 20
+	return min(max((v.Spec.Capacity.Storage().Value()+unit-1)/unit*unit, mirrorstate.MinSize), mirrorstate.MaxSize)
+}
+
+// A MirrorState is the part of a VolumeState that describes a mirrored volume.
+type MirrorState struct {
+	mirrorstate.Record `json:"record"`
+	// StaleSince holds when each member that is not in sync left the set, by node. It has no entry
+	// for a member that has never been in sync.
+	StaleSince map[string]time.Time `json:"staleSince,omitempty"`
+	// Failover describes the most recent failover.
+	Failover *MirrorFailover `json:"failover,omitempty"`
+}
+
+// A MirrorFailover is the replacement of a mirrored volume's primary.
+type MirrorFailover struct {
+	From  string    `json:"from"`
+	To    string    `json:"to"`
+	Cause string    `json:"cause"`
+	At    time.Time `json:"at"`
+	// Forced is true if the new primary was not in sync. The writes after LostAfter were then lost,
+	// unless that time is zero, which means unknown.
+	Forced    bool      `json:"forced,omitempty"`
+	LostAfter time.Time `json:"lostAfter,omitzero"`
+}
+
+// Set replaces the record, and notes which members have left the set.
+func (s *MirrorState) Set(next mirrorstate.Record, now time.Time) {
+	stale := map[string]time.Time{}
+	for _, m := range next.Members {
+		since, known := s.StaleSince[m.Node]
+		switch old := s.Member(m.Image); {
+		case m.InSync:
+		case old.InSync && s.Formatted:
+			stale[m.Node] = now.UTC().Truncate(time.Second)
+		case known && old.Image != "":
+			stale[m.Node] = since
+		}
+	}
+	s.Record, s.StaleSince = next, stale
+}
+
+// A NodeMirror is the part of a VolumeAssignment that describes a copy of a mirrored volume.
+type NodeMirror struct {
+	Claim  string             `json:"claim"` // namespace/name
+	Record mirrorstate.Record `json:"record"`
+	// Release is set while a move waits for the primary to stop its Pods and unmount the volume. It
+	// is the time at which the move was requested.
+	Release time.Time `json:"release,omitzero"`
+	// Remove tells the node to remove its copy immediately.
+	Remove bool `json:"remove,omitempty"`
+}

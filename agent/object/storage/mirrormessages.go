@@ -1,0 +1,85 @@
+package storage
+
+import (
+	"time"
+
+	"github.com/skein-dev/skein/internal/mirrorstate"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A MirrorCopy is a node's report on its copy of a mirrored volume.
+type MirrorCopy struct {
+	mirrorstate.Status
+	Volume string // volume ID
+	Image  string
+	// Released is the NodeMirror.Release that the primary has carried out.
+	Released time.Time
+}
+
+// Message converts the report for the API.
+func (c MirrorCopy) Message() *skeinv1.MirrorCopy {
+	out := &skeinv1.MirrorCopy{
+		Volume: c.Volume, Image: c.Image, Record: MirrorRecordMessage(c.Record), Blank: c.Blank, Partial: c.Partial,
+		Failed: c.Failed, Problem: c.Problem, Epoch: c.Epoch, Flushes: c.Flushes, FlushTimeNs: int64(c.FlushTime),
+	}
+	if !c.Released.IsZero() {
+		out.ReleasedMoveNs = c.Released.UnixNano()
+	}
+	for _, m := range c.Mirrors {
+		out.Mirrors = append(out.Mirrors, &skeinv1.MirrorProgress{
+			Node: m.Node, Remaining: m.Remaining, Total: m.Total, Sent: m.Sent, Repaired: m.Repaired, Problem: m.Problem,
+		})
+	}
+	return out
+}
+
+// MirrorCopyOf is the inverse of [MirrorCopy.Message].
+func MirrorCopyOf(c *skeinv1.MirrorCopy) MirrorCopy {
+	out := MirrorCopy{Volume: c.GetVolume(), Image: c.GetImage(), Status: mirrorstate.Status{
+		Record: MirrorRecordOf(c.GetRecord()), Blank: c.GetBlank(), Partial: c.GetPartial(), Failed: c.GetFailed(),
+		Problem: c.GetProblem(), Epoch: c.GetEpoch(), Flushes: c.GetFlushes(), FlushTime: time.Duration(c.GetFlushTimeNs()),
+	}}
+	if ns := c.GetReleasedMoveNs(); ns != 0 {
+		out.Released = time.Unix(0, ns)
+	}
+	for _, m := range c.GetMirrors() {
+		out.Mirrors = append(out.Mirrors, mirrorstate.Mirror{
+			Node: m.GetNode(), Remaining: m.GetRemaining(), Total: m.GetTotal(), Sent: m.GetSent(), Repaired: m.GetRepaired(), Problem: m.GetProblem(),
+		})
+	}
+	return out
+}
+
+// MirrorRecordMessage converts a record for the API.
+func MirrorRecordMessage(r mirrorstate.Record) *skeinv1.MirrorRecord {
+	out := &skeinv1.MirrorRecord{
+		Generation: r.Generation, Revision: r.Revision, Epoch: r.Epoch, Primary: r.Primary, Size: r.Size,
+		Formatted: r.Formatted, Term: r.Term, Lost: r.Lost, Released: r.Released,
+	}
+	for _, m := range r.Members {
+		out.Members = append(out.Members, &skeinv1.MirrorMember{Image: m.Image, Node: m.Node, InSync: m.InSync})
+	}
+	return out
+}
+
+// MirrorRecordOf is the inverse of MirrorRecordMessage.
+func MirrorRecordOf(r *skeinv1.MirrorRecord) mirrorstate.Record {
+	out := mirrorstate.Record{
+		Generation: r.GetGeneration(), Revision: r.GetRevision(), Epoch: r.GetEpoch(), Primary: r.GetPrimary(), Size: r.GetSize(),
+		Formatted: r.GetFormatted(), Term: r.GetTerm(), Lost: r.GetLost(), Released: r.GetReleased(),
+	}
+	for _, m := range r.GetMembers() {
+		out.Members = append(out.Members, mirrorstate.Member{Image: m.GetImage(), Node: m.GetNode(), InSync: m.GetInSync()})
+	}
+	return out
+}
+
+// MirrorProposalMessage converts a proposal for the API.
+func MirrorProposalMessage(volume string, p mirrorstate.Proposal) *skeinv1.ProposeMirrorRequest {
+	return &skeinv1.ProposeMirrorRequest{Volume: volume, Generation: p.Generation, Revision: p.Revision, Term: p.Term, InSync: p.InSync, Formatted: p.Formatted}
+}
+
+// MirrorProposalOf is the inverse of MirrorProposalMessage.
+func MirrorProposalOf(p *skeinv1.ProposeMirrorRequest) mirrorstate.Proposal {
+	return mirrorstate.Proposal{Generation: p.GetGeneration(), Revision: p.GetRevision(), Term: p.GetTerm(), InSync: p.GetInSync(), Formatted: p.GetFormatted()}
+}
