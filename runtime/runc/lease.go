@@ -2,6 +2,7 @@ package runc
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"syscall"
@@ -27,6 +28,19 @@ func (d *Driver) Lease(_ context.Context, pod string, freeze, kill time.Duration
 		return d.shim.RemoveLease(pod)
 	}
 	return nil
+}
+
+// LeaseGroups returns the cgroups for a lease that another process writes. Call it before that
+// process renews a lease that has ended.
+func (d *Driver) LeaseGroups(pod string) ([]string, error) {
+	if err := checkPod(pod); err != nil {
+		return nil, err
+	}
+	if !d.shim.Supports(shim.FeatureMirror) {
+		return nil, errors.New(`the running shim is too old for mirrored volumes; run "systemctl reload skein" on the node`)
+	}
+	d.recordLapse(pod)
+	return d.groups.freezers(d.podCgroup(pod)), nil
 }
 
 // recordLapse is called before a lease is renewed, and records whether the lease had expired. The

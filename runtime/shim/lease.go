@@ -45,27 +45,77 @@ func SinceBoot() time.Duration {
 	return time.Duration(ts.Nano())
 }
 
+func (l Lease) encode() []byte {
+	return []byte(l.Boot + " " + strconv.FormatInt(int64(l.Freeze), 10) + " " + strconv.FormatInt(int64(l.Kill), 10) + "\n" +
+		strings.Join(l.Groups, "\n") + "\n")
+}
+
 // WriteLease sets or renews the lease of a Pod.
 func (d Dir) WriteLease(pod string, l Lease) error {
-	text := l.Boot + " " + strconv.FormatInt(int64(l.Freeze), 10) + " " + strconv.FormatInt(int64(l.Kill), 10) + "\n" +
-		strings.Join(l.Groups, "\n") + "\n"
 	onDisk := filepath.Join(d.Leases(), pod)
 	if !d.Supports(FeatureMemory) || !exists(d.Memory()) {
-		return atomicfile.WriteUnsynced(onDisk, []byte(text))
+		return atomicfile.WriteUnsynced(onDisk, l.encode())
 	}
 	if err := os.MkdirAll(d.MemoryLeases(), 0o700); err != nil {
 		return err
 	}
-	err := atomicfile.WriteUnsynced(filepath.Join(d.MemoryLeases(), pod), []byte(text))
+	err := atomicfile.WriteUnsynced(filepath.Join(d.MemoryLeases(), pod), l.encode())
 	if exists(onDisk) { // written by a previous agent
 		_ = os.Remove(onDisk) // if this fails, ReadLease picks the lease that expires later
 	}
 	return err
 }
 
-// ReadLease reads a Pod's lease. Agents of different builds may have written a lease both in memory
-// and on disk. In that case ReadLease returns the lease that expires later.
+// MirrorSuffix follows the Pod's UID in the name of the lease that its mirrored volumes impose. The
+// mirror process writes that lease, in memory. A Pod may have both kinds.
+const MirrorSuffix = ".mirror"
+
+func (d Dir) mirrorLease(pod string) string { return filepath.Join(d.MemoryLeases(), pod+MirrorSuffix) }
+
+// WriteMirrorLease sets or renews the lease that a Pod's mirrored volumes impose.
+func (d Dir) WriteMirrorLease(pod string, l Lease) error {
+	if err := os.MkdirAll(d.MemoryLeases(), 0o700); err != nil {
+		return err
+	}
+	return atomicfile.WriteUnsynced(d.mirrorLease(pod), l.encode())
+}
+
+// HasMirrorLease reports whether WriteMirrorLease was called for a Pod, and the lease still exists.
+func (d Dir) HasMirrorLease(pod string) bool { return exists(d.mirrorLease(pod)) }
+
+// RemoveMirrorLease deletes the lease that WriteMirrorLease wrote.
+func (d Dir) RemoveMirrorLease(pod string) error { return remove(d.mirrorLease(pod)) }
+
+// MirrorLeases returns the leases that mirrored volumes impose, by Pod UID.
+func (d Dir) MirrorLeases() map[string]Lease {
+	out := map[string]Lease{}
+	entries, _ := os.ReadDir(d.MemoryLeases()) // may not exist yet
+	for _, e := range entries {
+		if pod, ok := strings.CutSuffix(e.Name(), MirrorSuffix); ok {
+			if l, err := readLease(d.mirrorLease(pod)); err == nil {
+				out[pod] = l
+			}
+		}
+	}
+	return out
+}
+
+// ReadLease reads the limits of a Pod. If the Pod has both kinds of lease, the earlier limits apply.
 func (d Dir) ReadLease(pod string) (Lease, error) {
+	granted, err := d.readGrantedLease(pod)
+	mirrored, err2 := readLease(d.mirrorLease(pod))
+	switch {
+	case err2 != nil:
+		return granted, err
+	case err == nil && granted.Boot == mirrored.Boot:
+		mirrored.Freeze, mirrored.Kill = min(mirrored.Freeze, granted.Freeze), min(mirrored.Kill, granted.Kill)
+	}
+	return mirrored, nil
+}
+
+// readGrantedLease reads the lease that the leader has granted. Agents of different builds may have
+// written it both in memory and on disk. In that case the lease that expires later applies.
+func (d Dir) readGrantedLease(pod string) (Lease, error) {
 	inMemory, err := readLease(filepath.Join(d.MemoryLeases(), pod))
 	onDisk, err2 := readLease(filepath.Join(d.Leases(), pod))
 	switch {
@@ -89,9 +139,9 @@ func readLease(path string) (Lease, error) {
 	return l, nil
 }
 
-// RemoveLease deletes a Pod's lease, so that the shim no longer enforces it.
+// RemoveLease deletes a Pod's leases, so that the shim no longer enforces them.
 func (d Dir) RemoveLease(pod string) error {
-	return errors.Join(remove(filepath.Join(d.MemoryLeases(), pod)), remove(filepath.Join(d.Leases(), pod)))
+	return errors.Join(remove(filepath.Join(d.MemoryLeases(), pod)), remove(filepath.Join(d.Leases(), pod)), d.RemoveMirrorLease(pod))
 }
 
 const errMalformedLease = malformed("malformed lease file")
@@ -109,4 +159,24 @@ func parseLease(text string) (Lease, bool) {
 	freeze, err1 := strconv.ParseInt(f[1], 10, 64)
 	kill, err2 := strconv.ParseInt(f[2], 10, 64)
 	return Lease{Boot: f[0], Freeze: time.Duration(freeze), Kill: time.Duration(kill), Groups: lines[1:]}, err1 == nil && err2 == nil
+}
+
+// Processes returns the processes in the given cgroups and their descendants.
+func Processes(groups []string) []int {
+	var out []int
+	for _, g := range groups {
+		text, _ := os.ReadFile(g + "/cgroup.procs")
+		for _, s := range strings.Fields(string(text)) {
+			if pid, err := strconv.Atoi(s); err == nil && pid > 1 {
+				out = append(out, pid)
+			}
+		}
+		entries, _ := os.ReadDir(g)
+		for _, e := range entries {
+			if e.IsDir() {
+				out = append(out, Processes([]string{g + "/" + e.Name()})...)
+			}
+		}
+	}
+	return out
 }

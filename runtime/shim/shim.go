@@ -175,11 +175,12 @@ const (
 	FeatureInput  = "input"  // holds terminals and stdin
 	FeatureMemory = "memory" // reads FIFOs and leases from [Dir.Memory]
 	FeatureFreeze = "freeze" // freezes Pods on request; see [Freeze]
+	FeatureMirror = "mirror" // enforces the leases of mirrored volumes; see [MirrorSuffix]
 )
 
 // WriteFeatures advertises this shim's features. The shim calls it once the features are usable.
 func (d Dir) WriteFeatures(pid int) error {
-	return atomicfile.WriteUnsynced(d.Features(), []byte(strconv.Itoa(pid)+" "+strings.Join([]string{FeatureInput, FeatureMemory, FeatureFreeze}, " ")+"\n"))
+	return atomicfile.WriteUnsynced(d.Features(), []byte(strconv.Itoa(pid)+" "+strings.Join([]string{FeatureInput, FeatureMemory, FeatureFreeze, FeatureMirror}, " ")+"\n"))
 }
 
 // Supports reports whether the shim that serves this directory has a feature.

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"os"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -71,8 +70,8 @@ func (f *fence) sync(thawAll bool) time.Duration {
 	next := resyncInterval
 	found := map[string]bool{}
 	for _, e := range entries {
-		pod := e.Name()
-		if strings.HasPrefix(pod, ".") {
+		pod := strings.TrimSuffix(e.Name(), shim.MirrorSuffix)
+		if strings.HasPrefix(pod, ".") || found[pod] {
 			continue
 		}
 		l, err := f.dir.ReadLease(pod)
@@ -98,7 +97,7 @@ func (f *fence) enforce(pod string, l shim.Lease, thaw bool) time.Duration {
 	_, frozen := f.frozen[pod]
 	switch now := f.now(); {
 	case now >= l.Kill:
-		if n := len(pidsIn(l.Groups)); !frozen || n > 0 {
+		if n := len(shim.Processes(l.Groups)); !frozen || n > 0 {
 			if !frozen && n > 0 {
 				logLine("lease of Pod " + pod + " expired; killing the Pod")
 			}
@@ -114,7 +113,7 @@ func (f *fence) enforce(pod string, l shim.Lease, thaw bool) time.Duration {
 		return sweepInterval
 	case now >= l.Freeze:
 		if !frozen {
-			if len(pidsIn(l.Groups)) > 0 { // a terminated Pod needs no lease
+			if len(shim.Processes(l.Groups)) > 0 { // a terminated Pod needs no lease
 				logLine("lease of Pod " + pod + " was not renewed; freezing the Pod")
 			}
 			f.frozen[pod] = l
@@ -150,7 +149,7 @@ func freeze(groups []string, stop bool) (byKernel bool) {
 	if writeControl(groups[0]+"/cgroup.freeze", v2) || writeControl(groups[0]+"/freezer.state", v1) {
 		return true
 	}
-	for _, pid := range pidsIn(groups) {
+	for _, pid := range shim.Processes(groups) {
 		_ = syscall.Kill(pid, sig)
 	}
 	return false
@@ -163,7 +162,7 @@ func freeze(groups []string, stop bool) (byKernel bool) {
 func killAll(groups []string, expired func() bool) {
 	for range 50 {
 		freeze(groups, true)
-		pids := pidsIn(groups)
+		pids := shim.Processes(groups)
 		if len(pids) == 0 || !expired() {
 			return
 		}
@@ -186,26 +185,6 @@ func writeControl(path, text string) bool {
 	defer func() { _ = syscall.Close(fd) }()
 	_, err = syscall.Write(fd, []byte(text))
 	return err == nil
-}
-
-// pidsIn returns the processes in the given cgroups and their descendants.
-func pidsIn(groups []string) []int {
-	var out []int
-	for _, g := range groups {
-		text, _ := os.ReadFile(g + "/cgroup.procs")
-		for _, s := range strings.Fields(string(text)) {
-			if pid, err := strconv.Atoi(s); err == nil && pid > 1 {
-				out = append(out, pid)
-			}
-		}
-		entries, _ := os.ReadDir(g)
-		for _, e := range entries {
-			if e.IsDir() {
-				out = append(out, pidsIn([]string{g + "/" + e.Name()})...)
-			}
-		}
-	}
-	return out
 }
 
 // watchLeases signals changed whenever a file in dir is written or deleted. It waits for dir to be

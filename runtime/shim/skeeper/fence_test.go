@@ -127,7 +127,7 @@ func (p *testPod) expectRunning(when string) {
 // the same for a while, and returns the count.
 func (p *testPod) expectStopped(when string) (frozenCount int64) {
 	p.t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !p.frozen() && len(pidsIn([]string{p.group})) > 0; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(10 * time.Second); !p.frozen() && len(shim.Processes([]string{p.group})) > 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			p.t.Fatalf("%s: the cgroup is not frozen", when)
 		}
@@ -164,7 +164,7 @@ func TestExpiredLeaseFreezesThenKills(t *testing.T) {
 	frozenCount := p.expectStopped("not renewed again")
 	p.now = 14 * time.Second
 	f.sync(false)
-	if pids := pidsIn([]string{p.group}); len(pids) > 0 {
+	if pids := shim.Processes([]string{p.group}); len(pids) > 0 {
 		t.Errorf("processes %v survived the lease", pids)
 	}
 	if now := p.expectStopped("killed"); now != frozenCount {
@@ -215,7 +215,7 @@ func TestNewShimEnforcesExistingLease(t *testing.T) {
 			if after := p.expectStopped("lease has lapsed"); tt.frozen && after != before {
 				t.Errorf("count increased from %d to %d while the shim was replaced", before, after)
 			}
-			if pids := pidsIn([]string{p.group}); tt.now >= 10*time.Second && len(pids) > 0 {
+			if pids := shim.Processes([]string{p.group}); tt.now >= 10*time.Second && len(pids) > 0 {
 				t.Errorf("processes %v survived", pids)
 			}
 		})
