@@ -7,16 +7,15 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"runtime"
 	"runtime/debug"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/skein-dev/skein/runtime/cgroupfs"
 	"github.com/skein-dev/skein/runtime/router"
 )
 
@@ -87,7 +86,7 @@ func tune(cgroup string, log *slog.Logger) {
 	if err := os.WriteFile("/proc/self/comm", []byte(processName), 0); err != nil {
 		log.Warn("cannot set the process name", "err", err)
 	}
-	if err := joinCgroup(cgroup); err != nil {
+	if err := cgroupfs.Join(cgroup); err != nil {
 		log.Warn("cannot join the router's cgroup", "err", err)
 	}
 	if err := os.WriteFile("/proc/self/oom_score_adj", []byte(strconv.Itoa(oomScore)), 0); err != nil {
@@ -155,51 +154,4 @@ func confine() error {
 		return fmt.Errorf("disable core dumps: %w", err)
 	}
 	return nil
-}
-
-// cgroupDirs returns the directories of a cgroup in all hierarchies, or nil if group is "". It
-// skips the cpuset hierarchy of cgroup v1, where a new group has no CPUs.
-func cgroupDirs(group string) ([]string, error) {
-	if group == "" {
-		return nil, nil
-	}
-	text, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return nil, err
-	}
-	var dirs []string
-	for line := range strings.Lines(string(text)) {
-		before, after, _ := strings.Cut(line, " - ")
-		mount, source := strings.Fields(before), strings.Fields(after)
-		if len(mount) < 5 || len(source) < 3 || !strings.HasPrefix(mount[4]+"/", "/sys/fs/cgroup/") {
-			continue
-		}
-		if source[0] == "cgroup2" || source[0] == "cgroup" && !strings.Contains(source[2], "cpuset") {
-			dirs = append(dirs, filepath.Join(mount[4], group))
-		}
-	}
-	return dirs, nil
-}
-
-// joinCgroup moves this process out of the cgroup of the agent's service, into a cgroup next to
-// those of the containers.
-func joinCgroup(group string) error {
-	dirs, err := cgroupDirs(group)
-	errs := []error{err}
-	for _, dir := range dirs {
-		err := os.MkdirAll(dir, 0o755)
-		if err == nil {
-			err = os.WriteFile(filepath.Join(dir, "cgroup.procs"), []byte(strconv.Itoa(os.Getpid())), 0)
-		}
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
-}
-
-// removeCgroup removes a cgroup if it is empty.
-func removeCgroup(group string) {
-	dirs, _ := cgroupDirs(group) // a leftover cgroup is harmless
-	for _, dir := range dirs {
-		_ = unix.Rmdir(dir)
-	}
 }

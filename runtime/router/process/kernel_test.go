@@ -20,6 +20,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/net/websocket"
 
+	"github.com/skein-dev/skein/runtime/cgroupfs"
 	"github.com/skein-dev/skein/runtime/router"
 )
 
@@ -315,7 +316,7 @@ func procStatus(t *testing.T, pid int) []map[string]string {
 func TestRouterIsUnprivileged(t *testing.T) {
 	n := newNode(t)
 	parent := fmt.Sprintf("/skein-router-test-%d", os.Getpid())
-	t.Cleanup(func() { removeCgroup(parent) })
+	t.Cleanup(func() { cgroupfs.Remove(parent) })
 	inherited, err := syscall.Open("/", syscall.O_RDONLY, 0)
 	n.must(err)
 	defer syscall.Close(inherited)

@@ -26,6 +26,7 @@ import (
 
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/internal/routestats"
+	"github.com/skein-dev/skein/runtime/cgroupfs"
 	"github.com/skein-dev/skein/runtime/router"
 )
 
@@ -246,7 +247,7 @@ func (s *Supervisor) Stop(ctx context.Context) error {
 	if err := Kill(ctx, s.cfg.Dir); err != nil {
 		return err
 	}
-	removeCgroup(s.cgroup())
+	cgroupfs.Remove(s.cgroup())
 	s.setStatus(Status{})
 	return nil
 }
