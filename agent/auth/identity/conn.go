@@ -90,6 +90,9 @@ func (c *Conn) Read(b []byte) (int, error) {
 
 // Close closes the connection. It may be called more than once.
 func (c *Conn) Close() error {
+	if c.proto == ProtoMirror {
+		return c.raw.Close() // fencing must not wait until a close_notify has been sent
+	}
 	err := c.Conn.Close()
 	c.once.Do(func() {
 		if c.closed != nil {

@@ -60,6 +60,11 @@ type limitedConn struct {
 	net.Conn
 	once    sync.Once
 	release func() // nil until a slot is acquired
+
+	// Until the protocol is known, received keeps what was read, for a HandOff. muted suppresses
+	// the alert that ends the handshake in this process.
+	recording, muted bool
+	received         []byte
 }
 
 // Close closes the connection. It may be called more than once.

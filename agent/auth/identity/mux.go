@@ -11,6 +11,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -33,6 +34,7 @@ type Mux struct {
 	anonymous  *connLimiter           // limits connections without a node certificate
 	joins      joinLimiter
 	logLimit   *rate.Limiter // keeps a port scan from filling the disk
+	handOff    atomic.Pointer[HandOff]
 
 	mu        sync.Mutex
 	stopped   bool
@@ -155,12 +157,17 @@ func (m *Mux) Recheck() {
 
 // serve performs the handshake and passes the connection to its listener.
 func (m *Mux) serve(ctx context.Context, conn net.Conn, host string) {
-	c := &limitedConn{Conn: conn}
+	c := &limitedConn{Conn: conn, recording: true}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	var proto, alpn string
 	config := baseTLSConfig()
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (conf *tls.Config, err error) {
+		if c.recording = false; slices.Equal(hello.SupportedProtos, []string{ProtoMirror + m.generation}) && m.handOff.Load() != nil {
+			c.muted = true
+			return nil, errHandedOff
+		}
+		c.received = nil
 		if proto, alpn, err = negotiate(hello.SupportedProtos, m.generation); err != nil {
 			return nil, err
 		}
@@ -174,7 +181,11 @@ func (m *Mux) serve(ctx context.Context, conn net.Conn, host string) {
 	}
 	t := tls.Server(c, config)
 	if err := t.HandshakeContext(ctx); err != nil {
-		if !errors.Is(err, io.EOF) { // an immediate EOF is another node's liveness probe
+		if c.muted {
+			if err := (*m.handOff.Load())(conn, c.received); err != nil {
+				m.log.Debug("cannot hand off a connection", "addr", host, "err", err)
+			}
+		} else if !errors.Is(err, io.EOF) { // an immediate EOF is another node's liveness probe
 			m.logRejected(host, err)
 		}
 		replyToPlainHTTP(err)
