@@ -38,6 +38,7 @@ import (
 	"github.com/skein-dev/skein/agent/observe/notify"
 	"github.com/skein-dev/skein/agent/store"
 	nodevolume "github.com/skein-dev/skein/agent/volume"
+	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/consensus"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/disk"
@@ -72,6 +73,7 @@ type Agent struct {
 	leader        *leader.Leader
 	node          *node.Node
 	volumeManager *nodevolume.Manager
+	mirrors       *mirror.Supervisor // nil on a simulated host
 	dataplane     *dataplane.DataPlane
 	router        RouterProcess
 	routing       *routing.Routing
@@ -118,7 +120,7 @@ func cleanUpRemoved(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("open volume store: %w", err)
 	}
-	if err := bootstrap.RemoveVolumes(volumes); err != nil {
+	if err := errors.Join(killMirrors(cfg), bootstrap.RemoveVolumes(volumes)); err != nil {
 		return err
 	}
 	if id, err := identity.Load(identityDir(cfg)); err == nil {
@@ -205,7 +207,7 @@ func (a *Agent) assemble() error {
 		CA:             a.id.CA(),
 		Certificates:   a.certificateConfig(),
 		Observers:      func() func(string) []string { return a.gossip.Ring().Observers },
-		Load:           a.nodeLoad, DiskUsed: a.nodeDiskUsage, DiskFree: a.nodeDiskFree, Recovered: func() bool { return a.id.Generation().Number > 0 }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writable, Ranges: a.ranges, Logger: a.log,
+		Load:           a.nodeLoad, DiskUsed: a.nodeDiskUsage, DiskFree: a.nodeDiskFree, Generation: func() uint64 { return a.id.Generation().Number }, Now: a.cfg.Host.Now, UID: uid, Random: randomNumber, Sealer: voter, Format: a.format.Writable, Ranges: a.ranges, Logger: a.log,
 	})
 	a.api = api.New(backend.Config{
 		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.leader, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeReplicas{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.leader.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
@@ -223,7 +225,7 @@ func (a *Agent) assemble() error {
 	a.cluster.SetDuties(leaderDuties{a.api, a.leader})
 	a.node = node.New(node.Config{
 		Name: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Replica: a.replica, Driver: a.driver, Images: nodeImages{a.images, a.load},
-		Holdings: nodeImages{a.images, a.load}, ImageGC: a.cfg.ImageGC, Reporter: reporter{a}, Lessor: a.cluster, Volumes: a.volumes, VolumeSizes: a.volumes, Machine: hostInfo, Logger: a.log,
+		Holdings: nodeImages{a.images, a.load}, ImageGC: a.cfg.ImageGC, Reporter: reporter{a}, Lessor: a.cluster, Volumes: a.volumes, Mirrors: a.openMirrors(), VolumeSizes: a.volumes, Machine: hostInfo, Logger: a.log,
 		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Now: a.cfg.Host.Now,
 		Records:  filepath.Join(a.cfg.DataDir, "records"),
 		LogFiles: logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
@@ -255,12 +257,12 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.raft.Run, a.serveNodes),
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.writeSnapshots),
-		together(a.node.Run, a.history.Run, a.volumeManager.Run, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
+		together(a.node.Run, a.history.Run, a.volumeManager.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
 		together(a.serveClients, a.notifier.Run, a.usageHistory().Run, a.watchdog),
 	)
 	var removed *RemovedError
 	if errors.As(err, &removed) {
-		if err := errors.Join(bootstrap.RemovePods(ctx, a.driver), bootstrap.RemoveVolumes(a.volumes), a.selfTest.remove(), a.dataplane.Remove(), removeRouter(ctx, a.cfg, a.router)); err != nil { // retried at the next start
+		if err := errors.Join(bootstrap.RemovePods(ctx, a.driver), killMirrors(a.cfg), bootstrap.RemoveVolumes(a.volumes), a.selfTest.remove(), a.dataplane.Remove(), removeRouter(ctx, a.cfg, a.router)); err != nil { // retried at the next start
 			return fmt.Errorf("clean up after this node was removed from the cluster: %w", err)
 		}
 		return removed

@@ -70,6 +70,7 @@ func (a *Agent) pages() []api.Page {
 		{Path: metrics.PathTargets, Leader: true, Handler: s.Targets()},
 		{Path: shutdown.Path, Local: true, Handler: shutdown.Handler(func(ctx context.Context, req shutdown.Request, progress func(string)) {
 			a.node.Shutdown(ctx, req, progress)
+			a.shutDownMirrors(ctx, progress)
 		})},
 	}
 	for path, h := range map[string]http.HandlerFunc{

@@ -6,6 +6,7 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"connectrpc.com/connect/v2"
 
@@ -14,13 +15,16 @@ import (
 	"github.com/skein-dev/skein/agent/cluster/gossip"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/leader/volume/restore"
+	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/object/storage"
 	nodevolume "github.com/skein-dev/skein/agent/volume"
 	"github.com/skein-dev/skein/agent/volume/backup"
 	volumecopy "github.com/skein-dev/skein/agent/volume/copy"
 	"github.com/skein-dev/skein/agent/volume/freeze"
+	"github.com/skein-dev/skein/agent/volume/mirror"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/runc"
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
@@ -187,4 +191,92 @@ func (d dueBackups) RunBackup(ctx context.Context, node string, req *skeinv1.Sto
 func (d dueBackups) VerifyBackup(ctx context.Context, namespace, claim string) (*skeinv1.VerifyBackupResponse, error) {
 	out, err := d.agent.api.VerifyClaim(ctx, &skeinv1.VerifyBackupStart{Namespace: namespace, Claim: claim})
 	return out, d.agent.api.ErrorWithHint(ctx, err)
+}
+
+func mirrorConfig(cfg Config) mirror.Config {
+	return mirror.Config{
+		Name: cfg.Name, Images: filepath.Join(cfg.DataDir, VolumesDir, volume.MirrorsDir), RunDir: filepath.Join(volumeDirs(cfg)[1], volume.MirrorsDir),
+		ShimDir: cfg.ShimDir, CgroupParent: cfg.CgroupParent, Now: cfg.Host.Now, Logger: cfg.Logger,
+	}
+}
+
+// openMirrors creates the supervisor of mirrored volumes, if the host has real volumes.
+func (a *Agent) openMirrors() node.Mirrors {
+	store, onDisk := a.volumes.(*volume.Store)
+	driver, isRunc := a.driver.(*runc.Driver)
+	if !onDisk || !isRunc {
+		return nil
+	}
+	cfg := mirrorConfig(a.cfg)
+	cfg.DiskPresent, cfg.Store, cfg.Synced = store.Present, a.replica.Store(), a.replica.SyncedC()
+	cfg.Identity, cfg.Pods, cfg.LeaseGroups = a.id.Delegation, mirrorPods{a}, driver.LeaseGroups
+	cfg.Leader = func() (string, mirror.Leader) {
+		switch leader := a.cluster.Leader(); leader {
+		case "", a.cfg.Name:
+			return leader, localMirrorLeader{a}
+		default:
+			return leader, a.cluster.Volumes(leader)
+		}
+	}
+	a.mirrors = mirror.New(cfg)
+	store.Mirrored = a.mirrors
+	a.ports.Mux.SetHandOff(a.mirrors.HandOff)
+	return a.mirrors
+}
+
+func (a *Agent) runMirrors(ctx context.Context) error {
+	if a.mirrors == nil {
+		return nil
+	}
+	return a.mirrors.Run(ctx)
+}
+
+// unmountTimeout is how long a host that shuts down waits for its mirrored volumes.
+const unmountTimeout = 10 * time.Second
+
+func (a *Agent) shutDownMirrors(ctx context.Context, progress func(line string)) {
+	if a.mirrors == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unmountTimeout)
+	defer cancel()
+	if err := a.mirrors.Shutdown(ctx); err != nil {
+		progress(err.Error())
+	}
+}
+
+func killMirrors(cfg Config) error { return mirror.New(mirrorConfig(cfg)).Kill() }
+
+// mirrorPods gives mirrored volumes access to the node, which is created after them.
+type mirrorPods struct{ agent *Agent }
+
+func (p mirrorPods) VolumeChanged(id string) { p.agent.node.VolumeChanged(id) }
+
+func (p mirrorPods) VolumeUsed(ctx context.Context, id string) (bool, error) {
+	return p.agent.node.VolumeUsed(ctx, id)
+}
+
+// localMirrorLeader is the mirror.Leader of an agent that is itself the leader.
+type localMirrorLeader struct{ agent *Agent }
+
+func (l localMirrorLeader) ProposeMirror(ctx context.Context, req *skeinv1.ProposeMirrorRequest) (*skeinv1.ProposeMirrorResponse, error) {
+	return volumeReplicas(l).ProposeMirror(ctx, l.agent.cfg.Name, req)
+}
+
+func (l localMirrorLeader) ReportMirrors(ctx context.Context, req *skeinv1.ReportMirrorsRequest) (*skeinv1.ReportMirrorsResponse, error) {
+	return volumeReplicas(l).ReportMirrors(ctx, l.agent.cfg.Name, req)
+}
+
+func (v volumeReplicas) ProposeMirror(ctx context.Context, node string, req *skeinv1.ProposeMirrorRequest) (*skeinv1.ProposeMirrorResponse, error) {
+	record, err := v.agent.leader.ProposeMirror(ctx, node, req.GetVolume(), storage.MirrorProposalOf(req))
+	return &skeinv1.ProposeMirrorResponse{Record: storage.MirrorRecordMessage(record)}, err
+}
+
+func (v volumeReplicas) ReportMirrors(_ context.Context, node string, req *skeinv1.ReportMirrorsRequest) (*skeinv1.ReportMirrorsResponse, error) {
+	var copies []storage.MirrorCopy
+	for _, c := range req.GetCopies() {
+		copies = append(copies, storage.MirrorCopyOf(c))
+	}
+	unneeded, err := v.agent.leader.ReportMirrors(node, copies)
+	return &skeinv1.ReportMirrorsResponse{Unneeded: unneeded}, err
 }

@@ -98,6 +98,7 @@ type Config struct {
 	Reporter report.Reporter
 	Lessor   Lessor
 	Volumes  Volumes // if nil, Pods with volume mounts do not start
+	Mirrors  Mirrors // nil if the node cannot have mirrored volumes
 	// VolumeSizes measures persistent volumes. If nil, they are not measured.
 	VolumeSizes usage.VolumeStore
 	Machine     containerspec.Machine // the host's properties and capacity

@@ -72,6 +72,9 @@ func (n *Node) scheduleResume() {
 			w.stopBy.Store(nil)
 		}
 		n.mu.Unlock()
+		if n.cfg.Mirrors != nil {
+			n.cfg.Mirrors.Resume()
+		}
 		n.shuttingDown.Store(false)
 		n.wakeAll()
 	})

@@ -128,10 +128,14 @@ func (w *podWorker) reserveEarly(pod *corev1.Pod) bool {
 	return true
 }
 
-// leaseRetryTime returns when to check again for a Pod that is waiting for its lease, or zero if
-// the Pod may start. If the wait is long, the Pod gives up its start slot.
+// leaseRetryTime returns when to check again for a Pod that is waiting for its lease or for a
+// mirrored volume, or zero if the Pod may start. If the wait is long, the Pod gives up its start slot.
 func (w *podWorker) leaseRetryTime(pod *corev1.Pod, c *corev1.Container, now time.Time) time.Time {
-	if w.node.leases.mayStart(pod) {
+	waiting := &waitingReason{"WaitingForLease", "no leader with a quorum has granted this Pod's lease yet"}
+	leased := w.node.leases.mayStart(pod)
+	if err := w.node.mirrorsReady(pod); err != nil {
+		waiting = &waitingReason{reasonVolume, err.Error()}
+	} else if leased {
 		w.leaseWaitStart = time.Time{}
 		return time.Time{}
 	}
@@ -139,7 +143,7 @@ func (w *podWorker) leaseRetryTime(pod *corev1.Pod, c *corev1.Container, now tim
 		w.leaseWaitStart = now
 	}
 	if now.Sub(w.leaseWaitStart) >= leaseReportDelay {
-		w.waitingReasons[c.Name] = &waitingReason{"WaitingForLease", "no leader with a quorum has granted this Pod's lease yet"}
+		w.waitingReasons[c.Name] = waiting
 		w.needsSlot = false
 	}
 	return now.Add(leaseReportDelay)
@@ -293,6 +297,9 @@ func (w *podWorker) startOnce(ctx context.Context, pod *corev1.Pod, c *corev1.Co
 	spec.ID = container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt}
 	spec.Labels[labelStreak], spec.Labels[labelImageName] = strconv.Itoa(s.streak), c.Image
 	spec.Labels[labelImage], spec.Labels[labelPodVersion] = digest, w.node.podVersion(pod)
+	if err := w.node.fenceMirrors(ctx, pod); err != nil { // before the mounts, so that they are not older than the lease
+		return reasonVolume, err
+	}
 	defer w.releaseHostPaths(spec.ID)
 	if err := w.mountVolumes(ctx, pod, c, &spec); err != nil {
 		return reasonConfig, err

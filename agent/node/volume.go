@@ -196,7 +196,7 @@ func (w *podWorker) mountOne(ctx context.Context, pod *corev1.Pod, m *corev1.Vol
 		default:
 			// Once a container has started with the volume, the volume must exist. If it is
 			// missing, its data was lost, and it must not be created again as a new, empty volume.
-			persistent := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Quarantined: bound.Quarantined, Owner: containerspec.VolumeOwner(pod)}
+			persistent := volume.Persistent{ID: bound.ID, New: bound.New && !core.StartedWith(pod, claim), Generation: bound.Generation, Quarantined: bound.Quarantined, Mirrored: bound.Mirrored, Owner: containerspec.VolumeOwner(pod)}
 			persistent.Root, persistent.Populate = volumeRoot(options), options.Populate && spec.ID.Attempt == 0
 			if sub == "" && storage.PopulatedFromImage(pod, v) {
 				persistent.Seed = func(ctx context.Context) (volume.ImageDir, error) {

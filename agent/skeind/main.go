@@ -15,6 +15,7 @@ import (
 
 	"github.com/skein-dev/skein/agent"
 	"github.com/skein-dev/skein/agent/lab"
+	mirrorprocess "github.com/skein-dev/skein/agent/volume/mirror/process"
 	"github.com/skein-dev/skein/runtime/image"
 	"github.com/skein-dev/skein/runtime/router/process"
 	"github.com/skein-dev/skein/runtime/runc/transfer"
@@ -37,10 +38,13 @@ const (
 )
 
 func main() {
-	// This program also runs as a child process that routes requests, unpacks layers or copies
-	// files. Those modes skip flag parsing to start faster.
+	// This program also runs as a child process that routes requests, mirrors volumes, unpacks
+	// layers or copies files. Those modes skip flag parsing to start faster.
 	if len(os.Args) > 1 && os.Args[1] == process.Command {
 		os.Exit(process.Main(os.Args[2:]))
+	}
+	if len(os.Args) > 1 && os.Args[1] == mirrorprocess.Command {
+		os.Exit(mirrorprocess.Main(os.Args[2:]))
 	}
 	if len(os.Args) > 1 && os.Args[1] == unpackName {
 		os.Exit(image.UnpackMain(os.Args[2:]))

@@ -1,12 +1,11 @@
 package volume
 
-import (
-	"context"
-	"time"
-)
+import "context"
 
 // A Backend stores the persistent volumes of one kind. The Store does the rest in the same way for
 // all kinds: initial content, fsGroup, subPaths and the mounts of containers.
+//
+// Each kind detaches and removes its volumes when the leader reassigns them.
 //
 // An attached volume is a directory that contains the data directory, which Pods mount, and the
 // identity file.
@@ -16,12 +15,25 @@ type Backend interface {
 	// Attach makes a volume available on this node and returns its directory. It returns
 	// fs.ErrNotExist if the volume has not been created here.
 	Attach(ctx context.Context, v Persistent) (dir string, err error)
-	// Detach gives up a volume to the owner with the given generation. No Pod may have it mounted.
-	Detach(ctx context.Context, id string, generation int64) error
-	// Usage measures a volume, which may be in the trash.
+	// List lists the volumes on this node, and reports for each whether its claim was deleted.
+	List() (deleted map[string]bool, err error)
+	// Usage measures a volume.
 	Usage(id string, deleted bool) (Usage, error)
-	// Remove moves a volume to the trash, and deletes its data if now is after until.
-	Remove(id string, until, now time.Time) error
+}
+
+// MirrorsDir is the subdirectory of KeepDir and of RunDir that belongs to mirrored volumes.
+const MirrorsDir = ".mirrors"
+
+// backend returns the Backend of a volume that is on this node.
+func (s *Store) backend(id string) Backend {
+	if s.Mirrored != nil {
+		if listed, err := s.Mirrored.List(); err == nil {
+			if _, ok := listed[id]; ok {
+				return s.Mirrored
+			}
+		}
+	}
+	return directories{s}
 }
 
 // directories is the Backend of volumes that are plain directories in Config.KeepDir.

@@ -97,31 +97,27 @@ func (s *Store) clearMoved(id string) error {
 	return atomicfile.SyncDir(s.persistent(id))
 }
 
-// Yield gives up a volume to the owner with the given generation. It does nothing if the local
-// volume has that generation or a later one. No Pod may have the volume mounted.
+// Yield gives up a volume to the owner with the given generation. If all of the local data was sent
+// to the next owner, the data becomes a replica. Otherwise the data is quarantined, because it may
+// contain writes that exist nowhere else. Yield does nothing if the local volume has that
+// generation or a later one. No Pod may have the volume mounted.
 func (s *Store) Yield(ctx context.Context, id string, generation int64) error {
-	return s.backend.Detach(ctx, id, generation)
-}
-
-// Detach makes the local data a replica if all of it was sent to the next owner. Otherwise it
-// quarantines the data, because the data may contain writes that exist nowhere else.
-func (d directories) Detach(ctx context.Context, id string, generation int64) error {
-	ident, err := d.readIdentity(id)
+	ident, err := s.readIdentity(id)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && ident.Generation >= generation {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	body, err := os.ReadFile(d.persistent(id, movedFile))
+	body, err := os.ReadFile(s.persistent(id, movedFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	var record moveRecord
 	if err == nil && json.Unmarshal(body, &record) == nil && record.Generation == ident.Generation {
-		return d.ReplicaStore.Demote(ctx, id, record.At)
+		return s.ReplicaStore.Demote(ctx, id, record.At)
 	}
-	return d.ReplicaStore.Quarantine(ctx, id, fmt.Sprintf("owner-%d", ident.Generation))
+	return s.ReplicaStore.Quarantine(ctx, id, fmt.Sprintf("owner-%d", ident.Generation))
 }
 
 // Owned returns the generation of each local volume by ID, excluding those in the trash. If a

@@ -44,6 +44,8 @@ type Persistent struct {
 	// Quarantined names a previous owner's quarantined data to promote to this generation. If it is
 	// empty, the replica is promoted.
 	Quarantined string
+	// Mirrored selects the Backend of mirrored volumes, which ignores the previous two fields.
+	Mirrored bool
 }
 
 // ErrNoData is returned for a previously used volume whose data is not on this node.
@@ -67,12 +69,18 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 		return "", err
 	}
 	defer s.lockVolume(v.ID)() // Pods that share a new volume must not create it concurrently
-	root, err := s.backend.Attach(ctx, v)
+	var backend Backend = directories{s}
+	if v.Mirrored {
+		if backend = s.Mirrored; backend == nil {
+			return "", errors.New("this node does not support mirrored volumes")
+		}
+	}
+	root, err := backend.Attach(ctx, v)
 	if errors.Is(err, fs.ErrNotExist) && v.New {
-		if err := s.backend.Create(ctx, v, func(dir string) error { return s.initialize(ctx, v, dir) }); err != nil {
+		if err := backend.Create(ctx, v, func(dir string) error { return s.initialize(ctx, v, dir) }); err != nil {
 			return "", err
 		}
-		root, err = s.backend.Attach(ctx, v)
+		root, err = backend.Attach(ctx, v)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("volume %s: %w", v.ID, ErrNoData)

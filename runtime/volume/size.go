@@ -4,6 +4,7 @@ import (
 	"errors"
 	"hash/fnv"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"strings"
 
@@ -32,10 +33,19 @@ const maxFiles = 1_000_000
 
 // Volumes lists the local persistent volumes and reports for each whether it is in the trash.
 func (s *Store) Volumes() (deleted map[string]bool, err error) {
-	if err := s.Present(); err != nil {
+	if deleted, err = (directories{s}).List(); err != nil || s.Mirrored == nil {
+		return deleted, err
+	}
+	mirrored, err := s.Mirrored.List()
+	maps.Copy(deleted, mirrored)
+	return deleted, err
+}
+
+func (d directories) List() (deleted map[string]bool, err error) {
+	if err := d.Present(); err != nil {
 		return nil, err
 	}
-	found, err := filepath.Glob(filepath.Join(s.cfg.KeepDir, "*", identityFile))
+	found, err := filepath.Glob(filepath.Join(d.cfg.KeepDir, "*", identityFile))
 	deleted = map[string]bool{}
 	for _, path := range found {
 		name := filepath.Base(filepath.Dir(path))
@@ -52,7 +62,7 @@ func (s *Store) Use(id string, deleted bool) (Usage, error) {
 	if err := validateNames(id); err != nil {
 		return Usage{}, err
 	}
-	return s.backend.Usage(id, deleted)
+	return s.backend(id).Usage(id, deleted)
 }
 
 func (d directories) Usage(id string, deleted bool) (Usage, error) {
@@ -77,6 +87,9 @@ func (d directories) Usage(id string, deleted bool) (Usage, error) {
 func (s *Store) Limit(id string, bytes int64) (enforced bool, err error) {
 	if err := validateNames(id); err != nil {
 		return false, err
+	}
+	if s.backend(id) == s.Mirrored {
+		return true, nil // the size of its device
 	}
 	dir := s.persistent(id)
 	if !s.quota.Enforced(dir) {

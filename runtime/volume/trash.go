@@ -22,20 +22,20 @@ func (s *Store) Deleted(until map[string]time.Time, now time.Time) error {
 	}
 	var errs []error
 	for id, deadline := range until {
-		errs = append(errs, s.backend.Remove(id, deadline, now))
+		errs = append(errs, s.delete(id, now.After(deadline)))
 	}
 	return errors.Join(errs...)
 }
 
-func (d directories) Remove(id string, until, now time.Time) error {
+func (s *Store) delete(id string, expired bool) error {
 	if err := validateNames(id); err != nil {
 		return err
 	}
-	trash := filepath.Join(d.cfg.KeepDir, trashPrefix+id)
-	if err := os.Rename(d.persistent(id), trash); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	trash := filepath.Join(s.cfg.KeepDir, trashPrefix+id)
+	if err := os.Rename(s.persistent(id), trash); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if now.After(until) {
+	if expired {
 		// Remove the identity file last, so that Volumes lists the volume until its data is gone.
 		if err := os.RemoveAll(filepath.Join(trash, dataDir)); err != nil {
 			return err

@@ -39,8 +39,10 @@ type Store struct {
 	// ReplicaStore holds the local replicas of other nodes' volumes.
 	ReplicaStore *replication.Store
 
+	// Mirrored is the Backend of mirrored volumes. If it is nil, the node has none.
+	Mirrored Backend
+
 	cfg     Config
-	backend Backend
 	quota   quota
 	markMu  sync.Mutex // serializes writeMarkers
 	locks   sync.Map   // *sync.Mutex by volume ID
@@ -86,7 +88,7 @@ func Open(cfg Config) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg, quota: projects{}, ReplicaStore: replication.Open(cfg.KeepDir), network: network, projects: map[string]uint32{}}
-	s.backend, s.ReplicaStore.Present = directories{s}, s.Present
+	s.ReplicaStore.Present = s.Present
 	return s, errors.Join(s.writeMarkers(), os.MkdirAll(filepath.Join(cfg.RunDir, keptDir), 0o700))
 }
 

@@ -1,0 +1,110 @@
+// Package process is the mirror process, which runs all copies of mirrored volumes on a node. It
+// exists only while there are any, and outlives the agent.
+//
+// The agent controls it over a Unix socket, with one JSON value per message. The two may be from
+// different releases, so fields are only ever added.
+package process
+
+import (
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/skein-dev/skein/agent/auth/identity"
+	"github.com/skein-dev/skein/internal/mirrorstate"
+)
+
+// Command is the argument of skeind that runs [Main].
+const Command = "mirror"
+
+// Files in the process's directory, which is in memory.
+const (
+	ControlSocket = "control.sock"
+	// HandOffSocket receives one datagram for each connection from another node: its descriptor,
+	// and the bytes that were read from it.
+	HandOffSocket = "handoff.sock"
+	LockFile      = "lock"
+)
+
+// MountPath returns where a volume is mounted during an epoch.
+func MountPath(dir, volume string, epoch uint64) string {
+	return filepath.Join(dir, volume+"@"+strconv.FormatUint(epoch, 10))
+}
+
+// DevicePath returns where a volume's block device is exported during an epoch.
+func DevicePath(dir, volume string, epoch uint64) string {
+	return MountPath(dir, volume, epoch) + ".dev"
+}
+
+// Heartbeat is the longest time between two Events.
+const Heartbeat = 2 * time.Second
+
+// A Request is a message from the agent. One of the pointers is set. The process answers each
+// request that has an ID.
+type Request struct {
+	ID       uint64    `json:"id,omitempty"`
+	Desired  *Desired  `json:"desired,omitempty"`
+	Device   *DeviceOp `json:"device,omitempty"`
+	Fence    *Fence    `json:"fence,omitempty"`
+	Decision *Decision `json:"decision,omitempty"`
+}
+
+// Desired is the whole configuration. If it has no volumes, the process exits.
+type Desired struct {
+	Node     string                        `json:"node"`
+	Identity identity.Delegation           `json:"identity"`
+	Peers    map[string]Peer               `json:"peers"`   // by node
+	Volumes  map[string]mirrorstate.Record `json:"volumes"` // by ID
+}
+
+// A Peer is another node that has a copy of one of the volumes.
+type Peer struct {
+	Address string `json:"address"`
+	Key     string `json:"key"` // see identity.Fingerprint
+}
+
+// A DeviceOp acts on a volume's device. It fails if the epoch has ended.
+type DeviceOp struct {
+	Volume string `json:"volume"`
+	Epoch  uint64 `json:"epoch"`
+	Op     string `json:"op"`
+}
+
+// The operations on a device.
+const (
+	OpExport    = "export" // at DevicePath
+	OpFormatted = "formatted"
+	OpIdle      = "idle"
+	OpEnd       = "end"
+)
+
+// A Fence subjects a Pod to the leases of its volumes in their current epochs. When one of those
+// epochs ends, the Pod's processes are killed.
+type Fence struct {
+	Pod     string   `json:"pod"`    // UID
+	Groups  []string `json:"groups"` // as in shim.Lease
+	Volumes []string `json:"volumes"`
+}
+
+// A Decision answers a Proposal.
+type Decision struct {
+	ID     uint64             `json:"id"`
+	Record mirrorstate.Record `json:"record"`
+	Error  string             `json:"error,omitempty"`
+}
+
+// An Event is a message from the process. It has the answer to a request, a proposal, or the status
+// of all copies.
+type Event struct {
+	ID       uint64                        `json:"id,omitempty"`
+	Error    string                        `json:"error,omitempty"`
+	Proposal *Proposal                     `json:"proposal,omitempty"`
+	Copies   map[string]mirrorstate.Status `json:"copies,omitzero"` // by volume ID
+}
+
+// A Proposal asks the agent to send a change to the leader.
+type Proposal struct {
+	ID     uint64               `json:"id"`
+	Volume string               `json:"volume"`
+	Change mirrorstate.Proposal `json:"change"`
+}
