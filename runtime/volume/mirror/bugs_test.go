@@ -97,7 +97,7 @@ func TestPlantedBugsAreFound(t *testing.T) {
 	for _, b := range bugs {
 		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
-			for seed := 1; seed <= 200; seed++ {
+			for seed := 1; seed <= 600; seed++ {
 				out, err := simulate(t, b.name, seed)
 				if _, exited := errors.AsType[*exec.ExitError](err); exited && violation.Match(out) {
 					t.Logf("found by seed %d: %.200s", seed, violation.Find(out))

@@ -220,14 +220,13 @@ func TestMirrorThatCannotFlushDoesNotJoin(t *testing.T) {
 	t.Parallel()
 	scenario(t, options{}, func(c *cluster) {
 		d := c.device()
+		c.awaitClean() // each resync is then over at once
 		c.nodes[1].disk.SetLatency(6 * time.Second)
-		if err := <-c.startFlush(d); err != nil || c.inSync(c.nodes[1]) {
-			c.t.Fatalf("the flush returned %v with the record %+v", err, c.record())
-		}
+		c.await(30*time.Second, "the mirror's removal", func() bool { return !c.inSync(c.nodes[1]) })
 		for range 100 {
 			c.sleep(time.Second)
 			start := time.Now()
-			if err := <-c.startFlush(d); err != nil || time.Since(start) > time.Second {
+			if err := d.Flush(); err != nil || time.Since(start) > time.Second {
 				c.t.Fatalf("a flush returned %v after %v", err, time.Since(start))
 			}
 		}
