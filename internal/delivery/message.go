@@ -11,11 +11,12 @@ import (
 const (
 	Firing   = "firing"
 	Resolved = "resolved"
+	Notice   = "notice" // reports an event; no Resolved message follows
 	Test     = "test"
 )
 
-// A Message reports the beginning or the end of an incident. Its JSON form is part of the body that
-// webhooks receive.
+// A Message reports an event, or the beginning or the end of an incident. Its JSON form is part of
+// the body that webhooks receive.
 type Message struct {
 	ID        string    `json:"id"` // the same in both messages of an incident
 	Status    string    `json:"status"`
@@ -72,6 +73,10 @@ func (m *Message) Text() string {
 	}
 	if len(m.Effects) > 0 {
 		b.WriteString("\nAs a result:\n- " + strings.Join(m.Effects, "\n- ") + "\n")
+	}
+	if m.Status == Notice {
+		fmt.Fprintf(&b, "\nNotice %s, %s\n", m.ID, m.Since.UTC().Format(timeLayout))
+		return b.String()
 	}
 	fmt.Fprintf(&b, "\nIncident %s, since %s\n", m.ID, m.Since.UTC().Format(timeLayout))
 	if m.Silence != "" {

@@ -70,6 +70,7 @@ type Incident struct {
 	Since     metav1.Time `json:"since"`
 	Sent      bool        `json:"sent,omitempty"` // the target has accepted the first message
 	Ended     metav1.Time `json:"ended,omitzero"`
+	Notice    bool        `json:"notice,omitempty"` // it reports an event, so it has no second message
 }
 
 // A NotificationSilence keeps problems from becoming incidents for some time.

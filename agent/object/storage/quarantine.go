@@ -57,6 +57,10 @@ func StuckDiskAdvice(v *corev1.PersistentVolume, s *VolumeState, disk string) st
 	hasReplica := slices.ContainsFunc(s.Replicas, func(c VolumeReplica) bool { return !c.At.IsZero() })
 	failover := fmt.Sprintf(`power off node %s and run "skein volume failover %s --node-is-off" to fail over to the replica`, node, claim)
 	switch {
+	case s.Mirror != nil && len(s.Mirror.InSync()) > 1:
+		return "the volume fails over to its mirror automatically"
+	case s.Mirror != nil:
+		return fmt.Sprintf(`no other copy has all writes: repair the disk of node %s and restart the node, or restore a backup with "skein volume restore"`, node)
 	case disk != core.DiskHangs:
 		return fmt.Sprintf(`run "skein volume copy %s" to replicate what is still readable, then %s`, claim, failover)
 	case hasReplica:

@@ -103,6 +103,9 @@ func ReplicaLines(replicas []VolumeReplica, now time.Time) []string {
 
 // explainReplicas describes the replicas of a claim's volume.
 func explainReplicas(e *kind.Explanation, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume, facts kind.Facts) {
+	if OwnershipOf(v).Mirrored {
+		return // package diagnose describes the copies, because it has the nodes' reports
+	}
 	s := &VolumeState{}
 	err := s.ReadAnnotations(v)
 	for _, obj := range facts.All("VolumeState") {

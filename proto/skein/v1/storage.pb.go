@@ -151,6 +151,7 @@ type VolumeInfo struct {
 	Replaced      bool                   `protobuf:"varint,22,opt,name=replaced,proto3" json:"replaced,omitempty"`                          // the claim still exists, but a restore gave it another volume
 	Made          int64                  `protobuf:"varint,23,opt,name=made,proto3" json:"made,omitempty"`                                  // creation time, in Unix seconds
 	Backup        *VolumeBackupInfo      `protobuf:"bytes,30,opt,name=backup,proto3" json:"backup,omitempty"`                               // absent if the volume has no backups in a bucket and none has failed
+	Mirror        *VolumeMirrorInfo      `protobuf:"bytes,40,opt,name=mirror,proto3" json:"mirror,omitempty"`                               // absent unless the volume is mirrored; copies is then empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -353,6 +354,174 @@ func (x *VolumeInfo) GetBackup() *VolumeBackupInfo {
 	return nil
 }
 
+func (x *VolumeInfo) GetMirror() *VolumeMirrorInfo {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+// VolumeMirrorInfo describes the copies of a mirrored volume.
+type VolumeMirrorInfo struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Copies         []*MirrorCopyInfo      `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"`                                          // the primary comes first
+	Desired        int32                  `protobuf:"varint,2,opt,name=desired,proto3" json:"desired,omitempty"`                                       // number of copies, including the primary
+	Problem        string                 `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`                                        // why fewer copies are in sync than desired
+	FlushLatencyUs int64                  `protobuf:"varint,4,opt,name=flush_latency_us,json=flushLatencyUs,proto3" json:"flush_latency_us,omitempty"` // mean since the primary started; 0 if unknown
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *VolumeMirrorInfo) Reset() {
+	*x = VolumeMirrorInfo{}
+	mi := &file_skein_v1_storage_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VolumeMirrorInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VolumeMirrorInfo) ProtoMessage() {}
+
+func (x *VolumeMirrorInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_storage_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VolumeMirrorInfo.ProtoReflect.Descriptor instead.
+func (*VolumeMirrorInfo) Descriptor() ([]byte, []int) {
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *VolumeMirrorInfo) GetCopies() []*MirrorCopyInfo {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *VolumeMirrorInfo) GetDesired() int32 {
+	if x != nil {
+		return x.Desired
+	}
+	return 0
+}
+
+func (x *VolumeMirrorInfo) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *VolumeMirrorInfo) GetFlushLatencyUs() int64 {
+	if x != nil {
+		return x.FlushLatencyUs
+	}
+	return 0
+}
+
+type MirrorCopyInfo struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	NodeStatus    string                 `protobuf:"bytes,2,opt,name=node_status,json=nodeStatus,proto3" json:"node_status,omitempty"` // as in VolumeInfo
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`                             // primary, in sync, resyncing, out of date or failed
+	ResyncPercent int32                  `protobuf:"varint,4,opt,name=resync_percent,json=resyncPercent,proto3" json:"resync_percent,omitempty"`
+	StaleSince    int64                  `protobuf:"varint,5,opt,name=stale_since,json=staleSince,proto3" json:"stale_since,omitempty"` // Unix time after which the copy lacks writes; 0 if it is in sync or never was
+	Problem       string                 `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	RepairedBytes int64                  `protobuf:"varint,7,opt,name=repaired_bytes,json=repairedBytes,proto3" json:"repaired_bytes,omitempty"` // differences that scrubs have repaired since the primary started
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorCopyInfo) Reset() {
+	*x = MirrorCopyInfo{}
+	mi := &file_skein_v1_storage_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorCopyInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorCopyInfo) ProtoMessage() {}
+
+func (x *MirrorCopyInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_storage_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorCopyInfo.ProtoReflect.Descriptor instead.
+func (*MirrorCopyInfo) Descriptor() ([]byte, []int) {
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *MirrorCopyInfo) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *MirrorCopyInfo) GetNodeStatus() string {
+	if x != nil {
+		return x.NodeStatus
+	}
+	return ""
+}
+
+func (x *MirrorCopyInfo) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *MirrorCopyInfo) GetResyncPercent() int32 {
+	if x != nil {
+		return x.ResyncPercent
+	}
+	return 0
+}
+
+func (x *MirrorCopyInfo) GetStaleSince() int64 {
+	if x != nil {
+		return x.StaleSince
+	}
+	return 0
+}
+
+func (x *MirrorCopyInfo) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *MirrorCopyInfo) GetRepairedBytes() int64 {
+	if x != nil {
+		return x.RepairedBytes
+	}
+	return 0
+}
+
 // VolumeBackupInfo describes the last backup of a volume in its bucket.
 type VolumeBackupInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -368,7 +537,7 @@ type VolumeBackupInfo struct {
 
 func (x *VolumeBackupInfo) Reset() {
 	*x = VolumeBackupInfo{}
-	mi := &file_skein_v1_storage_proto_msgTypes[3]
+	mi := &file_skein_v1_storage_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -380,7 +549,7 @@ func (x *VolumeBackupInfo) String() string {
 func (*VolumeBackupInfo) ProtoMessage() {}
 
 func (x *VolumeBackupInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[3]
+	mi := &file_skein_v1_storage_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -393,7 +562,7 @@ func (x *VolumeBackupInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeBackupInfo.ProtoReflect.Descriptor instead.
 func (*VolumeBackupInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{3}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *VolumeBackupInfo) GetId() string {
@@ -452,7 +621,7 @@ type VolumeRemains struct {
 
 func (x *VolumeRemains) Reset() {
 	*x = VolumeRemains{}
-	mi := &file_skein_v1_storage_proto_msgTypes[4]
+	mi := &file_skein_v1_storage_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -464,7 +633,7 @@ func (x *VolumeRemains) String() string {
 func (*VolumeRemains) ProtoMessage() {}
 
 func (x *VolumeRemains) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[4]
+	mi := &file_skein_v1_storage_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -477,7 +646,7 @@ func (x *VolumeRemains) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeRemains.ProtoReflect.Descriptor instead.
 func (*VolumeRemains) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{4}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *VolumeRemains) GetNode() string {
@@ -521,7 +690,7 @@ type VolumeCopyInfo struct {
 
 func (x *VolumeCopyInfo) Reset() {
 	*x = VolumeCopyInfo{}
-	mi := &file_skein_v1_storage_proto_msgTypes[5]
+	mi := &file_skein_v1_storage_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -533,7 +702,7 @@ func (x *VolumeCopyInfo) String() string {
 func (*VolumeCopyInfo) ProtoMessage() {}
 
 func (x *VolumeCopyInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[5]
+	mi := &file_skein_v1_storage_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -546,7 +715,7 @@ func (x *VolumeCopyInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeCopyInfo.ProtoReflect.Descriptor instead.
 func (*VolumeCopyInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *VolumeCopyInfo) GetNode() string {
@@ -595,7 +764,7 @@ type RemoveVolumesRequest struct {
 
 func (x *RemoveVolumesRequest) Reset() {
 	*x = RemoveVolumesRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[6]
+	mi := &file_skein_v1_storage_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -607,7 +776,7 @@ func (x *RemoveVolumesRequest) String() string {
 func (*RemoveVolumesRequest) ProtoMessage() {}
 
 func (x *RemoveVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[6]
+	mi := &file_skein_v1_storage_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -620,7 +789,7 @@ func (x *RemoveVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveVolumesRequest.ProtoReflect.Descriptor instead.
 func (*RemoveVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RemoveVolumesRequest) GetNamespace() string {
@@ -654,7 +823,7 @@ type RemoveVolumesResponse struct {
 
 func (x *RemoveVolumesResponse) Reset() {
 	*x = RemoveVolumesResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[7]
+	mi := &file_skein_v1_storage_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -666,7 +835,7 @@ func (x *RemoveVolumesResponse) String() string {
 func (*RemoveVolumesResponse) ProtoMessage() {}
 
 func (x *RemoveVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[7]
+	mi := &file_skein_v1_storage_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -679,7 +848,7 @@ func (x *RemoveVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveVolumesResponse.ProtoReflect.Descriptor instead.
 func (*RemoveVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RemoveVolumesResponse) GetRemoved() []*RemovedVolume {
@@ -707,7 +876,7 @@ type RemoveRemainsRequest struct {
 
 func (x *RemoveRemainsRequest) Reset() {
 	*x = RemoveRemainsRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[8]
+	mi := &file_skein_v1_storage_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -719,7 +888,7 @@ func (x *RemoveRemainsRequest) String() string {
 func (*RemoveRemainsRequest) ProtoMessage() {}
 
 func (x *RemoveRemainsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[8]
+	mi := &file_skein_v1_storage_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -732,7 +901,7 @@ func (x *RemoveRemainsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemainsRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemainsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemoveRemainsRequest) GetNamespace() string {
@@ -764,7 +933,7 @@ type RemoveRemainsResponse struct {
 
 func (x *RemoveRemainsResponse) Reset() {
 	*x = RemoveRemainsResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[9]
+	mi := &file_skein_v1_storage_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -776,7 +945,7 @@ func (x *RemoveRemainsResponse) String() string {
 func (*RemoveRemainsResponse) ProtoMessage() {}
 
 func (x *RemoveRemainsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[9]
+	mi := &file_skein_v1_storage_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -789,7 +958,7 @@ func (x *RemoveRemainsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemainsResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemainsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{11}
 }
 
 type RemoveAsideRequest struct {
@@ -802,7 +971,7 @@ type RemoveAsideRequest struct {
 
 func (x *RemoveAsideRequest) Reset() {
 	*x = RemoveAsideRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[10]
+	mi := &file_skein_v1_storage_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -814,7 +983,7 @@ func (x *RemoveAsideRequest) String() string {
 func (*RemoveAsideRequest) ProtoMessage() {}
 
 func (x *RemoveAsideRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[10]
+	mi := &file_skein_v1_storage_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -827,7 +996,7 @@ func (x *RemoveAsideRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAsideRequest.ProtoReflect.Descriptor instead.
 func (*RemoveAsideRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RemoveAsideRequest) GetVolume() string {
@@ -852,7 +1021,7 @@ type RemoveAsideResponse struct {
 
 func (x *RemoveAsideResponse) Reset() {
 	*x = RemoveAsideResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[11]
+	mi := &file_skein_v1_storage_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -864,7 +1033,7 @@ func (x *RemoveAsideResponse) String() string {
 func (*RemoveAsideResponse) ProtoMessage() {}
 
 func (x *RemoveAsideResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[11]
+	mi := &file_skein_v1_storage_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -877,7 +1046,7 @@ func (x *RemoveAsideResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveAsideResponse.ProtoReflect.Descriptor instead.
 func (*RemoveAsideResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{13}
 }
 
 type RemovedVolume struct {
@@ -892,7 +1061,7 @@ type RemovedVolume struct {
 
 func (x *RemovedVolume) Reset() {
 	*x = RemovedVolume{}
-	mi := &file_skein_v1_storage_proto_msgTypes[12]
+	mi := &file_skein_v1_storage_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -904,7 +1073,7 @@ func (x *RemovedVolume) String() string {
 func (*RemovedVolume) ProtoMessage() {}
 
 func (x *RemovedVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[12]
+	mi := &file_skein_v1_storage_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -917,7 +1086,7 @@ func (x *RemovedVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovedVolume.ProtoReflect.Descriptor instead.
 func (*RemovedVolume) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RemovedVolume) GetClaim() string {
@@ -960,7 +1129,7 @@ type VolumeUsageRequest struct {
 
 func (x *VolumeUsageRequest) Reset() {
 	*x = VolumeUsageRequest{}
-	mi := &file_skein_v1_storage_proto_msgTypes[13]
+	mi := &file_skein_v1_storage_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -972,7 +1141,7 @@ func (x *VolumeUsageRequest) String() string {
 func (*VolumeUsageRequest) ProtoMessage() {}
 
 func (x *VolumeUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[13]
+	mi := &file_skein_v1_storage_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -985,7 +1154,7 @@ func (x *VolumeUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsageRequest.ProtoReflect.Descriptor instead.
 func (*VolumeUsageRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VolumeUsageRequest) GetSizes() map[string]int64 {
@@ -1006,7 +1175,7 @@ type VolumeUsageResponse struct {
 
 func (x *VolumeUsageResponse) Reset() {
 	*x = VolumeUsageResponse{}
-	mi := &file_skein_v1_storage_proto_msgTypes[14]
+	mi := &file_skein_v1_storage_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1018,7 +1187,7 @@ func (x *VolumeUsageResponse) String() string {
 func (*VolumeUsageResponse) ProtoMessage() {}
 
 func (x *VolumeUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[14]
+	mi := &file_skein_v1_storage_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1031,7 +1200,7 @@ func (x *VolumeUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsageResponse.ProtoReflect.Descriptor instead.
 func (*VolumeUsageResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *VolumeUsageResponse) GetVolumes() []*VolumeUsage {
@@ -1069,7 +1238,7 @@ type VolumeUsage struct {
 
 func (x *VolumeUsage) Reset() {
 	*x = VolumeUsage{}
-	mi := &file_skein_v1_storage_proto_msgTypes[15]
+	mi := &file_skein_v1_storage_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1081,7 +1250,7 @@ func (x *VolumeUsage) String() string {
 func (*VolumeUsage) ProtoMessage() {}
 
 func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_storage_proto_msgTypes[15]
+	mi := &file_skein_v1_storage_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1094,7 +1263,7 @@ func (x *VolumeUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VolumeUsage.ProtoReflect.Descriptor instead.
 func (*VolumeUsage) Descriptor() ([]byte, []int) {
-	return file_skein_v1_storage_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_storage_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *VolumeUsage) GetId() string {
@@ -1149,7 +1318,7 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\"_\n" +
 	"\x13ListVolumesResponse\x12.\n" +
 	"\avolumes\x18\x01 \x03(\v2\x14.skein.v1.VolumeInfoR\avolumes\x12\x18\n" +
-	"\anotices\x18\x02 \x03(\tR\anotices\"\xe3\x05\n" +
+	"\anotices\x18\x02 \x03(\tR\anotices\"\x97\x06\n" +
 	"\n" +
 	"VolumeInfo\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1c\n" +
@@ -1181,7 +1350,23 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\funused_since\x18\x15 \x01(\x03R\vunusedSince\x12\x1a\n" +
 	"\breplaced\x18\x16 \x01(\bR\breplaced\x12\x12\n" +
 	"\x04made\x18\x17 \x01(\x03R\x04made\x122\n" +
-	"\x06backup\x18\x1e \x01(\v2\x1a.skein.v1.VolumeBackupInfoR\x06backup\"\xaa\x01\n" +
+	"\x06backup\x18\x1e \x01(\v2\x1a.skein.v1.VolumeBackupInfoR\x06backup\x122\n" +
+	"\x06mirror\x18( \x01(\v2\x1a.skein.v1.VolumeMirrorInfoR\x06mirror\"\xa2\x01\n" +
+	"\x10VolumeMirrorInfo\x120\n" +
+	"\x06copies\x18\x01 \x03(\v2\x18.skein.v1.MirrorCopyInfoR\x06copies\x12\x18\n" +
+	"\adesired\x18\x02 \x01(\x05R\adesired\x12\x18\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\x12(\n" +
+	"\x10flush_latency_us\x18\x04 \x01(\x03R\x0eflushLatencyUs\"\xe4\x01\n" +
+	"\x0eMirrorCopyInfo\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1f\n" +
+	"\vnode_status\x18\x02 \x01(\tR\n" +
+	"nodeStatus\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x12%\n" +
+	"\x0eresync_percent\x18\x04 \x01(\x05R\rresyncPercent\x12\x1f\n" +
+	"\vstale_since\x18\x05 \x01(\x03R\n" +
+	"staleSince\x12\x18\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\x12%\n" +
+	"\x0erepaired_bytes\x18\a \x01(\x03R\rrepairedBytes\"\xaa\x01\n" +
 	"\x10VolumeBackupInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x14\n" +
@@ -1265,49 +1450,53 @@ func file_skein_v1_storage_proto_rawDescGZIP() []byte {
 	return file_skein_v1_storage_proto_rawDescData
 }
 
-var file_skein_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_skein_v1_storage_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_skein_v1_storage_proto_goTypes = []any{
 	(*ListVolumesRequest)(nil),    // 0: skein.v1.ListVolumesRequest
 	(*ListVolumesResponse)(nil),   // 1: skein.v1.ListVolumesResponse
 	(*VolumeInfo)(nil),            // 2: skein.v1.VolumeInfo
-	(*VolumeBackupInfo)(nil),      // 3: skein.v1.VolumeBackupInfo
-	(*VolumeRemains)(nil),         // 4: skein.v1.VolumeRemains
-	(*VolumeCopyInfo)(nil),        // 5: skein.v1.VolumeCopyInfo
-	(*RemoveVolumesRequest)(nil),  // 6: skein.v1.RemoveVolumesRequest
-	(*RemoveVolumesResponse)(nil), // 7: skein.v1.RemoveVolumesResponse
-	(*RemoveRemainsRequest)(nil),  // 8: skein.v1.RemoveRemainsRequest
-	(*RemoveRemainsResponse)(nil), // 9: skein.v1.RemoveRemainsResponse
-	(*RemoveAsideRequest)(nil),    // 10: skein.v1.RemoveAsideRequest
-	(*RemoveAsideResponse)(nil),   // 11: skein.v1.RemoveAsideResponse
-	(*RemovedVolume)(nil),         // 12: skein.v1.RemovedVolume
-	(*VolumeUsageRequest)(nil),    // 13: skein.v1.VolumeUsageRequest
-	(*VolumeUsageResponse)(nil),   // 14: skein.v1.VolumeUsageResponse
-	(*VolumeUsage)(nil),           // 15: skein.v1.VolumeUsage
-	nil,                           // 16: skein.v1.VolumeUsageRequest.SizesEntry
+	(*VolumeMirrorInfo)(nil),      // 3: skein.v1.VolumeMirrorInfo
+	(*MirrorCopyInfo)(nil),        // 4: skein.v1.MirrorCopyInfo
+	(*VolumeBackupInfo)(nil),      // 5: skein.v1.VolumeBackupInfo
+	(*VolumeRemains)(nil),         // 6: skein.v1.VolumeRemains
+	(*VolumeCopyInfo)(nil),        // 7: skein.v1.VolumeCopyInfo
+	(*RemoveVolumesRequest)(nil),  // 8: skein.v1.RemoveVolumesRequest
+	(*RemoveVolumesResponse)(nil), // 9: skein.v1.RemoveVolumesResponse
+	(*RemoveRemainsRequest)(nil),  // 10: skein.v1.RemoveRemainsRequest
+	(*RemoveRemainsResponse)(nil), // 11: skein.v1.RemoveRemainsResponse
+	(*RemoveAsideRequest)(nil),    // 12: skein.v1.RemoveAsideRequest
+	(*RemoveAsideResponse)(nil),   // 13: skein.v1.RemoveAsideResponse
+	(*RemovedVolume)(nil),         // 14: skein.v1.RemovedVolume
+	(*VolumeUsageRequest)(nil),    // 15: skein.v1.VolumeUsageRequest
+	(*VolumeUsageResponse)(nil),   // 16: skein.v1.VolumeUsageResponse
+	(*VolumeUsage)(nil),           // 17: skein.v1.VolumeUsage
+	nil,                           // 18: skein.v1.VolumeUsageRequest.SizesEntry
 }
 var file_skein_v1_storage_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.ListVolumesResponse.volumes:type_name -> skein.v1.VolumeInfo
-	5,  // 1: skein.v1.VolumeInfo.copies:type_name -> skein.v1.VolumeCopyInfo
-	4,  // 2: skein.v1.VolumeInfo.remains:type_name -> skein.v1.VolumeRemains
-	3,  // 3: skein.v1.VolumeInfo.backup:type_name -> skein.v1.VolumeBackupInfo
-	12, // 4: skein.v1.RemoveVolumesResponse.removed:type_name -> skein.v1.RemovedVolume
-	16, // 5: skein.v1.VolumeUsageRequest.sizes:type_name -> skein.v1.VolumeUsageRequest.SizesEntry
-	15, // 6: skein.v1.VolumeUsageResponse.volumes:type_name -> skein.v1.VolumeUsage
-	0,  // 7: skein.v1.StorageService.ListVolumes:input_type -> skein.v1.ListVolumesRequest
-	6,  // 8: skein.v1.StorageService.RemoveVolumes:input_type -> skein.v1.RemoveVolumesRequest
-	8,  // 9: skein.v1.StorageService.RemoveRemains:input_type -> skein.v1.RemoveRemainsRequest
-	13, // 10: skein.v1.StoragePeerService.VolumeUsage:input_type -> skein.v1.VolumeUsageRequest
-	10, // 11: skein.v1.StoragePeerService.RemoveAside:input_type -> skein.v1.RemoveAsideRequest
-	1,  // 12: skein.v1.StorageService.ListVolumes:output_type -> skein.v1.ListVolumesResponse
-	7,  // 13: skein.v1.StorageService.RemoveVolumes:output_type -> skein.v1.RemoveVolumesResponse
-	9,  // 14: skein.v1.StorageService.RemoveRemains:output_type -> skein.v1.RemoveRemainsResponse
-	14, // 15: skein.v1.StoragePeerService.VolumeUsage:output_type -> skein.v1.VolumeUsageResponse
-	11, // 16: skein.v1.StoragePeerService.RemoveAside:output_type -> skein.v1.RemoveAsideResponse
-	12, // [12:17] is the sub-list for method output_type
-	7,  // [7:12] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	7,  // 1: skein.v1.VolumeInfo.copies:type_name -> skein.v1.VolumeCopyInfo
+	6,  // 2: skein.v1.VolumeInfo.remains:type_name -> skein.v1.VolumeRemains
+	5,  // 3: skein.v1.VolumeInfo.backup:type_name -> skein.v1.VolumeBackupInfo
+	3,  // 4: skein.v1.VolumeInfo.mirror:type_name -> skein.v1.VolumeMirrorInfo
+	4,  // 5: skein.v1.VolumeMirrorInfo.copies:type_name -> skein.v1.MirrorCopyInfo
+	14, // 6: skein.v1.RemoveVolumesResponse.removed:type_name -> skein.v1.RemovedVolume
+	18, // 7: skein.v1.VolumeUsageRequest.sizes:type_name -> skein.v1.VolumeUsageRequest.SizesEntry
+	17, // 8: skein.v1.VolumeUsageResponse.volumes:type_name -> skein.v1.VolumeUsage
+	0,  // 9: skein.v1.StorageService.ListVolumes:input_type -> skein.v1.ListVolumesRequest
+	8,  // 10: skein.v1.StorageService.RemoveVolumes:input_type -> skein.v1.RemoveVolumesRequest
+	10, // 11: skein.v1.StorageService.RemoveRemains:input_type -> skein.v1.RemoveRemainsRequest
+	15, // 12: skein.v1.StoragePeerService.VolumeUsage:input_type -> skein.v1.VolumeUsageRequest
+	12, // 13: skein.v1.StoragePeerService.RemoveAside:input_type -> skein.v1.RemoveAsideRequest
+	1,  // 14: skein.v1.StorageService.ListVolumes:output_type -> skein.v1.ListVolumesResponse
+	9,  // 15: skein.v1.StorageService.RemoveVolumes:output_type -> skein.v1.RemoveVolumesResponse
+	11, // 16: skein.v1.StorageService.RemoveRemains:output_type -> skein.v1.RemoveRemainsResponse
+	16, // 17: skein.v1.StoragePeerService.VolumeUsage:output_type -> skein.v1.VolumeUsageResponse
+	13, // 18: skein.v1.StoragePeerService.RemoveAside:output_type -> skein.v1.RemoveAsideResponse
+	14, // [14:19] is the sub-list for method output_type
+	9,  // [9:14] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_storage_proto_init() }
@@ -1321,7 +1510,7 @@ func file_skein_v1_storage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_storage_proto_rawDesc), len(file_skein_v1_storage_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   2,
 		},
