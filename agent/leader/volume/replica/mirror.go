@@ -74,8 +74,11 @@ func (p *pass) writeMirror(v *volume) {
 		return
 	}
 	r := v.state.Mirror.Grow(storage.MirrorSize(v.PersistentVolume))
+	primary, _ := p.mirrorReport(v, r.Member(r.Primary))
+	serving := primary.Epoch == r.Epoch && p.primaryProblem(v) == ""
 	for _, m := range r.Members {
-		if m.Image != r.Primary && storage.ReplicaOn(v.Copies, m.Node) == nil {
+		// Unless the primary is serving, a mirror may be the last good copy.
+		if m.Image != r.Primary && storage.ReplicaOn(v.Copies, m.Node) == nil && (serving || p.nodes[m.Node] == nil) {
 			r = r.Remove(m.Image)
 			delete(p.failing, m.Image)
 		}

@@ -41,8 +41,15 @@ func withMirrors(t *testing.T, nodes int, test func(*mirrorNodes)) {
 	}
 	leadertest.Run(t, m.names, func(w *leadertest.World) {
 		m.World = w
+		for _, name := range m.names {
+			w.EditNode(name, addDisk)
+		}
 		test(m)
 	})
+}
+
+func addDisk(n *corev1.Node) {
+	n.Status.Allocatable[corev1.ResourceEphemeralStorage] = resource.MustParse("100Gi")
 }
 
 // run lets time pass while the nodes act.
@@ -351,12 +358,27 @@ func TestLostMirrorIsReplacedAfterDelay(t *testing.T) {
 	})
 }
 
+func TestLastGoodCopyIsKept(t *testing.T) {
+	withMirrors(t, 3, func(m *mirrorNodes) {
+		m.putMirroredClaim("data", nil)
+		primary, mirror := m.deploy("data")
+		m.EditNode(mirror, func(n *corev1.Node) { n.Spec.Unschedulable = true }) // prevents the failover
+		m.PowerOff(primary)
+		m.run(10 * time.Second)
+		claim := leadertest.Decode[corev1.PersistentVolumeClaim](m.World, leadertest.MustGet(m.World, leadertest.ClaimKey("data")))
+		claim.Annotations = map[string]string{storage.AnnotationCopies: "0"}
+		m.Put(claim)
+		m.run(time.Minute)
+		m.want("data", primary, mirror)
+	})
+}
+
 func TestNumberOfMirrors(t *testing.T) {
 	withMirrors(t, 2, func(m *mirrorNodes) {
 		m.putMirroredClaim("data", map[string]string{storage.AnnotationCopies: "2"})
 		primary, _ := m.deploy("data")
 		m.want("data", primary)
-		m.Join("n3")
+		m.Join("n3", addDisk)
 		m.names = append(m.names, "n3")
 		m.run(time.Minute)
 		m.want("data", primary, slices.DeleteFunc(slices.Clone(m.names), func(n string) bool { return n == primary })...)
