@@ -179,6 +179,9 @@ var procedures = map[string]procedure{
 	rpc.VolumeServiceMoveVolumeProcedure: byRequest("create", "persistentvolumeclaims/move", func(p *planner, req *skeinv1.MoveVolumeRequest) {
 		p.claims(req.GetNamespace(), req.GetClaim())
 	}),
+	rpc.VolumeServiceConvertVolumeProcedure: byRequest("create", "persistentvolumeclaims/move", func(p *planner, req *skeinv1.ConvertVolumeRequest) {
+		p.claims(req.GetNamespace(), req.GetClaim())
+	}),
 	rpc.VolumeServiceFailoverVolumeProcedure: byRequest("create", "persistentvolumeclaims/failover", func(p *planner, req *skeinv1.FailoverVolumeRequest) {
 		p.claims(req.GetNamespace(), req.GetClaim())
 	}),

@@ -140,6 +140,9 @@ func TestRolePermissions(t *testing.T) {
 	calls["MoveVolume"] = roleCall{role: backend.RoleAdmin, fail: true, call: func(c clients) error {
 		return apitest.FirstError(c.MoveVolume(t.Context(), &skeinv1.MoveVolumeRequest{Claim: missing}))
 	}}
+	calls["ConvertVolume"] = roleCall{role: backend.RoleAdmin, fail: true, call: func(c clients) error {
+		return apitest.FirstError(c.ConvertVolume(t.Context(), &skeinv1.ConvertVolumeRequest{Claim: missing}))
+	}}
 	calls["FailoverVolume"] = roleCall{role: backend.RoleAdmin, fail: true, call: func(c clients) error {
 		return apitest.ErrorOf(c.FailoverVolume(t.Context(), &skeinv1.FailoverVolumeRequest{Claim: missing}))
 	}}

@@ -40,7 +40,9 @@ func BackupTarget(store *state.Store, sealer Sealer, plan *backup.Plan, namespac
 func BackupSource(claim *corev1.PersistentVolumeClaim, volume *corev1.PersistentVolume) (*skeinv1.BackupSource, error) {
 	size := claim.Spec.Resources.Requests[corev1.ResourceStorage]
 	out := &skeinv1.BackupSource{Volume: volume.Spec.CSI.VolumeHandle, Generation: storage.OwnershipOf(volume).Generation, Claim: claim.Namespace + "/" + claim.Name, Size: size.String()}
-	if claim.Spec.StorageClassName != nil {
+	if storage.OwnershipOf(volume).Mirrored { // the claim of a converted volume does not say so
+		out.StorageClass = storage.ClassMirrored
+	} else if claim.Spec.StorageClassName != nil {
 		out.StorageClass = *claim.Spec.StorageClassName
 	}
 	var err error

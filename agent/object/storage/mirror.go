@@ -83,4 +83,6 @@ type NodeMirror struct {
 	Release time.Time `json:"release,omitzero"`
 	// Remove tells the node to remove its copy immediately.
 	Remove bool `json:"remove,omitempty"`
+	// Conversion is set while the volume is converted from or to a directory.
+	Conversion NodeConversion `json:"conversion,omitzero"`
 }

@@ -13,7 +13,8 @@ type MirrorCopy struct {
 	Volume string // volume ID
 	Image  string
 	// Released is the NodeMirror.Release that the primary has carried out.
-	Released time.Time
+	Released   time.Time
+	Conversion ConversionProgress
 }
 
 // Message converts the report for the API.
@@ -24,6 +25,9 @@ func (c MirrorCopy) Message() *skeinv1.MirrorCopy {
 	}
 	if !c.Released.IsZero() {
 		out.ReleasedMoveNs = c.Released.UnixNano()
+	}
+	if p := c.Conversion; !p.Since.IsZero() {
+		out.Conversion = &skeinv1.ConversionProgress{SinceNs: p.Since.UnixNano(), Percent: p.Percent, Ready: p.Ready, Done: p.Done, Problem: p.Problem, Full: p.Full}
 	}
 	for _, m := range c.Mirrors {
 		out.Mirrors = append(out.Mirrors, &skeinv1.MirrorProgress{
@@ -41,6 +45,11 @@ func MirrorCopyOf(c *skeinv1.MirrorCopy) MirrorCopy {
 	}}
 	if ns := c.GetReleasedMoveNs(); ns != 0 {
 		out.Released = time.Unix(0, ns)
+	}
+	if p := c.GetConversion(); p != nil {
+		out.Conversion = ConversionProgress{
+			Since: time.Unix(0, p.GetSinceNs()).UTC(), Percent: p.GetPercent(), Ready: p.GetReady(), Done: p.GetDone(), Problem: p.GetProblem(), Full: p.GetFull(),
+		}
 	}
 	for _, m := range c.GetMirrors() {
 		out.Mirrors = append(out.Mirrors, mirrorstate.Mirror{

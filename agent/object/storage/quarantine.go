@@ -3,6 +3,7 @@ package storage
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -32,8 +33,15 @@ func QuarantinedOn(all []QuarantinedData, node string) (last *QuarantinedData) {
 	return last
 }
 
+// Converted reports whether the data is the directory from before a conversion. It then has no
+// writes that the volume lacks.
+func (a *QuarantinedData) Converted() bool { return strings.HasPrefix(a.Name, "converted-") }
+
 // Text describes the data for use in messages.
 func (a *QuarantinedData) Text() string {
+	if a.Converted() {
+		return "node " + a.Node + " still has the data from before the volume was mirrored at " + a.Since.UTC().Format(timeLayout)
+	}
 	if a.Written.IsZero() {
 		return "node " + a.Node + " still has the data that it held when it was lost, written before " + a.Since.UTC().Format(timeLayout)
 	}
@@ -46,6 +54,9 @@ const timeLayout = "2006-01-02 15:04:05 UTC"
 // QuarantineAdvice lists the commands that can use a volume's quarantined data.
 func QuarantineAdvice(v *corev1.PersistentVolume, a *QuarantinedData) string {
 	claim := v.Spec.ClaimRef
+	if OwnershipOf(v).Mirrored {
+		return fmt.Sprintf(`run "skein volume backup %s FILE -n %s --remains %s" to save that data, and then restore the file`, claim.Name, claim.Namespace, a.Node)
+	}
 	return fmt.Sprintf("run \"skein volume failover %s -n %s --remains %s --node-is-off\" to switch to that data, or \"skein "+
 		"volume backup %s FILE -n %s --remains %s\" to save it",
 		claim.Name, claim.Namespace, a.Node, claim.Name, claim.Namespace, a.Node)
@@ -57,9 +68,9 @@ func StuckDiskAdvice(v *corev1.PersistentVolume, s *VolumeState, disk string) st
 	hasReplica := slices.ContainsFunc(s.Replicas, func(c VolumeReplica) bool { return !c.At.IsZero() })
 	failover := fmt.Sprintf(`power off node %s and run "skein volume failover %s --node-is-off" to fail over to the replica`, node, claim)
 	switch {
-	case s.Mirror != nil && len(s.Mirror.InSync()) > 1:
+	case OwnershipOf(v).Mirrored && s.Mirror != nil && len(s.Mirror.InSync()) > 1:
 		return "the volume fails over to its mirror automatically"
-	case s.Mirror != nil:
+	case OwnershipOf(v).Mirrored:
 		return fmt.Sprintf(`no other copy has all writes: repair the disk of node %s and restart the node, or restore a backup with "skein volume restore"`, node)
 	case disk != core.DiskHangs:
 		return fmt.Sprintf(`run "skein volume copy %s" to replicate what is still readable, then %s`, claim, failover)

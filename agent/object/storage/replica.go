@@ -156,6 +156,9 @@ type VolumeMove struct {
 	// Stopping is set once most of the data has been transferred. No more Pods that use the volume
 	// are started, and the remaining changes are sent after the last one exits.
 	Stopping bool `json:"stopping,omitempty"`
+	// Convert is set if the data moves into the other kind of volume. To is then the owner.
+	Convert Conversion `json:"convert,omitempty"`
+	Percent int32      `json:"percent,omitempty"` // of a conversion's first copy, in steps of 10
 }
 
 // ReplicaOn returns the replica on a node, or nil.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
+	"github.com/skein-dev/skein/internal/mirrorstate"
 )
 
 // FormatVolumeState is the first stored format with the kinds VolumeState and VolumeAssignment.
@@ -30,8 +31,17 @@ type VolumeState struct {
 	Group    []string        `json:"group,omitempty"`
 	Replicas []VolumeReplica `json:"copies,omitempty"`
 	Move     *VolumeMove     `json:"move,omitempty"`
-	// Mirror is set for a mirrored volume, which has no Replicas.
+	// Mirror is set for a mirrored volume, which has no Replicas, and for a directory that is being
+	// converted. Ownership.Mirrored says which of the two has the data.
 	Mirror *MirrorState `json:"mirror,omitempty"`
+	// FormerMirror is the last record of the volume's discarded mirror. It lets nodes remove their
+	// copies, and the next record continues its counters.
+	FormerMirror *mirrorstate.Record `json:"formerMirror,omitempty"`
+	// AwaitsMirror is true for a restored directory that must become a mirrored volume before any
+	// Pod uses it.
+	AwaitsMirror bool `json:"awaitsMirror,omitempty"`
+	// ConversionProblem is why the most recent conversion was canceled.
+	ConversionProblem string `json:"conversionProblem,omitempty"`
 	// Quarantined lists the data that earlier owners still have.
 	Quarantined []QuarantinedData `json:"asides,omitempty"`
 	// Pods are bare Pods that were stopped for a move or failover and must be created again.

@@ -343,7 +343,7 @@ var withoutRow = map[string]string{
 	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages InspectImage PutBackupSchedule
 		DeleteBackupSchedule RemoveNotificationTarget RunBackup`,
 	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume",
-	"the leader's controllers carry them out":       "CopyVolume MoveVolume FailoverVolume",
+	"the leader's controllers carry them out":       "ConvertVolume CopyVolume MoveVolume FailoverVolume",
 }
 
 func TestEveryWritingProcedureHasARow(t *testing.T) {

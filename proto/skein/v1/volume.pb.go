@@ -612,12 +612,13 @@ const file_skein_v1_volume_proto_rawDesc = "" +
 	" \x01(\x03R\x06moveNs\x12\x18\n" +
 	"\awarning\x18\v \x01(\tR\awarning\"(\n" +
 	"\x0eCopyNowRequest\x12\x16\n" +
-	"\x06volume\x18\x01 \x01(\tR\x06volume2\xf5\x01\n" +
+	"\x06volume\x18\x01 \x01(\tR\x06volume2\xc1\x02\n" +
 	"\rVolumeService\x12I\n" +
 	"\n" +
 	"CopyVolume\x12\x1b.skein.v1.CopyVolumeRequest\x1a\x1c.skein.v1.CopyVolumeResponse0\x01\x12D\n" +
 	"\n" +
-	"MoveVolume\x12\x1b.skein.v1.MoveVolumeRequest\x1a\x17.skein.v1.AwaitResponse0\x01\x12S\n" +
+	"MoveVolume\x12\x1b.skein.v1.MoveVolumeRequest\x1a\x17.skein.v1.AwaitResponse0\x01\x12J\n" +
+	"\rConvertVolume\x12\x1e.skein.v1.ConvertVolumeRequest\x1a\x17.skein.v1.AwaitResponse0\x01\x12S\n" +
 	"\x0eFailoverVolume\x12\x1f.skein.v1.FailoverVolumeRequest\x1a .skein.v1.FailoverVolumeResponse2\xe1\x03\n" +
 	"\x11VolumePeerService\x12E\n" +
 	"\bTakeCopy\x12\x19.skein.v1.TakeCopyRequest\x1a\x1a.skein.v1.TakeCopyResponse(\x010\x01\x12M\n" +
@@ -652,39 +653,42 @@ var file_skein_v1_volume_proto_goTypes = []any{
 	(*CopyNowRequest)(nil),         // 7: skein.v1.CopyNowRequest
 	nil,                            // 8: skein.v1.TakeCopyRequest.ImagesEntry
 	(*MoveVolumeRequest)(nil),      // 9: skein.v1.MoveVolumeRequest
-	(*FailoverVolumeRequest)(nil),  // 10: skein.v1.FailoverVolumeRequest
-	(*PlaceVolumesRequest)(nil),    // 11: skein.v1.PlaceVolumesRequest
-	(*ProposeMirrorRequest)(nil),   // 12: skein.v1.ProposeMirrorRequest
-	(*ReportMirrorsRequest)(nil),   // 13: skein.v1.ReportMirrorsRequest
-	(*AwaitResponse)(nil),          // 14: skein.v1.AwaitResponse
-	(*FailoverVolumeResponse)(nil), // 15: skein.v1.FailoverVolumeResponse
-	(*PlaceVolumesResponse)(nil),   // 16: skein.v1.PlaceVolumesResponse
-	(*ProposeMirrorResponse)(nil),  // 17: skein.v1.ProposeMirrorResponse
-	(*ReportMirrorsResponse)(nil),  // 18: skein.v1.ReportMirrorsResponse
+	(*ConvertVolumeRequest)(nil),   // 10: skein.v1.ConvertVolumeRequest
+	(*FailoverVolumeRequest)(nil),  // 11: skein.v1.FailoverVolumeRequest
+	(*PlaceVolumesRequest)(nil),    // 12: skein.v1.PlaceVolumesRequest
+	(*ProposeMirrorRequest)(nil),   // 13: skein.v1.ProposeMirrorRequest
+	(*ReportMirrorsRequest)(nil),   // 14: skein.v1.ReportMirrorsRequest
+	(*AwaitResponse)(nil),          // 15: skein.v1.AwaitResponse
+	(*FailoverVolumeResponse)(nil), // 16: skein.v1.FailoverVolumeResponse
+	(*PlaceVolumesResponse)(nil),   // 17: skein.v1.PlaceVolumesResponse
+	(*ProposeMirrorResponse)(nil),  // 18: skein.v1.ProposeMirrorResponse
+	(*ReportMirrorsResponse)(nil),  // 19: skein.v1.ReportMirrorsResponse
 }
 var file_skein_v1_volume_proto_depIdxs = []int32{
 	8,  // 0: skein.v1.TakeCopyRequest.images:type_name -> skein.v1.TakeCopyRequest.ImagesEntry
 	6,  // 1: skein.v1.ReportCopiesRequest.copies:type_name -> skein.v1.CopyReport
 	0,  // 2: skein.v1.VolumeService.CopyVolume:input_type -> skein.v1.CopyVolumeRequest
 	9,  // 3: skein.v1.VolumeService.MoveVolume:input_type -> skein.v1.MoveVolumeRequest
-	10, // 4: skein.v1.VolumeService.FailoverVolume:input_type -> skein.v1.FailoverVolumeRequest
-	2,  // 5: skein.v1.VolumePeerService.TakeCopy:input_type -> skein.v1.TakeCopyRequest
-	4,  // 6: skein.v1.VolumePeerService.ReportCopies:input_type -> skein.v1.ReportCopiesRequest
-	7,  // 7: skein.v1.VolumePeerService.CopyNow:input_type -> skein.v1.CopyNowRequest
-	11, // 8: skein.v1.VolumePeerService.PlaceVolumes:input_type -> skein.v1.PlaceVolumesRequest
-	12, // 9: skein.v1.VolumePeerService.ProposeMirror:input_type -> skein.v1.ProposeMirrorRequest
-	13, // 10: skein.v1.VolumePeerService.ReportMirrors:input_type -> skein.v1.ReportMirrorsRequest
-	1,  // 11: skein.v1.VolumeService.CopyVolume:output_type -> skein.v1.CopyVolumeResponse
-	14, // 12: skein.v1.VolumeService.MoveVolume:output_type -> skein.v1.AwaitResponse
-	15, // 13: skein.v1.VolumeService.FailoverVolume:output_type -> skein.v1.FailoverVolumeResponse
-	3,  // 14: skein.v1.VolumePeerService.TakeCopy:output_type -> skein.v1.TakeCopyResponse
-	5,  // 15: skein.v1.VolumePeerService.ReportCopies:output_type -> skein.v1.ReportCopiesResponse
-	1,  // 16: skein.v1.VolumePeerService.CopyNow:output_type -> skein.v1.CopyVolumeResponse
-	16, // 17: skein.v1.VolumePeerService.PlaceVolumes:output_type -> skein.v1.PlaceVolumesResponse
-	17, // 18: skein.v1.VolumePeerService.ProposeMirror:output_type -> skein.v1.ProposeMirrorResponse
-	18, // 19: skein.v1.VolumePeerService.ReportMirrors:output_type -> skein.v1.ReportMirrorsResponse
-	11, // [11:20] is the sub-list for method output_type
-	2,  // [2:11] is the sub-list for method input_type
+	10, // 4: skein.v1.VolumeService.ConvertVolume:input_type -> skein.v1.ConvertVolumeRequest
+	11, // 5: skein.v1.VolumeService.FailoverVolume:input_type -> skein.v1.FailoverVolumeRequest
+	2,  // 6: skein.v1.VolumePeerService.TakeCopy:input_type -> skein.v1.TakeCopyRequest
+	4,  // 7: skein.v1.VolumePeerService.ReportCopies:input_type -> skein.v1.ReportCopiesRequest
+	7,  // 8: skein.v1.VolumePeerService.CopyNow:input_type -> skein.v1.CopyNowRequest
+	12, // 9: skein.v1.VolumePeerService.PlaceVolumes:input_type -> skein.v1.PlaceVolumesRequest
+	13, // 10: skein.v1.VolumePeerService.ProposeMirror:input_type -> skein.v1.ProposeMirrorRequest
+	14, // 11: skein.v1.VolumePeerService.ReportMirrors:input_type -> skein.v1.ReportMirrorsRequest
+	1,  // 12: skein.v1.VolumeService.CopyVolume:output_type -> skein.v1.CopyVolumeResponse
+	15, // 13: skein.v1.VolumeService.MoveVolume:output_type -> skein.v1.AwaitResponse
+	15, // 14: skein.v1.VolumeService.ConvertVolume:output_type -> skein.v1.AwaitResponse
+	16, // 15: skein.v1.VolumeService.FailoverVolume:output_type -> skein.v1.FailoverVolumeResponse
+	3,  // 16: skein.v1.VolumePeerService.TakeCopy:output_type -> skein.v1.TakeCopyResponse
+	5,  // 17: skein.v1.VolumePeerService.ReportCopies:output_type -> skein.v1.ReportCopiesResponse
+	1,  // 18: skein.v1.VolumePeerService.CopyNow:output_type -> skein.v1.CopyVolumeResponse
+	17, // 19: skein.v1.VolumePeerService.PlaceVolumes:output_type -> skein.v1.PlaceVolumesResponse
+	18, // 20: skein.v1.VolumePeerService.ProposeMirror:output_type -> skein.v1.ProposeMirrorResponse
+	19, // 21: skein.v1.VolumePeerService.ReportMirrors:output_type -> skein.v1.ReportMirrorsResponse
+	12, // [12:22] is the sub-list for method output_type
+	2,  // [2:12] is the sub-list for method input_type
 	2,  // [2:2] is the sub-list for extension type_name
 	2,  // [2:2] is the sub-list for extension extendee
 	0,  // [0:2] is the sub-list for field type_name

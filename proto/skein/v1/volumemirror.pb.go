@@ -432,7 +432,8 @@ type MirrorCopy struct {
 	FlushTimeNs int64             `protobuf:"varint,11,opt,name=flush_time_ns,json=flushTimeNs,proto3" json:"flush_time_ns,omitempty"`
 	// When the move was requested for which the primary has stopped its Pods and unmounted the
 	// volume, in Unix nanoseconds.
-	ReleasedMoveNs int64 `protobuf:"varint,12,opt,name=released_move_ns,json=releasedMoveNs,proto3" json:"released_move_ns,omitempty"`
+	ReleasedMoveNs int64               `protobuf:"varint,12,opt,name=released_move_ns,json=releasedMoveNs,proto3" json:"released_move_ns,omitempty"`
+	Conversion     *ConversionProgress `protobuf:"bytes,13,opt,name=conversion,proto3" json:"conversion,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -551,6 +552,13 @@ func (x *MirrorCopy) GetReleasedMoveNs() int64 {
 	return 0
 }
 
+func (x *MirrorCopy) GetConversion() *ConversionProgress {
+	if x != nil {
+		return x.Conversion
+	}
+	return nil
+}
+
 type MirrorProgress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -635,6 +643,159 @@ func (x *MirrorProgress) GetProblem() string {
 	return ""
 }
 
+// ConversionProgress is an owner's report on the conversion of a volume.
+type ConversionProgress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SinceNs       int64                  `protobuf:"varint,1,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"` // when the conversion was requested, in Unix nanoseconds
+	Percent       int32                  `protobuf:"varint,2,opt,name=percent,proto3" json:"percent,omitempty"`
+	Ready         bool                   `protobuf:"varint,3,opt,name=ready,proto3" json:"ready,omitempty"` // little is left to copy
+	Done          bool                   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`   // the Pods have stopped, and all data is durable in the new volume
+	Problem       string                 `protobuf:"bytes,5,opt,name=problem,proto3" json:"problem,omitempty"`
+	Full          bool                   `protobuf:"varint,6,opt,name=full,proto3" json:"full,omitempty"` // the problem is a lack of space
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConversionProgress) Reset() {
+	*x = ConversionProgress{}
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConversionProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConversionProgress) ProtoMessage() {}
+
+func (x *ConversionProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConversionProgress.ProtoReflect.Descriptor instead.
+func (*ConversionProgress) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ConversionProgress) GetSinceNs() int64 {
+	if x != nil {
+		return x.SinceNs
+	}
+	return 0
+}
+
+func (x *ConversionProgress) GetPercent() int32 {
+	if x != nil {
+		return x.Percent
+	}
+	return 0
+}
+
+func (x *ConversionProgress) GetReady() bool {
+	if x != nil {
+		return x.Ready
+	}
+	return false
+}
+
+func (x *ConversionProgress) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+func (x *ConversionProgress) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *ConversionProgress) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+type ConvertVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Claim         string                 `protobuf:"bytes,2,opt,name=claim,proto3" json:"claim,omitempty"`
+	Mirrored      bool                   `protobuf:"varint,3,opt,name=mirrored,proto3" json:"mirrored,omitempty"` // false converts the volume to a directory
+	TimeoutMs     int64                  `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConvertVolumeRequest) Reset() {
+	*x = ConvertVolumeRequest{}
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConvertVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConvertVolumeRequest) ProtoMessage() {}
+
+func (x *ConvertVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumemirror_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConvertVolumeRequest.ProtoReflect.Descriptor instead.
+func (*ConvertVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumemirror_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ConvertVolumeRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ConvertVolumeRequest) GetClaim() string {
+	if x != nil {
+		return x.Claim
+	}
+	return ""
+}
+
+func (x *ConvertVolumeRequest) GetMirrored() bool {
+	if x != nil {
+		return x.Mirrored
+	}
+	return false
+}
+
+func (x *ConvertVolumeRequest) GetTimeoutMs() int64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
 var File_skein_v1_volumemirror_proto protoreflect.FileDescriptor
 
 const file_skein_v1_volumemirror_proto_rawDesc = "" +
@@ -672,7 +833,7 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\x14ReportMirrorsRequest\x12,\n" +
 	"\x06copies\x18\x01 \x03(\v2\x14.skein.v1.MirrorCopyR\x06copies\"3\n" +
 	"\x15ReportMirrorsResponse\x12\x1a\n" +
-	"\bunneeded\x18\x01 \x03(\tR\bunneeded\"\xfe\x02\n" +
+	"\bunneeded\x18\x01 \x03(\tR\bunneeded\"\xbc\x03\n" +
 	"\n" +
 	"MirrorCopy\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x14\n" +
@@ -687,14 +848,30 @@ const file_skein_v1_volumemirror_proto_rawDesc = "" +
 	"\aflushes\x18\n" +
 	" \x01(\x04R\aflushes\x12\"\n" +
 	"\rflush_time_ns\x18\v \x01(\x03R\vflushTimeNs\x12(\n" +
-	"\x10released_move_ns\x18\f \x01(\x03R\x0ereleasedMoveNs\"\xa2\x01\n" +
+	"\x10released_move_ns\x18\f \x01(\x03R\x0ereleasedMoveNs\x12<\n" +
+	"\n" +
+	"conversion\x18\r \x01(\v2\x1c.skein.v1.ConversionProgressR\n" +
+	"conversion\"\xa2\x01\n" +
 	"\x0eMirrorProgress\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1c\n" +
 	"\tremaining\x18\x02 \x01(\x03R\tremaining\x12\x14\n" +
 	"\x05total\x18\x03 \x01(\x03R\x05total\x12\x12\n" +
 	"\x04sent\x18\x04 \x01(\x03R\x04sent\x12\x1a\n" +
 	"\brepaired\x18\x05 \x01(\x03R\brepaired\x12\x18\n" +
-	"\aproblem\x18\x06 \x01(\tR\aproblemB\x95\x01\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\"\xa1\x01\n" +
+	"\x12ConversionProgress\x12\x19\n" +
+	"\bsince_ns\x18\x01 \x01(\x03R\asinceNs\x12\x18\n" +
+	"\apercent\x18\x02 \x01(\x05R\apercent\x12\x14\n" +
+	"\x05ready\x18\x03 \x01(\bR\x05ready\x12\x12\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\x12\x18\n" +
+	"\aproblem\x18\x05 \x01(\tR\aproblem\x12\x12\n" +
+	"\x04full\x18\x06 \x01(\bR\x04full\"\x85\x01\n" +
+	"\x14ConvertVolumeRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
+	"\x05claim\x18\x02 \x01(\tR\x05claim\x12\x1a\n" +
+	"\bmirrored\x18\x03 \x01(\bR\bmirrored\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x04 \x01(\x03R\ttimeoutMsB\x95\x01\n" +
 	"\fcom.skein.v1B\x11VolumemirrorProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -709,7 +886,7 @@ func file_skein_v1_volumemirror_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumemirror_proto_rawDescData
 }
 
-var file_skein_v1_volumemirror_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_skein_v1_volumemirror_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_skein_v1_volumemirror_proto_goTypes = []any{
 	(*MirrorRecord)(nil),          // 0: skein.v1.MirrorRecord
 	(*MirrorMember)(nil),          // 1: skein.v1.MirrorMember
@@ -719,6 +896,8 @@ var file_skein_v1_volumemirror_proto_goTypes = []any{
 	(*ReportMirrorsResponse)(nil), // 5: skein.v1.ReportMirrorsResponse
 	(*MirrorCopy)(nil),            // 6: skein.v1.MirrorCopy
 	(*MirrorProgress)(nil),        // 7: skein.v1.MirrorProgress
+	(*ConversionProgress)(nil),    // 8: skein.v1.ConversionProgress
+	(*ConvertVolumeRequest)(nil),  // 9: skein.v1.ConvertVolumeRequest
 }
 var file_skein_v1_volumemirror_proto_depIdxs = []int32{
 	1, // 0: skein.v1.MirrorRecord.members:type_name -> skein.v1.MirrorMember
@@ -726,11 +905,12 @@ var file_skein_v1_volumemirror_proto_depIdxs = []int32{
 	6, // 2: skein.v1.ReportMirrorsRequest.copies:type_name -> skein.v1.MirrorCopy
 	0, // 3: skein.v1.MirrorCopy.record:type_name -> skein.v1.MirrorRecord
 	7, // 4: skein.v1.MirrorCopy.mirrors:type_name -> skein.v1.MirrorProgress
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	8, // 5: skein.v1.MirrorCopy.conversion:type_name -> skein.v1.ConversionProgress
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumemirror_proto_init() }
@@ -744,7 +924,7 @@ func file_skein_v1_volumemirror_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_volumemirror_proto_rawDesc), len(file_skein_v1_volumemirror_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

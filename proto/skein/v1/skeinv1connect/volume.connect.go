@@ -30,6 +30,9 @@ const (
 	VolumeServiceCopyVolumeProcedure = "/skein.v1.VolumeService/CopyVolume"
 	// VolumeServiceMoveVolumeProcedure is the procedure name of the VolumeService's MoveVolume RPC.
 	VolumeServiceMoveVolumeProcedure = "/skein.v1.VolumeService/MoveVolume"
+	// VolumeServiceConvertVolumeProcedure is the procedure name of the VolumeService's ConvertVolume
+	// RPC.
+	VolumeServiceConvertVolumeProcedure = "/skein.v1.VolumeService/ConvertVolume"
 	// VolumeServiceFailoverVolumeProcedure is the procedure name of the VolumeService's FailoverVolume
 	// RPC.
 	VolumeServiceFailoverVolumeProcedure = "/skein.v1.VolumeService/FailoverVolume"
@@ -66,6 +69,13 @@ var (
 			Procedure:  VolumeServiceMoveVolumeProcedure,
 		}
 	})
+	volumeServiceConvertVolumeSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeServer,
+			Schema:     v1.File_skein_v1_volume_proto.Services().ByName("VolumeService").Methods().ByName("ConvertVolume"),
+			Procedure:  VolumeServiceConvertVolumeProcedure,
+		}
+	})
 	volumeServiceFailoverVolumeSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeUnary,
@@ -83,6 +93,9 @@ type VolumeServiceClient interface {
 	// MoveVolume moves a claim's data, and the Pods that use it, to another node. It streams progress
 	// until the Pods run there. The move continues if the client disconnects.
 	MoveVolume(context.Context, *v1.MoveVolumeRequest) (VolumeServiceMoveVolumeClientStream, error)
+	// ConvertVolume converts a claim's directory to a mirrored volume, or back. It streams progress
+	// until the Pods run again. The conversion continues if the client disconnects.
+	ConvertVolume(context.Context, *v1.ConvertVolumeRequest) (VolumeServiceConvertVolumeClientStream, error)
 	// FailoverVolume fails a claim over to its replica after its node was lost.
 	FailoverVolume(context.Context, *v1.FailoverVolumeRequest) (*v1.FailoverVolumeResponse, error)
 }
@@ -133,6 +146,27 @@ func (s VolumeServiceMoveVolumeClientStream) Close() error {
 	return s.stream.Close()
 }
 
+// VolumeServiceConvertVolumeClientStream is the client stream for the VolumeService's ConvertVolume
+// RPC.
+type VolumeServiceConvertVolumeClientStream struct {
+	stream connect.ClientStream
+}
+
+// Receive returns the next response message from the server.
+func (s VolumeServiceConvertVolumeClientStream) Receive() (*v1.AwaitResponse, error) {
+	var res v1.AwaitResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s VolumeServiceConvertVolumeClientStream) Close() error {
+	return s.stream.Close()
+}
+
 // VolumeServiceHandler is an implementation of the skein.v1.VolumeService service.
 type VolumeServiceHandler interface {
 	// CopyVolume updates the replicas of a claim's volume immediately and streams their progress. It
@@ -141,6 +175,9 @@ type VolumeServiceHandler interface {
 	// MoveVolume moves a claim's data, and the Pods that use it, to another node. It streams progress
 	// until the Pods run there. The move continues if the client disconnects.
 	MoveVolume(context.Context, *v1.MoveVolumeRequest, VolumeServiceMoveVolumeServerStream) error
+	// ConvertVolume converts a claim's directory to a mirrored volume, or back. It streams progress
+	// until the Pods run again. The conversion continues if the client disconnects.
+	ConvertVolume(context.Context, *v1.ConvertVolumeRequest, VolumeServiceConvertVolumeServerStream) error
 	// FailoverVolume fails a claim over to its replica after its node was lost.
 	FailoverVolume(context.Context, *v1.FailoverVolumeRequest) (*v1.FailoverVolumeResponse, error)
 }
@@ -152,6 +189,7 @@ func RegisterVolumeServiceHandler(server *connect.Server, svc VolumeServiceHandl
 	server.Register(
 		connect.Method{Spec: volumeServiceCopyVolumeSpec(), Handler: adapter.copyVolume},
 		connect.Method{Spec: volumeServiceMoveVolumeSpec(), Handler: adapter.moveVolume},
+		connect.Method{Spec: volumeServiceConvertVolumeSpec(), Handler: adapter.convertVolume},
 		connect.Method{Spec: volumeServiceFailoverVolumeSpec(), Handler: adapter.failoverVolume},
 	)
 }
@@ -186,6 +224,22 @@ func (s VolumeServiceMoveVolumeServerStream) Send(res *v1.AwaitResponse) error {
 	return s.stream.Send(res)
 }
 
+// VolumeServiceConvertVolumeServerStream is the server stream for the VolumeService's ConvertVolume
+// RPC.
+type VolumeServiceConvertVolumeServerStream struct {
+	stream connect.ServerStream
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s VolumeServiceConvertVolumeServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s VolumeServiceConvertVolumeServerStream) Send(res *v1.AwaitResponse) error {
+	return s.stream.Send(res)
+}
+
 // UnimplementedVolumeServiceHandler returns CodeUnimplemented from all methods.
 type UnimplementedVolumeServiceHandler struct{}
 
@@ -195,6 +249,10 @@ func (UnimplementedVolumeServiceHandler) CopyVolume(context.Context, *v1.CopyVol
 
 func (UnimplementedVolumeServiceHandler) MoveVolume(context.Context, *v1.MoveVolumeRequest, VolumeServiceMoveVolumeServerStream) error {
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeService.MoveVolume is not implemented")
+}
+
+func (UnimplementedVolumeServiceHandler) ConvertVolume(context.Context, *v1.ConvertVolumeRequest, VolumeServiceConvertVolumeServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeService.ConvertVolume is not implemented")
 }
 
 func (UnimplementedVolumeServiceHandler) FailoverVolume(context.Context, *v1.FailoverVolumeRequest) (*v1.FailoverVolumeResponse, error) {
@@ -221,6 +279,14 @@ func (c *volumeServiceClient) MoveVolume(ctx context.Context, req *v1.MoveVolume
 	return VolumeServiceMoveVolumeClientStream{stream: stream}, nil
 }
 
+func (c *volumeServiceClient) ConvertVolume(ctx context.Context, req *v1.ConvertVolumeRequest) (VolumeServiceConvertVolumeClientStream, error) {
+	stream, err := c.client.CallServerStream(ctx, volumeServiceConvertVolumeSpec(), req)
+	if err != nil {
+		return VolumeServiceConvertVolumeClientStream{}, err
+	}
+	return VolumeServiceConvertVolumeClientStream{stream: stream}, nil
+}
+
 func (c *volumeServiceClient) FailoverVolume(ctx context.Context, req *v1.FailoverVolumeRequest) (*v1.FailoverVolumeResponse, error) {
 	var res v1.FailoverVolumeResponse
 	if err := c.client.CallUnary(ctx, volumeServiceFailoverVolumeSpec(), req, &res); err != nil {
@@ -245,6 +311,14 @@ func (h volumeServiceHandler) moveVolume(ctx context.Context, _ connect.Spec, st
 		return err
 	}
 	return h.svc.MoveVolume(ctx, &req, VolumeServiceMoveVolumeServerStream{stream: stream})
+}
+
+func (h volumeServiceHandler) convertVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ConvertVolumeRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	return h.svc.ConvertVolume(ctx, &req, VolumeServiceConvertVolumeServerStream{stream: stream})
 }
 
 func (h volumeServiceHandler) failoverVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
