@@ -63,7 +63,16 @@ func (s *Supervisor) Fence(ctx context.Context, pod string, ids []string) error 
 	}
 	// The lease and the end of earlier processes are usually only milliseconds away.
 	for deadline := time.Now().Add(2 * time.Second); ; {
-		err := s.call(ctx, process.Request{Fence: &process.Fence{Pod: pod, Groups: groups, Volumes: ids}})
+		// The process may be in a later epoch already, whose lease must not cover a dead mount.
+		fence := &process.Fence{Pod: pod, Groups: groups, Epochs: map[string]uint64{}}
+		for _, id := range ids {
+			_, status, err := s.lookUp(id)
+			if err != nil {
+				return err
+			}
+			fence.Epochs[id] = status.Epoch
+		}
+		err := s.call(ctx, process.Request{Fence: fence})
 		if err == nil || time.Now().After(deadline) || !sleep(ctx, 20*time.Millisecond) {
 			return err
 		}

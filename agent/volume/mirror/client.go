@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
 	"os/exec"
@@ -19,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
 	"github.com/skein-dev/skein/internal/mirrorstate"
+	"github.com/skein-dev/skein/runtime/shim"
 )
 
 const (
@@ -84,24 +86,34 @@ func (s *Supervisor) call(ctx context.Context, req process.Request) error {
 
 // keepProcess connects to the mirror process, and starts one whenever it is needed.
 func (s *Supervisor) keepProcess(ctx context.Context) {
-	for silent, backoff := 0, time.Duration(0); ctx.Err() == nil; {
+	silent, backoff, lastErr := 0, time.Duration(0), ""
+	failed := func(err error) {
+		if err.Error() != lastErr && ctx.Err() == nil {
+			s.log.Warn("cannot reach the mirror process", "err", err)
+		}
+		lastErr, backoff = err.Error(), min(2*backoff+100*time.Millisecond, 5*time.Second)
+		sleep(ctx, backoff)
+	}
+	for ctx.Err() == nil {
 		conn, err := s.dial("unix", process.ControlSocket)
-		if err != nil {
+		// After any other error, the process may be serving volumes, which must stay mounted.
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ECONNREFUSED) {
+			// A new process would do this too, but it may never start.
+			process.EndLeases(shim.Dir(s.cfg.ShimDir), s.log)
 			s.setCopies(map[string]mirrorstate.Status{})
 			select {
 			case <-ctx.Done():
 				return
 			case <-s.needed.C():
 			}
-			if conn, err = s.spawn(ctx); err != nil {
-				s.log.Warn("cannot start the mirror process", "err", err)
-				backoff = min(2*backoff+100*time.Millisecond, 5*time.Second)
-				sleep(ctx, backoff)
-				continue
-			}
+			conn, err = s.spawn(ctx)
+		}
+		if err != nil {
+			failed(err)
+			continue
 		}
 		heard, err := s.serve(ctx, conn)
-		if backoff = 0; heard {
+		if backoff, lastErr = 0, ""; heard {
 			silent = 0
 		}
 		if errors.Is(err, os.ErrDeadlineExceeded) {

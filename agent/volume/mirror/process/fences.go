@@ -34,6 +34,9 @@ type fence struct {
 	added  time.Time
 }
 
+// EndLeases has the shim kill the Pods of a mirror process that has exited.
+func EndLeases(dir shim.Dir, log *slog.Logger) { newFences(dir, log) }
+
 // newFences ends the leases that an earlier process has left, because their devices are gone.
 func newFences(dir shim.Dir, log *slog.Logger) *fences {
 	f := &fences{shim: dir, volumes: map[string]volumeLease{}, pods: map[string]*fence{}}
@@ -84,11 +87,13 @@ func (f *fences) renew(volume string, epoch uint64, until time.Duration) error {
 func (f *fences) add(pod string, groups []string, epochs map[string]uint64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if pod == "" || filepath.Base(pod) != pod || len(groups) == 0 {
-		return errors.New("the request names no Pod")
+	if pod == "" || filepath.Base(pod) != pod || len(groups) == 0 || len(epochs) == 0 {
+		return errors.New("the request names no Pod or no volume")
 	}
 	for id, epoch := range epochs {
-		if v := f.volumes[id]; v.epoch != epoch || v.until <= shim.SinceBoot() {
+		if v := f.volumes[id]; v.epoch != epoch {
+			return errNotServing
+		} else if v.until <= shim.SinceBoot() {
 			return errors.New("a mirror has not granted the volume's lease")
 		}
 	}

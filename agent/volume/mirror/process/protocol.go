@@ -78,12 +78,12 @@ const (
 	OpEnd       = "end"
 )
 
-// A Fence subjects a Pod to the leases of its volumes in their current epochs. When one of those
+// A Fence subjects a Pod to the leases of its volumes in the epochs of its mounts. When one of those
 // epochs ends, the Pod's processes are killed.
 type Fence struct {
-	Pod     string   `json:"pod"`    // UID
-	Groups  []string `json:"groups"` // as in shim.Lease
-	Volumes []string `json:"volumes"`
+	Pod    string            `json:"pod"`    // UID
+	Groups []string          `json:"groups"` // as in shim.Lease
+	Epochs map[string]uint64 `json:"epochs"` // by volume ID
 }
 
 // A Decision answers a Proposal.

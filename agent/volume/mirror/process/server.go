@@ -150,15 +150,7 @@ func (s *server) handle(ctx context.Context, req Request) error {
 	case req.Device != nil:
 		return s.operate(*req.Device)
 	case req.Fence != nil:
-		epochs := map[string]uint64{}
-		for _, id := range req.Fence.Volumes {
-			d := s.device(id)
-			if d == nil {
-				return errNotServing
-			}
-			epochs[id] = d.Epoch()
-		}
-		return s.fences.add(req.Fence.Pod, req.Fence.Groups, epochs)
+		return s.fences.add(req.Fence.Pod, req.Fence.Groups, req.Fence.Epochs)
 	case req.Decision != nil:
 		if waiting := s.proposals[req.Decision.ID]; waiting != nil && len(waiting) == 0 {
 			waiting <- *req.Decision
