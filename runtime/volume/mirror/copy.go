@@ -135,7 +135,9 @@ func (c *Copy) Run(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		c.log.Error("cannot use this node's copy of a mirrored volume", "err", err)
+		if c.Status().Problem != err.Error() {
+			c.log.Error("cannot use this node's copy of a mirrored volume", "err", err)
+		}
 		c.change(func() { c.failure = err })
 		if !sleep(ctx, reopenDelay) {
 			return
