@@ -141,6 +141,39 @@ func (p *testPod) expectStopped(when string) (frozenCount int64) {
 	return frozenCount
 }
 
+func TestEarlierOfBothLeasesApplies(t *testing.T) {
+	t.Parallel()
+	const never = time.Hour
+	p := newTestPod(t)
+	f := p.fence()
+	mirrorLease := func(freeze, kill time.Duration) {
+		t.Helper()
+		if err := p.dir.WriteMirrorLease("pod", shim.Lease{Boot: "this-boot", Freeze: freeze, Kill: kill, Groups: []string{p.group}}); err != nil {
+			t.Fatal(err)
+		}
+		f.sync(false)
+	}
+	p.now = 5 * time.Second
+	mirrorLease(7*time.Second, never)
+	p.expectRunning("only a mirror lease")
+	mirrorLease(5*time.Second, never)
+	p.expectStopped("the mirror lease has expired")
+	p.lease(8*time.Second, 10*time.Second)
+	f.sync(false)
+	p.expectStopped("only the leader's lease was renewed")
+	mirrorLease(never, never)
+	p.expectRunning("both leases are valid")
+
+	p.now = 8 * time.Second
+	mirrorLease(never, never)
+	p.expectStopped("only the mirror lease was renewed")
+	p.lease(never, never)
+	mirrorLease(0, 0)
+	if pids := shim.Processes([]string{p.group}); len(pids) > 0 {
+		t.Errorf("processes %v survived the end of the volume's epoch", pids)
+	}
+}
+
 func TestExpiredLeaseFreezesThenKills(t *testing.T) {
 	t.Parallel()
 	p := newTestPod(t)
