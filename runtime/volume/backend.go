@@ -1,6 +1,12 @@
 package volume
 
-import "context"
+import (
+	"context"
+	"errors"
+	"io/fs"
+
+	"github.com/skein-dev/skein/runtime/volume/replication"
+)
 
 // A Backend stores the persistent volumes of one kind. The Store does the rest in the same way for
 // all kinds: initial content, fsGroup, subPaths and the mounts of containers.
@@ -34,6 +40,19 @@ func (s *Store) backend(id string) Backend {
 		}
 	}
 	return directories{s}
+}
+
+// locate returns the mount of a mirrored volume, for backups. It has no index, which would take
+// space from the user's data.
+func (s *Store) locate(id string) (replication.Location, error) {
+	if s.backend(id) != s.Mirrored {
+		return replication.Location{}, nil
+	}
+	dir, err := s.Mirrored.Attach(context.Background(), Persistent{ID: id})
+	if errors.Is(err, fs.ErrNotExist) {
+		err = replication.ErrNoVolume
+	}
+	return replication.Location{Dir: dir}, err
 }
 
 // directories is the Backend of volumes that are plain directories in Config.KeepDir.

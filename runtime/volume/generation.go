@@ -67,19 +67,25 @@ func (s *Store) find(ctx context.Context, v Persistent) error {
 type moveRecord struct {
 	Generation int64     `json:"generation"`
 	At         time.Time `json:"at"`
+	// Converted is true if the data went into a mirrored volume, and must be kept for a while.
+	Converted bool `json:"converted,omitempty"`
 }
 
 // Moved records that all of a volume's data has been sent to its next owner, so the local data is
 // equivalent to a replica taken at that time. Mounting the volume again clears the record.
 func (s *Store) Moved(id string, generation int64, at time.Time) error {
+	return s.recordMoved(id, moveRecord{Generation: generation, At: at})
+}
+
+func (s *Store) recordMoved(id string, record moveRecord) error {
 	ident, err := s.readIdentity(id)
 	if err != nil {
 		return err
 	}
-	if ident.Generation != generation {
-		return fmt.Errorf("volume %s has generation %d on this node, not %d", id, ident.Generation, generation)
+	if ident.Generation != record.Generation {
+		return fmt.Errorf("volume %s has generation %d on this node, not %d", id, ident.Generation, record.Generation)
 	}
-	body, err := json.Marshal(moveRecord{generation, at})
+	body, err := json.Marshal(record)
 	if err != nil {
 		return err
 	}
@@ -115,6 +121,9 @@ func (s *Store) Yield(ctx context.Context, id string, generation int64) error {
 	}
 	var record moveRecord
 	if err == nil && json.Unmarshal(body, &record) == nil && record.Generation == ident.Generation {
+		if record.Converted {
+			return s.ReplicaStore.Quarantine(ctx, id, fmt.Sprintf("converted-%d", ident.Generation))
+		}
 		return s.ReplicaStore.Demote(ctx, id, record.At)
 	}
 	return s.ReplicaStore.Quarantine(ctx, id, fmt.Sprintf("owner-%d", ident.Generation))

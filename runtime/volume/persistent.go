@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -198,7 +199,8 @@ func writeIdentity(dir string, ident identity) error {
 	return atomicfile.Write(filepath.Join(dir, identityFile), body)
 }
 
-// Kept lists the persistent volumes in a store's KeepDir, including those in the trash.
+// Kept lists the persistent volumes in a store's KeepDir, including those in the trash and the
+// copies of mirrored volumes.
 func Kept(keepDir string) ([]string, error) {
 	if err := checkMarkers(keepDir); err != nil {
 		return nil, err
@@ -210,5 +212,14 @@ func Kept(keepDir string) ([]string, error) {
 			out = append(out, strings.TrimPrefix(name, trashPrefix))
 		}
 	}
-	return out, err
+	copies, copiesErr := os.ReadDir(filepath.Join(keepDir, MirrorsDir))
+	for _, e := range copies {
+		if e.IsDir() && !strings.HasPrefix(e.Name(), ".") && !slices.Contains(out, e.Name()) {
+			out = append(out, e.Name())
+		}
+	}
+	if errors.Is(copiesErr, fs.ErrNotExist) {
+		copiesErr = nil
+	}
+	return out, errors.Join(err, copiesErr)
 }

@@ -483,6 +483,9 @@ func (s *Store) checkSpace(need int64) error {
 	}
 	free := int64(st.Bavail) * st.Bsize                                       //nolint:gosec // disk sizes fit in int64
 	reserve := min(int64(st.Blocks)*st.Bsize/reserveDivisor, maxReserveBytes) //nolint:gosec // as above
+	if s.NoReserve {
+		reserve = 0
+	}
 	if free-need >= reserve {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"path/filepath"
 	"time"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
@@ -18,6 +19,7 @@ type sender struct {
 	store  *Store
 	group  *transfer
 	member int // index in the group
+	at     Location
 	ident  identity
 	conn   io.ReadWriteCloser
 	frames inbox
@@ -37,15 +39,26 @@ func (s *Store) newSender(t *transfer, member int, conn io.ReadWriteCloser, done
 	if err := validateNames(m.ID); err != nil {
 		return nil, err
 	}
-	ident, err := s.owned(m)
-	if err != nil {
+	w := &sender{store: s, group: t, member: member, conn: conn, sum: sha256.New()}
+	var err error
+	if s.Locate != nil {
+		if w.at, err = s.Locate(m.ID); err != nil {
+			return nil, err
+		}
+	}
+	if w.at.Dir == "" {
+		w.at = Location{Dir: s.volumePath(m.ID), Index: s.volumePath(m.ID, indexFile)}
+	}
+	if w.ident, err = w.owned(); err != nil {
 		return nil, err
 	}
-	saved, err := load(s.volumePath(m.ID, indexFile))
-	if err != nil {
-		return nil, err
+	var saved *index
+	if w.at.Index != "" {
+		if saved, err = load(w.at.Index); err != nil {
+			return nil, err
+		}
 	}
-	w := &sender{store: s, group: t, member: member, ident: ident, conn: conn, sum: sha256.New(), saved: saved, local: saved}
+	w.saved, w.local = saved, saved
 	if saved != nil {
 		w.total, _ = saved.size()
 	}
@@ -56,14 +69,18 @@ func (s *Store) newSender(t *transfer, member int, conn io.ReadWriteCloser, done
 // saveIndex saves the index even after a failed transfer, so that the files need not be read again.
 // It ignores errors such as a full disk, because a missing index only costs a rescan.
 func (w *sender) saveIndex() {
-	if w.local != w.saved && w.local != nil && w.group.Await == nil {
-		_ = w.local.save(w.store.volumePath(w.ident.ID, indexFile), atomicfile.Unsynced)
+	if w.local != w.saved && w.local != nil && w.group.Await == nil && w.at.Index != "" {
+		_ = w.local.save(w.at.Index, atomicfile.Unsynced)
 	}
 }
 
-// owned returns the identity of a volume, or an error if it may not be sent.
-func (s *Store) owned(m Member) (identity, error) {
-	ident, err := readIdentity(s.volumePath(m.ID), m.ID)
+// owned returns the identity of the volume, or an error if it may not be sent.
+func (w *sender) owned() (identity, error) {
+	m := w.group.Members[w.member]
+	ident, err := readIdentity(w.at.Dir, m.ID)
+	if w.at.Dir != w.store.volumePath(m.ID) {
+		ident.Generation = m.Generation
+	}
 	if err == nil && ident.Generation != m.Generation {
 		err = fmt.Errorf("volume %s has generation %d on this node, not %d: %w", m.ID, ident.Generation, m.Generation, ErrGeneration)
 	}
@@ -146,7 +163,7 @@ func (w *sender) content(ctx context.Context, kind byte, plain []byte) error {
 // finish sends the changed metadata and the trailer, and waits until the replica is committed.
 func (w *sender) finish(ctx context.Context, at time.Time) error {
 	// A disk that was unmounted during the transfer looks like an empty volume.
-	if _, err := w.store.owned(w.group.Members[w.member]); err != nil {
+	if _, err := w.owned(); err != nil {
 		return err
 	}
 	if err := changesTo(w.local, w.base, func(b []byte) error { return w.content(ctx, frameChanges, b) }); err != nil {
@@ -244,7 +261,7 @@ func (w *sender) scanInto(ctx context.Context, s *scan, emit func([]byte) error)
 	out := &recordWriter{emit: emit}
 	s.last, s.remote, s.dst = w.local, w.remote, out
 	w.pass = s
-	x, err := s.run(withKeepalive(ctx, w.progress), w.store.volumePath(w.ident.ID, dataDir))
+	x, err := s.run(withKeepalive(ctx, w.progress), filepath.Join(w.at.Dir, dataDir))
 	if err != nil {
 		return fmt.Errorf("volume %s: %w", w.ident.ID, err)
 	}

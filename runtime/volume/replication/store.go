@@ -58,6 +58,11 @@ var (
 type Store struct {
 	// Present, if not nil, returns an error while the directory's disk is not mounted.
 	Present func() error
+	// Locate, if not nil, finds the volumes to send that are stored outside the directory. It
+	// returns the zero value for the others.
+	Locate func(id string) (Location, error)
+	// NoReserve lets replicas fill the file system.
+	NoReserve bool
 
 	dir  string
 	step func(string) // called before each write to a replica; tests inject failures here
@@ -67,6 +72,12 @@ type Store struct {
 	// checked is when each replica's files were last compared with its index, by volume ID.
 	checked map[string]time.Time
 	commits map[string]*groupCommit // by token
+}
+
+// A Location is where a volume outside a Store is. Such a volume has no generation of its own.
+type Location struct {
+	Dir   string // contains the data directory and the identity file
+	Index string // the file that caches the volume's index, if any
 }
 
 // Open returns the store for dir, which need not exist yet. It does not access the disk.
