@@ -105,6 +105,10 @@ func (v volumeReplicas) MoveVolume(ctx context.Context, claim state.Key, to stri
 	return v.agent.leader.MoveVolume(ctx, claim, to)
 }
 
+func (v volumeReplicas) ConvertVolume(ctx context.Context, claim state.Key, to storage.Conversion) error {
+	return v.agent.leader.ConvertVolume(ctx, claim, to)
+}
+
 func (v volumeReplicas) FailoverVolume(ctx context.Context, claim state.Key, req *skeinv1.FailoverVolumeRequest) (string, error) {
 	consent := replica.ConsentOf(req)
 	if node := req.GetRemains(); node != "" {
@@ -218,6 +222,7 @@ func (a *Agent) openMirrors() node.Mirrors {
 			return leader, a.cluster.Volumes(leader)
 		}
 	}
+	cfg.Converter = store
 	a.mirrors = mirror.New(cfg)
 	store.Mirrored = a.mirrors
 	a.ports.Mux.SetHandOff(a.mirrors.HandOff)

@@ -20,6 +20,15 @@ func (l *Leader) MoveVolume(ctx context.Context, claim state.Key, to string) (st
 	return r.volumes.Move(ctx, claim, to)
 }
 
+// ConvertVolume starts converting a claim's volume, without waiting for the conversion.
+func (l *Leader) ConvertVolume(ctx context.Context, claim state.Key, to storage.Conversion) error {
+	r := l.active()
+	if r == nil {
+		return consensus.ErrNotLeader
+	}
+	return r.volumes.Convert(ctx, claim, to)
+}
+
 // FailoverVolume fails a claim over to its replica, and returns a description of the data loss.
 func (l *Leader) FailoverVolume(ctx context.Context, claim state.Key, consent replica.Consent) (string, error) {
 	r := l.active()

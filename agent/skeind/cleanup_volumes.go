@@ -116,6 +116,10 @@ func unreplicatedData(self string, volumes []*skeinv1.VolumeInfo, own []string, 
 		case v == nil:
 			out = append(out, id+" (unknown to the cluster)")
 		case v.GetRemoving():
+		case v.GetMirror() != nil:
+			if !inSyncElsewhere(self, v) {
+				out = append(out, v.GetNamespace()+"/"+v.GetClaim()+" (no other available node has a copy in sync)")
+			}
 		case v.GetNode() != self:
 			replicas[id] = true // left over from before the volume moved
 		default:
@@ -133,6 +137,13 @@ func unreplicatedData(self string, volumes []*skeinv1.VolumeInfo, own []string, 
 	}
 	slices.Sort(out)
 	return out
+}
+
+// inSyncElsewhere reports whether another available node has all writes to a mirrored volume.
+func inSyncElsewhere(self string, v *skeinv1.VolumeInfo) bool {
+	return slices.ContainsFunc(v.GetMirror().GetCopies(), func(c *skeinv1.MirrorCopyInfo) bool {
+		return c.GetNode() != self && c.GetNodeStatus() == "" && (c.GetState() == "in sync" || c.GetState() == "primary" && v.GetNodeStatus() == "")
+	})
 }
 
 // replicaLag returns the reason why no replica has all the data of a local volume. It returns "" if

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -65,9 +66,10 @@ type RestoreResult struct {
 
 // A RestoredClaim reports the effect of a Restore on one claim.
 type RestoredClaim struct {
-	Created bool   // the claim was created
-	Guessed bool   // the claim's access mode was guessed, because the backup did not record it
-	Old     string // the claim's previous volume, which is retained like the volume of a deleted claim
+	Created  bool   // the claim was created
+	Guessed  bool   // the claim's access mode was guessed, because the backup did not record it
+	Mirrored bool   // the data is converted to a mirrored volume before any Pod uses it
+	Old      string // the claim's previous volume, which is retained like the volume of a deleted claim
 }
 
 // CheckRestore returns the error that BindRestored would return now for the claims and their Pods,
@@ -144,6 +146,9 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 			if s.hasVolume(claim) {
 				result.Old = claim.Spec.VolumeName
 			}
+			if result.Mirrored, err = s.restoresMirrored(inventory, claim, v); err != nil {
+				return nil, err
+			}
 			pv := s.restoredVolume(claim, v.ID, r.Node)
 			if class := inventory.Classes[inventory.ClassOf(claim)]; class != nil && class.ReclaimPolicy != nil {
 				pv.Spec.PersistentVolumeReclaimPolicy = *class.ReclaimPolicy
@@ -154,6 +159,10 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 				return nil, err
 			}
 			volumeState.Group, volumeState.RestoredWith = r.group(), v.With
+			if result.Mirrored {
+				volumeState.AwaitsMirror = true
+				volumeState.Move = &storage.VolumeMove{To: r.Node, Since: s.cfg.Now().UTC().Truncate(time.Millisecond), Convert: storage.ToMirrored, Stopping: true}
+			}
 			putVolume, err := object.PutVolumeState(s.state(), s.format(), pv, volumeState)
 			if err != nil {
 				return nil, err
@@ -167,6 +176,23 @@ func (s *Store) BindRestored(ctx context.Context, r Restore) (out RestoreResult,
 		return ops, nil
 	})
 	return out, err
+}
+
+// restoresMirrored reports whether a restored volume must be mirrored. It is of the same kind as the
+// volume that it replaces. Otherwise it is mirrored if the claim asks for that, or if the backup is
+// of a mirrored volume.
+func (s *Store) restoresMirrored(inventory *storage.Inventory, claim *corev1.PersistentVolumeClaim, v *RestoredVolume) (bool, error) {
+	if s.hasVolume(claim) {
+		old := inventory.Volumes[claim.Spec.VolumeName]
+		recorded, err := object.VolumeStateOf(s.state(), old)
+		return err == nil && (storage.OwnershipOf(old).Mirrored || recorded.AwaitsMirror), err
+	}
+	original := &corev1.PersistentVolumeClaim{Spec: corev1.PersistentVolumeClaimSpec{StorageClassName: &v.Class}}
+	mirrored := inventory.Mirrors(claim) || inventory.Mirrors(original)
+	if mirrored && s.format() < storage.FormatMirrored {
+		return false, errorf(Refused, "upgrade every node first", "persistentvolumeclaim %q needs a mirrored volume, which some nodes do not support; nothing was changed", claim.Name)
+	}
+	return mirrored, nil
 }
 
 // DiscardRestored records the volumes of a failed restore as deleted, so that their node removes

@@ -3,6 +3,7 @@ package backend
 import (
 	"context"
 
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -12,6 +13,8 @@ type VolumeMoves interface {
 	// MoveVolume starts moving a claim's data to the node named to, or to the most suitable node if
 	// to is empty. It returns the chosen node.
 	MoveVolume(ctx context.Context, claim state.Key, to string) (string, error)
+	// ConvertVolume starts converting a claim's volume.
+	ConvertVolume(ctx context.Context, claim state.Key, to storage.Conversion) error
 	// FailoverVolume fails a claim over to its replica, or to the data on a node that owned the
 	// volume earlier. It returns a description of the writes that are lost.
 	FailoverVolume(ctx context.Context, claim state.Key, req *skeinv1.FailoverVolumeRequest) (string, error)

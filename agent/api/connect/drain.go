@@ -116,7 +116,7 @@ func (c *ClusterHandler) checkAllManaged(node string, volumes bool) error { //no
 		return err
 	}
 	for _, p := range pods {
-		if object.OnDrain(p) == kind.DrainForces && p.DeletionTimestamp == nil && !core.PodFinished(p) && (!volumes || !c.movesWithData(p)) {
+		if object.OnDrain(p) == kind.DrainForces && p.DeletionTimestamp == nil && !core.PodFinished(p) && (!volumes || !c.movesWithData(p)) && !c.movesWithMirrors(p) {
 			return backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe,
 				fmt.Sprintf(`delete it first with "skein delete pod %s -n %s", or use --force to delete all such Pods`, p.Name, p.Namespace),
 				"pod %s/%s has no controller and would not be recreated on another node; nothing was changed", p.Namespace, p.Name)
@@ -372,7 +372,7 @@ func (d *drain) blockers() (lines []string, permanent, stuck int) {
 			continue
 		}
 		if v := d.localVolume(p); v != nil {
-			if !d.request.Volumes || storage.IsManual(v) {
+			if !d.request.Volumes && !d.movesWithMirrors(p) || storage.IsManual(v) {
 				d.pinned.add(p, v)
 				permanent++
 				stuck++

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
@@ -43,9 +44,17 @@ func (s *Server) dataOnNode(name string) (h nodeData, err error) {
 		if v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
 			continue
 		}
+		mirrored := storage.OwnershipOf(v).Mirrored
+		if mirrored {
+			copies = mirrorsInSync(recorded, s.Cfg.Now())
+		}
 		owner, local := storage.VolumeNode(v), storage.ReplicaOn(copies, name)
 		replicatedElsewhere := slices.ContainsFunc(copies, func(c storage.VolumeReplica) bool { return !c.At.IsZero() && available(c.Node) })
+		if mirrored && local == nil && recorded.Mirror != nil { // a stale mirror can still be promoted by force
+			local = &storage.VolumeReplica{Node: name, At: recorded.Mirror.StaleSince[name]}
+		}
 		switch {
+		case mirrored && replicatedElsewhere: // it fails over by itself, and loses nothing
 		case owner == name && replicatedElsewhere:
 			h.replicated, h.newest[v.Name] = append(h.replicated, v), backend.NewestCopy(copies, nil)
 		case owner == name, local != nil && !local.At.IsZero() && (!available(owner) || recorded.Missing()) && !replicatedElsewhere:
@@ -53,6 +62,19 @@ func (s *Server) dataOnNode(name string) (h nodeData, err error) {
 		}
 	}
 	return h, nil
+}
+
+// mirrorsInSync returns a volume's mirrors that are in sync, as replicas of the present moment.
+func mirrorsInSync(s *storage.VolumeState, now time.Time) (out []storage.VolumeReplica) {
+	if s.Mirror == nil {
+		return nil
+	}
+	for _, m := range s.Mirror.Members {
+		if m.InSync && m.Image != s.Mirror.Primary {
+			out = append(out, storage.VolumeReplica{Node: m.Node, At: now})
+		}
+	}
+	return out
 }
 
 // checkRemovable returns an error if removing the node would lose data. If the node is lost, it
@@ -64,6 +86,10 @@ func (h nodeData) checkRemovable(node *corev1.Node) error {
 	case core.NodeStatus(node) == "Lost":
 		onlyCopy = slices.DeleteFunc(onlyCopy, claimDeleted)
 		hint = "start the node again if you can, or pass --volumes to discard the data permanently"
+		if i := slices.IndexFunc(onlyCopy, func(v *corev1.PersistentVolume) bool { return storage.OwnershipOf(v).Mirrored }); i >= 0 {
+			claim := onlyCopy[i].Spec.ClaimRef
+			hint += fmt.Sprintf(`; "skein volume failover %s -n %s" shows whether an older copy can be used`, claim.Name, claim.Namespace)
+		}
 	case orphanedReplica(onlyCopy, node.Name) != nil:
 		v := orphanedReplica(onlyCopy, node.Name)
 		hint = fmt.Sprintf("if node %s is permanently off, fail over to this replica with \"skein volume failover %s "+

@@ -36,6 +36,18 @@ func (s *Server) movesWithData(p *corev1.Pod) bool {
 	return v != nil && !storage.IsManual(v)
 }
 
+// movesWithMirrors reports whether a Pod leaves its node in any drain, because all volumes that move
+// with it have a mirror in sync.
+func (s *Server) movesWithMirrors(p *corev1.Pod) bool {
+	if !s.movesWithData(p) {
+		return false
+	}
+	group, err := object.VolumeGroup(s.Cfg.Consensus.Store(), s.localVolume(p))
+	return err == nil && !slices.ContainsFunc(group, func(v *corev1.PersistentVolume) bool {
+		return !storage.OwnershipOf(v).Mirrored || len(mirrorsInSync(s.VolumeState(v), s.Cfg.Now())) == 0
+	})
+}
+
 // pinnedPods lists the Pods that stay on a drained node because their data is there.
 type pinnedPods struct {
 	movable []string // Pods that would move with --move-volumes
@@ -99,15 +111,15 @@ func (d *drain) moveProgress(p *corev1.Pod, v *corev1.PersistentVolume) (text st
 
 // remainingVolumes names the claims whose data has yet to move.
 func (d *drain) remainingVolumes() (string, error) {
-	if !d.request.Volumes {
-		return "", nil
-	}
 	volumes, err := d.volumesOn(d.node)
 	if err != nil {
 		return "", err
 	}
 	var remaining []*corev1.PersistentVolume
 	for _, v := range volumes {
+		if move := d.VolumeState(v).Move; !d.request.Volumes && (move == nil || !move.Drain || !move.Stopping) {
+			continue // only a mirrored volume whose Pods have stopped is left to wait for
+		}
 		if _, released := storage.KeptUntil(v); released && !d.movesDeleted(v) {
 			continue
 		}

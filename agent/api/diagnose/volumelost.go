@@ -124,8 +124,8 @@ func (dg *Diagnoser) quarantineNotes() (out []string, err error) {
 		claim := backend.ClaimOf(v)
 		for i := range quarantined {
 			entry := &quarantined[i]
-			if storage.QuarantinedOn(quarantined, entry.Node) != entry {
-				continue // only the newest entry on each node is accessible
+			if storage.QuarantinedOn(quarantined, entry.Node) != entry || entry.Converted() {
+				continue // only the newest entry on each node is accessible, and a conversion loses nothing
 			}
 			out = append(out, fmt.Sprintf("persistentvolumeclaim %s/%s failed over to a replica, and %s: save that data with \"skein "+
 				"volume backup %s FILE -n %s --remains %s\" or delete it with \"skein volume rm %s -n %s --remains %s\"",

@@ -31,17 +31,10 @@ func (c *volumeHandler) claimKey(namespace, name string) (state.Key, error) {
 
 // MoveVolume moves a claim's data to another node and reports progress until its Pods run there.
 func (c *volumeHandler) MoveVolume(ctx context.Context, req *skeinv1.MoveVolumeRequest, stream skeinv1connect.VolumeServiceMoveVolumeServerStream) error {
-	timeout := time.Duration(req.GetTimeoutMs()) * time.Millisecond
-	if timeout <= 0 {
-		timeout = time.Minute
-	}
 	key, err := c.claimKey(req.GetNamespace(), req.GetClaim())
 	if err != nil {
 		return err
 	}
-	watch := c.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPersistentVolume}, state.Selector{Kind: object.KindVolumeState},
-		state.Selector{Kind: object.KindPod, Namespace: key.Namespace}, state.Selector{Kind: object.KindNode})
-	defer watch.Close()
 	to, err := c.Cfg.Copies.MoveVolume(ctx, key, req.GetTo())
 	if err != nil {
 		return err
@@ -49,17 +42,38 @@ func (c *volumeHandler) MoveVolume(ctx context.Context, req *skeinv1.MoveVolumeR
 	if err := stream.Send(&skeinv1.AwaitResponse{Line: "moving the data to " + to}); err != nil {
 		return err
 	}
+	return c.follow(ctx, key, "move", req.GetTimeoutMs(), stream.Send, c.describeMove(key, to))
+}
+
+func (c *volumeHandler) describeMove(claim state.Key, to string) progressFunc {
+	return func(v *corev1.PersistentVolume, s *storage.VolumeState) (*skeinv1.AwaitResponse, error) {
+		return c.moveProgress(claim, to, v, s)
+	}
+}
+
+// A progressFunc describes the progress of an operation on a volume.
+type progressFunc func(*corev1.PersistentVolume, *storage.VolumeState) (*skeinv1.AwaitResponse, error)
+
+// follow sends the progress of an operation on a claim's volume until it is done.
+func (c *volumeHandler) follow(ctx context.Context, key state.Key, operation string, timeoutMs int64, send func(*skeinv1.AwaitResponse) error, describe progressFunc) error {
+	timeout := time.Duration(timeoutMs) * time.Millisecond
+	if timeout <= 0 {
+		timeout = time.Minute
+	}
+	watch := c.Cfg.Consensus.Store().Changed(state.Selector{Kind: object.KindPersistentVolume}, state.Selector{Kind: object.KindVolumeState},
+		state.Selector{Kind: object.KindPod, Namespace: key.Namespace}, state.Selector{Kind: object.KindNode})
+	defer watch.Close()
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	summary := ""
 	for {
-		progress, err := c.moveProgress(key, to)
+		progress, err := c.progress(key, operation, describe)
 		if err != nil {
 			return err
 		}
 		if progress.GetSummary() != summary || progress.GetDone() {
 			summary = progress.GetSummary()
-			if err := stream.Send(progress); err != nil || progress.GetDone() {
+			if err := send(progress); err != nil || progress.GetDone() {
 				return err
 			}
 		}
@@ -68,22 +82,22 @@ func (c *volumeHandler) MoveVolume(ctx context.Context, req *skeinv1.MoveVolumeR
 			return ctx.Err()
 		case <-watch.C():
 		case <-timer.C:
-			return stream.Send(&skeinv1.AwaitResponse{
+			return send(&skeinv1.AwaitResponse{
 				Done: true, ExitCode: backend.ExitPending, Summary: summary, Error: "timed out after " + timeout.String() + ": " + summary,
-				Hint: `the move continues; check it with "skein volume ls"`,
+				Hint: "the " + operation + ` continues; check it with "skein volume ls"`,
 			})
 		}
 		if !c.Cfg.Consensus.IsLeader() {
-			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "the move continues; run the command again to follow it", "this node is no longer the leader")
+			return backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, "the "+operation+" continues; run the command again to follow it", "this node is no longer the leader")
 		}
 	}
 }
 
-// moveProgress returns the progress of a claim's move.
-func (c *volumeHandler) moveProgress(claim state.Key, to string) (*skeinv1.AwaitResponse, error) {
+// progress reads the volume of a claim and describes it.
+func (c *volumeHandler) progress(claim state.Key, operation string, describe progressFunc) (*skeinv1.AwaitResponse, error) {
 	row, ok := c.Cfg.Consensus.Store().Get(claim)
 	if !ok {
-		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the claim was deleted during the move"}, nil
+		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the claim was deleted during the " + operation}, nil
 	}
 	pvc, err := object.Decode[corev1.PersistentVolumeClaim](row)
 	if err != nil {
@@ -104,6 +118,11 @@ func (c *volumeHandler) moveProgress(claim state.Key, to string) (*skeinv1.Await
 	if err != nil {
 		return nil, err
 	}
+	return describe(v, recorded)
+}
+
+// moveProgress returns the progress of a claim's move.
+func (c *volumeHandler) moveProgress(claim state.Key, to string, v *corev1.PersistentVolume, recorded *storage.VolumeState) (*skeinv1.AwaitResponse, error) {
 	owner, disk := storage.VolumeNode(v), ""
 	if node, ok := c.Node(owner); ok {
 		disk = core.StuckDisk(node)

@@ -166,6 +166,9 @@ func restoreResponse(named string, restore store.Restore, filled []*skeinv1.Fill
 				"claim is ReadWriteOnce, so several Pods on the same node can write to it. To allow only "+
 				"one Pod, as a database requires, first create the claim as ReadWriteOncePod and then restore into it")
 		}
+		if c.Mirrored {
+			filled[i].Notices = append(filled[i].Notices, "the data of "+v.Claim+" is now copied into a mirrored volume; its Pods start after that")
+		}
 		if v.Claim == named {
 			out.Filled, out.Volume, out.Replaced, out.Made = filled[i], v.ID, c.Old, c.Created
 		} else {

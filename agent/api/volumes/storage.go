@@ -157,7 +157,7 @@ func volumeInfo(store *state.Store, v *corev1.PersistentVolume) (*skeinv1.Volume
 	if recorded.Missing() {
 		info.NodeStatus = statusNoData
 	}
-	if recorded.Move != nil {
+	if recorded.Move != nil && !recorded.Move.Converts() {
 		info.MovingTo = recorded.Move.To
 	}
 	return info, nil

@@ -106,11 +106,11 @@ func TestVolumeReadAbortsOnStuckDisk(t *testing.T) {
 func TestMoveReportsHungDisk(t *testing.T) {
 	s, _, setCondition := onStuckDisk(t)
 	c, claim := &volumeHandler{Server: s}, state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: "default", Name: "data"}
-	if progress, err := c.moveProgress(claim, "n2"); err != nil || progress.GetDone() {
+	if progress, err := c.progress(claim, "move", c.describeMove(claim, "n2")); err != nil || progress.GetDone() {
 		t.Fatalf("moveProgress() on a healthy disk = %v, %v; want a move in progress", progress, err)
 	}
 	setCondition(core.NodeDiskSlow, core.ReasonDiskHangs)
-	progress, err := c.moveProgress(claim, "n2")
+	progress, err := c.progress(claim, "move", c.describeMove(claim, "n2"))
 	if err != nil || !progress.GetDone() || !strings.Contains(progress.GetError(), "the disk of node n1 is hung") ||
 		!strings.Contains(progress.GetHint(), "power off node n1") || !strings.Contains(progress.GetHint(), "\"skein volume failover data -n default --node-is-off\"") {
 		t.Errorf("moveProgress() on a hung disk = %v, %v; want an error with a hint to fail over", progress, err)

@@ -279,6 +279,8 @@ func (c *Cache) syncClaim(key state.Key) {
 			entry.Waits = "is on persistentvolume " + v.Name + ": no node has a driver for " + storage.Remote(&c.inventory.Volumes[v.Name].Spec) + "; to get a built-in volume, use a ReadWriteOnce claim that does not name that volume"
 		case v.Missing:
 			entry.Waits = "is missing its data on node " + v.Node
+		case v.MovesTo != "" && v.MovesTo == v.Node:
+			entry.Waits = "is being converted on " + v.Node
 		case v.MovesTo != "":
 			entry.Waits = "is being moved from " + v.Node + " to " + v.MovesTo
 		case v.Node == "":

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/volume/mirror/process"
 	"github.com/skein-dev/skein/internal/mirrorstate"
 	"github.com/skein-dev/skein/runtime/cgroupfs"
@@ -174,6 +175,9 @@ func (s *Supervisor) List() (deleted map[string]bool, err error) {
 	defer s.mu.Unlock()
 	deleted = map[string]bool{}
 	for id, entry := range s.assigned {
+		if entry.Conversion.To == storage.ToMirrored {
+			continue // the directory still has the data
+		}
 		if _, runs := s.copies[id]; entry.Record.PrimaryNode() == s.cfg.Name && (!entry.Remove || runs || s.onDisk[id]) {
 			_, deleted[id] = s.deleted[id]
 		}

@@ -39,7 +39,7 @@ func (s *Supervisor) retireIfSuperseded(id string, record mirrorstate.Record) er
 // as far as it knows.
 func (s *Supervisor) discard(id string, meta mirror.Meta) error {
 	dir := filepath.Join(s.cfg.Images, id)
-	if meta.Blank || meta.Record.Primary != meta.Image {
+	if _, err := os.Lstat(filepath.Join(dir, incompleteFile)); err == nil || meta.Blank || meta.Record.Primary != meta.Image {
 		return os.RemoveAll(dir)
 	}
 	retired := filepath.Join(s.cfg.Images, retiredPrefix+strconv.FormatInt(s.cfg.Now().Unix(), 10)+"-"+id)

@@ -88,6 +88,9 @@ func (s *Supervisor) describe(idle map[string]mirror.Meta) (copies []storage.Mir
 		if m := s.mounts[id]; m != nil {
 			c.Released, c.Problem = m.released, cmp.Or(c.Problem, m.problem)
 		}
+		if conversion := s.conversions[id]; conversion != nil {
+			c.Conversion = conversion.progress
+		}
 		all[id] = c
 	}
 	for _, id := range slices.Sorted(maps.Keys(all)) {

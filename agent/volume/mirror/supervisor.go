@@ -58,9 +58,10 @@ type Config struct {
 	Store  *state.Store // the node's local state
 	Synced <-chan struct{}
 	// Leader returns the name of the current leader and a client for it.
-	Leader   func() (string, Leader)
-	Identity func() identity.Delegation
-	Pods     Pods
+	Leader    func() (string, Leader)
+	Identity  func() identity.Delegation
+	Pods      Pods
+	Converter Converter
 	// LeaseGroups returns the cgroups to which a Pod's lease applies.
 	LeaseGroups func(pod string) ([]string, error)
 	Now         func() time.Time
@@ -86,8 +87,9 @@ type Supervisor struct {
 	client   *client // nil while there is no connection to the mirror process
 	// copies is the status from the mirror process. It is nil while that is unknown, and empty if
 	// there is no process.
-	copies map[string]mirrorstate.Status
-	mounts map[string]*mount
+	copies      map[string]mirrorstate.Status
+	mounts      map[string]*mount
+	conversions map[string]*conversion
 	// When the host shuts down, the volumes are first unmounted, and then the copies are stopped.
 	unmounting, stopped bool
 	changed             chan struct{} // closed and replaced when copies changes
@@ -98,7 +100,7 @@ func New(cfg Config) *Supervisor {
 	cfg.Program = cmp.Or(cfg.Program, "/proc/self/exe")
 	return &Supervisor{
 		cfg: cfg, log: cfg.Logger.With("component", "mirror"), wake: notify.New(), report: notify.New(), needed: notify.New(),
-		mounts: map[string]*mount{}, changed: make(chan struct{}),
+		mounts: map[string]*mount{}, conversions: map[string]*conversion{}, changed: make(chan struct{}),
 	}
 }
 
@@ -164,6 +166,7 @@ func (s *Supervisor) sync(ctx context.Context) (active bool) {
 	case c != nil && (!c.configured.Swap(true) || changed):
 		_ = c.send(process.Request{Desired: desired}) // an error ends the connection, and the next one starts over
 	}
+	s.syncConversions(ctx)
 	return s.syncMounts(ctx) || len(assigned) > 0
 }
 

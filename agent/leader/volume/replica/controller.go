@@ -48,13 +48,14 @@ type Controller struct {
 	seenGeneration uint64 // last VolumeGeneration seen; guarded by the cache's lock
 
 	termState
-	mu      sync.Mutex            // guards reports, places, absent and mirrors
+	mu      sync.Mutex            // guards reports, places, absent, mirrors and orphans
 	reports map[replicaKey]Report // latest report on each replica in this term
 	places  map[string]Places     // by node
 	// absent holds the data that was missing from each node's last report. The value is true if the
 	// data was also missing from the report before.
 	absent  map[string]map[absence]bool
 	mirrors map[string]map[string]storage.MirrorCopy // latest reports in this term, by node and volume ID
+	orphans map[string]map[string]time.Time          // since when each of those copies has had no PersistentVolume
 
 	nodesChanged atomic.Bool // a node changed since the suitabilities were computed
 }
@@ -63,7 +64,7 @@ type Controller struct {
 func New(t *controller.Term, cfg Config) *Controller {
 	return &Controller{
 		Term: t, cfg: cfg, queue: controller.NewQueue(), reports: map[replicaKey]Report{}, places: map[string]Places{}, absent: map[string]map[absence]bool{},
-		mirrors: map[string]map[string]storage.MirrorCopy{}, termState: newTermState(),
+		mirrors: map[string]map[string]storage.MirrorCopy{}, orphans: map[string]map[string]time.Time{}, termState: newTermState(),
 	}
 }
 
@@ -74,7 +75,7 @@ func (c *Controller) Controller() *controller.Controller {
 		Watches: cache.Watches{
 			OnNode: func(old, now *cache.Node) {
 				if old == nil || now == nil || !old.SameHealth(now) || old.Place.Cordoned != now.Place.Cordoned || old.Place.Unfit != now.Place.Unfit || drainsVolumes(old) != drainsVolumes(now) ||
-					!maps.Equal(old.Place.Labels, now.Place.Labels) {
+					(old.Drain.Leaving == nil) != (now.Drain.Leaving == nil) || !maps.Equal(old.Place.Labels, now.Place.Labels) {
 					c.nodesChanged.Store(true)
 					c.queue.Add(controller.Everything)
 				}
@@ -136,7 +137,7 @@ func (c *Controller) sync(ctx context.Context) (time.Duration, error) {
 // volume and add operations and events to the pass. A step requests another pass with [pass.after].
 var steps = []func(*pass, *volume) error{
 	(*pass).place, (*pass).checkInventory, (*pass).confirmMirror, (*pass).failoverMirrored, (*pass).failover, (*pass).moveAny,
-	(*pass).chooseReplicas, (*pass).recreatePods, (*pass).recordFailoverProblem,
+	(*pass).chooseReplicas, (*pass).convert, (*pass).recreatePods, (*pass).recordFailoverProblem,
 }
 
 // A volume is a PersistentVolume in a pass. Changes are written at the end of the pass.
@@ -254,6 +255,8 @@ func (p *pass) write() error {
 	for _, v := range p.volumes {
 		if v.own.Mirrored {
 			p.writeMirror(v)
+		} else if !v.Move.Converts() {
+			p.dropMirror(v)
 		}
 		if err := p.put(v); err != nil {
 			return err

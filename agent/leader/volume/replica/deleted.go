@@ -11,6 +11,9 @@ import (
 
 // moveAny advances the move of a volume, whether or not its claim still exists.
 func (p *pass) moveAny(v *volume) error {
+	if v.Move.Converts() {
+		return nil
+	}
 	if _, released := storage.KeptUntil(v.PersistentVolume); !released || v.Claim != nil {
 		return p.move(v)
 	}

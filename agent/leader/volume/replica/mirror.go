@@ -133,8 +133,8 @@ func (p *pass) assignMirrors() (map[string]map[string]storage.NodeMirror, error)
 		if v.state.Mirror == nil {
 			continue
 		}
-		entry := storage.NodeMirror{Record: v.state.Mirror.Record}
-		if v.Move != nil && v.Move.Stopping {
+		entry := storage.NodeMirror{Record: v.state.Mirror.Record, Conversion: v.conversion()}
+		if v.Move != nil && v.Move.Stopping && !v.Move.Converts() {
 			entry.Release = v.Move.Since
 		}
 		set(v.PersistentVolume, entry)

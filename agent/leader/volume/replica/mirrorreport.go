@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,17 +72,23 @@ func (c *Controller) ProposeMirror(ctx context.Context, node, id string, proposa
 // ReportMirrors records the copies on a node's disk. It returns the IDs of those that the node
 // should remove, because it is no longer a member.
 func (c *Controller) ReportMirrors(node string, copies []storage.MirrorCopy) (unneeded []string) {
-	reports := map[string]storage.MirrorCopy{}
+	reports, orphans := map[string]storage.MirrorCopy{}, map[string]time.Time{}
+	c.mu.Lock()
+	knownOrphans := c.orphans[node]
+	c.mu.Unlock()
 	for _, report := range copies {
 		reports[report.Volume] = report
-		v, err := c.readMirrored(report.Volume)
-		if err == nil && v != nil && v.state.Mirror.On(node).Image == "" && v.state.Mirror.After(report.Record) {
+		row, exists := c.Store.Get(state.Key{Kind: object.KindPersistentVolume, Name: report.Volume})
+		if !exists && report.Image != report.Record.Primary && report.Record.Generation >= c.generation() {
+			orphans[report.Volume] = cmp.Or(knownOrphans[report.Volume], time.Now())
+		}
+		if since, orphan := orphans[report.Volume]; orphan && time.Since(since) > keepOrphans || exists && c.excludes(row, node, report.Record) {
 			unneeded = append(unneeded, report.Volume)
 		}
 	}
 	c.mu.Lock()
 	old, reported := c.mirrors[node]
-	c.mirrors[node] = reports
+	c.mirrors[node], c.orphans[node] = reports, orphans
 	c.mu.Unlock()
 	if !reported && len(reports) > 0 || !maps.EqualFunc(old, reports, sameForPlanning) {
 		c.queue.Add(controller.Everything)
@@ -89,10 +96,27 @@ func (c *Controller) ReportMirrors(node string, copies []storage.MirrorCopy) (un
 	return unneeded
 }
 
+// keepOrphans is how long a node keeps a mirror of a volume that was deleted while the node was
+// down. A primary's copy is never removed for that reason, like a directory.
+const keepOrphans = 24 * time.Hour
+
+// excludes reports whether a volume no longer has the copy on a node that has stored the record.
+func (c *Controller) excludes(row *state.Row, node string, record mirrorstate.Record) bool {
+	v, err := c.read(row)
+	switch {
+	case err != nil || v == nil || v.id() != v.Name:
+		return false
+	case v.state.Mirror != nil:
+		return c.confirmed(v) && v.state.Mirror.On(node).Image == "" && v.state.Mirror.After(record)
+	}
+	former := v.state.FormerMirror
+	return former != nil && !v.own.Mirrored && !v.state.Missing() && former.Generation >= c.generation() && !record.After(*former)
+}
+
 // sameForPlanning compares two reports without their counters.
 func sameForPlanning(a, b storage.MirrorCopy) bool {
 	return a.Image == b.Image && a.Record.Revision == b.Record.Revision && a.Epoch == b.Epoch && a.Blank == b.Blank && a.Failed == b.Failed &&
-		a.Problem == b.Problem && a.Released.Equal(b.Released) &&
+		a.Problem == b.Problem && a.Released.Equal(b.Released) && a.Conversion == b.Conversion &&
 		slices.EqualFunc(a.Mirrors, b.Mirrors, func(a, b mirrorstate.Mirror) bool { return a.Problem == b.Problem })
 }
 

@@ -108,12 +108,18 @@ func (p *pass) move(v *volume) error {
 		v.Move = nil // deleted and ephemeral data stays where it is
 		return nil
 	}
-	drained := p.drained(v.owner())
+	drained := p.drained(v.owner()) || p.leavesWithMirrors(v)
 	if v.Move == nil && !drained {
 		return nil
 	}
 	g := p.moveGroup(v)
-	if g.volumes[0] != v {
+	if !drained && v.Move.Drain && len(g.pods) == 0 { // its Pods have stopped, and other unused volumes stay
+		g = g.filter(func(other *volume) bool { return other.Move != nil })
+	}
+	if v.Move != nil { // a volume that joins the group later is left to its conversion
+		g = g.filter(func(other *volume) bool { return !other.Move.Converts() })
+	}
+	if g.volumes[0] != v || g.converting() != nil {
 		return nil // the first volume handles the whole group
 	}
 	if missing := g.missing(); missing != nil {
@@ -255,6 +261,10 @@ func (p *pass) stopPods(g *group) error {
 		return nil
 	}
 	p.savePods(g, localPods)
+	purpose := "move its data to " + g.volumes[0].Move.To
+	if g.converting() != nil {
+		purpose = "convert its volume"
+	}
 	for _, pod := range localPods {
 		op, err := controller.StopPod(p.Store, pod, p.now)
 		if err != nil {
@@ -262,11 +272,11 @@ func (p *pass) stopPods(g *group) error {
 		}
 		if op != nil {
 			p.ops = append(p.ops, op)
-			p.events = append(p.events, controller.NewEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "Killing", "stopping the Pod to move its data to "+g.volumes[0].Move.To))
+			p.events = append(p.events, controller.NewEvent(controller.AboutPod(pod), corev1.EventTypeNormal, "Killing", "stopping the Pod to "+purpose))
 		}
 	}
 	for _, v := range g.volumes {
-		v.Move = &storage.VolumeMove{To: v.Move.To, Since: v.Move.Since, Drain: v.Move.Drain, Stopping: true}
+		v.Move.Stopping, v.Move.Problem = true, ""
 	}
 	return nil
 }
@@ -301,6 +311,8 @@ func (c *Controller) Move(ctx context.Context, claim state.Key, to string) (stri
 		switch {
 		case g.missing() != nil:
 			return refuse(failoverCommand(g.missing()), "node %s no longer has the data for %s", v.owner(), g.missing().claimName())
+		case g.converting() != nil:
+			return refuse("wait for the conversion to finish", "the volume of %s is being converted", g.converting().claimName())
 		case to == v.owner():
 			return refuse("", "the data of %s is already on %s", v.claimName(), to)
 		case from != nil && from.ready && disk != "":

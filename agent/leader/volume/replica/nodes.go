@@ -86,7 +86,7 @@ func (p *pass) assign() error {
 		if len(v.state.Group) > 0 {
 			ownerEntry.Group, ownerEntry.New = v.state.Group[0], v.own.New
 		}
-		if v.Move != nil && v.Move.To != "" {
+		if v.Move != nil && v.Move.To != "" && !v.Move.Converts() {
 			ownerEntry.Move = v.Move
 		}
 		p.keepQuarantined(v, assigned, replicaEntry, set)

@@ -64,7 +64,7 @@ func newTermState() termState {
 }
 
 // Placed records which volumes a node has on its disk. It returns the current generation of each
-// such volume that another node now owns.
+// such volume that another node now owns, or that is now mirrored.
 func (c *Controller) Placed(node string, places Places) map[string]int64 {
 	absent := c.absences(node, places)
 	c.mu.Lock()
@@ -85,7 +85,7 @@ func (c *Controller) Placed(node string, places Places) map[string]int64 {
 		if !ok {
 			continue
 		}
-		if v, err := c.read(row); err == nil && v != nil && v.owner() != node {
+		if v, err := c.read(row); err == nil && v != nil && (v.owner() != node || v.own.Mirrored) {
 			out[id] = v.own.Generation
 			if changed && places.Own[id] > out[id] && !c.mayBeNewer(v, node) {
 				c.Log.Warn("ignoring a volume reported by a node that it was never assigned to", "node", node, "volume", id, "owner", v.owner())
@@ -105,6 +105,7 @@ func (c *Controller) forgetRemovedNodes() {
 			delete(c.places, name)
 			delete(c.absent, name)
 			delete(c.mirrors, name)
+			delete(c.orphans, name)
 		}
 	}
 }

@@ -76,6 +76,13 @@ func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node 
 			if from.replica == nil && from.quarantined == nil {
 				return refuse(`run "skein volume describe `+member.Spec.ClaimRef.Name+`" to see which nodes have data`, "there is no quarantined data for %s on node %s", member.claimName(), node)
 			}
+			if member.own.Mirrored {
+				advice := ""
+				if a := storage.QuarantinedOn(member.state.Quarantined, node); a != nil {
+					advice = storage.QuarantineAdvice(member.PersistentVolume, a)
+				}
+				return refuse(advice, "%s is mirrored, and cannot fail over to a directory", member.claimName())
+			}
 			sources[i], texts[i] = from, g.prefix(member)+from.text()
 		}
 		if why := p.fits(g, node); why != "" {

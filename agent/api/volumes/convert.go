@@ -1,0 +1,61 @@
+package volumes
+
+import (
+	"context"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
+)
+
+// ConvertVolume converts a claim's volume, and reports progress until its Pods run again.
+func (c *volumeHandler) ConvertVolume(ctx context.Context, req *skeinv1.ConvertVolumeRequest, stream skeinv1connect.VolumeServiceConvertVolumeServerStream) error {
+	key, err := c.claimKey(req.GetNamespace(), req.GetClaim())
+	if err != nil {
+		return err
+	}
+	to := storage.ToDirectory
+	if req.GetMirrored() {
+		to = storage.ToMirrored
+	}
+	if err := c.Cfg.Copies.ConvertVolume(ctx, key, to); err != nil {
+		return err
+	}
+	if err := stream.Send(&skeinv1.AwaitResponse{Summary: "preparing the " + string(to) + " volume"}); err != nil {
+		return err
+	}
+	return c.follow(ctx, key, "conversion", req.GetTimeoutMs(), stream.Send, func(v *corev1.PersistentVolume, s *storage.VolumeState) (*skeinv1.AwaitResponse, error) {
+		return c.conversionProgress(key, to, v, s)
+	})
+}
+
+func (c *volumeHandler) conversionProgress(claim state.Key, to storage.Conversion, v *corev1.PersistentVolume, s *storage.VolumeState) (*skeinv1.AwaitResponse, error) {
+	switch move := s.Move; {
+	case move.Converts() && move.Problem != "":
+		return &skeinv1.AwaitResponse{Summary: "waiting: " + move.Problem}, nil
+	case move.Converts() && move.Stopping:
+		return &skeinv1.AwaitResponse{Summary: "stopping the Pods and copying the final changes"}, nil
+	case move.Converts():
+		return &skeinv1.AwaitResponse{Summary: fmt.Sprintf("copying the data while the Pods keep running: %d%%", move.Percent)}, nil
+	case storage.OwnershipOf(v).Mirrored != (to == storage.ToMirrored):
+		problem := s.ConversionProblem
+		if problem == "" {
+			problem = "the volume failed over"
+		}
+		return &skeinv1.AwaitResponse{Done: true, ExitCode: backend.ExitFailed, Error: "the conversion was canceled, and the data is unchanged: " + problem}, nil
+	}
+	text := "the data is in a " + string(to) + " volume on " + storage.VolumeNode(v)
+	if to == storage.ToMirrored && (s.Mirror == nil || len(s.Mirror.InSync()) < 2) {
+		text += ", and has no mirror in sync yet"
+	}
+	waiting, err := c.unreadyPod(claim)
+	if err != nil || waiting != "" {
+		return &skeinv1.AwaitResponse{Summary: text + "; waiting for pod " + waiting}, err
+	}
+	return &skeinv1.AwaitResponse{Done: true, Line: text, Summary: text}, nil
+}
