@@ -59,12 +59,18 @@ func (s *Store) warnReusedData(all *changeSet, i int) ([]string, error) {
 		if v == nil || err != nil || obj.Spec.VolumeName != "" {
 			return nil, err
 		}
-		if inventory, err := s.storageInventory(all.out.Objects); err != nil || inventory.SkipsRetained(obj) {
+		inventory, err := s.storageInventory(all.out.Objects)
+		if err != nil || inventory.SkipsRetained(obj) {
 			return nil, err
 		}
-		return []string{fmt.Sprintf("persistentvolumeclaim/%s reuses the data of a deleted claim with the same name, %s; to "+
+		out := []string{fmt.Sprintf("persistentvolumeclaim/%s reuses the data of a deleted claim with the same name, %s; to "+
 			"start empty, run \"skein volume rm %s%s\" and apply again",
-			key.Name, storage.LastUsedText(v, s.cfg.Now()), key.Name, namespaceFlag(key.Namespace))}, nil
+			key.Name, storage.LastUsedText(v, s.cfg.Now()), key.Name, namespaceFlag(key.Namespace))}
+		if inventory.Mirrors(obj) && !storage.OwnershipOf(v).Mirrored {
+			out = append(out, fmt.Sprintf(`persistentvolumeclaim/%s is not mirrored, because that data is in a directory; convert it with "skein volume mirror %[1]s%s"`,
+				key.Name, namespaceFlag(key.Namespace)))
+		}
+		return out, nil
 	}
 	return nil, nil
 }

@@ -64,6 +64,9 @@ func (s *Store) List(kind object.Kind, namespace, name string, view View) (rows 
 	if kind.Name == object.KindPriorityClass {
 		all = slices.Concat(systemClasses(name), all)
 	}
+	if kind.Name == object.KindStorageClass {
+		all = slices.Concat(s.builtinStorageClass(name), all)
+	}
 	for _, row := range all {
 		if row = view(row); row != nil {
 			rows = append(rows, row)

@@ -88,6 +88,7 @@ var validations = []step{
 	{kinds(object.KindPod, object.KindPersistentVolumeClaim), policy(func(s *Store, w *write) error { return s.checkLimits(w.next, w.before, w.batch.given) })},
 	{kinds(object.KindConfigMap, object.KindSecret), func(s *Store, w *write) error { return s.CheckNotRevisionCopy(w.before) }},
 	{kinds(object.KindPersistentVolumeClaim), func(s *Store, w *write) error { return s.checkGrowth(w.next, w.before) }},
+	{kinds(object.KindPersistentVolumeClaim, object.KindStatefulSet, object.KindStorageClass), policy((*Store).checkMirrored)},
 }
 
 // assignments fill in the values that only the cluster may choose.

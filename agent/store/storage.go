@@ -65,6 +65,7 @@ func (s *Store) podUsingClaim(claim state.Key) (string, error) {
 // applied.
 func (s *Store) storageInventory(set []object.Object) (*storage.Inventory, error) {
 	out := &storage.Inventory{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
+	out.NoMirrors = s.format() < storage.FormatMirrored
 	all := slices.Clone(set)
 	for _, name := range []string{object.KindPersistentVolume, object.KindStorageClass} {
 		for _, row := range s.state().List(name, "", "") {
@@ -138,6 +139,8 @@ func (s *Store) claimWarnings(c *corev1.PersistentVolumeClaim, inventory *storag
 		return nil, nil
 	case offer.WaitReason != "":
 		return []string{subject + " " + offer.WaitReason + "; " + offer.Remedy}, nil
+	case inventory.Mirrors(c):
+		return s.mirroredWarnings(c, subject), nil
 	}
 	var out []string
 	if storage.Shared(c) {
@@ -202,7 +205,7 @@ func (s *Store) warnVolume(v *corev1.PersistentVolume) ([]string, error) {
 
 func warnStorageClass(c *storagev1.StorageClass) (out []string) {
 	subject := "storageclass/" + c.Name
-	if c.Provisioner != storage.Provisioner && c.Provisioner != storage.NoProvisioner {
+	if !slices.Contains([]string{storage.Provisioner, storage.MirroredProvisioner, storage.NoProvisioner}, c.Provisioner) {
 		out = append(out, fmt.Sprintf("%s: its claims get local volumes on the nodes' disks; provisioner %s is not used", subject, c.Provisioner))
 	}
 	if len(c.Parameters) > 0 || len(c.MountOptions) > 0 {
@@ -230,20 +233,22 @@ func (s *Store) checkGrowth(obj object.Object, before *state.Row) error {
 	if err != nil {
 		return err
 	}
-	const field = "spec.resources.requests.storage"
 	if class := inventory.Classes[inventory.ClassOf(c)]; !storage.AllowsExpansion(class) {
-		return withField(field, errorf(Refused, "ask a user with the admin role to set allowVolumeExpansion: true on the StorageClass",
+		return withField(sizeField, errorf(Refused, "ask a user with the admin role to set allowVolumeExpansion: true on the StorageClass",
 			"persistentvolumeclaim %q cannot grow from %s to %s: StorageClass %s does not allow "+
 				"expansion; nothing was changed", c.Name, oldSize.String(), size.String(), class.Name))
 	}
 	v := inventory.Volumes[old.Spec.VolumeName]
+	if v != nil && storage.OwnershipOf(v).Mirrored {
+		return withField(sizeField, s.checkMirrorGrowth(c, v))
+	}
 	if v != nil && !storage.IsManual(v) {
-		return withField(field, s.checkDisk(c, storage.VolumeNode(v)))
+		return withField(sizeField, s.checkDisk(c, storage.VolumeNode(v)))
 	}
 	if v == nil || v.Spec.Capacity.Storage().Cmp(size) >= 0 {
 		return nil
 	}
-	return withField(field, errorf(Refused, "enlarge the disk, then ask a user with the admin role to raise spec.capacity.storage on the PersistentVolume",
+	return withField(sizeField, errorf(Refused, "enlarge the disk, then ask a user with the admin role to raise spec.capacity.storage on the PersistentVolume",
 		"persistentvolumeclaim %q cannot grow to %s: persistentvolume %s has a capacity of %s; nothing was changed", c.Name, size.String(), v.Name, v.Spec.Capacity.Storage()))
 }
 

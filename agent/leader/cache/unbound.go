@@ -51,6 +51,15 @@ func (c *Cache) EndingClaims() bool {
 	return false
 }
 
+// SetFormat records the cluster's stored format, for which claims may be waiting. The caller holds
+// the cache's lock.
+func (c *Cache) SetFormat(format uint32) {
+	if noMirrors := format < storage.FormatMirrored; noMirrors != c.inventory.NoMirrors {
+		c.inventory.NoMirrors = noMirrors
+		c.syncUnbound()
+	}
+}
+
 // syncUnbound updates the view for all unbound claims.
 func (c *Cache) syncUnbound() {
 	for key := range c.inventory.unbound {
@@ -60,16 +69,19 @@ func (c *Cache) syncUnbound() {
 
 // unboundClaimView returns the scheduler's view of an unbound claim.
 func (c *Cache) unboundClaimView(claim *corev1.PersistentVolumeClaim) scheduling.Claim {
-	offer := c.inventory.Offer(claim)
+	offer, size := c.inventory.Offer(claim), reservedBytes(claim, c.projects[claim.Namespace])
+	if c.inventory.Mirrors(claim) {
+		size = claim.Spec.Resources.Requests.Storage().Value() // the image is allocated at once
+	}
 	switch {
 	case offer.WaitReason != "":
 		return scheduling.Claim{Waits: offer.WaitReason}
 	case len(offer.Volumes) > 0 && (offer.Immediate || claim.Spec.VolumeName != ""):
 		return scheduling.Claim{Waits: "is about to be bound to persistentvolume " + offer.Volumes[0].Name}
 	case len(offer.Volumes) == 0 && offer.Immediate && offer.Found != nil:
-		return scheduling.Claim{Waits: "is waiting for a node with room for its volume", Size: reservedBytes(claim, c.projects[claim.Namespace])}
+		return scheduling.Claim{Waits: "is waiting for a node with room for its volume", Size: size}
 	case len(offer.Volumes) == 0:
-		return scheduling.Claim{Size: reservedBytes(claim, c.projects[claim.Namespace])}
+		return scheduling.Claim{Size: size}
 	}
 	return scheduling.Claim{Reach: reachOf(offer.Volumes...)}
 }

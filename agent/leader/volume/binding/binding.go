@@ -165,7 +165,7 @@ func retainedVolume(t *controller.Term, claim state.Key) (last *corev1.Persisten
 			return nil, err
 		}
 		if storage.Shared(c) {
-			if inventory, err := loadInventory(t.Store); err != nil || inventory.SkipsRetained(c) {
+			if inventory, err := loadInventory(t); err != nil || inventory.SkipsRetained(c) {
 				return nil, err
 			}
 		}

@@ -20,16 +20,17 @@ import (
 )
 
 // loadInventory reads the StorageClasses and volumes available to claims.
-func loadInventory(store *state.Store) (*storage.Inventory, error) {
+func loadInventory(t *controller.Term) (*storage.Inventory, error) {
 	s := &storage.Inventory{Classes: map[string]*storagev1.StorageClass{}, Volumes: map[string]*corev1.PersistentVolume{}}
-	for _, row := range store.List(object.KindStorageClass, "", "") {
+	s.NoMirrors = t.Format() < storage.FormatMirrored
+	for _, row := range t.Store.List(object.KindStorageClass, "", "") {
 		c, err := object.Decode[storagev1.StorageClass](row)
 		if err != nil {
 			return nil, err
 		}
 		s.Classes[c.Name] = c
 	}
-	for _, row := range store.List(object.KindPersistentVolume, "", "") {
+	for _, row := range t.Store.List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
@@ -55,9 +56,9 @@ func newVolume(t *controller.Term, inventory *storage.Inventory, c *corev1.Persi
 		v.Spec.StorageClassName, v.Spec.PersistentVolumeReclaimPolicy = class.Name, *class.ReclaimPolicy
 		c.Spec.StorageClassName = &class.Name
 	}
-	storage.SetOwnership(v, storage.Ownership{Generation: 1, New: true, Mirrored: inventory.Mirrors(c) && t.Format() >= storage.FormatMirrored})
+	storage.SetOwnership(v, storage.Ownership{Generation: 1, New: true, Mirrored: inventory.Mirrors(c)})
 	storage.BindClaim(c, v)
-	if storage.Shared(c) {
+	if storage.Shared(c) && !inventory.Mirrors(c) {
 		return v, controller.NewEvent(controller.AboutObject(c), corev1.EventTypeWarning, "ProvisionedLocally",
 			"created volume "+v.Name+" on "+node+": "+storage.LocalSharedWarning(c))
 	}
@@ -76,7 +77,7 @@ func (b *Transaction) pick(key state.Key, node string, picked map[state.Key]*cor
 		return false, cmp.Or(err, error(&state.ConflictError{Key: key})) // the claim is about to be rebound to the retained volume
 	}
 	if b.inventory == nil {
-		if b.inventory, err = loadInventory(b.Store); err != nil {
+		if b.inventory, err = loadInventory(b.Term); err != nil {
 			return false, err
 		}
 	}
@@ -128,7 +129,7 @@ func (b *Transaction) reaches(node string, v *corev1.PersistentVolume) bool {
 // syncManual reconciles user-created volumes with their claims, binds claims that do not wait for a
 // Pod, and removes deleted claims that no Pod uses any more.
 func (s *syncPass) syncManual(p *Lifecycle) error {
-	inventory, err := loadInventory(s.Store)
+	inventory, err := loadInventory(s.Term)
 	if err != nil {
 		return err
 	}

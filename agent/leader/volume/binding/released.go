@@ -41,7 +41,9 @@ func NewLifecycle(t *controller.Term) *Lifecycle {
 // and retains their data for a limited time. It rebinds a retained volume when a claim with the
 // same name is created.
 func (p *Lifecycle) Sync(ctx context.Context) error {
+	format := p.Format()
 	p.Cache.Lock()
+	p.Cache.SetFormat(format)
 	generation, nonEmpty, ending := p.Cache.VolumeGeneration, len(p.Cache.Volumes)+len(p.Cache.Claims) > 0, p.Cache.EndingClaims()
 	p.Cache.Unlock()
 	if !nonEmpty || generation == p.syncedGeneration && !ending && time.Since(p.syncedAt) < syncInterval {
