@@ -72,7 +72,9 @@ type Stored struct {
 type StoredClaim struct {
 	Name        string
 	Annotations map[string]string
-	Deleted     bool // only the data remains; the next claim with this name inherits it
+	Deleted     bool   // only the data remains; the next claim with this name inherits it
+	Class       string // its storageClassName
+	Mirrored    bool   // it has a mirrored volume, or will get one
 }
 
 // A ClaimUse is a mount of a claim in a stored workload.

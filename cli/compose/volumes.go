@@ -181,8 +181,11 @@ func (p *pod) mount(m volumeMount) []object {
 func (p *pod) namedMount(m volumeMount) object {
 	key, mount := m.Source, m.object()
 	defined := p.c.project.Volumes[key]
-	options := defined.DriverOpts
+	options, extension := defined.DriverOpts, p.c.volumeExtension(key)
 	switch {
+	case extension != (volumeExtension{}) && (options["type"] != "" || bool(defined.External)):
+		p.c.refuse(p.c.sources.at("volumes", key, "x-skein"), "remove x-skein, or let the project create an ordinary volume", "x-skein does not apply to an external volume or one with a type")
+		return nil
 	case defined.Driver != "" && defined.Driver != "local":
 		p.c.refuse(p.c.sources.at("volumes", key, "driver"), "remove the driver key; the cluster stores the data and keeps a replica on another node", "the volume driver %s is not supported", defined.Driver)
 		return nil
@@ -201,7 +204,9 @@ func (p *pod) namedMount(m volumeMount) object {
 	case bool(defined.External):
 		return p.populatedMount(m, p.claimVolume(p.c.externalClaim(key), m, volumeOptions(m)))
 	}
-	claim, _ := p.c.addClaim(claimSpec{Claim: Claim{Source: p.c.volumeSource(key), At: m.at, legacyName: objectName(key)}, size: sizeToQuantity(options["size"])})
+	spec := claimSpec{Claim: Claim{Source: p.c.volumeSource(key), At: m.at, legacyName: objectName(key)}, size: sizeToQuantity(options["size"])}
+	extension.apply(p.c, key, &spec)
+	claim, _ := p.c.addClaim(spec)
 	return p.populatedMount(m, p.claimVolume(claim, m, volumeOptions(m)))
 }
 

@@ -22,7 +22,7 @@ import (
 )
 
 func volumeFlag() cli.Flag {
-	return &cli.StringSliceFlag{Name: "volume", Aliases: []string{"v"}, Usage: "mount a PersistentVolumeClaim as `NAME:PATH[:ro][,size=10Gi][,shared]`, creating it if needed; may be repeated"}
+	return &cli.StringSliceFlag{Name: "volume", Aliases: []string{"v"}, Usage: "mount a PersistentVolumeClaim as `NAME:PATH[:ro][,size=10Gi][,shared][,mirrored]`, creating it if needed; may be repeated"}
 }
 
 func parseVolumes(texts []string) ([]spec.MountedVolume, error) {
@@ -73,6 +73,9 @@ func claims(volumes []spec.MountedVolume, namespace string, existing map[string]
 		claim.Spec.AccessModes = []string{"ReadWriteOncePod"}
 		if shared[v.Claim] {
 			claim.Spec.AccessModes = []string{"ReadWriteOnce"}
+		}
+		if slices.ContainsFunc(volumes, func(other spec.MountedVolume) bool { return other.Claim == v.Claim && other.Mirrored }) {
+			claim.Spec.Class = "mirrored"
 		}
 		size := sizes[v.Claim]
 		if size == "" {
@@ -127,6 +130,13 @@ func withClaims(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, vol
 		return nil, err
 	}
 	for _, v := range volumes {
+		if v.Mirrored && existing[v.Claim] {
+			if err := checkMirrored(c, cluster, v.Claim); err != nil {
+				return nil, err
+			}
+		}
+	}
+	for _, v := range volumes {
 		if v.Shared && existing[v.Claim] {
 			if err := shareClaim(s, c, cluster, v.Claim); err != nil {
 				return nil, err
@@ -135,6 +145,21 @@ func withClaims(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, vol
 	}
 	documents, err := claims(volumes, c.String("namespace"), existing)
 	return bytes.Join(append(documents, workload), []byte("\n---\n")), err
+}
+
+// checkMirrored returns an error unless an existing claim has a mirrored volume, or asks for one.
+func checkMirrored(c *cli.Context, cluster *client.Cluster, name string) error {
+	list, err := cluster.ListVolumes(c.Context, &skeinv1.ListVolumesRequest{Namespace: cluster.Namespace, Claims: []string{name}})
+	if err != nil {
+		return err
+	}
+	for _, v := range list.GetVolumes() {
+		if v.GetKeptUntil() == 0 && v.GetMirror() == nil {
+			return clierr.Failed(fmt.Sprintf(`convert it with "skein volume mirror %s -n %s", or use another name`, name, cluster.Namespace),
+				"persistentvolumeclaim %q already exists and is not mirrored", name)
+		}
+	}
+	return nil
 }
 
 // shareClaim changes a claim from ReadWriteOncePod to ReadWriteOnce.

@@ -112,7 +112,10 @@ func ListObjects[T any](ctx context.Context, cluster *client.Cluster, request *s
 	return out, nil
 }
 
-type StoredClaim struct{ Metadata StoredMeta }
+type StoredClaim struct {
+	Metadata StoredMeta
+	Spec     struct{ StorageClassName string }
+}
 
 func projectPods(ctx context.Context, cluster *client.Cluster) ([]storedPod, error) {
 	return ListObjects[storedPod](ctx, cluster, &skeinv1.GetRequest{Kind: "pods", Namespace: cluster.Namespace, LabelSelector: Selector(cluster.Namespace)})
@@ -133,12 +136,17 @@ func storedFunc(s *cmdutil.Session, c *cli.Context) compose.StoredFunc {
 		if stored.Scaled, err = scaledServices(ctx, cluster, namespace); err != nil {
 			return nil, err
 		}
-		for _, claim := range claims {
-			stored.Claims = append(stored.Claims, compose.StoredClaim{Name: claim.Metadata.Name, Annotations: claim.Metadata.Annotations})
-		}
 		volumes, err := cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: namespace})
 		if err != nil {
 			return nil, err
+		}
+		for _, claim := range claims {
+			mirrored := slices.ContainsFunc(volumes.GetVolumes(), func(v *skeinv1.VolumeInfo) bool {
+				return v.GetClaim() == claim.Metadata.Name && v.GetKeptUntil() == 0 && v.GetMirror() != nil
+			})
+			stored.Claims = append(stored.Claims, compose.StoredClaim{
+				Name: claim.Metadata.Name, Annotations: claim.Metadata.Annotations, Class: claim.Spec.StorageClassName, Mirrored: mirrored,
+			})
 		}
 		for _, v := range volumes.GetVolumes() {
 			listed := slices.ContainsFunc(stored.Claims, func(claim compose.StoredClaim) bool { return claim.Name == v.GetClaim() })

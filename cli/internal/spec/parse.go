@@ -120,12 +120,14 @@ func ParseVolume(text string) (v MountedVolume, err error) {
 			v.ReadOnly = true
 		case option == "shared":
 			v.Shared = true
+		case option == "mirrored":
+			v.Mirrored = true
 		case key == "size" && claimSizePattern().MatchString(value):
 			v.Size = value
 		case key == "size":
 			return v, clierr.Usage("for example, size=10Gi or size=500Mi", "--volume %q: invalid size %q", text, value)
 		default:
-			return v, clierr.Usage("valid options are ro, size=10Gi and shared", "--volume %q: unknown option %q", text, option)
+			return v, clierr.Usage("valid options are ro, size=10Gi, shared and mirrored", "--volume %q: unknown option %q", text, option)
 		}
 	}
 	return v, nil

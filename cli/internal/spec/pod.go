@@ -42,6 +42,7 @@ type MountedVolume struct {
 	Claim, Path      string
 	Size             string
 	ReadOnly, Shared bool
+	Mirrored         bool
 }
 
 // The fields of volumes and claims that "skein run" sets.
@@ -70,6 +71,7 @@ type (
 	ClaimSpec struct {
 		AccessModes []string      `json:"accessModes"`
 		Resources   ClaimRequests `json:"resources"`
+		Class       string        `json:"storageClassName,omitempty"`
 	}
 	ClaimRequests struct {
 		Requests map[string]string `json:"requests"`
