@@ -213,9 +213,10 @@ func (a *Agent) assemble() error {
 		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.leader, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeReplicas{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.leader.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
 		Images: a.images, ImageManager: imageService{a.images, a}, Pulls: a.pulls, Voting: voter, Sealer: voter, Format: a.format.Writable, FormatHeldBack: a.format.HeldBack, Replica: a.replica, Throttles: a.throttles, Pressure: a.pressures, Now: a.cfg.Host.Now, UID: uid, Random: rand.Reader, Logger: a.log,
 		Versions: versions(a.cfg), Simulate: a.leader.Simulate, Evict: a.leader.Evict, Router: a.routing, LookupIP: a.cfg.Host.LookupIP, DialOutward: a.cfg.Host.DialOutward, NodeDown: a.nodeDown, RouterLogs: a.routerLogs, Activity: use,
-		UsageHistory: a.usageHistory().Read,
-		Audit:        audit.New(filepath.Join(a.cfg.DataDir, "audit"), audit.DefaultFileSize),
-		History:      a.history,
+		UsageHistory:  a.usageHistory().Read,
+		MirrorReports: a.leader.MirrorCopy,
+		Audit:         audit.New(filepath.Join(a.cfg.DataDir, "audit"), audit.DefaultFileSize),
+		History:       a.history,
 		Cluster: backend.Cluster{
 			ID: a.id.ClusterID(), CA: a.id.CA(), Ranges: a.ranges, GossipKeys: a.id.GossipKeys,
 			Advertise: func() netip.AddrPort { return a.cfg.Advertise },

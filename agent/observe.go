@@ -61,6 +61,7 @@ func (a *Agent) pages() []api.Page {
 			assignment, err := object.VolumeAssignmentOf(a.replica.Store(), a.cfg.Name)
 			return assignment, a.node.LastVolumeUsage(), err
 		},
+		Mirrors: a.mirrorMetrics,
 		PodLink: network.LinkName, PodLinks: network.LinkPrefix, DataDir: a.cfg.DataDir, Logger: a.log,
 	})
 	out := []api.Page{
@@ -100,6 +101,21 @@ func (a *Agent) controllers() []metrics.Controller {
 	return out
 }
 
+func (a *Agent) mirrorMetrics() (out []metrics.Mirror) {
+	for _, row := range a.cluster.Consensus().Store().List(object.KindPersistentVolumeClaim, "", "") {
+		v := a.api.VolumeOf(row.Key.Namespace, row.Key.Name)
+		if v == nil {
+			continue
+		}
+		if m := a.api.MirrorOf(v); m != nil && len(m.GetCopies()) > 0 {
+			out = append(out, metrics.Mirror{
+				Namespace: row.Key.Namespace, Claim: row.Key.Name, Info: m.VolumeMirrorInfo, Current: m.Current, Flushes: m.Flushes, FlushTime: m.FlushTime,
+			})
+		}
+	}
+	return out
+}
+
 func (a *Agent) newNotifier() *notify.Notifier {
 	return notify.New(notify.Config{
 		Name: a.cfg.Name, Consensus: a.raft, Problems: a.problems, Voters: a.votersByReach, Send: a.api.Notifications.Send,
@@ -107,7 +123,7 @@ func (a *Agent) newNotifier() *notify.Notifier {
 	})
 }
 
-// problems returns the problems that "skein status" shows to an administrator.
+// problems returns the problems that "skein status" shows to an administrator, and the notices.
 func (a *Agent) problems(ctx context.Context) ([]notify.Problem, error) {
 	o, err := a.api.Diagnoser.Overview(backend.WithCaller(ctx, backend.RootCaller(a.cfg.Name, backend.RoleAdmin)))
 	if err != nil {
@@ -122,6 +138,9 @@ func (a *Agent) problems(ctx context.Context) ([]notify.Problem, error) {
 			ID: p.ID, Namespace: p.Namespace, Object: p.Object, Summary: p.Summary, Cause: p.Cause, Remedy: p.Remedy,
 			Since: p.Since, Transient: p.Transient, Final: p.Final,
 		}
+	}
+	for _, p := range o.Notices {
+		out = append(out, notify.Problem{ID: p.ID, Namespace: p.Namespace, Object: p.Object, Summary: p.Summary, Remedy: p.Remedy, Since: p.Since, Notice: true})
 	}
 	return out, nil
 }

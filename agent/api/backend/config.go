@@ -184,11 +184,13 @@ type Config struct {
 	// Pressure describes the resources that this node is low on, by condition type. The function
 	// may be nil.
 	Pressure func() map[string]string
-	Cluster  Cluster
-	Now      func() time.Time // wall clock for reported times; defaults to time.Now
-	UID      func() string
-	Random   io.Reader
-	Logger   *slog.Logger
+	// MirrorReports has reports only while this node leads. It may be nil.
+	MirrorReports MirrorReports
+	Cluster       Cluster
+	Now           func() time.Time // wall clock for reported times; defaults to time.Now
+	UID           func() string
+	Random        io.Reader
+	Logger        *slog.Logger
 }
 
 // Volumes provides access to the persistent volumes on this node.

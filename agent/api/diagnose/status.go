@@ -36,6 +36,8 @@ type Overview struct {
 	Partial   string             `json:"partial,omitempty"` // why this overview is incomplete
 	// Namespaces is set if the overview covers only these namespaces, and therefore no nodes.
 	Namespaces []string `json:"namespaces,omitempty"`
+	// Notices are the recent events among the Notes that notification targets receive once.
+	Notices []Problem `json:"-"`
 
 	impaired []string // voters that are up but not voting, as in "n3: its disk is read-only"
 }
@@ -155,6 +157,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		return nil, err
 	} else if reason != "" {
 		o.add(clusterProblem("replicas", "skein volume ls -A", reason).causedBy(o.downNodes()...))
+	}
+	if err := dg.addMirrors(o); err != nil {
+		return nil, err
 	}
 	problems, notes, err := dg.images.ImageStatus()
 	if err != nil {

@@ -55,6 +55,9 @@ func (dg *Diagnoser) replicaLines(row *state.Row) []string {
 			return nil
 		}
 	}
+	if m := dg.MirrorOf(volume); m != nil {
+		return mirrorLines(m)
+	}
 	recorded, err := object.VolumeStateOf(dg.Cfg.Consensus.Store(), volume)
 	if err != nil {
 		return []string{err.Error()}

@@ -56,6 +56,9 @@ func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
 		if released || !storage.IsManaged(v) || v.Spec.ClaimRef == nil || slices.Contains(noted, v.Name) || dg.lostData(v) != "" {
 			continue
 		}
+		if storage.OwnershipOf(v).Mirrored {
+			continue // see addMirrors
+		}
 		claim, recorded := backend.ClaimOf(v), dg.VolumeState(v)
 		_, requested := dg.copyAfter(v)
 		_, automatic := dg.automaticFailover(v)

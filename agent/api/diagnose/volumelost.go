@@ -38,6 +38,9 @@ func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 		text = fmt.Sprintf("persistentvolumeclaim/%s is waiting for node %s, which has the claim's data but is lost: ", v.Spec.ClaimRef.Name, name)
 		startable = []string{name}
 	}
+	if storage.OwnershipOf(v).Mirrored {
+		return text + dg.lostMirrorAdvice(v, startable)
+	}
 	newest, down := backend.NewestCopy(recorded.Replicas, nil), dg.downReplicaNodes(recorded.Replicas)
 	if newest.At.IsZero() {
 		if recorded.Missing() {

@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/object/objecttest"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/mirrorstate"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -64,5 +65,37 @@ func TestListVolumes(t *testing.T) {
 	}}
 	if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" {
 		t.Errorf("volumes (-want +got):\n%s", diff)
+	}
+}
+
+func TestListMirroredVolume(t *testing.T) {
+	w := apitest.New(t)
+	for _, name := range []string{"n1", "n2"} {
+		ready := []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
+		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, UID: "u"}, Status: corev1.NodeStatus{Conditions: ready}})
+	}
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
+	storage.SetOwnership(v, storage.Ownership{Generation: 1, Mirrored: true})
+	storage.BindClaim(claim, v)
+	record := mirrorstate.New(0, 1<<30, mirrorstate.Member{Image: "a", Node: "n1"}).Add("b", "n2")
+	w.Put(v)
+	w.Put(claim)
+	w.Put(&storage.VolumeState{ObjectMeta: metav1.ObjectMeta{Name: v.Name, UID: "s"}, VolumeUID: v.UID, Mirror: &storage.MirrorState{Record: record}})
+	w.Server.Cfg.Volumes = fakeUsage{}
+	w.Server.Cfg.MirrorReports = func(node, _ string) (storage.MirrorCopy, bool) {
+		status := mirrorstate.Status{Flushes: 4, FlushTime: 6 * time.Millisecond, Mirrors: []mirrorstate.Mirror{{Node: "n2", Remaining: 1, Total: 4}}}
+		return storage.MirrorCopy{Image: "a", Status: status}, node == "n1"
+	}
+	got, err := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.SocketHandler(), "")).ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := &skeinv1.VolumeMirrorInfo{
+		Desired: 2, FlushLatencyUs: 1500, Problem: "the copy on node n2 is resyncing (75%)",
+		Copies: []*skeinv1.MirrorCopyInfo{{Node: "n1", State: "primary"}, {Node: "n2", State: "resyncing", ResyncPercent: 75}},
+	}
+	if diff := cmp.Diff(want, got.GetVolumes()[0].GetMirror(), protocmp.Transform()); diff != "" {
+		t.Errorf("mirror (-want +got):\n%s", diff)
 	}
 }

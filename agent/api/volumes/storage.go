@@ -27,9 +27,6 @@ const usageTimeout = 3 * time.Second
 // phaseTerminating is the phase of a volume whose claim will be deleted once no Pod uses it.
 const phaseTerminating = "Terminating"
 
-// statusRemoved is the status of a node that is no longer in the cluster.
-const statusRemoved = "removed"
-
 type storageHandler struct {
 	*Server
 	skeinv1connect.UnimplementedStorageServiceHandler
@@ -47,7 +44,7 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 	}
 	out := &skeinv1.ListVolumesResponse{}
 	store := p.Cfg.Consensus.Store()
-	known, err := List(store)
+	known, err := list(store, p.Cfg.MirrorReports)
 	if err != nil {
 		return nil, err
 	}
@@ -70,6 +67,11 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 			entry.Volume, entry.Phase, entry.Mine = claim.Spec.VolumeName, string(corev1.ClaimLost), storage.Provisioned(claim.Spec.VolumeName)
 		}
 		if !hasVolume && selected(claim.Namespace, claim.Name) {
+			if mirrored, err := p.Store.WillMirror(claim); err != nil {
+				return nil, err
+			} else if mirrored {
+				entry.Mirror = &skeinv1.VolumeMirrorInfo{}
+			}
 			out.Volumes = append(out.Volumes, entry)
 		}
 		if claim.DeletionTimestamp != nil {
@@ -93,7 +95,9 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 
 // List returns the volumes in a store. Each entry names the nodes that hold the volume's data and
 // replicas, and includes the status of any of those nodes that is not ready.
-func List(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
+func List(store *state.Store) ([]*skeinv1.VolumeInfo, error) { return list(store, nil) }
+
+func list(store *state.Store, reports backend.MirrorReports) ([]*skeinv1.VolumeInfo, error) {
 	var out []*skeinv1.VolumeInfo
 	var volumes []*corev1.PersistentVolume
 	for _, row := range store.List(object.KindPersistentVolume, "", "") {
@@ -104,6 +108,9 @@ func List(store *state.Store) ([]*skeinv1.VolumeInfo, error) {
 		info, err := volumeInfo(store, v)
 		if err != nil {
 			return nil, err
+		}
+		if m := backend.DescribeMirror(store, v, reports); m != nil {
+			info.Mirror = m.VolumeMirrorInfo
 		}
 		out, volumes = append(out, info), append(volumes, v)
 	}
@@ -169,18 +176,7 @@ func addNodeStatus(store *state.Store, volumes []*skeinv1.VolumeInfo) {
 		if name == "" {
 			return ""
 		}
-		row, ok := store.Get(state.Key{Kind: object.KindNode, Name: name})
-		if !ok {
-			return statusRemoved
-		}
-		node, err := object.Decode[corev1.Node](row)
-		if err != nil {
-			return statusRemoved
-		}
-		if s := core.NodeStatus(node); s != "Ready" {
-			return s
-		}
-		return ""
+		return backend.UnreadyStatus(store, name)
 	}
 	for _, v := range volumes {
 		v.NodeStatus = cmp.Or(status(v.GetNode()), v.GetNodeStatus())
@@ -223,7 +219,7 @@ func (p *storageHandler) addPods(volumes []*skeinv1.VolumeInfo) error {
 func (p *storageHandler) addUsage(ctx context.Context, volumes []*skeinv1.VolumeInfo) (notices []string) {
 	byNode := map[string]map[string]*skeinv1.VolumeInfo{}
 	for _, v := range volumes {
-		if !v.GetMine() || v.GetNode() == "" || v.GetNodeStatus() == "Lost" || v.GetNodeStatus() == statusRemoved {
+		if !v.GetMine() || v.GetNode() == "" || v.GetNodeStatus() == "Lost" || v.GetNodeStatus() == backend.NodeRemoved {
 			continue // the listing already shows that the node is unavailable
 		}
 		if byNode[v.GetNode()] == nil {

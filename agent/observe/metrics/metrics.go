@@ -85,6 +85,8 @@ type Config struct {
 	SelfTest func() SelfTest
 	// Volumes returns this node's volumes and their last measured usage. It may be nil.
 	Volumes func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error)
+	// Mirrors returns the cluster's mirrored volumes. It may be nil.
+	Mirrors func() []Mirror
 	// PodLink returns the name of the host-side interface for a Pod UID. All such names start with
 	// PodLinks.
 	PodLink  func(uid string) string
@@ -172,7 +174,7 @@ func (s *Server) cadvisor(ctx context.Context) (prometheus.Gatherer, error) {
 func (s *Server) Cluster() http.Handler { return s.handler(s.cluster) }
 
 func (s *Server) cluster(context.Context) (prometheus.Gatherer, error) {
-	return gather(&sink{}, &objects{store: s.cfg.Consensus.Store}, backupSchedules{s.cfg.Consensus.Store()}, certificates{s.cfg.Consensus.Store(), s.cfg.Sealer}, &control{cfg: s.cfg}), nil
+	return gather(&sink{}, &objects{store: s.cfg.Consensus.Store}, backupSchedules{s.cfg.Consensus.Store()}, certificates{s.cfg.Consensus.Store(), s.cfg.Sealer}, mirrors{s.cfg.Mirrors}, &control{cfg: s.cfg}), nil
 }
 
 // gather collects the sources into a sink and returns a registry for one scrape.

@@ -16,7 +16,7 @@ var (
 	volumeCapacity   = volumeFamilies.gauge("kubelet_volume_stats_capacity_bytes", "Size of the claim's volume.", "namespace", "persistentvolumeclaim")
 	volumeUsed       = volumeFamilies.gauge("kubelet_volume_stats_used_bytes", "Bytes in use. This can exceed the capacity if the file system has no quotas.", "namespace", "persistentvolumeclaim")
 	volumeAvailable  = volumeFamilies.gauge("kubelet_volume_stats_available_bytes", "Unused capacity of the volume, or the free space on the disk if that is smaller.", "namespace", "persistentvolumeclaim")
-	volumeInodesUsed = volumeFamilies.gauge("kubelet_volume_stats_inodes_used", "Files and directories in the volume. Reported only on file systems with project quotas.", "namespace", "persistentvolumeclaim")
+	volumeInodesUsed = volumeFamilies.gauge("kubelet_volume_stats_inodes_used", "Files and directories in the volume. Reported only for mirrored volumes, and on file systems with project quotas.", "namespace", "persistentvolumeclaim")
 
 	backupFamilies families
 
@@ -46,13 +46,18 @@ func (v *volumeStats) collect(out *sink) {
 	}
 	for _, u := range usage.GetVolumes() {
 		volume, assigned := assignment.Volumes[u.GetId()]
+		free := usage.GetFreeBytes()
+		if mirror, ok := assignment.Mirrors[u.GetId()]; ok && !assigned && u.GetLimitBytes() > 0 {
+			// The volume has its own file system, whose space is reserved.
+			volume, assigned, free = storage.NodeVolume{Claim: mirror.Claim, Size: u.GetLimitBytes()}, true, u.GetLimitBytes()
+		}
 		if _, deleted := assignment.Deleted[u.GetId()]; !assigned || deleted || volume.Owner != "" || u.GetDeleted() {
 			continue
 		}
 		namespace, claim, _ := strings.Cut(volume.Claim, "/")
 		out.emit(volumeCapacity, float64(volume.Size), namespace, claim)
 		out.emit(volumeUsed, float64(u.GetBytes()), namespace, claim)
-		out.emit(volumeAvailable, float64(max(0, min(volume.Size-u.GetBytes(), usage.GetFreeBytes()))), namespace, claim)
+		out.emit(volumeAvailable, float64(max(0, min(volume.Size-u.GetBytes(), free))), namespace, claim)
 		if u.GetFiles() > 0 {
 			out.emit(volumeInodesUsed, float64(u.GetFiles()), namespace, claim)
 		}

@@ -18,8 +18,12 @@ func addBackedUpVolume(s *Server, a *fakeConsensus) {
 	s.cfg.Volumes = func() (*storage.VolumeAssignment, *skeinv1.VolumeUsageResponse, error) {
 		assignment := &storage.VolumeAssignment{Volumes: map[string]storage.NodeVolume{
 			"v1": {Claim: "default/saved", Size: 100}, "v2": {Claim: "default/replica", Size: 100, Owner: "n2"},
-		}}
-		return assignment, &skeinv1.VolumeUsageResponse{FreeBytes: 20, Volumes: []*skeinv1.VolumeUsage{{Id: "v1", Bytes: 60, Files: 3}, {Id: "v2"}}}, nil
+		}, Mirrors: map[string]storage.NodeMirror{"v3": {Claim: "default/mirrored"}}}
+		return assignment, &skeinv1.VolumeUsageResponse{FreeBytes: 20, Volumes: []*skeinv1.VolumeUsage{{Id: "v1", Bytes: 60, Files: 3}, {Id: "v2"}, {Id: "v3", Bytes: 10, LimitBytes: 90}}}, nil
+	}
+	s.cfg.Mirrors = func() []Mirror {
+		info := &skeinv1.VolumeMirrorInfo{Desired: 2, Copies: []*skeinv1.MirrorCopyInfo{{Node: "n1", State: "primary"}, {Node: "n2", State: "resyncing", ResyncPercent: 40}}}
+		return []Mirror{{Namespace: "default", Claim: "mirrored", Info: info, Current: 1, Flushes: 4, FlushTime: 2 * time.Second}}
 	}
 	a.put(&corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "saved", UID: "c"}, Spec: corev1.PersistentVolumeClaimSpec{VolumeName: "v1"}})
 	volume := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "v1", UID: "v"}}
@@ -43,5 +47,24 @@ func TestVolumeAndBackupMetrics(t *testing.T) {
 	}
 	if strings.Contains(got, `persistentvolumeclaim="replica"`) {
 		t.Error("a replica is reported as a volume")
+	}
+}
+
+func TestMirrorMetrics(t *testing.T) {
+	t.Parallel()
+	s, a := newServer(t)
+	addBackedUpVolume(s, a)
+	got := scrape(t, s.Node()) + scrape(t, s.Cluster())
+	for _, line := range []string{
+		`kubelet_volume_stats_capacity_bytes{namespace="default",persistentvolumeclaim="mirrored"} 90`,
+		`kubelet_volume_stats_available_bytes{namespace="default",persistentvolumeclaim="mirrored"} 80`,
+		`skein_volume_mirror_current_copies{namespace="default",persistentvolumeclaim="mirrored"} 1`,
+		`skein_volume_mirror_flush_seconds_total{namespace="default",persistentvolumeclaim="mirrored"} 2`,
+		`skein_volume_mirror_copy_info{namespace="default",node="n2",persistentvolumeclaim="mirrored",state="resyncing"} 1`,
+		`skein_volume_mirror_resync_progress_ratio{namespace="default",node="n2",persistentvolumeclaim="mirrored"} 0.4`,
+	} {
+		if !strings.Contains(got, line+"\n") {
+			t.Errorf("scrape lacks the line %s", line)
+		}
 	}
 }

@@ -36,6 +36,9 @@ type Problem struct {
 	ID, Namespace, Object, Summary, Cause, Remedy string
 	Since                                         time.Time
 	Transient, Final                              bool
+	// Notice is set for an event, which is reported at once and in a single message. Its ID must
+	// identify the occurrence.
+	Notice bool
 }
 
 // Consensus provides the replicated state and commits changes to it.

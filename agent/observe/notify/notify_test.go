@@ -394,3 +394,21 @@ func TestDeletedJob(t *testing.T) {
 		w.want("firing shop/job/failed:health", "resolved shop/job/failed:health")
 	})
 }
+
+func TestNoticeIsSentOnce(t *testing.T) {
+	inWorld(t, func(w *world) {
+		failover := Problem{ID: "failover", Namespace: "shop", Object: "persistentvolumeclaim/data", Summary: "data failed over", Notice: true}
+		w.addTarget("ops", delivery.Webhook)
+		stop := w.start("n1", lead)
+		w.pass(sampleInterval+time.Second, failover)
+		w.want("notice failover")
+		stop()
+		defer w.start("n2", lead)()
+		w.pass(5*time.Minute, failover)
+		w.pass(5 * time.Minute)
+		w.want()
+		if left := list[cluster.NotificationTarget](New(Config{Consensus: w, Logger: slog.New(slog.DiscardHandler)}), cluster.KindNotificationTarget)[0].Status.Incidents; len(left) > 0 {
+			w.t.Errorf("the target still stores %+v", left)
+		}
+	})
+}

@@ -77,7 +77,7 @@ func (t *tracker) observe(s sample) {
 	for _, p := range s.problems {
 		h := t.see(&p, s)
 		silenced := slices.ContainsFunc(s.silences, func(x *cluster.NotificationSilence) bool { return x.Spec.Covers(p.Namespace, p.Object, s.wall) })
-		if open[p.ID] || silenced || !h.counting || h.lasted < t.after && !p.Final {
+		if open[p.ID] || silenced || !h.counting || h.lasted < t.after && !p.Final && !p.Notice {
 			continue
 		}
 		switch {
@@ -138,7 +138,7 @@ func (t *tracker) see(p *Problem, s sample) *history {
 func (t *tracker) open(p *Problem, since, now time.Time, effects []string) {
 	in := cluster.Incident{
 		ID: incidentID(p.ID, now.UnixNano()), Problem: p.ID, Namespace: p.Namespace, Object: p.Object,
-		Summary: delivery.Line(p.Summary, maxLine), Remedy: p.Remedy, Since: metav1.NewTime(since).Rfc3339Copy(),
+		Summary: delivery.Line(p.Summary, maxLine), Remedy: p.Remedy, Since: metav1.NewTime(since).Rfc3339Copy(), Notice: p.Notice,
 	}
 	for _, text := range effects[:min(len(effects), maxEffects)] {
 		in.Effects = append(in.Effects, delivery.Line(text, maxLine))
@@ -167,7 +167,10 @@ func (t *tracker) expire(s sample) {
 			delete(t.history, id)
 		}
 	}
-	t.incidents = slices.DeleteFunc(t.incidents, func(in cluster.Incident) bool { return !in.Ended.IsZero() && s.wall.Sub(in.Ended.Time) > maxQueued })
+	t.incidents = slices.DeleteFunc(t.incidents, func(in cluster.Incident) bool {
+		// A sent notice is kept while its event is sampled, so that a new leader does not repeat it.
+		return !in.Ended.IsZero() && (in.Notice && in.Sent || s.wall.Sub(in.Ended.Time) > maxQueued)
+	})
 }
 
 // acknowledge records that the target has accepted a message.
@@ -194,8 +197,10 @@ func dueMessages(incidents []cluster.Incident, label string) (due []*delivery.Me
 			Summary: in.Summary, Effects: in.Effects, Remedy: in.Remedy, Since: in.Since.UTC(),
 		}
 		switch {
-		case in.Sent && in.Ended.IsZero():
+		case in.Sent && (in.Ended.IsZero() || in.Notice):
 			continue
+		case in.Notice:
+			m.Status = delivery.Notice
 		case in.Sent:
 			m.Status, m.Ended, m.Remedy = delivery.Resolved, in.Ended.UTC(), ""
 		case in.Object != "" && in.Namespace != "":

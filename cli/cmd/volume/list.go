@@ -81,6 +81,9 @@ func listVolumes(s *cmdutil.Session, c *cli.Context) error {
 // explainMarks prints the error of each replica that the table marks with (!).
 func explainMarks(s *cmdutil.Session, volumes []*skeinv1.VolumeInfo) {
 	for _, v := range volumes {
+		if problem := v.GetMirror().GetProblem(); problem != "" {
+			fmt.Fprintf(s.Stderr, "(!) %s has too few current copies: %s\n", textutil.Sanitize(resource.ClaimName(v)), textutil.Sanitize(problem))
+		}
 		for _, c := range v.GetCopies() {
 			if c.GetProblem() != "" {
 				fmt.Fprintf(s.Stderr, "(!) %s: cannot update the replica on %s: %s\n", textutil.Sanitize(resource.ClaimName(v)), textutil.Sanitize(c.GetNode()), textutil.Sanitize(c.GetProblem()))
@@ -109,6 +112,9 @@ func nodeStatusSuffix(status string) string {
 
 // copiesText returns the node and age of each replica.
 func copiesText(s *cmdutil.Session, v *skeinv1.VolumeInfo) string {
+	if v.GetMirror() != nil {
+		return mirrorsText(v.GetMirror())
+	}
 	var out []string
 	for _, c := range v.GetCopies() {
 		node := textutil.Sanitize(c.GetNode()) + nodeStatusSuffix(c.GetNodeStatus())
@@ -171,6 +177,8 @@ func volumeStatus(s *cmdutil.Session, v *skeinv1.VolumeInfo) string {
 		return "will be deleted when its Pods have stopped"
 	case v.GetMovingTo() != "":
 		return "moving to " + textutil.Sanitize(v.GetMovingTo())
+	case v.GetMirror() != nil && slices.Contains([]string{"Lost", "removed", "no data"}, v.GetNodeStatus()):
+		return "waiting for node " + textutil.Sanitize(v.GetNode()) + ` or a failover; see "skein status"`
 	case v.GetNodeStatus() == "Lost", v.GetNodeStatus() == "removed":
 		return "waiting for node " + textutil.Sanitize(v.GetNode()) + ` or for "skein volume failover"`
 	case v.GetNodeStatus() == "no data" && slices.ContainsFunc(v.GetCopies(), func(c *skeinv1.VolumeCopyInfo) bool { return c.GetAt() > 0 }):
@@ -254,6 +262,7 @@ func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
 	if len(v.GetPods()) > 0 {
 		line("Pods", textutil.Sanitize(strings.Join(v.GetPods(), ", ")))
 	}
+	printMirror(line, v.GetMirror())
 	for _, replica := range v.GetCopies() {
 		node := textutil.Sanitize(replica.GetNode()) + nodeStatusSuffix(replica.GetNodeStatus())
 		text := node + ", none yet"

@@ -1,0 +1,198 @@
+package backend
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/bytesize"
+	"github.com/skein-dev/skein/internal/mirrorstate"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// The states of a mirrored volume's copy.
+const (
+	CopyPrimary   = "primary"
+	CopyInSync    = "in sync"
+	CopyResyncing = "resyncing"
+	CopyOutOfDate = "out of date"
+	CopyFailed    = "failed"
+)
+
+// NodeRemoved is the status of a node that is no longer in the cluster.
+const NodeRemoved = "removed"
+
+// MirrorReports returns a node's latest report on its copy of a mirrored volume.
+type MirrorReports func(node, volume string) (storage.MirrorCopy, bool)
+
+// A Mirror describes the copies of a mirrored volume.
+type Mirror struct {
+	*skeinv1.VolumeMirrorInfo
+	// Current is the number of copies that have all flushed writes and are on ready nodes.
+	Current int
+	// SmallCluster is set if the volume has no mirror because the cluster has too few nodes.
+	SmallCluster bool
+	// Stale lists the mirrors on ready nodes that lack writes but have an intact file system.
+	Stale []*skeinv1.MirrorCopyInfo
+	// Flushes and FlushTime are the primary's totals since it started.
+	Flushes   uint64
+	FlushTime time.Duration
+}
+
+// MirrorOf describes a volume, or returns nil if it is not mirrored.
+func (s *Server) MirrorOf(v *corev1.PersistentVolume) *Mirror {
+	return DescribeMirror(s.Cfg.Consensus.Store(), v, s.Cfg.MirrorReports)
+}
+
+// DescribeMirror describes a volume, or returns nil if it is not mirrored. If reports is nil, the
+// result lacks the progress of resyncs and the nodes' errors.
+func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports MirrorReports) *Mirror {
+	if !storage.OwnershipOf(v).Mirrored || !storage.IsManaged(v) {
+		return nil
+	}
+	out := &Mirror{VolumeMirrorInfo: &skeinv1.VolumeMirrorInfo{}}
+	recorded, err := object.VolumeStateOf(store, v)
+	if err != nil || recorded.Mirror == nil {
+		return out // the leader has not chosen the nodes yet
+	}
+	record := recorded.Mirror
+	reportOn := func(m mirrorstate.Member) (report storage.MirrorCopy, known bool) {
+		if reports == nil {
+			return report, false
+		}
+		if report, known = reports(m.Node, v.Spec.CSI.VolumeHandle); report.Image != m.Image {
+			return storage.MirrorCopy{}, false
+		}
+		return report, known
+	}
+	primary, _ := reportOn(record.Member(record.Primary))
+	if UnreadyStatus(store, record.PrimaryNode()) != "" {
+		primary = storage.MirrorCopy{} // its last report is out of date
+	}
+	if out.Flushes, out.FlushTime = primary.Flushes, primary.FlushTime; out.Flushes > 0 {
+		out.FlushLatencyUs = out.FlushTime.Microseconds() / int64(out.Flushes)
+	}
+	for _, m := range record.Members {
+		c := &skeinv1.MirrorCopyInfo{Node: m.Node, NodeStatus: UnreadyStatus(store, m.Node)}
+		report, known := reportOn(m)
+		if c.NodeStatus != "" {
+			report, known = storage.MirrorCopy{}, false
+		}
+		var link mirrorstate.Mirror
+		if i := slices.IndexFunc(primary.Mirrors, func(x mirrorstate.Mirror) bool { return x.Node == m.Node }); i >= 0 {
+			link = primary.Mirrors[i]
+		}
+		c.Problem, c.RepairedBytes = report.Problem, link.Repaired
+		if since, stale := record.StaleSince[m.Node]; stale {
+			c.StaleSince = since.Unix()
+		}
+		switch {
+		case report.Failed:
+			c.State = CopyFailed
+		case m.InSync && report.Blank && report.Record.Formatted:
+			c.State, c.Problem = CopyFailed, "the node no longer has the data"
+		case m.Image == record.Primary:
+			c.State = CopyPrimary
+		case m.InSync:
+			c.State = CopyInSync
+		case c.NodeStatus != "":
+			c.State = CopyOutOfDate
+		case link.Total > 0 && link.Problem == "":
+			c.State, c.ResyncPercent = CopyResyncing, int32(min(99, 100*(link.Total-link.Remaining)/link.Total))
+		default:
+			c.State, c.Problem = CopyOutOfDate, cmp.Or(c.Problem, link.Problem)
+		}
+		if m.InSync && c.State != CopyFailed && c.NodeStatus == "" {
+			out.Current++
+		}
+		if !m.InSync && known && !report.Blank && !report.Partial && !report.Failed {
+			out.Stale = append(out.Stale, c)
+		}
+		if m.Image == record.Primary {
+			out.Copies = slices.Insert(out.Copies, 0, c)
+		} else {
+			out.Copies = append(out.Copies, c)
+		}
+	}
+	out.Desired = int32(desiredCopies(store, v, len(record.Members)))
+	if out.Current < int(out.Desired) {
+		out.Problem = out.shortage(store, record.Size)
+	}
+	return out
+}
+
+// desiredCopies returns the number of copies that a volume's claim requests. The data of a deleted
+// claim keeps the members that it has.
+func desiredCopies(store *state.Store, v *corev1.PersistentVolume, members int) int {
+	if v.Spec.ClaimRef == nil {
+		return members
+	}
+	row, exists := store.Get(ClaimOf(v))
+	if !exists {
+		return members
+	}
+	claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
+	if err != nil || claim.Spec.VolumeName != v.Name {
+		return members
+	}
+	return 1 + storage.DesiredReplicas(claim)
+}
+
+// shortage explains why the volume has fewer current copies than desired.
+func (m *Mirror) shortage(store *state.Store, size int64) string {
+	// A resync comes first, because it ends the shortage whatever has happened to other copies.
+	for _, c := range m.Copies {
+		if c.State == CopyResyncing {
+			return fmt.Sprintf("the copy on node %s is resyncing (%d%%)", c.Node, c.ResyncPercent)
+		}
+	}
+	for _, c := range m.Copies {
+		switch {
+		case c.NodeStatus == NodeRemoved:
+			return "node " + c.Node + " was removed"
+		case c.NodeStatus != "":
+			return "node " + c.Node + " is down"
+		case c.State == CopyFailed:
+			return "the copy on node " + c.Node + " has failed: " + c.Problem
+		case c.State == CopyOutOfDate && c.Problem != "":
+			return "the copy on node " + c.Node + " is out of date: " + c.Problem
+		case c.State == CopyOutOfDate:
+			return "the copy on node " + c.Node + " is waiting for a resync"
+		}
+	}
+	nodes := store.List(object.KindNode, "", "")
+	if m.SmallCluster = len(nodes) < storage.MinMirrorNodes; m.SmallCluster {
+		return fmt.Sprintf("a mirror needs a cluster of at least %d nodes", storage.MinMirrorNodes)
+	}
+	for _, row := range nodes {
+		node, err := object.Decode[corev1.Node](row)
+		member := slices.ContainsFunc(m.Copies, func(c *skeinv1.MirrorCopyInfo) bool { return c.Node == row.Key.Name })
+		if err == nil && !member && !node.Spec.Unschedulable && core.NodeStatus(node) == "Ready" {
+			return "no other node has " + bytesize.BinaryWithUnit(size) + " free for a mirror"
+		}
+	}
+	return "all other nodes are down or cordoned"
+}
+
+// UnreadyStatus returns the status of a node, or "" if the node is ready.
+func UnreadyStatus(store *state.Store, name string) string {
+	row, ok := store.Get(state.Key{Kind: object.KindNode, Name: name})
+	if !ok {
+		return NodeRemoved
+	}
+	node, err := object.Decode[corev1.Node](row)
+	if err != nil {
+		return NodeRemoved
+	}
+	if s := core.NodeStatus(node); s != "Ready" {
+		return s
+	}
+	return ""
+}

@@ -1,0 +1,111 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+const (
+	// failoverNoteAge is how long status has a note about a failover.
+	failoverNoteAge = 24 * time.Hour
+	// A notice about a failover waits up to noticeDelay for the Pods, so that it can say how long
+	// they took. It is offered until noticeAge, which outlasts an election.
+	noticeDelay = time.Minute
+	noticeAge   = 10 * time.Minute
+)
+
+// addMirrorFailovers adds a note and a notice for each recent failover. The volumes of a namespace
+// that left a node at the same time count as one failover.
+func (dg *Diagnoser) addMirrorFailovers(o *Overview, all []*mirroredVolume) {
+	var ids []string
+	events := map[string][]*mirroredVolume{}
+	for _, v := range all {
+		f := v.recorded.Mirror.Failover
+		if f == nil || dg.Cfg.Now().Sub(f.At) > failoverNoteAge {
+			continue
+		}
+		id := fmt.Sprintf("%s/failover:%s:%d", v.Spec.ClaimRef.Namespace, f.From, f.At.UnixMilli())
+		if f.Forced {
+			id += ":" + v.Spec.ClaimRef.Name // each volume loses different writes
+		}
+		if events[id] == nil {
+			ids = append(ids, id)
+		}
+		events[id] = append(events[id], v)
+	}
+	for _, id := range ids {
+		first := events[id][0]
+		f := first.recorded.Mirror.Failover
+		text, settled := describeFailover(events[id])
+		o.Notes = append(o.Notes, text)
+		if age := dg.Cfg.Now().Sub(f.At); age < noticeAge && (settled || age >= noticeDelay) {
+			p := objectProblem(backend.ClaimOf(first.PersistentVolume), "", text)
+			p.ID, p.Since = id, f.At
+			o.Notices = append(o.Notices, p)
+		}
+	}
+}
+
+// describeFailover describes the failover of some volumes. settled is false while their Pods are not
+// ready.
+func describeFailover(volumes []*mirroredVolume) (text string, settled bool) {
+	const maxListed = 3
+	f := volumes[0].recorded.Mirror.Failover
+	var claims, targets []string
+	var pods []*corev1.Pod
+	for _, v := range volumes {
+		claims = append(claims, v.Spec.ClaimRef.Namespace+"/"+v.Spec.ClaimRef.Name)
+		targets, pods = append(targets, v.recorded.Mirror.Failover.To), append(pods, v.pods...)
+	}
+	if more := len(claims) - maxListed; more > 0 {
+		claims = append(claims[:maxListed-1], fmt.Sprintf("%s and %d more", claims[maxListed-1], more))
+	}
+	slices.Sort(targets)
+	text = fmt.Sprintf("persistentvolumeclaim %s failed over from %s to %s; this happened at %s because %s; ",
+		strings.Join(claims, ", "), f.From, strings.Join(slices.Compact(targets), " and "), formatTime(f.At), f.Cause)
+	took, ready := recoveryTime(pods, f.At)
+	switch {
+	case !ready:
+		text += "the Pods are not ready; "
+	case took > 0:
+		text += "the Pods were ready within " + FormatDuration(took) + "; "
+	}
+	return text + describeLoss(f), ready
+}
+
+// recoveryTime returns how long after a failover its Pods were ready, rounded up to a second because
+// conditions record no fractions. took is 0 if the Pods have been replaced or restarted since.
+func recoveryTime(pods []*corev1.Pod, failover time.Time) (took time.Duration, ready bool) {
+	for _, pod := range pods {
+		if pod.DeletionTimestamp != nil {
+			continue
+		}
+		if !core.PodReady(pod) {
+			return 0, false
+		}
+		restarted := slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return s.RestartCount > 0 })
+		if !restarted && pod.CreationTimestamp.Sub(failover) < noticeDelay {
+			since := core.PodCondition(pod, corev1.PodReady).LastTransitionTime
+			took = max(took, since.Add(time.Second).Sub(failover.Truncate(time.Second)))
+		}
+	}
+	return took, true
+}
+
+func describeLoss(f *storage.MirrorFailover) string {
+	switch {
+	case !f.Forced:
+		return "no acknowledged write was lost"
+	case f.LostAfter.IsZero():
+		return "an unknown number of writes were lost"
+	}
+	return "the writes after " + formatTime(f.LostAfter) + " were lost"
+}

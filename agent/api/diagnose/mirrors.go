@@ -1,0 +1,260 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/printer"
+	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/internal/bytesize"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A mirroredVolume is a mirrored volume that has a claim.
+type mirroredVolume struct {
+	*corev1.PersistentVolume
+	mirror   *backend.Mirror
+	recorded *storage.VolumeState
+	pods     []*corev1.Pod // the unfinished Pods that use the claim
+}
+
+// mirrored returns nil unless v is mirrored, has its copies assigned and has a claim.
+func (dg *Diagnoser) mirrored(v *corev1.PersistentVolume) *mirroredVolume {
+	if _, released := storage.KeptUntil(v); released || v.Spec.ClaimRef == nil || v.DeletionTimestamp != nil {
+		return nil
+	}
+	m := dg.MirrorOf(v)
+	if m == nil || len(m.GetCopies()) == 0 {
+		return nil
+	}
+	out := &mirroredVolume{PersistentVolume: v, mirror: m, recorded: dg.VolumeState(v)}
+	if out.recorded.Mirror == nil {
+		return nil // it has just been converted
+	}
+	pods, _ := dg.Pods(v.Spec.ClaimRef.Namespace, "", nil) // "skein get pods" reports a decoding error
+	out.pods = slices.DeleteFunc(pods, func(p *corev1.Pod) bool {
+		return core.PodFinished(p) || !slices.Contains(core.Claims(p), v.Spec.ClaimRef.Name)
+	})
+	return out
+}
+
+func (v *mirroredVolume) subject() string {
+	return "persistentvolumeclaim " + v.Spec.ClaimRef.Namespace + "/" + v.Spec.ClaimRef.Name
+}
+
+// addMirrors reports the mirrored volumes that would not survive the loss of their node, and recent
+// failovers. lostVolumes reports those whose primary is lost.
+func (dg *Diagnoser) addMirrors(o *Overview) error {
+	var all []*mirroredVolume
+	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
+		pv, err := object.Decode[corev1.PersistentVolume](row)
+		if err != nil {
+			return err
+		}
+		if v := dg.mirrored(pv); v != nil {
+			all = append(all, v)
+		}
+	}
+	slices.SortFunc(all, func(a, b *mirroredVolume) int { return strings.Compare(a.subject(), b.subject()) })
+	for _, v := range all {
+		if dg.lostData(v.PersistentVolume) == "" {
+			dg.addMirror(o, v)
+		}
+	}
+	dg.addMirrorFailovers(o, all)
+	return nil
+}
+
+func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
+	claim, m := backend.ClaimOf(v.PersistentVolume), v.mirror
+	primary := m.GetCopies()[0]
+	if primary.GetProblem() != "" {
+		o.add(objectProblem(claim, "primary", fmt.Sprintf("%s is unavailable on node %s: %s", v.subject(), primary.GetNode(), primary.GetProblem())))
+		return
+	}
+	if text := v.shortage(); m.SmallCluster {
+		o.Notes = append(o.Notes, v.subject()+" "+text)
+	} else if text != "" {
+		p := objectProblem(claim, "mirror", v.subject()+" "+text)
+		for _, c := range m.GetCopies() {
+			if p.Transient = p.Transient || c.GetState() == backend.CopyResyncing; c.GetNodeStatus() != "" {
+				p.causes = append(p.causes, nodeDownID(c.GetNode()))
+			}
+		}
+		if len(m.GetCopies()) < int(m.GetDesired()) {
+			p.causes = o.downNodes()
+		}
+		o.add(p)
+	}
+	if m.Current > 1 {
+		if obstacle := dg.failoverObstacle(v); obstacle != "" {
+			o.add(objectProblem(claim, "failover", v.subject()+" cannot fail over automatically: "+obstacle).causedBy(o.downNodes()...))
+		} else if text := v.hostPathWarning(); text != "" {
+			o.Notes = append(o.Notes, v.subject()+" would fail over without some files: "+text)
+		}
+	}
+	for _, c := range m.GetCopies() {
+		if c.GetRepairedBytes() > 0 {
+			o.Notes = append(o.Notes, fmt.Sprintf("%s: a scrub found %s on node %s that differed from the primary, and overwrote them; check the disks of both nodes",
+				v.subject(), bytesize.BinaryWithUnit(c.GetRepairedBytes()), c.GetNode()))
+		}
+	}
+}
+
+// shortage describes a volume with fewer current copies than desired, or returns "".
+func (v *mirroredVolume) shortage() string {
+	switch m := v.mirror; {
+	case m.GetProblem() == "":
+		return ""
+	case m.Current == 1:
+		return "has only one current copy: " + m.GetProblem()
+	default:
+		return fmt.Sprintf("has %d of %d current copies: %s", m.Current, m.GetDesired(), m.GetProblem())
+	}
+}
+
+// failoverObstacle explains why a volume would not fail over to a mirror that is in sync, or
+// returns "".
+func (dg *Diagnoser) failoverObstacle(v *mirroredVolume) string {
+	for _, pod := range v.pods {
+		for _, claim := range core.Claims(pod) {
+			other := dg.VolumeOf(pod.Namespace, claim)
+			if other == nil || storage.VolumeNode(other) == "" || storage.OwnershipOf(other).Mirrored {
+				continue
+			}
+			if !storage.IsManaged(other) {
+				return fmt.Sprintf("its Pods also use persistentvolumeclaim/%s, which is a host path on node %s", claim, storage.VolumeNode(other))
+			}
+			if _, automatic := dg.automaticFailover(other); !automatic && slices.Contains(v.recorded.Group, other.Name) {
+				return fmt.Sprintf(`its Pods also use persistentvolumeclaim/%s, which is not mirrored; run "skein volume mirror %[1]s%s"`, claim, backend.NamespaceFlag(pod.Namespace))
+			}
+		}
+	}
+	return v.recorded.FailoverProblem
+}
+
+// hostPathWarning names a host path to which the volume's Pods can write, or returns "". Such a
+// path does not keep a Pod on its node.
+func (v *mirroredVolume) hostPathWarning() string {
+	for _, pod := range v.pods {
+		if path := writableHostPath(&pod.Spec); path != "" {
+			return "its Pods also write to the host path " + path + ", which stays on node " + v.mirror.GetCopies()[0].GetNode()
+		}
+	}
+	return ""
+}
+
+func writableHostPath(spec *corev1.PodSpec) string {
+	special := []corev1.HostPathType{corev1.HostPathSocket, corev1.HostPathCharDev}
+	for _, volume := range spec.Volumes {
+		if volume.HostPath == nil || volume.HostPath.Type != nil && slices.Contains(special, *volume.HostPath.Type) {
+			continue
+		}
+		for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
+			if slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == volume.Name && !m.ReadOnly }) {
+				return volume.HostPath.Path
+			}
+		}
+	}
+	return ""
+}
+
+// lostMirrorAdvice describes what happens next to a mirrored volume whose primary is lost.
+// startable lists the primary's node if that node still has the data.
+func (dg *Diagnoser) lostMirrorAdvice(pv *corev1.PersistentVolume, startable []string) string {
+	v := dg.mirrored(pv)
+	if v == nil {
+		return storage.RecoveryAdvice(pv, startable)
+	}
+	command := fmt.Sprintf("skein volume failover %s -n %s", pv.Spec.ClaimRef.Name, pv.Spec.ClaimRef.Namespace)
+	for _, c := range v.mirror.GetCopies()[1:] {
+		switch {
+		case c.GetState() != backend.CopyInSync, c.GetNodeStatus() == backend.NodeRemoved:
+		case c.GetNodeStatus() != "":
+			startable = append(startable, c.GetNode())
+		default:
+			text := "the mirror on " + c.GetNode() + " is in sync"
+			if obstacle := dg.failoverObstacle(v); obstacle != "" {
+				obstacle, _, _ = strings.Cut(obstacle, "; ") // a conversion needs the lost node
+				return fmt.Sprintf(`%s, but %s; run "%s" to see the options`, text, obstacle, command)
+			}
+			return text + ", and the volume fails over automatically"
+		}
+	}
+	const text = "no other available copy has all writes; "
+	if len(v.mirror.Stale) == 0 {
+		return text + storage.RecoveryAdvice(pv, startable)
+	}
+	newest := slices.MaxFunc(v.mirror.Stale, func(a, b *skeinv1.MirrorCopyInfo) int { return int(a.GetStaleSince() - b.GetStaleSince()) })
+	loss := "an unknown number of writes"
+	if newest.GetStaleSince() > 0 {
+		loss = "the writes after " + formatTime(time.Unix(newest.GetStaleSince(), 0))
+	}
+	force := fmt.Sprintf(`run "%s --node-is-off --force" to continue with the copy on %s and lose %s`, command, newest.GetNode(), loss)
+	if len(startable) == 0 {
+		return text + force
+	}
+	return text + "bring back node " + strings.Join(startable, " or ") + " to lose nothing, or " + force
+}
+
+func formatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05") + " UTC" }
+
+// mirrorLines describes each copy of a mirrored volume.
+func mirrorLines(m *backend.Mirror) (lines []string) {
+	for _, c := range m.GetCopies() {
+		line := c.GetNode() + ": " + c.GetState()
+		switch {
+		case c.GetState() == backend.CopyResyncing:
+			line += fmt.Sprintf(", %d%% done", c.GetResyncPercent())
+		case c.GetState() == backend.CopyOutOfDate && c.GetStaleSince() > 0:
+			line += " since " + formatTime(time.Unix(c.GetStaleSince(), 0))
+		case c.GetState() == backend.CopyPrimary && m.Flushes > 0:
+			line += fmt.Sprintf("; a flush takes %.1f ms on average", float64(m.GetFlushLatencyUs())/1000)
+		}
+		if c.GetNodeStatus() != "" {
+			line += " (node status: " + c.GetNodeStatus() + ")"
+		}
+		if c.GetProblem() != "" {
+			line += "; " + c.GetProblem()
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
+// explainMirror describes the copies of a claim's mirrored volume, and its last failover.
+func (dg *Diagnoser) explainMirror(e *printer.Explanation, obj object.Object) {
+	pv, _ := obj.(*corev1.PersistentVolume)
+	if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok {
+		pv = dg.VolumeOf(claim.Namespace, claim.Name)
+	}
+	if pv == nil {
+		return
+	}
+	v := dg.mirrored(pv)
+	if v == nil {
+		return
+	}
+	e.Add("copies", e.Now, "The volume is mirrored", mirrorLines(v.mirror)...)
+	if f := v.recorded.Mirror.Failover; f != nil {
+		e.Add("failover", f.At, "Failed over from "+f.From+" to "+f.To+" at "+e.When(f.At), "because "+f.Cause+"; "+describeLoss(f))
+	}
+	if dg.lostData(pv) != "" {
+		return // explainLostData has the advice
+	}
+	if text := v.shortage(); text != "" {
+		e.Add("mirror", e.Now, "The volume "+text)
+	}
+	if obstacle := dg.failoverObstacle(v); obstacle != "" {
+		e.Add("failover", e.Now, "The volume cannot fail over automatically: "+obstacle)
+	} else if text := v.hostPathWarning(); text != "" {
+		e.Add("failover", e.Now, "The volume would fail over without some files: "+text)
+	}
+}

@@ -1,0 +1,57 @@
+package volume
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// mirrorsText returns the node and state of each copy of a mirrored volume other than the primary.
+// It adds (!) if explainMarks prints a problem.
+func mirrorsText(m *skeinv1.VolumeMirrorInfo) string {
+	var out []string
+	for i, c := range m.GetCopies() {
+		if i > 0 {
+			out = append(out, textutil.Sanitize(c.GetNode())+nodeStatusSuffix(c.GetNodeStatus())+": "+copyState(c))
+		}
+	}
+	text := textutil.OrNone(strings.Join(out, ", "))
+	if m.GetProblem() != "" {
+		text += " (!)"
+	}
+	return text
+}
+
+func copyState(c *skeinv1.MirrorCopyInfo) string {
+	if c.GetState() == "resyncing" {
+		return fmt.Sprintf("resyncing %d%%", c.GetResyncPercent())
+	}
+	return textutil.Sanitize(c.GetState())
+}
+
+// printMirror prints the details of a mirrored volume. m may be nil.
+func printMirror(line func(name, text string), m *skeinv1.VolumeMirrorInfo) {
+	if m == nil {
+		return
+	}
+	text := "yes"
+	if m.GetFlushLatencyUs() > 0 {
+		text += fmt.Sprintf("; a flush takes %.1f ms on average", float64(m.GetFlushLatencyUs())/1000)
+	}
+	line("Mirrored", text)
+	for _, c := range m.GetCopies() {
+		text := textutil.Sanitize(c.GetNode()) + nodeStatusSuffix(c.GetNodeStatus()) + ", " + copyState(c)
+		if c.GetStaleSince() > 0 {
+			text += "; lacks the writes after " + formatDate(c.GetStaleSince())
+		}
+		if c.GetProblem() != "" {
+			text += "; " + textutil.Sanitize(c.GetProblem())
+		}
+		line("Copy", text)
+	}
+	if m.GetProblem() != "" {
+		line("Problem", "too few current copies: "+textutil.Sanitize(m.GetProblem()))
+	}
+}

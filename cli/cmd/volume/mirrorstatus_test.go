@@ -1,0 +1,31 @@
+package volume
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func TestMirrorText(t *testing.T) {
+	t.Parallel()
+	m := &skeinv1.VolumeMirrorInfo{Problem: "node n3 is down", FlushLatencyUs: 2540, Copies: []*skeinv1.MirrorCopyInfo{
+		{Node: "n1", State: "primary"},
+		{Node: "n2", State: "resyncing", ResyncPercent: 40},
+		{Node: "n3", NodeStatus: "Lost", State: "out of date", StaleSince: 60},
+	}}
+	got := []string{mirrorsText(m)}
+	printMirror(func(name, text string) { got = append(got, name+": "+text) }, m)
+	want := []string{
+		"n2: resyncing 40%, n3 (lost): out of date (!)",
+		"Mirrored: yes; a flush takes 2.5 ms on average",
+		"Copy: n1, primary",
+		"Copy: n2, resyncing 40%",
+		"Copy: n3 (lost), out of date; lacks the writes after 1970-01-01 00:01 UTC",
+		"Problem: too few current copies: node n3 is down",
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("text (-want +got):\n%s", diff)
+	}
+}
