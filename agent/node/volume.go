@@ -139,13 +139,19 @@ func (w *podWorker) mountVolumes(ctx context.Context, pod *corev1.Pod, c *corev1
 	return containerspec.NestMounts(pod, &single, mounts)
 }
 
-// releaseHostPaths unmounts the host paths of an attempt that has started or has failed to start.
-func (w *podWorker) releaseHostPaths(id container.ID) {
+// releaseMounts unmounts the host paths of an attempt that has started or has failed to start. If the
+// Pod has a mirrored volume, it unmounts all volumes. An exited container would otherwise keep the
+// file system mounted after its device has stopped.
+func (w *podWorker) releaseMounts(pod *corev1.Pod, id container.ID) {
 	if w.node.cfg.Volumes == nil {
 		return
 	}
-	if err := w.node.cfg.Volumes.ReleaseHost(id.Pod, rootName(id)); err != nil {
-		w.log.Warn("cannot unmount host paths", "container", id.Name, "err", err) // retried when the container is removed
+	release := w.node.cfg.Volumes.ReleaseHost
+	if len(mirroredVolumes(pod)) > 0 {
+		release = w.node.cfg.Volumes.Release
+	}
+	if err := release(id.Pod, rootName(id)); err != nil {
+		w.log.Warn("cannot unmount volumes", "container", id.Name, "err", err) // retried when the container is removed
 	}
 }
 
