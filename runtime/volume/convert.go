@@ -30,6 +30,14 @@ type Conversion struct {
 	// more, and returns the volume's generation at that time. It fails if the conversion was
 	// canceled, and may be called again to check that.
 	Await func(ctx context.Context) (generation int64, err error)
+
+	step func(name string) // called between the changes to the disk; tests simulate crashes here
+}
+
+func (c Conversion) reached(step string) {
+	if c.step != nil {
+		c.step(step)
+	}
 }
 
 // ErrNoSpace means that the target of a conversion is too small.
@@ -80,9 +88,11 @@ func (s *Store) ToMirrored(ctx context.Context, c Conversion, v Persistent, old 
 	if err != nil {
 		return explainSpace(err)
 	}
+	c.reached("promoted")
 	if err := os.Rename(filepath.Join(stage, c.ID, dataDir), data); err != nil {
 		return explainSpace(err)
 	}
+	c.reached("renamed")
 	if err := errors.Join(os.RemoveAll(stage), syncAll(c.Mount)); err != nil {
 		return err
 	}
@@ -94,6 +104,7 @@ func (s *Store) ToMirrored(ctx context.Context, c Conversion, v Persistent, old 
 	if err := s.recordMoved(c.ID, moveRecord{Generation: v.Generation, At: time.Now(), Converted: old == KeepOld}); err != nil {
 		return err
 	}
+	c.reached("recorded")
 	return explainSpace(writeIdentity(c.Mount, identity{ID: c.ID, Generation: 1, Group: replica.Group}))
 }
 
@@ -125,6 +136,7 @@ func (s *Store) ToDirectory(ctx context.Context, c Conversion) error {
 	if _, err := target.Promote(ctx, c.ID, generation); err != nil {
 		return explainSpace(err)
 	}
+	c.reached("promoted")
 	if err := os.Rename(filepath.Join(stage, c.ID), s.persistent(c.ID)); err != nil {
 		return err
 	}
@@ -160,6 +172,7 @@ func (s *Store) copyVolume(ctx context.Context, c Conversion, dir string, target
 			return 0, explainSpace(err)
 		}
 		c.Progress(100)
+		c.reached("live pass")
 		// Sent is compressed, so it understates the first pass.
 		if first := g.Progress != nil; !first && reports[0].Sent <= finalCopyBytes {
 			break
@@ -169,8 +182,10 @@ func (s *Store) copyVolume(ctx context.Context, c Conversion, dir string, target
 	if generation, err = c.Await(ctx); err != nil {
 		return 0, err
 	}
+	c.reached("stopped")
 	g.Await = func(context.Context) error { return nil }
 	_, err = target.ReplicateFrom(ctx, source, g)
+	c.reached("copied")
 	return generation, explainSpace(err)
 }
 
