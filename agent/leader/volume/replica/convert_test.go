@@ -1,0 +1,250 @@
+package replica_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/leader"
+	"github.com/skein-dev/skein/agent/leader/leadertest"
+	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage"
+)
+
+var (
+	copyReady = storage.ConversionProgress{Percent: 100, Ready: true}
+	copyDone  = storage.ConversionProgress{Percent: 100, Ready: true, Done: true}
+)
+
+// bothWays runs a test for each direction of a conversion, with a running Pod that uses the claim
+// "data".
+func bothWays(t *testing.T, test func(m *mirrorNodes, to storage.Conversion)) {
+	t.Helper()
+	for _, to := range []storage.Conversion{storage.ToMirrored, storage.ToDirectory} {
+		t.Run("to "+string(to), func(t *testing.T) {
+			withMirrors(t, 3, func(m *mirrorNodes) {
+				if to == storage.ToMirrored {
+					m.deployDirectory()
+				} else {
+					m.putMirroredClaim("data", nil)
+					m.deploy("data")
+				}
+				test(m, to)
+			})
+		})
+	}
+}
+
+func (m *mirrorNodes) deployDirectory() {
+	m.EditNode(m.Self, func(n *corev1.Node) { n.Spec.Unschedulable = true })
+	m.PutClaim("data", corev1.ReadWriteOnce)
+	m.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"), leadertest.Recreate)
+	m.run(10 * time.Second)
+	if _, err := m.Leader().PlaceVolumes(m.VolumeNode("data"), replica.Places{Own: map[string]int64{m.VolumeOf("data").Name: 1}}); err != nil {
+		m.T.Fatal(err)
+	}
+	m.run(time.Second)
+}
+
+func (m *mirrorNodes) convert(to storage.Conversion) {
+	m.T.Helper()
+	if err := m.Leader().ConvertVolume(m.Ctx, leadertest.ClaimKey("data"), to); err != nil {
+		m.T.Fatal(err)
+	}
+	m.run(2 * time.Second)
+}
+
+// progress makes the owner report on the conversion that it has been assigned.
+func (m *mirrorNodes) progress(p storage.ConversionProgress) {
+	m.T.Helper()
+	owner := m.VolumeNode("data")
+	if p.Since = m.AssignmentOf(owner).Mirrors[m.VolumeOf("data").Name].Conversion.Since; p.Since.IsZero() {
+		m.T.Fatalf("node %s has no conversion; events: %v", owner, m.Events("data"))
+	}
+	m.copyOn(owner, "data").Conversion = p
+	m.run(10 * time.Second)
+}
+
+func (m *mirrorNodes) ownership() storage.Ownership { return storage.OwnershipOf(m.VolumeOf("data")) }
+
+// wantKind checks the kind of the volume, and that a ready Pod uses that kind.
+func (m *mirrorNodes) wantKind(kind storage.Conversion) {
+	m.T.Helper()
+	m.wantPodOn(m.VolumeNode("data"))
+	own, bound := m.ownership(), core.PodVolumesOf(m.OnlyPod().Annotations)["data"]
+	if want := kind == storage.ToMirrored; own.Mirrored != want || bound.Mirrored != want || !want && bound.Generation != own.Generation {
+		m.T.Fatalf("the volume is %+v and its Pod has %+v, want a %s volume", own, bound, kind)
+	}
+}
+
+func opposite(to storage.Conversion) storage.Conversion {
+	if to == storage.ToMirrored {
+		return storage.ToDirectory
+	}
+	return storage.ToMirrored
+}
+
+// A new leader takes over after every step.
+func TestConversionSwitchesOnlyWhenDone(t *testing.T) {
+	t.Parallel()
+	bothWays(t, func(m *mirrorNodes, to storage.Conversion) {
+		newLeader := func() {
+			m.StopLeader()
+			m.StartLeader()
+			m.run(10 * time.Second)
+		}
+		owner, id, pod, before := m.VolumeNode("data"), m.VolumeOf("data").Name, m.OnlyPod().UID, m.ownership()
+		yields := func() bool {
+			newer, err := m.Leader().PlaceVolumes(owner, replica.Places{Own: map[string]int64{id: before.Generation}})
+			if err != nil {
+				m.T.Fatal(err)
+			}
+			return newer[id] > before.Generation
+		}
+		m.convert(to)
+		m.progress(storage.ConversionProgress{Percent: 40})
+		newLeader()
+		if m.wantKind(opposite(to)); m.OnlyPod().UID != pod || m.VolumeStateOf("data").Move.Percent != 40 {
+			m.T.Fatalf("during the first pass, the move is %+v; want 40%% and the same Pod", m.VolumeStateOf("data").Move)
+		}
+
+		m.progress(copyReady)
+		newLeader()
+		if m.AppPodsByNode("db")[owner] != 0 || m.ownership().Mirrored != before.Mirrored || to == storage.ToMirrored && yields() {
+			m.T.Fatalf("during the final copy, Pods are on %v and the volume is %+v; want no Pod and the old volume", m.AppPodsByNode("db"), m.ownership())
+		}
+
+		m.progress(copyDone)
+		newLeader()
+		m.wantKind(to)
+		if m.VolumeNode("data") != owner || m.VolumeStateOf("data").Move != nil || m.ownership().Generation <= before.Generation || to == storage.ToMirrored && !yields() {
+			m.T.Errorf("the volume is on %s with the state %+v; want it on %s with a new generation", m.VolumeNode("data"), m.VolumeStateOf("data"), owner)
+		}
+		copies := 0
+		for _, node := range m.names {
+			copies += len(m.copies[node])
+		}
+		if to == storage.ToMirrored && len(m.record("data").InSync()) != 2 || to == storage.ToDirectory && (copies != 0 || len(m.VolumeStateOf("data").Replicas) != 1) {
+			m.T.Errorf("the nodes have %d mirrored copies, and the state is %+v", copies, m.VolumeStateOf("data"))
+		}
+	})
+}
+
+func TestConversionIsCanceledAtEachStep(t *testing.T) {
+	t.Parallel()
+	for step, progress := range map[string]storage.ConversionProgress{"first pass": {Percent: 10}, "final copy": copyReady} {
+		for cause, interrupt := range map[string]func(*mirrorNodes, storage.Conversion){
+			"user": func(m *mirrorNodes, to storage.Conversion) { m.convert(opposite(to)) },
+			"no space": func(m *mirrorNodes, _ storage.Conversion) {
+				m.progress(storage.ConversionProgress{Problem: "not enough space", Full: true})
+			},
+			"errors": func(m *mirrorNodes, _ storage.Conversion) {
+				m.progress(storage.ConversionProgress{Problem: "input/output error"})
+			},
+			"power loss": func(m *mirrorNodes, _ storage.Conversion) {
+				owner := m.VolumeNode("data")
+				m.PowerOff(owner)
+				m.run(time.Minute)
+				m.Restore(owner)
+			},
+		} {
+			t.Run(step+"/"+cause, func(t *testing.T) {
+				bothWays(t, func(m *mirrorNodes, to storage.Conversion) {
+					m.convert(to)
+					m.progress(progress)
+					first, target := m.VolumeStateOf("data"), m.ownership().Generation
+					interrupt(m, to)
+					m.run(time.Minute)
+					if m.wantKind(opposite(to)); m.VolumeStateOf("data").Move != nil {
+						m.T.Fatalf("the conversion continues: %+v", m.VolumeStateOf("data").Move)
+					}
+
+					// The Pod has written again, so nothing from the first attempt may count.
+					m.convert(to)
+					late := copyDone
+					late.Since = first.Move.Since
+					m.copyOn(m.VolumeNode("data"), "data").Conversion = late
+					m.run(10 * time.Second)
+					m.wantKind(opposite(to))
+					m.progress(copyDone)
+					m.wantKind(to)
+					if to == storage.ToMirrored && m.record("data").Member(first.Mirror.Primary).Image != "" || m.ownership().Generation <= target {
+						m.T.Errorf("the second attempt reused the target of the first: %+v, generation %d", m.VolumeStateOf("data").Mirror, m.ownership().Generation)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestConversionRespectsBudgetAndExcludesMoves(t *testing.T) {
+	t.Parallel()
+	bothWays(t, func(m *mirrorNodes, to storage.Conversion) {
+		m.PutBudget("db", 1)
+		m.convert(to)
+		m.progress(copyReady)
+		if m.wantKind(opposite(to)); m.VolumeStateOf("data").Move.Problem == "" {
+			m.T.Error("the conversion does not report the budget")
+		}
+		if _, err := m.Leader().MoveVolume(m.Ctx, leadertest.ClaimKey("data"), ""); err == nil || !strings.Contains(err.Error(), "is being converted") {
+			m.T.Errorf("MoveVolume = %v, want a refusal", err)
+		}
+	})
+}
+
+func TestConversionIsRefused(t *testing.T) {
+	t.Parallel()
+	shrinkDisk := func(n *corev1.Node) { delete(n.Status.Allocatable, corev1.ResourceEphemeralStorage) }
+	for want, prepare := range map[string]func(m *mirrorNodes, owner string){
+		"is not ready":  func(m *mirrorNodes, owner string) { m.PowerOff(owner) },
+		"has less than": func(m *mirrorNodes, owner string) { m.EditNode(owner, shrinkDisk) },
+		"no other node": func(m *mirrorNodes, owner string) {
+			for _, node := range m.names {
+				if node != owner {
+					m.EditNode(node, shrinkDisk)
+				}
+			}
+		},
+		"older version": func(m *mirrorNodes, _ string) {
+			m.StopLeader()
+			m.Configure(func(cfg *leader.Config) { cfg.Format = func() uint32 { return storage.FormatMirrored - 1 } })
+			m.StartLeader()
+		},
+	} {
+		t.Run(want, func(t *testing.T) {
+			withMirrors(t, 3, func(m *mirrorNodes) {
+				m.deployDirectory()
+				prepare(m, m.VolumeNode("data"))
+				m.run(10 * time.Second)
+				err := m.Leader().ConvertVolume(m.Ctx, leadertest.ClaimKey("data"), storage.ToMirrored)
+				if err == nil || !strings.Contains(err.Error(), want) || m.VolumeStateOf("data").Move != nil {
+					t.Errorf("ConvertVolume = %v, want a refusal with %q", err, want)
+				}
+			})
+		})
+	}
+}
+
+// A restored directory must not be used in place of the mirrored volume that the claim asks for.
+func TestRestoredDataWaitsForItsConversion(t *testing.T) {
+	withMirrors(t, 3, func(m *mirrorNodes) {
+		m.deployDirectory()
+		owner, s := m.VolumeNode("data"), m.VolumeStateOf("data")
+		s.AwaitsMirror = true
+		m.Put(s)
+		m.run(10 * time.Second)
+		m.progress(storage.ConversionProgress{Problem: "not enough space", Full: true})
+		m.PowerOff(owner)
+		m.run(time.Minute)
+		m.Restore(owner)
+		m.run(time.Minute)
+		if m.ReadyPods("db") != 0 || m.Events("data")["ConversionFailed"] == 0 {
+			t.Fatalf("%d Pods are ready, with the events %v; want none, and a warning", m.ReadyPods("db"), m.Events("data"))
+		}
+		m.progress(copyDone)
+		m.wantKind(storage.ToMirrored)
+	})
+}
