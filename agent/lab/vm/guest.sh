@@ -297,7 +297,7 @@ after_boot() {
 	cat /proc/sys/kernel/random/boot_id >$state/boot
 	sync
 	case $1 in
-	reboot | database)
+	reboot | database | mirror)
 		echo "# systemctl reboot"
 		systemctl reboot
 		;;
@@ -533,6 +533,9 @@ finish() {
 	systemctl poweroff --force --force
 }
 
+# shellcheck source=agent/lab/vm/mirror.sh
+. $in/mirror.sh
+
 only=$(sed -n 's/.*vmtest\.only=\([a-z]*\).*/\1/p' /proc/cmdline)
 case $only/$(cat $state/phase 2>/dev/null) in
 runtime/*)
@@ -558,6 +561,11 @@ database/)
 	check "systemctl start" systemctl start skein
 	database
 	;;
+mirror/)
+	install_skein
+	check "systemctl start" systemctl start skein
+	mirror_service
+	;;
 */) first_boot ;;
 */reboot)
 	booted reboot
@@ -574,7 +582,14 @@ database/)
 	;;
 */database)
 	database_after_reboot
+	[[ $only != all ]] || mirror_service
 	clean_up
+	finish
+	;;
+*/mirror)
+	mirror_after_reboot
+	clean_up
+	mirror_lab
 	if [[ $only == all ]]; then
 		lab
 		copies

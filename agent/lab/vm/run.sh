@@ -7,8 +7,8 @@ export LC_ALL=C
 cd "$(dirname "$0")/../../.."
 here=agent/lab/vm
 cache=.cache/vm
-limit=${VM_LIMIT:-5400} # how long the VM may run, in seconds
-only=${VM_ONLY:-all}    # or: service, database, lab, copy, nfs, runtime
+limit=${VM_LIMIT:-7200} # how long the VM may run, in seconds
+only=${VM_ONLY:-all}    # or: service, database, mirror, lab, copy, nfs, runtime
 # These packages depend on cgroups, nftables or quotas. The others would take an hour to emulate.
 kernel_packages=$(echo ./runtime/{firewall,floating,loadbalancer,network,overlay,preflight,runc/...,shim/...,volume})
 
@@ -65,7 +65,7 @@ for dir in $tests; do
 	find "$dir" -name testdata -prune -exec cp -r --parents {} "$in/src/" \;
 done
 echo "${VM_RUN:-.}" >"$in/run" # pattern for -test.run
-cp $here/guest.sh $here/go "$in/"
+cp $here/{guest.sh,mirror.sh,go} "$in/"
 truncate -s 2G "$work/in.img"
 mke2fs -q -t ext4 -d "$in" "$work/in.img"
 rm -rf "$in"
@@ -93,7 +93,7 @@ boot() {
 (
 	exec 4>"$work/results" # keep the pipe open across boots
 	trap 'kill "$pid" 2>/dev/null; exit 1' TERM
-	for i in 1 2 3 4; do
+	for i in 1 2 3 4 5; do
 		[[ ! -f $work/finished ]] && ((SECONDS < limit)) || break
 		boot "$i" &
 		pid=$!
