@@ -169,7 +169,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 ##@ Nightly
 
 # Each part takes at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
-NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test arm64-test vm-test-service vm-test-database vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vagrant-validate vagrant-test
+NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vagrant-validate vagrant-test
 PARTS ?= $(NIGHTLY)
 PART ?= 1/1
 
@@ -242,6 +242,11 @@ lab-test: root build images $(RELEASES:%=.cache/commit/%/skeind) ## Run the lab 
 .PHONY: lab-rollouts
 lab-rollouts: root build ## Check that no request fails during 30 rollouts and drains
 	$(LAB_TEST) '^TestNoIngressRequestsFailDuringRollouts$$' -ingress-rounds 30
+
+.PHONY: lab-mirror
+lab-mirror: root build images ## Check that databases on mirrored volumes lose no commit in 70 power cuts and 40 partitions
+	$(LAB_TEST) '^TestMirroredDatabasePostgreSQL$$' -mirror-cuts 50 -mirror-partitions 20
+	$(LAB_TEST) '^TestMirroredDatabase(SQLite|Redis)$$' -mirror-cuts 10 -mirror-partitions 10
 
 CLIENTS := $(CACHE)/clients
 $(CLIENTS)/bin/traefik:
