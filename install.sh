@@ -73,6 +73,9 @@ install_package() {
 	[ -z "$prefix" ] || fail "--prefix requires a .tar.gz archive"
 	command -v dpkg >/dev/null || fail "this system has no dpkg; install the .tar.gz archive instead"
 	require_root
+	# dpkg does not install dependencies, and minimal systems lack this one.
+	dpkg --status e2fsprogs 2>/dev/null | grep -q '^Status: .* installed$' ||
+		fail 'the package needs e2fsprogs; run "apt-get install e2fsprogs" and try again'
 	dpkg --install "$file"
 }
 

@@ -10,7 +10,7 @@ trap 'rm -rf --one-file-system "$work"' EXIT
 . /etc/os-release
 sources=/etc/apt/sources.list.d/debian.sources
 [[ -s $sources ]] || sources=/etc/apt/sources.list
-packages=systemd-sysv,udev,dbus,kmod,procps,netbase,ifupdown,isc-dhcp-client,iproute2,openssh-server,sudo,linux-image-cloud-amd64,initramfs-tools,zstd
+packages=systemd-sysv,udev,dbus,kmod,e2fsprogs,procps,netbase,ifupdown,isc-dhcp-client,iproute2,openssh-server,sudo,linux-image-cloud-amd64,initramfs-tools,zstd
 
 # The initramfs holds only the modules needed to find the disk, because unpacking more is slow under
 # emulation.

@@ -93,6 +93,7 @@ Version: $debian
 Architecture: $arch
 Maintainer: The skein authors
 Installed-Size: $(du -sk --exclude=DEBIAN "$root" | cut -f1)
+Depends: e2fsprogs
 Recommends: ca-certificates
 Section: admin
 Priority: optional

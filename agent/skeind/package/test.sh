@@ -41,7 +41,7 @@ if [[ ! -f $cache/$VERSION_CODENAME.tar ]]; then
 	mkdir -p "$cache"
 	sources=/etc/apt/sources.list.d/debian.sources
 	[[ -s $sources ]] || sources=/etc/apt/sources.list
-	mmdebstrap --quiet --variant=minbase "$VERSION_CODENAME" "$cache/new.tar" "$sources"
+	mmdebstrap --quiet --variant=minbase --include=e2fsprogs "$VERSION_CODENAME" "$cache/new.tar" "$sources"
 	(cd "$cache" && apt-get -qq download runc)
 	mv "$cache/new.tar" "$cache/$VERSION_CODENAME.tar"
 fi
