@@ -98,6 +98,14 @@ groups:
     annotations:
       summary: Claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has less than 10% of its size available
       description: '"skein volume describe {{ $labels.persistentvolumeclaim }} -n {{ $labels.namespace }}" shows its usage.'
+  - alert: SkeinMirrorDegraded
+    # A lost mirror is replaced after 5 minutes, and the new one needs time to sync.
+    expr: skein_volume_mirror_current_copies < skein_volume_mirror_desired_copies
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: The mirrored volume of claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has too few current copies
+      description: '"skein status" shows the cause.'
   - alert: SkeinBackupFailed
     # A failed backup is retried after 1, 3, 7 and 15 minutes.
     expr: skein_volume_backup_failed == 1

@@ -162,3 +162,17 @@ tests:
     eval_time: 20m
     exp_samples:
     - {labels: '{alertname="SkeinIngressErrors",host="failing"}', value: 1}
+- name: a mirrored volume has one copy
+  interval: 1m
+  input_series:
+  - {series: 'skein_raft_term{job="skein"}', values: 1+0x20}
+  - {series: 'skein_raft_is_leader{instance="n1"}', values: 1+0x20}
+  - {series: 'skein_volume_mirror_desired_copies{persistentvolumeclaim="a"}', values: 2+0x20}
+  - {series: 'skein_volume_mirror_current_copies{persistentvolumeclaim="a"}', values: 1+0x20}
+  - {series: 'skein_volume_mirror_desired_copies{persistentvolumeclaim="b"}', values: 2+0x20}
+  - {series: 'skein_volume_mirror_current_copies{persistentvolumeclaim="b"}', values: 2+0x20}
+  promql_expr_test:
+  - expr: *firing
+    eval_time: 16m
+    exp_samples:
+    - {labels: '{alertname="SkeinMirrorDegraded"}', value: 1}
