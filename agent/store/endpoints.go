@@ -221,11 +221,17 @@ func (s *Store) selectedEndpoints(namespace, name string) (out []*state.Row) {
 	return out
 }
 
-// Read is like Get, but also returns Endpoints that are derived from EndpointSlices.
+// Read is like Get, but also returns Endpoints that are derived from EndpointSlices, and the
+// built-in StorageClass.
 func (s *Store) Read(kind object.Kind, namespace, name, displayName string) (row *state.Row, err error) {
 	if row, err = s.Get(kind, namespace, name, displayName); err != nil && kind.Name == object.KindEndpoints {
 		if derived := s.selectedEndpoints(namespace, name); len(derived) > 0 {
 			return derived[0], nil
+		}
+	}
+	if err != nil && kind.Name == object.KindStorageClass && name != "" {
+		if builtin := s.builtinStorageClass(name); len(builtin) > 0 {
+			return builtin[0], nil
 		}
 	}
 	return row, err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/schema"
+	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
 )
 
@@ -31,7 +32,9 @@ func (s *Store) Missing(kind object.Kind, namespace, name string) error {
 		}
 	}
 	err := NotFoundError(kind, namespace, name)
-	if near := schema.NearestName(name, local); near != "" {
+	if kind.Name == object.KindStorageClass && name == storage.ClassMirrored {
+		err.Hint = "the built-in class cannot be changed or deleted; to replace it, apply a StorageClass with that name"
+	} else if near := schema.NearestName(name, local); near != "" {
 		err.Hint = "did you mean " + near + "?"
 	} else if len(elsewhere) > 0 {
 		err.Hint = "add -n " + elsewhere[0] + " to use the one in that namespace" // the CLI looks for "add -n "

@@ -136,6 +136,9 @@ func TestBuiltinStorageClass(t *testing.T) {
 		if class, err := object.Decode[storagev1.StorageClass](rows[0]); err != nil || class.Provisioner != want {
 			t.Errorf("got %+v, %v; want provisioner %s", class, err, want)
 		}
+		if _, err := s.Read(kind, "", storage.ClassMirrored, storage.ClassMirrored); err != nil {
+			t.Error(err)
+		}
 		applyText(t, s, ownClass)
 	}
 }

@@ -248,7 +248,7 @@ func printVolume(s *cmdutil.Session, v *skeinv1.VolumeInfo) {
 	line("Node", textutil.OrNone(v.GetNode())+nodeStatusSuffix(v.GetNodeStatus()))
 	size := bytesize.BinaryWithUnit(v.GetSizeBytes())
 	switch {
-	case v.GetLimitBytes() > 0:
+	case v.GetLimitBytes() > 0, v.GetMirror() != nil:
 		size += ", enforced by the file system"
 	case v.GetMeasured():
 		size += " requested; not enforced, limited only by the disk"
