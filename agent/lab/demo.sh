@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # `make demo` runs this script. It deploys an artifact server, a build server and a web server on
-# three nodes, and subjects them to crashes, power failures, updates and a drain. Each step checks
-# its own result. The script removes the lab when it exits, and exits 0 only if all checks passed.
+# three nodes, and subjects them to crashes, power failures, updates and a drain. It also fails over
+# a mirrored volume. Each step checks its own result. The script removes the lab when it exits, and
+# exits 0 only if all checks passed.
 set -euo pipefail
 export LC_ALL=C
 cd "$(dirname "$0")/../.."
@@ -180,6 +181,33 @@ build_node_fails() {
 	show skein get nodes
 }
 
+database_node_fails() {
+	section "A database's node loses power, and its mirrored volume loses nothing"
+	if ! { : <>/dev/fuse && : <>/dev/loop-control; } 2>/dev/null; then
+		note "Skipped: mirrored volumes need the kernel modules fuse and loop."
+		return
+	fi
+	local node client url acknowledged stored
+	show skein run orders --image skein/demo:v1 --port 8080 --volume orders:/data,size=64Mi,mirrored -- lines /data
+	show skein expose deploy/orders --port 80
+	await "the mirror is in sync" mirror_in_sync
+	show skein volume ls
+	node=$(pods orders | awk '{ print $2 }')
+	client=$(other "$node")
+	url=http://$(address orders)/lines
+	for _ in {1..20}; do acknowledged=$(from "$client" post "$url" order) || fail "an order failed: $acknowledged"; done
+	note "$acknowledged orders are acknowledged. Killing $node."
+	cut_power "$node"
+	stored=$(from "$client" post "$url" order) || fail "an order failed: $stored"
+	((stored > acknowledged)) || fail "the next order has the number $stored, so acknowledged orders were lost"
+	note "The next order has the number $stored: none was lost."
+	power_returns
+	await "the mirror is in sync" mirror_in_sync
+	show skein volume ls
+	skein delete deploy/orders svc/orders &>/dev/null || fail "cannot delete the database"
+}
+mirror_in_sync() { [[ $(skein volume ls 2>/dev/null) == *": in sync"* ]]; }
+
 new_version() {
 	section "Update the artifact server at $rate requests per second"
 	start_load n1
@@ -266,6 +294,7 @@ what_happened() {
 begin
 build_server_crashes
 build_node_fails
+database_node_fails
 new_version
 bad_version
 maintenance
