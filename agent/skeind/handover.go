@@ -57,7 +57,7 @@ skeind handover --now --stop-timeout 0`,
 			&cli.StringFlag{Name: "socket", Value: "/run/skein/skein.sock", Usage: "`PATH` of the agent's socket", EnvVars: []string{"SKEIN_SOCKET"}},
 			&cli.DurationFlag{Name: "timeout", Value: time.Minute, Usage: "wait up to `DURATION` for Pods to move; 0 moves none", EnvVars: []string{"SKEIN_HANDOVER_TIMEOUT"}},
 			&cli.DurationFlag{Name: "stop-timeout", Value: defaultStopTimeout, Usage: "stop the remaining Pods within `DURATION`; 0 stops none", EnvVars: []string{"SKEIN_HANDOVER_STOP_TIMEOUT"}},
-			&cli.BoolFlag{Name: "move-volumes", Usage: "also move persistent volumes; otherwise Pods that use them stop with the host", EnvVars: []string{"SKEIN_HANDOVER_MOVE_VOLUMES"}},
+			&cli.BoolFlag{Name: "move-volumes", Usage: "also move persistent volumes; otherwise Pods that use them stop with the host, unless the volumes are mirrored", EnvVars: []string{"SKEIN_HANDOVER_MOVE_VOLUMES"}},
 			&cli.BoolFlag{Name: "now", Usage: "hand over the Pods even if the host is not shutting down"},
 		},
 		Action: func(c *cli.Context) error {

@@ -43,7 +43,7 @@ PARENT drain n1 --force         also delete Pods that have no controller`, "PARE
 		Flags: append(
 			cmdutil.WaitFlags(),
 			&cli.BoolFlag{Name: "force", Usage: "continue even if some Pods have no controller, and delete those Pods"},
-			&cli.BoolFlag{Name: "move-volumes", Usage: "also move PersistentVolumeClaims and the Pods that use them, which otherwise stay on the node"},
+			&cli.BoolFlag{Name: "move-volumes", Usage: "also move PersistentVolumeClaims and the Pods that use them, which otherwise stay on the node unless they are mirrored"},
 			&cli.BoolFlag{Name: "delete-emptydir-data", Usage: "no effect, accepted for kubectl compatibility; an emptyDir is always deleted with its Pod"},
 			&cli.BoolFlag{Name: "ignore-daemonsets", Usage: "no effect; DaemonSet Pods always stay on the node"},
 		),
