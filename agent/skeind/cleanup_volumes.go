@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/skein-dev/skein/agent"
+	"github.com/skein-dev/skein/agent/api/backend"
 	known "github.com/skein-dev/skein/agent/api/volumes"
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/cluster/bootstrap"
@@ -142,7 +143,7 @@ func unreplicatedData(self string, volumes []*skeinv1.VolumeInfo, own []string, 
 // inSyncElsewhere reports whether another available node has all writes to a mirrored volume.
 func inSyncElsewhere(self string, v *skeinv1.VolumeInfo) bool {
 	return slices.ContainsFunc(v.GetMirror().GetCopies(), func(c *skeinv1.MirrorCopyInfo) bool {
-		return c.GetNode() != self && c.GetNodeStatus() == "" && (c.GetState() == "in sync" || c.GetState() == "primary" && v.GetNodeStatus() == "")
+		return c.GetNode() != self && c.GetNodeStatus() == "" && (c.GetState() == backend.CopyInSync || c.GetState() == backend.CopyPrimary && v.GetNodeStatus() == "")
 	})
 }
 
