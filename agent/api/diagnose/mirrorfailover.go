@@ -20,6 +20,9 @@ const (
 	// they took. It is offered until noticeAge, which outlasts an election.
 	noticeDelay = time.Minute
 	noticeAge   = 10 * time.Minute
+	// replacementDelay is how soon after a failover its Pods are created. Later ones have another
+	// cause.
+	replacementDelay = 15 * time.Second
 )
 
 // addMirrorFailovers adds a note and a notice for each recent failover. The volumes of a namespace
@@ -85,14 +88,14 @@ func describeFailover(volumes []*mirroredVolume) (text string, settled bool) {
 // conditions record no fractions. took is 0 if the Pods have been replaced or restarted since.
 func recoveryTime(pods []*corev1.Pod, failover time.Time) (took time.Duration, ready bool) {
 	for _, pod := range pods {
-		if pod.DeletionTimestamp != nil {
+		if pod.DeletionTimestamp != nil || pod.CreationTimestamp.Sub(failover) > replacementDelay {
 			continue
 		}
 		if !core.PodReady(pod) {
 			return 0, false
 		}
 		restarted := slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool { return s.RestartCount > 0 })
-		if !restarted && pod.CreationTimestamp.Sub(failover) < noticeDelay {
+		if !restarted {
 			since := core.PodCondition(pod, corev1.PodReady).LastTransitionTime
 			took = max(took, since.Add(time.Second).Sub(failover.Truncate(time.Second)))
 		}
