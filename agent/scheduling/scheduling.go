@@ -215,6 +215,9 @@ func (s *Shape) key() string {
 	if s.MemoryLimit {
 		b = append(b, 0, 'm')
 	}
+	if s.Anchored {
+		b = append(b, 0, 'a')
+	}
 	for _, name := range sortedKeys(s.Selector) {
 		b = append(b, 0, 's')
 		b = append(b, name...)

@@ -65,6 +65,8 @@ type Shape struct {
 	Class    string     // PriorityClass name
 	Priority *int32     // the Pod's priority when it was placed; if nil, the PriorityClass's value is used
 
+	// Anchored treats a node as if it stored the Pod's volumes. It is for planning a failover.
+	Anchored bool
 	// Address is the address to which the Pod binds a host port, if any; see [View.pinToAddresses].
 	Address netip.Addr
 

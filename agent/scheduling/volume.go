@@ -53,7 +53,7 @@ func (v *View) claimFilters(n *node, s *Shape) (failed filterSet) {
 // anchored reports whether n stores a volume that the shape claims, in which case Pods of the
 // shape cannot run elsewhere.
 func (v *View) anchored(n *node, s *Shape) bool {
-	return slices.ContainsFunc(s.Claims, func(key string) bool { return v.claims[key].Node == n.Name })
+	return s.Anchored || slices.ContainsFunc(s.Claims, func(key string) bool { return v.claims[key].Node == n.Name })
 }
 
 // inUse reports whether another Pod uses one of the claims that allow only one Pod.

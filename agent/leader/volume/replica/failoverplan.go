@@ -69,7 +69,7 @@ func (p *pass) plan(g *group) plan {
 			continue
 		}
 		next := plan{to: name, mixed: g.mixed(name)}
-		if why := p.fits(g, name); why != "" {
+		if why := p.fitsWithReplica(g, name); why != "" {
 			if next.onward = p.onward(g); next.onward == "" {
 				problem = "node " + name + " has the replica but cannot run the Pods that use the volume: " + why
 				continue

@@ -358,6 +358,26 @@ func TestLostMirrorIsReplacedAfterDelay(t *testing.T) {
 	})
 }
 
+// A flapping node gets no new Pods, except those whose volumes it has.
+func TestMirrorOnFlappingNodeIsKeptAndTakesOver(t *testing.T) {
+	withMirrors(t, 4, func(m *mirrorNodes) {
+		m.putMirroredClaim("data", nil)
+		primary, mirror := m.deploy("data")
+		for range 5 {
+			m.PowerOff(mirror)
+			m.run(15 * time.Second)
+			m.Restore(mirror)
+			m.run(5 * time.Second)
+		}
+		m.run(30 * time.Second)
+		m.want("data", primary, mirror)
+		m.PowerOff(primary)
+		m.run(10 * time.Second)
+		m.want("data", mirror)
+		m.wantPodOn(mirror)
+	})
+}
+
 func TestLastGoodCopyIsKept(t *testing.T) {
 	withMirrors(t, 3, func(m *mirrorNodes) {
 		m.putMirroredClaim("data", nil)

@@ -65,6 +65,12 @@ func (p *pass) fits(g *group, node string) (why string) {
 	return p.refusal(g, node, func(*scheduling.Shape) {})
 }
 
+// fitsWithReplica is like fits, for a node whose replica takes over. Such a node gets the Pods even
+// if it is flapping.
+func (p *pass) fitsWithReplica(g *group, node string) (why string) {
+	return p.refusal(g, node, func(s *scheduling.Shape) { s.Anchored = true })
+}
+
 // refusal returns why the scheduler would not place the Pods of a group on a node, or "" if it
 // would. relax is applied to the Pods' requirements first.
 func (p *pass) refusal(g *group, node string, relax func(*scheduling.Shape)) (why string) {
@@ -107,8 +113,8 @@ const suitabilityTTL = 30 * time.Second
 
 type suitabilityKey struct{ pod, node string }
 
-// suitability rates a node for the Pods of a group. A node that is down or cordoned counts as
-// suitable, because those states do not depend on the Pods' requirements.
+// suitability rates a node for the Pods of a group. A node that is down, cordoned or flapping counts
+// as suitable, because those states do not depend on the Pods' requirements.
 func (p *pass) suitability(g *group, node string) suitability {
 	if n := p.nodes[node]; len(g.pods) == 0 || !n.ready || n.unschedulable {
 		return suitable
@@ -118,9 +124,11 @@ func (p *pass) suitability(g *group, node string) suitability {
 	switch {
 	case known:
 		return s
-	case p.fits(g, node) == "":
+	case p.fitsWithReplica(g, node) == "":
 		s = suitable
-	case p.refusal(g, node, func(s *scheduling.Shape) { s.CPU, s.Memory, s.Disk, s.Ports, s.Takes = 0, 0, 0, nil, nil }) == "":
+	case p.refusal(g, node, func(s *scheduling.Shape) {
+		s.CPU, s.Memory, s.Disk, s.Ports, s.Takes, s.Anchored = 0, 0, 0, nil, nil, true
+	}) == "":
 		s = crowded
 	}
 	p.suitable[key] = s
