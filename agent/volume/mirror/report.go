@@ -20,13 +20,16 @@ const (
 	idleInterval   = 30 * time.Second
 )
 
+// electionTime is how long reports may fail without a warning, as they do while the leader changes.
+const electionTime = 10 * time.Second
+
 // sendReports reports the copies to the leader until ctx is done.
 func (s *Supervisor) sendReports(ctx context.Context) {
-	for lastErr := ""; ; {
+	for lastErr, lastSuccess := "", time.Now(); ; {
 		active, err := s.sendReport(ctx)
 		if err == nil {
-			lastErr = ""
-		} else if active && err.Error() != lastErr && ctx.Err() == nil {
+			lastErr, lastSuccess = "", time.Now()
+		} else if active && err.Error() != lastErr && ctx.Err() == nil && time.Since(lastSuccess) > electionTime {
 			lastErr = err.Error()
 			s.log.Warn("cannot report mirrored volumes", "err", err)
 		}
