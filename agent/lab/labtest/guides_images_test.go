@@ -40,7 +40,7 @@ func guideImages(t *testing.T) guideImageSet {
 		"bin/pg_isready": "testdata/guides/image/pg_isready",
 	}
 	library := regexp.MustCompile(`\s/(\S+) \(0x`)
-	for _, program := range []string{"sh", "cat", "echo", "env", "printenv", "sleep"} {
+	for _, program := range []string{"sh", "cat", "echo", "env", "printenv", "sleep", "sync"} {
 		path, err := exec.LookPath(program)
 		if err != nil {
 			t.Fatal(err)
