@@ -47,6 +47,8 @@ func (c *volumeHandler) CopyVolume(ctx context.Context, req *skeinv1.CopyVolumeR
 		return err
 	case !storage.IsManaged(volume):
 		return noReplica("", "its volume was created manually, and skein replicates only the volumes it provisions")
+	case storage.OwnershipOf(volume).Mirrored:
+		return noReplica(`"skein volume ls" shows whether its mirror is in sync`, "its volume is mirrored, so each write is sent to the mirror at once")
 	case storage.DesiredReplicas(claim) == 0:
 		return noReplica("remove the annotation to keep a replica on another node", "its annotation "+storage.AnnotationCopies+" is 0")
 	case len(copies) == 0 && len(c.Cfg.Consensus.Store().List(object.KindNode, "", "")) < 2:

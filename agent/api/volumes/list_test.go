@@ -2,6 +2,7 @@ package volumes_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"time"
 
@@ -97,5 +98,10 @@ func TestListMirroredVolume(t *testing.T) {
 	}
 	if diff := cmp.Diff(want, got.GetVolumes()[0].GetMirror(), protocmp.Transform()); diff != "" {
 		t.Errorf("mirror (-want +got):\n%s", diff)
+	}
+	client := skeinv1connect.NewVolumeServiceClient(w.Dial(w.Server.SocketHandler(), ""))
+	err = apitest.FirstError(client.CopyVolume(t.Context(), &skeinv1.CopyVolumeRequest{Namespace: "default", Claim: "data"}))
+	if err == nil || !strings.Contains(err.Error(), "is mirrored") {
+		t.Errorf("CopyVolume() = %v, want an error that says that the volume is mirrored", err)
 	}
 }
