@@ -33,10 +33,11 @@ func newARPFilter() (*arpFilter, error) {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}
 	t := &nftables.Table{Name: tableName, Family: nftables.TableFamilyNetdev}
-	set := func(name string) *nftables.Set {
-		return &nftables.Set{Table: t, Name: name, KeyType: nftables.TypeIPAddr, HasTimeout: true}
+	// A set without an ID would get one from a global counter that the library does not lock.
+	set := func(id uint32, name string) *nftables.Set {
+		return &nftables.Set{Table: t, ID: id, Name: name, KeyType: nftables.TypeIPAddr, HasTimeout: true}
 	}
-	return &arpFilter{conn: conn, table: t, assigned: set("had"), held: set("held"), links: map[int]bool{}}, nil
+	return &arpFilter{conn: conn, table: t, assigned: set(1, "had"), held: set(2, "held"), links: map[int]bool{}}, nil
 }
 
 // hold allows ARP for an address on link for another Lifetime.

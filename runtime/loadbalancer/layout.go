@@ -76,8 +76,11 @@ func newLayout() *layout {
 	l := &layout{table: t, chains: map[uint32]*nftables.Chain{}, ruleCount: map[*nftables.Chain]int{}}
 	addr, mark, proto, port, link := nftables.TypeIPAddr, nftables.TypeMark, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeIFName
 	scratch := nftables.TypeClassID // see setScratch
+	// A set without an ID would get one from a global counter that the library does not lock.
+	var id uint32
 	set := func(name string, key nftables.SetDatatype, concatenated bool) *nftables.Set {
-		return &nftables.Set{Table: t, Name: name, KeyType: key, Concatenation: concatenated}
+		id++
+		return &nftables.Set{Table: t, ID: id, Name: name, KeyType: key, Concatenation: concatenated}
 	}
 	mapping := func(name string, key nftables.SetDatatype, concatenated bool, data nftables.SetDatatype) *nftables.Set {
 		s := set(name, key, concatenated)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,9 +21,10 @@ func TestHungMountIsAbandoned(t *testing.T) {
 	target := s.run("target")
 	check(t, os.Mkdir(target, 0o700))
 	synctest.Test(t, func(t *testing.T) {
-		respond, calls := make(chan struct{}), 0
+		var calls atomic.Int32
+		respond := make(chan struct{})
 		hang := func(ctx context.Context, dir string) error {
-			calls++
+			calls.Add(1)
 			<-respond
 			return mountTmpfs(ctx, dir)
 		}
@@ -32,8 +34,8 @@ func TestHungMountIsAbandoned(t *testing.T) {
 		if err := s.network.mount(ctx, "hung", target, hang); !errors.Is(err, deleted) {
 			t.Errorf("canceled mount = %v, want the cause of the cancellation", err)
 		}
-		if err := s.network.mount(t.Context(), "hung", target, hang); !errors.Is(err, errMountTimeout) || calls != 1 {
-			t.Errorf("retry: %v after %d calls, want a timeout after 1", err, calls)
+		if err := s.network.mount(t.Context(), "hung", target, hang); !errors.Is(err, errMountTimeout) || calls.Load() != 1 {
+			t.Errorf("retry: %v after %d calls, want a timeout after 1", err, calls.Load())
 		}
 		if err := s.network.mount(t.Context(), "other", target, mountTmpfs); err != nil || !isMountPoint(target) {
 			t.Errorf("mount of another server = %v, mounted = %v; want success", err, isMountPoint(target))
