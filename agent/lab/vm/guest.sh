@@ -297,7 +297,7 @@ after_boot() {
 	cat /proc/sys/kernel/random/boot_id >$state/boot
 	sync
 	case $1 in
-	reboot | database | mirror)
+	reboot | database | mirrors | mirror)
 		echo "# systemctl reboot"
 		systemctl reboot
 		;;
@@ -562,6 +562,12 @@ database/)
 	database
 	;;
 mirror/)
+	# Three agents need the speed of a fresh emulator; see boot in run.sh.
+	mirror_lab
+	rm /usr/local/bin/{skein,skeind}
+	after_boot mirrors
+	;;
+mirror/mirrors)
 	install_skein
 	check "systemctl start" systemctl start skein
 	mirror_service
@@ -589,8 +595,8 @@ mirror/)
 */mirror)
 	mirror_after_reboot
 	clean_up
-	mirror_lab
 	if [[ $only == all ]]; then
+		mirror_lab
 		lab
 		copies
 		runtime_tests
