@@ -73,3 +73,31 @@ func TestJoinStopsOnPermanentRejection(t *testing.T) {
 		c.machines = c.machines[:1]
 	})
 }
+
+// A node verifies its peers against its cached Nodes, and updates that cache from the leader.
+func TestReturningNodeFollowsLeaderThatJoinedMeanwhile(t *testing.T) {
+	t.Parallel()
+	inCluster(t, 4, func(c *Cluster) {
+		away := c.machines[slices.IndexFunc(c.machines, func(m *Machine) bool { return !c.isVoter(m) })]
+		c.awaitHealthy(away)
+		replaced := c.machines[slices.IndexFunc(c.machines, func(m *Machine) bool { return c.isVoter(m) && m != c.leader() })]
+		seed := c.leader().addr.String()
+		newcomer := c.add(99, t.TempDir())
+		c.isolate(away)
+		newcomer.start(false, []string{seed}, c.token)
+		c.PowerOff(replaced)
+		if !c.eventually(2*time.Minute, "the new node leads", func() string {
+			if c.isVoter(newcomer) {
+				c.transfer(c.t.Context(), newcomer)
+			}
+			if c.leader() != newcomer {
+				return "another node leads"
+			}
+			return ""
+		}) {
+			return
+		}
+		c.restore()
+		c.eventually(time.Minute, away.Name+" is ready", func() string { return c.unready(away) })
+	})
+}

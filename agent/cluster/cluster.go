@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -69,6 +70,8 @@ type Cluster struct {
 	nodes      nodeCache
 	dialer     *identity.Dialer
 	suspicions chan *skeinv1.SuspectRequest
+	// leaderRejected is set if the last attempt to follow the leader failed its verification.
+	leaderRejected atomic.Bool
 
 	raft    *consensus.Node
 	replica *consensus.Replica

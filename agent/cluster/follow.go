@@ -23,14 +23,22 @@ const leaderQueryTimeout = time.Second
 // Source returns a store for the local cache to follow. It prefers the leader's store. Without a
 // leader, it uses this node's own store if this node is a voter that has been in contact with a
 // leader since it started. Otherwise it uses the store of another such voter.
+//
+// A leader that joined while this node was away is missing from the cache, so this node rejects its
+// certificate. The cache is then updated once from a voter that this node does accept.
 func (c *Cluster) Source(ctx context.Context) (consensus.Source, error) {
+	if c.leaderRejected.Swap(false) {
+		if _, voter, err := c.findLeader(ctx); err == nil && voter != "" {
+			return catchUp{remote{client: c.Client(voter), node: voter}}, nil
+		}
+	}
 	leader := c.raft.Leader()
 	member, voter := c.Member()
 	switch {
 	case leader == c.name:
 		return consensus.LeaderSource{Source: c.raft.Store()}, nil
 	case leader != "":
-		return consensus.LeaderSource{Source: remote{client: c.Client(leader), node: leader}}, nil
+		return c.leaderSource(leader), nil
 	case member && voter && c.raft.CaughtUp():
 		return c.raft.Store(), nil
 	}
@@ -39,12 +47,31 @@ func (c *Cluster) Source(ctx context.Context) (consensus.Source, error) {
 		return nil, err
 	}
 	if leader != "" {
-		return consensus.LeaderSource{Source: remote{client: c.Client(leader), node: leader}}, nil
+		return c.leaderSource(leader), nil
 	}
 	if last == "" {
 		return nil, ErrNoLeader
 	}
 	return remote{client: c.Client(last), node: last}, nil // no leader; this voter's state is the best available
+}
+
+func (c *Cluster) leaderSource(leader string) consensus.Source {
+	return consensus.LeaderSource{Source: remote{client: c.Client(leader), node: leader, failed: func(err error) {
+		c.leaderRejected.Store(errors.Is(err, errUnknownNode) || errors.Is(err, errWrongKey))
+	}}}
+}
+
+// catchUp is a source whose stream ends as soon as it has sent the current state.
+type catchUp struct{ source consensus.Source }
+
+func (c catchUp) Follow(ctx context.Context, since uint64, epoch string, sels []state.Selector) iter.Seq2[state.Batch, error] {
+	return func(yield func(state.Batch, error) bool) {
+		for b, err := range c.source.Follow(ctx, since, epoch, sels) {
+			if !yield(b, err) || !b.More {
+				return
+			}
+		}
+	}
 }
 
 // knownVoters returns the sorted names of the other voters, both those reported to this node and
@@ -88,6 +115,7 @@ func (c *Cluster) findLeader(ctx context.Context) (leader, last string, err erro
 type remote struct {
 	client skeinv1connect.PeerServiceClient
 	node   string
+	failed func(error) // called with the error that ends a stream; may be nil
 }
 
 // Follow streams changes from the other agent. A voter that runs an older build rejects a request
@@ -101,7 +129,9 @@ func (r remote) Follow(ctx context.Context, since uint64, epoch string, sels []s
 				if !accepted && connect.CodeOf(err) == connect.CodePermissionDenied {
 					break
 				}
-				accepted = true
+				if accepted = true; err != nil && r.failed != nil {
+					r.failed(err)
+				}
 				if !yield(b, err) {
 					return
 				}

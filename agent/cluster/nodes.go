@@ -82,12 +82,17 @@ func (c *Cluster) Enrolled(name string, key crypto.PublicKey) error {
 	case !ok && !c.replica.Synced():
 		return nil // a new node has no Nodes yet and relies on the CA alone
 	case !ok:
-		return errors.New("no such node in the cluster")
+		return errUnknownNode
 	case n.key != identity.Fingerprint(key):
-		return errors.New("key does not match the node's enrolled key")
+		return errWrongKey
 	}
 	return nil
 }
+
+var (
+	errUnknownNode = errors.New("no such node in the cluster")
+	errWrongKey    = errors.New("key does not match the node's enrolled key")
+)
 
 // Knows reports whether the named node belongs to the cluster.
 func (c *Cluster) Knows(name string) bool {
