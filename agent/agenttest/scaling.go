@@ -106,7 +106,11 @@ func (load *loadModel) cpu(uid string) time.Duration {
 	defer load.mu.Unlock()
 	now := time.Now()
 	if last, known := load.sampledAt[uid]; known && serving {
-		noise := 0.9 + 0.2*load.random.Float64()
+		amplitude := 0.1
+		if !load.steadySince.IsZero() {
+			amplitude = 0.05 // more could exceed the autoscaler's tolerance at scaledFinalLoad
+		}
+		noise := 1 + amplitude*(2*load.random.Float64()-1)
 		load.used[uid] += time.Duration(load.pods(now) * noise * scaledCores / float64(ready) * float64(now.Sub(last)))
 	}
 	if !serving {
