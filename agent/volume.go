@@ -223,6 +223,9 @@ func (a *Agent) openMirrors() node.Mirrors {
 		}
 	}
 	cfg.Converter = store
+	cfg.PrepareImage = func(ctx context.Context, reference, digest string) error {
+		return a.images.Prepare(ctx, reference, digest)
+	}
 	a.mirrors = mirror.New(cfg)
 	store.Mirrored = a.mirrors
 	a.ports.Mux.SetHandOff(a.mirrors.HandOff)

@@ -102,6 +102,18 @@ func (n *Node) imagesInUse(ctx context.Context) (map[string]bool, error) {
 			used[object.PinnedImage(pod, m.Name)] = true
 		}
 	}
+	assignment, err := object.VolumeAssignmentOf(n.cfg.Replica.Store(), n.cfg.Name)
+	if err != nil {
+		return nil, err
+	}
+	for _, mirror := range assignment.Mirrors { // their Pods may fail over to this node
+		for reference, digest := range mirror.Images {
+			if ref, err := image.Familiar(reference); err == nil {
+				used[ref] = true
+			}
+			used[digest] = true
+		}
+	}
 	list, err := n.cfg.Driver.List(ctx)
 	if err != nil {
 		return nil, err

@@ -85,4 +85,7 @@ type NodeMirror struct {
 	Remove bool `json:"remove,omitempty"`
 	// Conversion is set while the volume is converted from or to a directory.
 	Conversion NodeConversion `json:"conversion,omitzero"`
+	// Images maps the images of the volume's Pods to their digests, which may be empty. A mirror's
+	// node pulls and keeps them.
+	Images map[string]string `json:"images,omitempty"`
 }

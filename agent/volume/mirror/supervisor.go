@@ -62,6 +62,8 @@ type Config struct {
 	Identity  func() identity.Delegation
 	Pods      Pods
 	Converter Converter
+	// PrepareImage pulls and unpacks a container image.
+	PrepareImage func(ctx context.Context, reference, digest string) error
 	// LeaseGroups returns the cgroups to which a Pod's lease applies.
 	LeaseGroups func(pod string) ([]string, error)
 	Now         func() time.Time
@@ -75,6 +77,7 @@ type Supervisor struct {
 	wake   notify.Signal // for Run
 	report notify.Signal
 	needed notify.Signal // the mirror process may have to be started
+	pull   notify.Signal // the standby images have changed
 
 	starting sync.Mutex // held while copies are prepared or discarded
 
@@ -100,7 +103,7 @@ func New(cfg Config) *Supervisor {
 	cfg.Program = cmp.Or(cfg.Program, "/proc/self/exe")
 	return &Supervisor{
 		cfg: cfg, log: cfg.Logger.With("component", "mirror"), wake: notify.New(), report: notify.New(), needed: notify.New(),
-		mounts: map[string]*mount{}, conversions: map[string]*conversion{}, changed: make(chan struct{}),
+		pull: notify.New(), mounts: map[string]*mount{}, conversions: map[string]*conversion{}, changed: make(chan struct{}),
 	}
 }
 
@@ -118,6 +121,7 @@ func (s *Supervisor) Run(ctx context.Context) error {
 		case <-s.cfg.Synced:
 		}
 		group.Go(func() error { s.sendReports(ctx); return nil })
+		group.Go(func() error { s.pullImages(ctx); return nil })
 		changed := s.cfg.Store.Changed(state.Selector{Kind: object.KindVolumeAssignment})
 		defer changed.Close()
 		for {
@@ -153,6 +157,9 @@ func (s *Supervisor) sync(ctx context.Context) (active bool) {
 	s.mu.Lock()
 	if !reflect.DeepEqual(assigned, s.assigned) || !maps.Equal(problems, s.problems) {
 		s.report.Notify()
+	}
+	if !maps.Equal(standbyImages(assigned, s.cfg.Name), standbyImages(s.assigned, s.cfg.Name)) {
+		s.pull.Notify()
 	}
 	changed := !reflect.DeepEqual(desired, s.desired)
 	s.assigned, s.deleted, s.problems, s.desired = assigned, assignment.Deleted, problems, desired

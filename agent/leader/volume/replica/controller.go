@@ -58,6 +58,7 @@ type Controller struct {
 	orphans map[string]map[string]time.Time          // since when each of those copies has had no PersistentVolume
 
 	nodesChanged atomic.Bool // a node changed since the suitabilities were computed
+	anyMirrored  atomic.Bool // the last pass found a mirrored volume
 }
 
 // New returns a controller for one term.
@@ -82,6 +83,9 @@ func (c *Controller) Controller() *controller.Controller {
 			},
 			OnPod: func(old, now *cache.Pod) {
 				if now == nil && old != nil && len(old.Lasting()) > 0 { // a move may be waiting for this Pod to stop
+					c.queue.Add(controller.Everything)
+				}
+				if now != nil && old != nil && old.Phase != now.Phase && len(now.Lasting()) > 0 && c.anyMirrored.Load() { // mirrors need its images
 					c.queue.Add(controller.Everything)
 				}
 			},

@@ -133,12 +133,17 @@ func (p *pass) assignMirrors() (map[string]map[string]storage.NodeMirror, error)
 		if v.state.Mirror == nil {
 			continue
 		}
-		entry := storage.NodeMirror{Record: v.state.Mirror.Record, Conversion: v.conversion()}
+		images, err := p.runningImages(v.group)
+		if err != nil {
+			return nil, err
+		}
+		entry := storage.NodeMirror{Record: v.state.Mirror.Record, Conversion: v.conversion(), Images: images}
 		if v.Move != nil && v.Move.Stopping && !v.Move.Converts() {
 			entry.Release = v.Move.Since
 		}
 		set(v.PersistentVolume, entry)
 	}
+	p.anyMirrored.Store(len(assigned) > 0)
 	err := p.forEachDeleted(func(pv *corev1.PersistentVolume, s *storage.VolumeState) {
 		if s.Mirror != nil && pv.Spec.ClaimRef != nil {
 			set(pv, storage.NodeMirror{Record: s.Mirror.Record, Remove: true})

@@ -492,3 +492,18 @@ func TestRecoveryDoesNotPromoteForgottenStaleMirror(t *testing.T) {
 		})
 	}
 }
+
+func TestMirrorIsGivenImagesOfPods(t *testing.T) {
+	withMirrors(t, 3, func(m *mirrorNodes) {
+		m.putMirroredClaim("data", nil)
+		_, mirror := m.deploy("data")
+		for _, image := range []string{"db:v1", "db:v2"} {
+			m.Deploy("db", 1, image, leadertest.MountClaims("data"), leadertest.Recreate)
+			m.run(10 * time.Second)
+			images := m.AssignmentOf(mirror).Mirrors[m.VolumeOf("data").Name].Images
+			if _, ok := images[image]; !ok || len(images) != 1 {
+				t.Errorf("the mirror's images are %v, want only %s", images, image)
+			}
+		}
+	})
+}
