@@ -176,7 +176,8 @@ func awaitDataDisk(c *cli.Context) error {
 // All Pods on the node depend on the shim and the agent, and the failure detector uses their
 // response time to decide whether the node is up. The two processes therefore get a higher CPU
 // priority than containers, and are the last to be killed when memory runs out. Both values are
-// reset to 0 for containers.
+// reset to 0 for containers. Niceness applies only within a cgroup; between cgroups, their CPU
+// weights decide.
 const (
 	niceness = -10
 	oomScore = -999
