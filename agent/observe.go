@@ -132,12 +132,12 @@ func (a *Agent) problems(ctx context.Context) ([]notify.Problem, error) {
 	if o.Leader == "" { // leadership has just ended
 		return nil, context.Canceled
 	}
-	out := make([]notify.Problem, len(o.Problems))
-	for i, p := range o.Problems {
-		out[i] = notify.Problem{
+	out := make([]notify.Problem, 0, len(o.Problems)+len(o.Notices))
+	for _, p := range o.Problems {
+		out = append(out, notify.Problem{
 			ID: p.ID, Namespace: p.Namespace, Object: p.Object, Summary: p.Summary, Cause: p.Cause, Remedy: p.Remedy,
 			Since: p.Since, Transient: p.Transient, Final: p.Final,
-		}
+		})
 	}
 	for _, p := range o.Notices {
 		out = append(out, notify.Problem{ID: p.ID, Namespace: p.Namespace, Object: p.Object, Summary: p.Summary, Remedy: p.Remedy, Since: p.Since, Notice: true})

@@ -78,7 +78,7 @@ func (s *Store) ToMirrored(ctx context.Context, c Conversion, v Persistent, old 
 	if err := errors.Join(os.RemoveAll(stage), os.RemoveAll(data)); err != nil {
 		return err
 	}
-	defer os.RemoveAll(s.conversionDir(c.ID))
+	defer func() { _ = os.RemoveAll(s.conversionDir(c.ID)) }()
 	target := replication.Open(stage)
 	target.NoReserve = true
 	if _, err := s.copyVolume(ctx, c, s.persistent(c.ID), target); err != nil {
@@ -112,7 +112,7 @@ func (s *Store) ToMirrored(ctx context.Context, c Conversion, v Persistent, old 
 // No earlier directory may have had that generation, because such a directory counts as complete.
 func (s *Store) ToDirectory(ctx context.Context, c Conversion) error {
 	stage := s.conversionDir(c.ID)
-	defer os.RemoveAll(stage)
+	defer func() { _ = os.RemoveAll(stage) }()
 	target := replication.Open(stage)
 	generation, err := s.copyVolume(ctx, c, c.Mount, target)
 	if err != nil {

@@ -68,11 +68,11 @@ type limitedConn struct {
 }
 
 // Close closes the connection. It may be called more than once.
-func (g *limitedConn) Close() error {
-	err := g.Conn.Close()
-	g.once.Do(func() {
-		if g.release != nil {
-			g.release()
+func (c *limitedConn) Close() error {
+	err := c.Conn.Close()
+	c.once.Do(func() {
+		if c.release != nil {
+			c.release()
 		}
 	})
 	return err

@@ -283,7 +283,7 @@ func (s *Supervisor) HandOff(conn net.Conn, received []byte) error {
 	if err != nil {
 		return errNoProcess
 	}
-	defer to.Close()
+	defer func() { _ = to.Close() }()
 	_ = to.SetWriteDeadline(time.Now().Add(time.Second)) // if this fails, so does the write
 	toRaw, err := to.SyscallConn()
 	if err != nil {

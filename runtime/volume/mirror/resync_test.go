@@ -301,10 +301,10 @@ func TestFullDiskKeepsVolumeInService(t *testing.T) {
 
 func TestPowerLossDuringGrowth(t *testing.T) {
 	t.Parallel()
-	for step := range time.Duration(12) {
+	for step := range 12 {
 		scenario(t, options{seed: uint64(step), pace: busy.pace}, func(c *cluster) {
 			c.grow(64 * mib)
-			c.sleep(step * time.Millisecond)
+			c.sleep(time.Duration(step) * time.Millisecond)
 			c.powerOff(c.nodes[0])
 			c.powerOff(c.nodes[1])
 		})

@@ -82,7 +82,7 @@ func (s *server) run(ctx context.Context, control net.Listener, handOffs *net.Un
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer control.Close()
-	defer handOffs.Close()
+	defer func() { _ = handOffs.Close() }()
 	go s.acceptAgents(ctx, control)
 	go s.acceptPeers(ctx, handOffs)
 	ticker := time.NewTicker(Heartbeat)

@@ -241,11 +241,11 @@ type mount struct {
 }
 
 // do waits for the given tenths of the latency, and then calls op with the mutex held.
-func (m mount) do(tenths time.Duration, op func(d *Disk) error) error {
+func (m mount) do(tenths int, op func(d *Disk) error) error {
 	d := m.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if delay := d.latency * tenths / 10; delay > 0 && d.process == m.process {
+	if delay := d.latency * time.Duration(tenths) / 10; delay > 0 && d.process == m.process {
 		d.mu.Unlock()
 		time.Sleep(delay)
 		d.mu.Lock()
@@ -303,7 +303,7 @@ type file struct {
 func (f *file) intact() bool { return f.disk.files[f.name] == f.inode && f.inode.size >= f.size }
 
 // modify is like do, but fails if the file is closed or damaged.
-func (f *file) modify(tenths time.Duration, op func(d *Disk) error) error {
+func (f *file) modify(tenths int, op func(d *Disk) error) error {
 	return f.do(tenths, func(d *Disk) error {
 		switch {
 		case f.closed:
