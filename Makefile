@@ -327,7 +327,7 @@ bench-proxies:
 
 .PHONY: bench
 bench: root build bench-proxies $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit
-	@$(INSTALL) skopeo umoci containerd postgresql-client redis-tools
+	@$(INSTALL) skopeo umoci containerd postgresql-client redis-tools fio
 	$(GO) build -o bin/bench ./agent/agenttest/bench
 	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -crds '$(CRDS)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
 

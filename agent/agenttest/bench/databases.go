@@ -61,7 +61,7 @@ func postgreSQL(megabytes int) *database {
       initContainers:
       - name: own
         image: "postgres:15"
-        command: [chown, postgres, /data]
+        command: [sh, -ec, "date +%s%N; chown postgres /data"]
         securityContext: {runAsUser: 0}
         volumeMounts: [{name: data, mountPath: /data}]
       - name: init
