@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -47,6 +48,9 @@ func mirrorFailover(ctx context.Context, b *bench) error {
 		if err != nil {
 			return err
 		}
+		if err := l.unpackEverywhere("postgres:15"); err != nil {
+			return err
+		}
 		defer func() { acked += len(k.acked) }()
 		for losses := map[string]int{}; ; {
 			kind, victim, err := l.nextVictim(kinds, losses)
@@ -64,6 +68,7 @@ func mirrorFailover(ctx context.Context, b *bench) error {
 			if err != nil {
 				return err
 			}
+			fmt.Fprintf(os.Stderr, "bench: %s: %s: %s s\n", victim, kind.pause.name, number(seconds(out.pause)))
 			lost.values, wrong.values = append(lost.values, float64(len(out.lost))), append(wrong.values, float64(out.inconsistent))
 		}
 	}
@@ -76,6 +81,28 @@ func mirrorFailover(ctx context.Context, b *bench) error {
 		}
 	}
 	return nil
+}
+
+// unpackEverywhere runs an image on each node, so that no pull competes with a measurement. A
+// mirror's node pulls the image by itself, but needs some seconds for that.
+func (l *lab) unpackEverywhere(image string) error {
+	var manifest strings.Builder
+	for _, node := range []string{"n1", "n2", "n3"} {
+		fmt.Fprintf(&manifest, `---
+apiVersion: v1
+kind: Pod
+metadata: {name: pull-%s}
+spec:
+  nodeSelector: {kubernetes.io/hostname: %[1]s}
+  terminationGracePeriodSeconds: 0
+  containers: [{name: main, image: %q, command: [sleep, "600"]}]
+`, node, image)
+	}
+	if err := l.apply(manifest.String(), "--timeout", "3m"); err != nil {
+		return err
+	}
+	_, err := l.command(manifest.String(), "skein", "delete", "-f", "-")
+	return err
 }
 
 // nextVictim waits for a healthy cluster and returns a node whose loss needs more runs. If only the
@@ -140,11 +167,11 @@ func (k *ledger) loseCopy(kind *mirrorLoss, victim string) (*outcome, error) {
 // databaseStart returns the time that the first container of PostgreSQL's Pod has printed. The
 // Pod's status has only whole seconds.
 func (l *lab) databaseStart() (time.Time, error) {
-	pods, err := l.ready()
-	if err != nil || len(pods) != 1 {
-		return time.Time{}, errors.Join(err, fmt.Errorf("%d Pods are ready, want 1", len(pods)))
+	p, err := l.onlyPod()
+	if err != nil {
+		return time.Time{}, err
 	}
-	out, err := l.skein("logs", pods[0].name, "-c", "own")
+	out, err := l.skein("logs", p.name, "-c", "own")
 	if err != nil {
 		return time.Time{}, err
 	}

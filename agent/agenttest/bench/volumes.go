@@ -150,11 +150,22 @@ func (b *bench) measureFailover(ctx context.Context) error {
 
 // owner returns the node that runs the program.
 func (l *lab) owner() (string, error) {
-	pods, err := l.ready()
-	if err != nil || len(pods) != 1 {
-		return "", errors.Join(err, fmt.Errorf("%d Pods are ready, want 1", len(pods)))
-	}
-	return pods[0].node, nil
+	p, err := l.onlyPod()
+	return p.node, err
+}
+
+// onlyPod waits until exactly one Pod is ready, and returns it. After a node failure, a Pod's status
+// can lag behind the Pod.
+func (l *lab) onlyPod() (only pod, err error) {
+	err = l.until("wait for one ready Pod", 30*time.Second, func() (bool, error) {
+		pods, err := l.ready()
+		if err != nil || len(pods) != 1 {
+			return false, errors.Join(err, fmt.Errorf("%d Pods are ready", len(pods)))
+		}
+		only = pods[0]
+		return true, nil
+	})
+	return only, err
 }
 
 // otherNode returns a node other than the given ones, for use as a client.
