@@ -78,6 +78,7 @@ func TestJoinStopsOnPermanentRejection(t *testing.T) {
 func TestReturningNodeFollowsLeaderThatJoinedMeanwhile(t *testing.T) {
 	t.Parallel()
 	inCluster(t, 4, func(c *Cluster) {
+		c.advance(30 * time.Second) // the leader selects three voters
 		away := c.machines[slices.IndexFunc(c.machines, func(m *Machine) bool { return !c.isVoter(m) })]
 		c.awaitHealthy(away)
 		replaced := c.machines[slices.IndexFunc(c.machines, func(m *Machine) bool { return c.isVoter(m) && m != c.leader() })]
@@ -87,9 +88,10 @@ func TestReturningNodeFollowsLeaderThatJoinedMeanwhile(t *testing.T) {
 		newcomer.start(false, []string{seed}, c.token)
 		c.PowerOff(replaced)
 		if !c.eventually(2*time.Minute, "the new node leads", func() string {
-			if c.isVoter(newcomer) {
-				c.transfer(c.t.Context(), newcomer)
+			if !c.isVoter(newcomer) {
+				return "it is not a voter"
 			}
+			c.transfer(c.t.Context(), newcomer)
 			if c.leader() != newcomer {
 				return "another node leads"
 			}
@@ -98,6 +100,11 @@ func TestReturningNodeFollowsLeaderThatJoinedMeanwhile(t *testing.T) {
 			return
 		}
 		c.restore()
-		c.eventually(time.Minute, away.Name+" is ready", func() string { return c.unready(away) })
+		c.eventually(time.Minute, away.Name+" is ready", func() string {
+			if !slices.Contains(c.readyNodes(), away.Name) {
+				return "it is not ready"
+			}
+			return ""
+		})
 	})
 }
