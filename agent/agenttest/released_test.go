@@ -368,7 +368,9 @@ func (r release) testTakeover(t *testing.T, more []string) {
 	r.inCluster(t, func(c *Cluster) {
 		checkUnchanged := func(when string) {
 			got := c.list(kinds...)
-			maps.DeleteFunc(got, func(name string, _ document) bool { return strings.Contains(name, "/system-") }) // built-in classes are not stored
+			maps.DeleteFunc(got, func(name string, _ document) bool { // built-in classes are not stored
+				return strings.Contains(name, "/system-") || name == "StorageClass <nil>/mirrored"
+			})
 			for name := range got {
 				got[name] = desiredState(got[name])
 			}
