@@ -74,6 +74,8 @@ var connectCalls = map[string]call{
 	skeinv1connect.VolumeBackupServiceVerifyBackupProcedure:  {upload: true},
 
 	skeinv1connect.ClusterBackupServiceExportClusterProcedure:       {verb: podAccess},
+	skeinv1connect.ClusterBackupServiceExportClusterBlocksProcedure: {verb: podAccess, upload: true},
+	skeinv1connect.ClusterBackupServiceGetBackupSecretProcedure:     {verb: podAccess},
 	skeinv1connect.ClusterBackupServiceRestoreClusterProcedure:      {upload: true},
 	skeinv1connect.ClusterBackupServiceListBackupSchedulesProcedure: {verb: read},
 

@@ -123,6 +123,7 @@ const (
 //	   Ingress, IngressClass, Router, Site, TLSCertificate and GatewayAddress;
 //	   HorizontalPodAutoscalers with minReplicas 0 or the metric requests_per_second
 //	13 the address ranges of the cluster; enforced Pod Security labels;
+//	   incremental BackupSchedules;
 //	   the annotations skein.dev/kubernetes-rollout and skein.dev/next-images
 const FormatNewest = 13
 

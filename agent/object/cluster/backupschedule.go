@@ -17,6 +17,8 @@ const (
 	KindBackupSchedule = "BackupSchedule"
 	// FormatBackupSchedule is the stored format that introduced BackupSchedules.
 	FormatBackupSchedule = 12
+	// FormatIncrementalBackups is the stored format that introduced BackupScheduleSpec.Incremental.
+	FormatIncrementalBackups = 13
 )
 
 // BackupScheduleKind describes BackupSchedules.
@@ -42,6 +44,8 @@ type BackupScheduleSpec struct {
 	Keep        metav1.Duration `json:"keep"`
 	Endpoint    string          `json:"endpoint,omitempty"`
 	Region      string          `json:"region,omitempty"`
+	// Incremental means that the backups share the data that has not changed.
+	Incremental bool `json:"incremental,omitempty"`
 	// SealedKeys holds the bucket's credentials and the backup key, sealed like a Secret's values.
 	SealedKeys []byte `json:"sealedKeys"`
 }

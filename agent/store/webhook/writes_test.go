@@ -338,7 +338,8 @@ func TestRulesHoldForEveryWayToWrite(t *testing.T) {
 var withoutRow = map[string]string{
 	"they store nothing": `Version ReviewAccess ExplainFields ListCustomKinds Get Watch Describe Explain Await RolloutStatus RolloutHistory Top
 		UsageHistory Status Doctor ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup ListBackups ListImages ListTokens
-		AuditLog SaveSnapshot ExportCluster ListBackupSchedules ListNotifications TestNotificationTarget RemoveRemains`,
+		AuditLog SaveSnapshot ExportCluster ExportClusterBlocks GetBackupSecret ListBackupSchedules
+		ListNotifications TestNotificationTarget RemoveRemains`,
 	"TestWebhooksGuardStreams covers them": "Exec CopyIn CopyOut Attach PortForward",
 	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages InspectImage PutBackupSchedule
 		DeleteBackupSchedule RemoveNotificationTarget RunBackup`,

@@ -169,7 +169,148 @@ func (x *ExportClusterRequest) GetNamespace() string {
 	return ""
 }
 
-// The stream consists of start, then part, chunks and part_end for each part, and finally done.
+type GetBackupSecretRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetBackupSecretRequest) Reset() {
+	*x = GetBackupSecretRequest{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetBackupSecretRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetBackupSecretRequest) ProtoMessage() {}
+
+func (x *GetBackupSecretRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetBackupSecretRequest.ProtoReflect.Descriptor instead.
+func (*GetBackupSecretRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{1}
+}
+
+type GetBackupSecretResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Secret        []byte                 `protobuf:"bytes,1,opt,name=secret,proto3" json:"secret,omitempty"` // constant for the life of the cluster; it decrypts no data
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetBackupSecretResponse) Reset() {
+	*x = GetBackupSecretResponse{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetBackupSecretResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetBackupSecretResponse) ProtoMessage() {}
+
+func (x *GetBackupSecretResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetBackupSecretResponse.ProtoReflect.Descriptor instead.
+func (*GetBackupSecretResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *GetBackupSecretResponse) GetSecret() []byte {
+	if x != nil {
+		return x.Secret
+	}
+	return nil
+}
+
+type ExportClusterBlocksRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`               // set in the first message; empty means the whole cluster
+	BlockKey      []byte                 `protobuf:"bytes,2,opt,name=block_key,json=blockKey,proto3" json:"block_key,omitempty"` // set in the first message; the key of the block IDs
+	Known         []byte                 `protobuf:"bytes,3,opt,name=known,proto3" json:"known,omitempty"`                       // concatenated IDs of blocks that the client has
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportClusterBlocksRequest) Reset() {
+	*x = ExportClusterBlocksRequest{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportClusterBlocksRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportClusterBlocksRequest) ProtoMessage() {}
+
+func (x *ExportClusterBlocksRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportClusterBlocksRequest.ProtoReflect.Descriptor instead.
+func (*ExportClusterBlocksRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ExportClusterBlocksRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ExportClusterBlocksRequest) GetBlockKey() []byte {
+	if x != nil {
+		return x.BlockKey
+	}
+	return nil
+}
+
+func (x *ExportClusterBlocksRequest) GetKnown() []byte {
+	if x != nil {
+		return x.Known
+	}
+	return nil
+}
+
+// The stream consists of start, then part, chunks or blocks, and part_end for each part, and finally
+// done.
 type ExportClusterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Message:
@@ -180,6 +321,7 @@ type ExportClusterResponse struct {
 	//	*ExportClusterResponse_PartEnd
 	//	*ExportClusterResponse_Warning
 	//	*ExportClusterResponse_Done
+	//	*ExportClusterResponse_Blocks
 	Message       isExportClusterResponse_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -187,7 +329,7 @@ type ExportClusterResponse struct {
 
 func (x *ExportClusterResponse) Reset() {
 	*x = ExportClusterResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[1]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -199,7 +341,7 @@ func (x *ExportClusterResponse) String() string {
 func (*ExportClusterResponse) ProtoMessage() {}
 
 func (x *ExportClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[1]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -212,7 +354,7 @@ func (x *ExportClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportClusterResponse.ProtoReflect.Descriptor instead.
 func (*ExportClusterResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{1}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ExportClusterResponse) GetMessage() isExportClusterResponse_Message {
@@ -276,6 +418,15 @@ func (x *ExportClusterResponse) GetDone() bool {
 	return false
 }
 
+func (x *ExportClusterResponse) GetBlocks() *ExportBlocks {
+	if x != nil {
+		if x, ok := x.Message.(*ExportClusterResponse_Blocks); ok {
+			return x.Blocks
+		}
+	}
+	return nil
+}
+
 type isExportClusterResponse_Message interface {
 	isExportClusterResponse_Message()
 }
@@ -304,6 +455,10 @@ type ExportClusterResponse_Done struct {
 	Done bool `protobuf:"varint,6,opt,name=done,proto3,oneof"`
 }
 
+type ExportClusterResponse_Blocks struct {
+	Blocks *ExportBlocks `protobuf:"bytes,7,opt,name=blocks,proto3,oneof"`
+}
+
 func (*ExportClusterResponse_Start) isExportClusterResponse_Message() {}
 
 func (*ExportClusterResponse_Part) isExportClusterResponse_Message() {}
@@ -316,6 +471,78 @@ func (*ExportClusterResponse_Warning) isExportClusterResponse_Message() {}
 
 func (*ExportClusterResponse_Done) isExportClusterResponse_Message() {}
 
+func (*ExportClusterResponse_Blocks) isExportClusterResponse_Message() {}
+
+// ExportBlocks stores blocks, and then appends stored blocks to the current part. A list of blocks
+// has 20 bytes for each: the ID, and the size as a big-endian integer.
+type ExportBlocks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Put           []byte                 `protobuf:"bytes,1,opt,name=put,proto3" json:"put,omitempty"`                // a list of blocks
+	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`              // the contents of those blocks
+	Compressed    bool                   `protobuf:"varint,3,opt,name=compressed,proto3" json:"compressed,omitempty"` // data is compressed with zstd
+	Append        []byte                 `protobuf:"bytes,4,opt,name=append,proto3" json:"append,omitempty"`          // a list of blocks
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportBlocks) Reset() {
+	*x = ExportBlocks{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportBlocks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportBlocks) ProtoMessage() {}
+
+func (x *ExportBlocks) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportBlocks.ProtoReflect.Descriptor instead.
+func (*ExportBlocks) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ExportBlocks) GetPut() []byte {
+	if x != nil {
+		return x.Put
+	}
+	return nil
+}
+
+func (x *ExportBlocks) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *ExportBlocks) GetCompressed() bool {
+	if x != nil {
+		return x.Compressed
+	}
+	return false
+}
+
+func (x *ExportBlocks) GetAppend() []byte {
+	if x != nil {
+		return x.Append
+	}
+	return nil
+}
+
 type ExportStart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -326,7 +553,7 @@ type ExportStart struct {
 
 func (x *ExportStart) Reset() {
 	*x = ExportStart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[2]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -338,7 +565,7 @@ func (x *ExportStart) String() string {
 func (*ExportStart) ProtoMessage() {}
 
 func (x *ExportStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[2]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -351,7 +578,7 @@ func (x *ExportStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStart.ProtoReflect.Descriptor instead.
 func (*ExportStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{2}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ExportStart) GetClusterId() string {
@@ -379,7 +606,7 @@ type ExportPart struct {
 
 func (x *ExportPart) Reset() {
 	*x = ExportPart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[3]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -391,7 +618,7 @@ func (x *ExportPart) String() string {
 func (*ExportPart) ProtoMessage() {}
 
 func (x *ExportPart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[3]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -404,7 +631,7 @@ func (x *ExportPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPart.ProtoReflect.Descriptor instead.
 func (*ExportPart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{3}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ExportPart) GetKind() ExportPartKind {
@@ -430,7 +657,7 @@ func (x *ExportPart) GetSizeHint() int64 {
 
 type ExportPartEnd struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Sha256        []byte                 `protobuf:"bytes,1,opt,name=sha256,proto3" json:"sha256,omitempty"`       // checksum of the part's chunks
+	Sha256        []byte                 `protobuf:"bytes,1,opt,name=sha256,proto3" json:"sha256,omitempty"`       // checksum of the part's chunks, or of its lists of appended blocks
 	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"` // namespace of the claims
 	Claims        []string               `protobuf:"bytes,3,rep,name=claims,proto3" json:"claims,omitempty"`       // claims in a volume archive, the main one first
 	unknownFields protoimpl.UnknownFields
@@ -439,7 +666,7 @@ type ExportPartEnd struct {
 
 func (x *ExportPartEnd) Reset() {
 	*x = ExportPartEnd{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -451,7 +678,7 @@ func (x *ExportPartEnd) String() string {
 func (*ExportPartEnd) ProtoMessage() {}
 
 func (x *ExportPartEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[4]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -464,7 +691,7 @@ func (x *ExportPartEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPartEnd.ProtoReflect.Descriptor instead.
 func (*ExportPartEnd) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{4}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ExportPartEnd) GetSha256() []byte {
@@ -498,7 +725,7 @@ type RestoreClusterRequest struct {
 
 func (x *RestoreClusterRequest) Reset() {
 	*x = RestoreClusterRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -510,7 +737,7 @@ func (x *RestoreClusterRequest) String() string {
 func (*RestoreClusterRequest) ProtoMessage() {}
 
 func (x *RestoreClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[5]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -523,7 +750,7 @@ func (x *RestoreClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterRequest.ProtoReflect.Descriptor instead.
 func (*RestoreClusterRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{5}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RestoreClusterRequest) GetStart() *RestoreClusterStart {
@@ -554,7 +781,7 @@ type RestoreClusterStart struct {
 
 func (x *RestoreClusterStart) Reset() {
 	*x = RestoreClusterStart{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -566,7 +793,7 @@ func (x *RestoreClusterStart) String() string {
 func (*RestoreClusterStart) ProtoMessage() {}
 
 func (x *RestoreClusterStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[6]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -579,7 +806,7 @@ func (x *RestoreClusterStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterStart.ProtoReflect.Descriptor instead.
 func (*RestoreClusterStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{6}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RestoreClusterStart) GetPhase() RestorePhase {
@@ -636,7 +863,7 @@ type RestoreGroup struct {
 
 func (x *RestoreGroup) Reset() {
 	*x = RestoreGroup{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -648,7 +875,7 @@ func (x *RestoreGroup) String() string {
 func (*RestoreGroup) ProtoMessage() {}
 
 func (x *RestoreGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[7]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -661,7 +888,7 @@ func (x *RestoreGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreGroup.ProtoReflect.Descriptor instead.
 func (*RestoreGroup) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{7}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RestoreGroup) GetNamespace() string {
@@ -700,7 +927,7 @@ type RestoreClusterResponse struct {
 
 func (x *RestoreClusterResponse) Reset() {
 	*x = RestoreClusterResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +939,7 @@ func (x *RestoreClusterResponse) String() string {
 func (*RestoreClusterResponse) ProtoMessage() {}
 
 func (x *RestoreClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[8]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +952,7 @@ func (x *RestoreClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreClusterResponse.ProtoReflect.Descriptor instead.
 func (*RestoreClusterResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{8}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RestoreClusterResponse) GetApplied() []*Applied {
@@ -781,7 +1008,7 @@ type UnschedulableWorkload struct {
 
 func (x *UnschedulableWorkload) Reset() {
 	*x = UnschedulableWorkload{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -793,7 +1020,7 @@ func (x *UnschedulableWorkload) String() string {
 func (*UnschedulableWorkload) ProtoMessage() {}
 
 func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[9]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -806,7 +1033,7 @@ func (x *UnschedulableWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnschedulableWorkload.ProtoReflect.Descriptor instead.
 func (*UnschedulableWorkload) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UnschedulableWorkload) GetObject() *ObjectRef {
@@ -843,15 +1070,18 @@ type PutBackupScheduleRequest struct {
 	SessionToken string                 `protobuf:"bytes,9,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
 	// The public half of the backup key, and the private half encrypted with the user's passphrase or
 	// recipients. The cluster can therefore write backups but not decrypt them.
-	Recipient     string `protobuf:"bytes,10,opt,name=recipient,proto3" json:"recipient,omitempty"`
-	EncryptedKey  []byte `protobuf:"bytes,11,opt,name=encrypted_key,json=encryptedKey,proto3" json:"encrypted_key,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Recipient    string `protobuf:"bytes,10,opt,name=recipient,proto3" json:"recipient,omitempty"`
+	EncryptedKey []byte `protobuf:"bytes,11,opt,name=encrypted_key,json=encryptedKey,proto3" json:"encrypted_key,omitempty"`
+	// If set, the backups are incremental. The value identifies the passphrase or the recipients, so
+	// that backups share data only with others that the same key decrypts.
+	KeyFingerprint []byte `protobuf:"bytes,20,opt,name=key_fingerprint,json=keyFingerprint,proto3" json:"key_fingerprint,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PutBackupScheduleRequest) Reset() {
 	*x = PutBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -863,7 +1093,7 @@ func (x *PutBackupScheduleRequest) String() string {
 func (*PutBackupScheduleRequest) ProtoMessage() {}
 
 func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[10]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -876,7 +1106,7 @@ func (x *PutBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PutBackupScheduleRequest) GetDestination() string {
@@ -956,6 +1186,13 @@ func (x *PutBackupScheduleRequest) GetEncryptedKey() []byte {
 	return nil
 }
 
+func (x *PutBackupScheduleRequest) GetKeyFingerprint() []byte {
+	if x != nil {
+		return x.KeyFingerprint
+	}
+	return nil
+}
+
 type PutBackupScheduleResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Schedule      *BackupScheduleInfo    `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
@@ -966,7 +1203,7 @@ type PutBackupScheduleResponse struct {
 
 func (x *PutBackupScheduleResponse) Reset() {
 	*x = PutBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -978,7 +1215,7 @@ func (x *PutBackupScheduleResponse) String() string {
 func (*PutBackupScheduleResponse) ProtoMessage() {}
 
 func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[11]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -991,7 +1228,7 @@ func (x *PutBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*PutBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PutBackupScheduleResponse) GetSchedule() *BackupScheduleInfo {
@@ -1016,7 +1253,7 @@ type ListBackupSchedulesRequest struct {
 
 func (x *ListBackupSchedulesRequest) Reset() {
 	*x = ListBackupSchedulesRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1265,7 @@ func (x *ListBackupSchedulesRequest) String() string {
 func (*ListBackupSchedulesRequest) ProtoMessage() {}
 
 func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[12]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1278,7 @@ func (x *ListBackupSchedulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesRequest.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{16}
 }
 
 type ListBackupSchedulesResponse struct {
@@ -1053,7 +1290,7 @@ type ListBackupSchedulesResponse struct {
 
 func (x *ListBackupSchedulesResponse) Reset() {
 	*x = ListBackupSchedulesResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1065,7 +1302,7 @@ func (x *ListBackupSchedulesResponse) String() string {
 func (*ListBackupSchedulesResponse) ProtoMessage() {}
 
 func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[13]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1078,7 +1315,7 @@ func (x *ListBackupSchedulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBackupSchedulesResponse.ProtoReflect.Descriptor instead.
 func (*ListBackupSchedulesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListBackupSchedulesResponse) GetSchedules() []*BackupScheduleInfo {
@@ -1100,13 +1337,14 @@ type BackupScheduleInfo struct {
 	NextUnix        int64                  `protobuf:"varint,8,opt,name=next_unix,json=nextUnix,proto3" json:"next_unix,omitempty"` // when the next backup is due
 	Error           string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`                        // error from the last attempt
 	Overdue         bool                   `protobuf:"varint,10,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	Incremental     bool                   `protobuf:"varint,20,opt,name=incremental,proto3" json:"incremental,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *BackupScheduleInfo) Reset() {
 	*x = BackupScheduleInfo{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1118,7 +1356,7 @@ func (x *BackupScheduleInfo) String() string {
 func (*BackupScheduleInfo) ProtoMessage() {}
 
 func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[14]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1131,7 +1369,7 @@ func (x *BackupScheduleInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupScheduleInfo.ProtoReflect.Descriptor instead.
 func (*BackupScheduleInfo) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *BackupScheduleInfo) GetName() string {
@@ -1204,6 +1442,13 @@ func (x *BackupScheduleInfo) GetOverdue() bool {
 	return false
 }
 
+func (x *BackupScheduleInfo) GetIncremental() bool {
+	if x != nil {
+		return x.Incremental
+	}
+	return false
+}
+
 type DeleteBackupScheduleRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1213,7 +1458,7 @@ type DeleteBackupScheduleRequest struct {
 
 func (x *DeleteBackupScheduleRequest) Reset() {
 	*x = DeleteBackupScheduleRequest{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1225,7 +1470,7 @@ func (x *DeleteBackupScheduleRequest) String() string {
 func (*DeleteBackupScheduleRequest) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[15]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1238,7 +1483,7 @@ func (x *DeleteBackupScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleRequest.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DeleteBackupScheduleRequest) GetName() string {
@@ -1256,7 +1501,7 @@ type DeleteBackupScheduleResponse struct {
 
 func (x *DeleteBackupScheduleResponse) Reset() {
 	*x = DeleteBackupScheduleResponse{}
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1268,7 +1513,7 @@ func (x *DeleteBackupScheduleResponse) String() string {
 func (*DeleteBackupScheduleResponse) ProtoMessage() {}
 
 func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_clusterbackup_proto_msgTypes[16]
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1281,7 +1526,7 @@ func (x *DeleteBackupScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteBackupScheduleResponse.ProtoReflect.Descriptor instead.
 func (*DeleteBackupScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
 }
 
 var File_skein_v1_clusterbackup_proto protoreflect.FileDescriptor
@@ -1290,15 +1535,30 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\n" +
 	"\x1cskein/v1/clusterbackup.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\"4\n" +
 	"\x14ExportClusterRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xfd\x01\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\x18\n" +
+	"\x16GetBackupSecretRequest\"1\n" +
+	"\x17GetBackupSecretResponse\x12\x16\n" +
+	"\x06secret\x18\x01 \x01(\fR\x06secret\"m\n" +
+	"\x1aExportClusterBlocksRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x1b\n" +
+	"\tblock_key\x18\x02 \x01(\fR\bblockKey\x12\x14\n" +
+	"\x05known\x18\x03 \x01(\fR\x05known\"\xaf\x02\n" +
 	"\x15ExportClusterResponse\x12-\n" +
 	"\x05start\x18\x01 \x01(\v2\x15.skein.v1.ExportStartH\x00R\x05start\x12*\n" +
 	"\x04part\x18\x02 \x01(\v2\x14.skein.v1.ExportPartH\x00R\x04part\x12\x16\n" +
 	"\x05chunk\x18\x03 \x01(\fH\x00R\x05chunk\x124\n" +
 	"\bpart_end\x18\x04 \x01(\v2\x17.skein.v1.ExportPartEndH\x00R\apartEnd\x12\x1a\n" +
 	"\awarning\x18\x05 \x01(\tH\x00R\awarning\x12\x14\n" +
-	"\x04done\x18\x06 \x01(\bH\x00R\x04doneB\t\n" +
-	"\amessage\"F\n" +
+	"\x04done\x18\x06 \x01(\bH\x00R\x04done\x120\n" +
+	"\x06blocks\x18\a \x01(\v2\x16.skein.v1.ExportBlocksH\x00R\x06blocksB\t\n" +
+	"\amessage\"l\n" +
+	"\fExportBlocks\x12\x10\n" +
+	"\x03put\x18\x01 \x01(\fR\x03put\x12\x12\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\x12\x1e\n" +
+	"\n" +
+	"compressed\x18\x03 \x01(\bR\n" +
+	"compressed\x12\x16\n" +
+	"\x06append\x18\x04 \x01(\fR\x06append\"F\n" +
 	"\vExportStart\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -1336,7 +1596,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x15UnschedulableWorkload\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
-	"\x04hint\x18\x03 \x01(\tR\x04hint\"\xf3\x02\n" +
+	"\x04hint\x18\x03 \x01(\tR\x04hint\"\x9c\x03\n" +
 	"\x18PutBackupScheduleRequest\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1a\n" +
@@ -1351,13 +1611,14 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\rsession_token\x18\t \x01(\tR\fsessionToken\x12\x1c\n" +
 	"\trecipient\x18\n" +
 	" \x01(\tR\trecipient\x12#\n" +
-	"\rencrypted_key\x18\v \x01(\fR\fencryptedKey\"q\n" +
+	"\rencrypted_key\x18\v \x01(\fR\fencryptedKey\x12'\n" +
+	"\x0fkey_fingerprint\x18\x14 \x01(\fR\x0ekeyFingerprint\"q\n" +
 	"\x19PutBackupScheduleResponse\x128\n" +
 	"\bschedule\x18\x01 \x01(\v2\x1c.skein.v1.BackupScheduleInfoR\bschedule\x12\x1a\n" +
 	"\breplaced\x18\x02 \x01(\bR\breplaced\"\x1c\n" +
 	"\x1aListBackupSchedulesRequest\"Y\n" +
 	"\x1bListBackupSchedulesResponse\x12:\n" +
-	"\tschedules\x18\x01 \x03(\v2\x1c.skein.v1.BackupScheduleInfoR\tschedules\"\xc1\x02\n" +
+	"\tschedules\x18\x01 \x03(\v2\x1c.skein.v1.BackupScheduleInfoR\tschedules\"\xe3\x02\n" +
 	"\x12BackupScheduleInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x1c\n" +
@@ -1370,7 +1631,8 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\tnext_unix\x18\b \x01(\x03R\bnextUnix\x12\x14\n" +
 	"\x05error\x18\t \x01(\tR\x05error\x12\x18\n" +
 	"\aoverdue\x18\n" +
-	" \x01(\bR\aoverdue\"1\n" +
+	" \x01(\bR\aoverdue\x12 \n" +
+	"\vincremental\x18\x14 \x01(\bR\vincremental\"1\n" +
 	"\x1bDeleteBackupScheduleRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x1e\n" +
 	"\x1cDeleteBackupScheduleResponse*\x8a\x01\n" +
@@ -1383,9 +1645,11 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x19RESTORE_PHASE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12RESTORE_PHASE_PLAN\x10\x01\x12\x19\n" +
 	"\x15RESTORE_PHASE_PREPARE\x10\x02\x12\x1b\n" +
-	"\x17RESTORE_PHASE_WORKLOADS\x10\x032\xea\x03\n" +
+	"\x17RESTORE_PHASE_WORKLOADS\x10\x032\xa4\x05\n" +
 	"\x14ClusterBackupService\x12R\n" +
-	"\rExportCluster\x12\x1e.skein.v1.ExportClusterRequest\x1a\x1f.skein.v1.ExportClusterResponse0\x01\x12U\n" +
+	"\rExportCluster\x12\x1e.skein.v1.ExportClusterRequest\x1a\x1f.skein.v1.ExportClusterResponse0\x01\x12V\n" +
+	"\x0fGetBackupSecret\x12 .skein.v1.GetBackupSecretRequest\x1a!.skein.v1.GetBackupSecretResponse\x12`\n" +
+	"\x13ExportClusterBlocks\x12$.skein.v1.ExportClusterBlocksRequest\x1a\x1f.skein.v1.ExportClusterResponse(\x010\x01\x12U\n" +
 	"\x0eRestoreCluster\x12\x1f.skein.v1.RestoreClusterRequest\x1a .skein.v1.RestoreClusterResponse(\x01\x12\\\n" +
 	"\x11PutBackupSchedule\x12\".skein.v1.PutBackupScheduleRequest\x1a#.skein.v1.PutBackupScheduleResponse\x12b\n" +
 	"\x13ListBackupSchedules\x12$.skein.v1.ListBackupSchedulesRequest\x1a%.skein.v1.ListBackupSchedulesResponse\x12e\n" +
@@ -1405,60 +1669,69 @@ func file_skein_v1_clusterbackup_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_clusterbackup_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(ExportPartKind)(0),                  // 0: skein.v1.ExportPartKind
 	(RestorePhase)(0),                    // 1: skein.v1.RestorePhase
 	(*ExportClusterRequest)(nil),         // 2: skein.v1.ExportClusterRequest
-	(*ExportClusterResponse)(nil),        // 3: skein.v1.ExportClusterResponse
-	(*ExportStart)(nil),                  // 4: skein.v1.ExportStart
-	(*ExportPart)(nil),                   // 5: skein.v1.ExportPart
-	(*ExportPartEnd)(nil),                // 6: skein.v1.ExportPartEnd
-	(*RestoreClusterRequest)(nil),        // 7: skein.v1.RestoreClusterRequest
-	(*RestoreClusterStart)(nil),          // 8: skein.v1.RestoreClusterStart
-	(*RestoreGroup)(nil),                 // 9: skein.v1.RestoreGroup
-	(*RestoreClusterResponse)(nil),       // 10: skein.v1.RestoreClusterResponse
-	(*UnschedulableWorkload)(nil),        // 11: skein.v1.UnschedulableWorkload
-	(*PutBackupScheduleRequest)(nil),     // 12: skein.v1.PutBackupScheduleRequest
-	(*PutBackupScheduleResponse)(nil),    // 13: skein.v1.PutBackupScheduleResponse
-	(*ListBackupSchedulesRequest)(nil),   // 14: skein.v1.ListBackupSchedulesRequest
-	(*ListBackupSchedulesResponse)(nil),  // 15: skein.v1.ListBackupSchedulesResponse
-	(*BackupScheduleInfo)(nil),           // 16: skein.v1.BackupScheduleInfo
-	(*DeleteBackupScheduleRequest)(nil),  // 17: skein.v1.DeleteBackupScheduleRequest
-	(*DeleteBackupScheduleResponse)(nil), // 18: skein.v1.DeleteBackupScheduleResponse
-	(*Applied)(nil),                      // 19: skein.v1.Applied
-	(*ObjectRef)(nil),                    // 20: skein.v1.ObjectRef
+	(*GetBackupSecretRequest)(nil),       // 3: skein.v1.GetBackupSecretRequest
+	(*GetBackupSecretResponse)(nil),      // 4: skein.v1.GetBackupSecretResponse
+	(*ExportClusterBlocksRequest)(nil),   // 5: skein.v1.ExportClusterBlocksRequest
+	(*ExportClusterResponse)(nil),        // 6: skein.v1.ExportClusterResponse
+	(*ExportBlocks)(nil),                 // 7: skein.v1.ExportBlocks
+	(*ExportStart)(nil),                  // 8: skein.v1.ExportStart
+	(*ExportPart)(nil),                   // 9: skein.v1.ExportPart
+	(*ExportPartEnd)(nil),                // 10: skein.v1.ExportPartEnd
+	(*RestoreClusterRequest)(nil),        // 11: skein.v1.RestoreClusterRequest
+	(*RestoreClusterStart)(nil),          // 12: skein.v1.RestoreClusterStart
+	(*RestoreGroup)(nil),                 // 13: skein.v1.RestoreGroup
+	(*RestoreClusterResponse)(nil),       // 14: skein.v1.RestoreClusterResponse
+	(*UnschedulableWorkload)(nil),        // 15: skein.v1.UnschedulableWorkload
+	(*PutBackupScheduleRequest)(nil),     // 16: skein.v1.PutBackupScheduleRequest
+	(*PutBackupScheduleResponse)(nil),    // 17: skein.v1.PutBackupScheduleResponse
+	(*ListBackupSchedulesRequest)(nil),   // 18: skein.v1.ListBackupSchedulesRequest
+	(*ListBackupSchedulesResponse)(nil),  // 19: skein.v1.ListBackupSchedulesResponse
+	(*BackupScheduleInfo)(nil),           // 20: skein.v1.BackupScheduleInfo
+	(*DeleteBackupScheduleRequest)(nil),  // 21: skein.v1.DeleteBackupScheduleRequest
+	(*DeleteBackupScheduleResponse)(nil), // 22: skein.v1.DeleteBackupScheduleResponse
+	(*Applied)(nil),                      // 23: skein.v1.Applied
+	(*ObjectRef)(nil),                    // 24: skein.v1.ObjectRef
 }
 var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
-	4,  // 0: skein.v1.ExportClusterResponse.start:type_name -> skein.v1.ExportStart
-	5,  // 1: skein.v1.ExportClusterResponse.part:type_name -> skein.v1.ExportPart
-	6,  // 2: skein.v1.ExportClusterResponse.part_end:type_name -> skein.v1.ExportPartEnd
-	0,  // 3: skein.v1.ExportPart.kind:type_name -> skein.v1.ExportPartKind
-	8,  // 4: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
-	1,  // 5: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
-	9,  // 6: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
-	19, // 7: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
-	9,  // 8: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
-	9,  // 9: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
-	11, // 10: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
-	20, // 11: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
-	16, // 12: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
-	16, // 13: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
-	2,  // 14: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
-	7,  // 15: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
-	12, // 16: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
-	14, // 17: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
-	17, // 18: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
-	3,  // 19: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
-	10, // 20: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
-	13, // 21: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
-	15, // 22: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
-	18, // 23: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
-	19, // [19:24] is the sub-list for method output_type
-	14, // [14:19] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	8,  // 0: skein.v1.ExportClusterResponse.start:type_name -> skein.v1.ExportStart
+	9,  // 1: skein.v1.ExportClusterResponse.part:type_name -> skein.v1.ExportPart
+	10, // 2: skein.v1.ExportClusterResponse.part_end:type_name -> skein.v1.ExportPartEnd
+	7,  // 3: skein.v1.ExportClusterResponse.blocks:type_name -> skein.v1.ExportBlocks
+	0,  // 4: skein.v1.ExportPart.kind:type_name -> skein.v1.ExportPartKind
+	12, // 5: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
+	1,  // 6: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
+	13, // 7: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
+	23, // 8: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
+	13, // 9: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
+	13, // 10: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
+	15, // 11: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
+	24, // 12: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
+	20, // 13: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
+	20, // 14: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
+	2,  // 15: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
+	3,  // 16: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
+	5,  // 17: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
+	11, // 18: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
+	16, // 19: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
+	18, // 20: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
+	21, // 21: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
+	6,  // 22: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
+	4,  // 23: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
+	6,  // 24: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
+	14, // 25: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
+	17, // 26: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
+	19, // 27: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
+	22, // 28: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
+	22, // [22:29] is the sub-list for method output_type
+	15, // [15:22] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_clusterbackup_proto_init() }
@@ -1467,13 +1740,14 @@ func file_skein_v1_clusterbackup_proto_init() {
 		return
 	}
 	file_skein_v1_cluster_proto_init()
-	file_skein_v1_clusterbackup_proto_msgTypes[1].OneofWrappers = []any{
+	file_skein_v1_clusterbackup_proto_msgTypes[4].OneofWrappers = []any{
 		(*ExportClusterResponse_Start)(nil),
 		(*ExportClusterResponse_Part)(nil),
 		(*ExportClusterResponse_Chunk)(nil),
 		(*ExportClusterResponse_PartEnd)(nil),
 		(*ExportClusterResponse_Warning)(nil),
 		(*ExportClusterResponse_Done)(nil),
+		(*ExportClusterResponse_Blocks)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1481,7 +1755,7 @@ func file_skein_v1_clusterbackup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_clusterbackup_proto_rawDesc), len(file_skein_v1_clusterbackup_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   17,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,6 +27,12 @@ const (
 	// ClusterBackupServiceExportClusterProcedure is the procedure name of the ClusterBackupService's
 	// ExportCluster RPC.
 	ClusterBackupServiceExportClusterProcedure = "/skein.v1.ClusterBackupService/ExportCluster"
+	// ClusterBackupServiceGetBackupSecretProcedure is the procedure name of the ClusterBackupService's
+	// GetBackupSecret RPC.
+	ClusterBackupServiceGetBackupSecretProcedure = "/skein.v1.ClusterBackupService/GetBackupSecret"
+	// ClusterBackupServiceExportClusterBlocksProcedure is the procedure name of the
+	// ClusterBackupService's ExportClusterBlocks RPC.
+	ClusterBackupServiceExportClusterBlocksProcedure = "/skein.v1.ClusterBackupService/ExportClusterBlocks"
 	// ClusterBackupServiceRestoreClusterProcedure is the procedure name of the ClusterBackupService's
 	// RestoreCluster RPC.
 	ClusterBackupServiceRestoreClusterProcedure = "/skein.v1.ClusterBackupService/RestoreCluster"
@@ -47,6 +53,20 @@ var (
 			StreamType: connect.StreamTypeServer,
 			Schema:     v1.File_skein_v1_clusterbackup_proto.Services().ByName("ClusterBackupService").Methods().ByName("ExportCluster"),
 			Procedure:  ClusterBackupServiceExportClusterProcedure,
+		}
+	})
+	clusterBackupServiceGetBackupSecretSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_clusterbackup_proto.Services().ByName("ClusterBackupService").Methods().ByName("GetBackupSecret"),
+			Procedure:  ClusterBackupServiceGetBackupSecretProcedure,
+		}
+	})
+	clusterBackupServiceExportClusterBlocksSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeBidi,
+			Schema:     v1.File_skein_v1_clusterbackup_proto.Services().ByName("ClusterBackupService").Methods().ByName("ExportClusterBlocks"),
+			Procedure:  ClusterBackupServiceExportClusterBlocksProcedure,
 		}
 	})
 	clusterBackupServiceRestoreClusterSpec = sync.OnceValue(func() connect.Spec {
@@ -83,6 +103,11 @@ var (
 type ClusterBackupServiceClient interface {
 	// ExportCluster streams the objects, the pushed images and the volumes, one part at a time.
 	ExportCluster(context.Context, *v1.ExportClusterRequest) (ClusterBackupServiceExportClusterClientStream, error)
+	// GetBackupSecret returns the secret from which the keys of incremental backups are derived.
+	GetBackupSecret(context.Context, *v1.GetBackupSecretRequest) (*v1.GetBackupSecretResponse, error)
+	// ExportClusterBlocks is like ExportCluster, but sends images and volumes as blocks, and omits
+	// the data of the blocks that the client has. It starts when the client has closed its stream.
+	ExportClusterBlocks(context.Context) (ClusterBackupServiceExportClusterBlocksClientStream, error)
 	// RestoreCluster runs one phase of a restore. The requests carry the objects of the backup.
 	RestoreCluster(context.Context) (ClusterBackupServiceRestoreClusterClientStream, error)
 	// PutBackupSchedule creates or replaces the schedule for a destination and namespace.
@@ -116,6 +141,43 @@ func (s ClusterBackupServiceExportClusterClientStream) Receive() (*v1.ExportClus
 // Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
 // stream abandoned before io.EOF.
 func (s ClusterBackupServiceExportClusterClientStream) Close() error {
+	return s.stream.Close()
+}
+
+// ClusterBackupServiceExportClusterBlocksClientStream is the client stream for the
+// ClusterBackupService's ExportClusterBlocks RPC.
+type ClusterBackupServiceExportClusterBlocksClientStream struct {
+	stream connect.ClientStream
+}
+
+// SendHeaders opens the stream and flushes the request headers without a message. The first Send or
+// Receive does this implicitly.
+func (s ClusterBackupServiceExportClusterBlocksClientStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a request message to the server.
+func (s ClusterBackupServiceExportClusterBlocksClientStream) Send(req *v1.ExportClusterBlocksRequest) error {
+	return s.stream.Send(req)
+}
+
+// CloseSend closes the request side of the stream.
+func (s ClusterBackupServiceExportClusterBlocksClientStream) CloseSend() error {
+	return s.stream.CloseSend()
+}
+
+// Receive returns the next response message from the server.
+func (s ClusterBackupServiceExportClusterBlocksClientStream) Receive() (*v1.ExportClusterResponse, error) {
+	var res v1.ExportClusterResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s ClusterBackupServiceExportClusterBlocksClientStream) Close() error {
 	return s.stream.Close()
 }
 
@@ -153,6 +215,11 @@ func (s ClusterBackupServiceRestoreClusterClientStream) CloseAndReceive() (*v1.R
 type ClusterBackupServiceHandler interface {
 	// ExportCluster streams the objects, the pushed images and the volumes, one part at a time.
 	ExportCluster(context.Context, *v1.ExportClusterRequest, ClusterBackupServiceExportClusterServerStream) error
+	// GetBackupSecret returns the secret from which the keys of incremental backups are derived.
+	GetBackupSecret(context.Context, *v1.GetBackupSecretRequest) (*v1.GetBackupSecretResponse, error)
+	// ExportClusterBlocks is like ExportCluster, but sends images and volumes as blocks, and omits
+	// the data of the blocks that the client has. It starts when the client has closed its stream.
+	ExportClusterBlocks(context.Context, ClusterBackupServiceExportClusterBlocksServerStream) error
 	// RestoreCluster runs one phase of a restore. The requests carry the objects of the backup.
 	RestoreCluster(context.Context, ClusterBackupServiceRestoreClusterServerStream) (*v1.RestoreClusterResponse, error)
 	// PutBackupSchedule creates or replaces the schedule for a destination and namespace.
@@ -168,6 +235,8 @@ func RegisterClusterBackupServiceHandler(server *connect.Server, svc ClusterBack
 	adapter := clusterBackupServiceHandler{svc: svc}
 	server.Register(
 		connect.Method{Spec: clusterBackupServiceExportClusterSpec(), Handler: adapter.exportCluster},
+		connect.Method{Spec: clusterBackupServiceGetBackupSecretSpec(), Handler: adapter.getBackupSecret},
+		connect.Method{Spec: clusterBackupServiceExportClusterBlocksSpec(), Handler: adapter.exportClusterBlocks},
 		connect.Method{Spec: clusterBackupServiceRestoreClusterSpec(), Handler: adapter.restoreCluster},
 		connect.Method{Spec: clusterBackupServicePutBackupScheduleSpec(), Handler: adapter.putBackupSchedule},
 		connect.Method{Spec: clusterBackupServiceListBackupSchedulesSpec(), Handler: adapter.listBackupSchedules},
@@ -191,6 +260,31 @@ func (s ClusterBackupServiceExportClusterServerStream) Send(res *v1.ExportCluste
 	return s.stream.Send(res)
 }
 
+// ClusterBackupServiceExportClusterBlocksServerStream is the server stream for the
+// ClusterBackupService's ExportClusterBlocks RPC.
+type ClusterBackupServiceExportClusterBlocksServerStream struct {
+	stream connect.ServerStream
+}
+
+// Receive returns the next request message from the client.
+func (s ClusterBackupServiceExportClusterBlocksServerStream) Receive() (*v1.ExportClusterBlocksRequest, error) {
+	var req v1.ExportClusterBlocksRequest
+	if err := s.stream.Receive(&req); err != nil {
+		return nil, err
+	}
+	return &req, nil
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s ClusterBackupServiceExportClusterBlocksServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s ClusterBackupServiceExportClusterBlocksServerStream) Send(res *v1.ExportClusterResponse) error {
+	return s.stream.Send(res)
+}
+
 // ClusterBackupServiceRestoreClusterServerStream is the server stream for the
 // ClusterBackupService's RestoreCluster RPC.
 type ClusterBackupServiceRestoreClusterServerStream struct {
@@ -211,6 +305,14 @@ type UnimplementedClusterBackupServiceHandler struct{}
 
 func (UnimplementedClusterBackupServiceHandler) ExportCluster(context.Context, *v1.ExportClusterRequest, ClusterBackupServiceExportClusterServerStream) error {
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.ExportCluster is not implemented")
+}
+
+func (UnimplementedClusterBackupServiceHandler) GetBackupSecret(context.Context, *v1.GetBackupSecretRequest) (*v1.GetBackupSecretResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.GetBackupSecret is not implemented")
+}
+
+func (UnimplementedClusterBackupServiceHandler) ExportClusterBlocks(context.Context, ClusterBackupServiceExportClusterBlocksServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.ExportClusterBlocks is not implemented")
 }
 
 func (UnimplementedClusterBackupServiceHandler) RestoreCluster(context.Context, ClusterBackupServiceRestoreClusterServerStream) (*v1.RestoreClusterResponse, error) {
@@ -239,6 +341,22 @@ func (c *clusterBackupServiceClient) ExportCluster(ctx context.Context, req *v1.
 		return ClusterBackupServiceExportClusterClientStream{}, err
 	}
 	return ClusterBackupServiceExportClusterClientStream{stream: stream}, nil
+}
+
+func (c *clusterBackupServiceClient) GetBackupSecret(ctx context.Context, req *v1.GetBackupSecretRequest) (*v1.GetBackupSecretResponse, error) {
+	var res v1.GetBackupSecretResponse
+	if err := c.client.CallUnary(ctx, clusterBackupServiceGetBackupSecretSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterBackupServiceClient) ExportClusterBlocks(ctx context.Context) (ClusterBackupServiceExportClusterBlocksClientStream, error) {
+	stream, err := c.client.CallClientStream(ctx, clusterBackupServiceExportClusterBlocksSpec())
+	if err != nil {
+		return ClusterBackupServiceExportClusterBlocksClientStream{}, err
+	}
+	return ClusterBackupServiceExportClusterBlocksClientStream{stream: stream}, nil
 }
 
 func (c *clusterBackupServiceClient) RestoreCluster(ctx context.Context) (ClusterBackupServiceRestoreClusterClientStream, error) {
@@ -281,6 +399,22 @@ func (h clusterBackupServiceHandler) exportCluster(ctx context.Context, _ connec
 		return err
 	}
 	return h.svc.ExportCluster(ctx, &req, ClusterBackupServiceExportClusterServerStream{stream: stream})
+}
+
+func (h clusterBackupServiceHandler) getBackupSecret(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.GetBackupSecretRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.GetBackupSecret(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterBackupServiceHandler) exportClusterBlocks(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	return h.svc.ExportClusterBlocks(ctx, ClusterBackupServiceExportClusterBlocksServerStream{stream: stream})
 }
 
 func (h clusterBackupServiceHandler) restoreCluster(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
