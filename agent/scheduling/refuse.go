@@ -136,7 +136,9 @@ func (v *View) staticFiltersExceptLabels(n *node, s *Shape) filterSet {
 	if n.Cordoned && (n.Drained && !s.staysWithNode() || !s.tolerates(TaintUnschedulable)) {
 		failed |= 1 << Cordoned
 	}
-	if (n.Unfit || n.Slow && v.slow <= v.healthy) && !s.tolerates("node.kubernetes.io/disk-pressure", "node.kubernetes.io/memory-pressure", "node.kubernetes.io/pid-pressure") {
+	// A Pod whose data is on a full disk can run nowhere else, and the user needs it to delete data.
+	unfit := n.Unfit && !(n.Full && v.anchored(n, s))
+	if (unfit || n.Slow && v.slow <= v.healthy) && !s.tolerates("node.kubernetes.io/disk-pressure", "node.kubernetes.io/memory-pressure", "node.kubernetes.io/pid-pressure") {
 		failed |= 1 << Unfit
 	}
 	if n.Leaving {

@@ -24,6 +24,7 @@ type Node struct {
 	Drained  bool     // cordoned, and its Pods are being evicted
 	Unfit    bool     // under resource pressure, or failing
 	Problem  string   // why it is Unfit, such as "its disk is full"
+	Full     bool     // Unfit only because its disk is full
 	Slow     bool     // slow disk; the node gets Pods only while slow nodes outnumber healthy ones
 	Leaving  bool     // about to shut down
 	Users    bool     // supports user namespaces

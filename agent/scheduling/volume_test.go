@@ -46,6 +46,25 @@ func TestPodFollowsClaimData(t *testing.T) {
 	place("0/2 nodes fit: 2 blocked by an unavailable claim*")
 }
 
+func TestFullNodeRunsPodsWhoseDataItHas(t *testing.T) {
+	for name, tt := range map[string]struct {
+		full  bool
+		claim Claim
+		want  string
+	}{
+		"data on the full disk": {full: true, claim: Claim{Node: "n1"}, want: "n1"},
+		"new volume":            {full: true},
+		"another problem":       {claim: Claim{Node: "n1"}},
+	} {
+		v := NewView()
+		v.PutNode(Node{Name: "n1", CPU: 1000, Memory: 1 << 30, Disk: 1 << 30, Pods: 10, Ready: true, Unfit: true, Full: tt.full})
+		v.PutClaim("default/data", tt.claim)
+		if c := Choose(v, []Pod{{Key: "default/db", Shape: &Shape{Claims: []string{"default/data"}}}})[0]; c.Node != tt.want {
+			t.Errorf("%s: Choose() = %q (%v), want %q", name, c.Node, c.Refused, tt.want)
+		}
+	}
+}
+
 func TestClaimInUseHint(t *testing.T) {
 	v := NewView()
 	v.PutNode(Node{Name: "n1", CPU: 1000, Memory: 1 << 30, Pods: 10, Ready: true})
