@@ -63,7 +63,7 @@ func savedClaim(claim *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeCla
 	// Other programs' annotations, such as kubectl's last-applied configuration, only describe the
 	// original claim.
 	maps.DeleteFunc(annotations, func(k, _ string) bool {
-		return !strings.HasPrefix(k, annotationPrefix) || IsClusterAnnotation(k) && k != AnnotationApplied
+		return !strings.HasPrefix(k, annotationPrefix) && k != storage.AnnotationShared || IsClusterAnnotation(k) && k != AnnotationApplied
 	})
 	size := 0
 	for _, set := range []map[string]string{labels, annotations} {

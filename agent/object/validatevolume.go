@@ -11,7 +11,7 @@ import (
 )
 
 // claimSettings are the storage.VolumeSettings that apply to claims. The rest apply to Pods.
-var claimSettings = []string{storage.AnnotationCopies, storage.AnnotationOnNodeLoss}
+var claimSettings = []string{storage.AnnotationCopies, storage.AnnotationOnNodeLoss, storage.AnnotationSyncInterval}
 
 // validateVolumeSettings rejects volume settings on an object or Pod template where they have no
 // effect, with a hint on where they belong.
@@ -43,6 +43,11 @@ func rejectBackupSettings(p *schema.Problems, annotations map[string]string, pat
 // volumeSettingsFormat returns the lowest stored format that supports the volume settings in the
 // annotation sets, and the setting that requires it. It returns 0 if there are none.
 func volumeSettingsFormat(sets ...map[string]string) (format uint32, cause string) {
+	for _, set := range sets {
+		if _, ok := set[storage.AnnotationSyncInterval]; ok {
+			return storage.FormatSyncInterval, "the annotation " + storage.AnnotationSyncInterval
+		}
+	}
 	for _, set := range sets {
 		if text := set[backup.AnnotationSchedule]; backup.UsesExtendedSyntax(text) {
 			return backup.FormatExtendedSyntax, fmt.Sprintf("the backup schedule %q", text)

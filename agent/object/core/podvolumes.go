@@ -66,6 +66,9 @@ type PodVolume struct {
 	// Leased makes the Pod run under a lease, because the volume may fail over to its replica if
 	// the node is lost.
 	Leased bool `json:"leased,omitempty"`
+	// Late is true if Leased was set after the Pod was scheduled. The Pod may then be running
+	// without a lease until its node sets the condition PodLeased.
+	Late bool `json:"late,omitempty"`
 	// Mirrored is true for a mirrored volume. The Pod then runs under the leases of its mirrors.
 	Mirrored bool `json:"mirrored,omitempty"`
 	// Manual locates the data of a manually created volume. It is nil for volumes that skein
@@ -108,6 +111,25 @@ func (volumes PodVolumes) Any(match func(PodVolume) bool) bool {
 // HasLeasedVolume reports whether annotations belong to a Pod that has a leased volume.
 func HasLeasedVolume(annotations map[string]string) bool {
 	return PodVolumesOf(annotations).Any(func(v PodVolume) bool { return v.Leased })
+}
+
+// FormatLateLease is the first stored format in which a running Pod can be put under a lease. An
+// older leader would ignore PodVolume.Late, and rely on a lease that may not exist.
+const FormatLateLease = 13
+
+// PodLeased is the condition with which a node confirms that it enforces a lease that was requested
+// after the Pod was scheduled.
+const PodLeased corev1.PodConditionType = "skein.dev/Leased"
+
+// HasLateLease reports whether annotations belong to a Pod that was scheduled without a leased
+// volume, and has one now.
+func HasLateLease(annotations map[string]string) bool {
+	return PodVolumesOf(annotations).Any(func(v PodVolume) bool { return v.Late })
+}
+
+// Fenced reports whether a Pod has a leased volume, and is certain to stop when its lease expires.
+func Fenced(p *corev1.Pod) bool {
+	return HasLeasedVolume(p.Annotations) && (!HasLateLease(p.Annotations) || PodCondition(p, PodLeased).Status == corev1.ConditionTrue)
 }
 
 // SetPodVolumes stores a Pod's volumes.

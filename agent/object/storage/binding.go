@@ -162,7 +162,8 @@ func Mismatch(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim, class
 		return fmt.Sprintf("has a capacity of %s, less than %s", capacity.String(), size.String())
 	}
 	for _, mode := range c.Spec.AccessModes {
-		if !slices.Contains(v.Spec.AccessModes, mode) {
+		// A managed volume keeps the mode that its claim had at first.
+		if !slices.Contains(v.Spec.AccessModes, mode) && !(IsManaged(v) && singleNodeWriter(&c.Spec)) {
 			return "does not support " + string(mode)
 		}
 	}

@@ -1,8 +1,6 @@
 package storage
 
 import (
-	"slices"
-
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/object/kind"
@@ -72,12 +70,16 @@ func immutableClaim(next, old *corev1.PersistentVolumeClaim, p *schema.Problems)
 		if f.name == "volumeName" && oldSpec.VolumeName == "" {
 			continue // the claim is being bound
 		}
-		if f.name == "accessModes" && slices.Equal(oldSpec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOncePod}) &&
-			slices.Equal(nextSpec.AccessModes, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}) {
-			continue // the node can share the directory between Pods
+		if f.name == "accessModes" && singleNodeWriter(oldSpec) && singleNodeWriter(nextSpec) {
+			continue // only the scheduler distinguishes the two; package store checks the current users
 		}
 		if !schema.SameJSON(f.nextSpec, f.oldSpec) {
 			p.Hint("spec."+f.name, hint, "cannot be changed on an existing claim")
 		}
 	}
+}
+
+// singleNodeWriter reports whether a claim's only access mode is ReadWriteOnce or ReadWriteOncePod.
+func singleNodeWriter(s *corev1.PersistentVolumeClaimSpec) bool {
+	return len(s.AccessModes) == 1 && (s.AccessModes[0] == corev1.ReadWriteOnce || s.AccessModes[0] == corev1.ReadWriteOncePod)
 }

@@ -48,7 +48,8 @@ func TestClaimAccessModeChanges(t *testing.T) {
 		refused   bool
 	}{
 		{corev1.ReadWriteOncePod, corev1.ReadWriteOnce, false},
-		{corev1.ReadWriteOnce, corev1.ReadWriteOncePod, true}, // several Pods may already use the claim
+		{corev1.ReadWriteOnce, corev1.ReadWriteOncePod, false},
+		{corev1.ReadWriteMany, corev1.ReadWriteOncePod, true},
 		{corev1.ReadWriteOncePod, corev1.ReadWriteMany, true},
 	} {
 		p := &schema.Problems{}

@@ -26,7 +26,22 @@ const (
 	// AnnotationOnNodeLoss sets what happens when the volume's node is lost: "wait", or fail over
 	// after a delay, as in "copy-after=10m".
 	AnnotationOnNodeLoss = "skein.dev/on-node-loss"
+	// AnnotationSyncInterval is the pause between two syncs of a replica, such as "30s".
+	AnnotationSyncInterval = "skein.dev/sync-interval"
 )
+
+// FormatSyncInterval is the first stored format whose nodes honor AnnotationSyncInterval.
+const FormatSyncInterval = 13
+
+// AnnotationShared is "true" on a claim that the replicas of a workload are meant to write to at
+// the same time. It only turns warnings off, so it must not depend on the stored format. The key
+// therefore lacks the skein.dev prefix, under which older builds reject unknown annotations.
+const AnnotationShared = "volume.skein.dev/shared"
+
+// SharedOnPurpose reports whether the user has declared that several Pods may write to a claim.
+func SharedOnPurpose(c *corev1.PersistentVolumeClaim) bool {
+	return c.Annotations[AnnotationShared] == "true" || Shared(c)
+}
 
 // User settings on a Pod or template that uses a volume. They are commands that run before and
 // after replication, in the first container that mounts the volume. Each is a shell command line or
@@ -37,7 +52,7 @@ const (
 )
 
 // VolumeSettings are the annotations with which users configure volumes, replication and moves.
-var VolumeSettings = []string{AnnotationCopies, AnnotationOnNodeLoss, AnnotationBeforeCopy, AnnotationAfterCopy, AnnotationImageFiles}
+var VolumeSettings = []string{AnnotationCopies, AnnotationOnNodeLoss, AnnotationSyncInterval, AnnotationBeforeCopy, AnnotationAfterCopy, AnnotationImageFiles}
 
 // MaxReplicas is the maximum number of replicas of a volume.
 const MaxReplicas = 2
@@ -49,6 +64,8 @@ func CheckVolumeSetting(key, value string) (err error) {
 		_, err = parseReplicas(value)
 	case AnnotationOnNodeLoss:
 		_, _, err = parseOnNodeLoss(value)
+	case AnnotationSyncInterval:
+		_, err = parseSyncInterval(value)
 	case AnnotationImageFiles:
 		err = checkImageFiles(value)
 	default:
@@ -77,6 +94,26 @@ func parseReplicas(text string) (int, error) {
 		return n, nil
 	}
 	return 0, errors.New(`must be "0", "1" or "2"`)
+}
+
+// The range of AnnotationSyncInterval. Each sync pauses the Pods and commits a transaction.
+const (
+	minSyncInterval = 10 * time.Second
+	maxSyncInterval = 24 * time.Hour
+)
+
+// SyncInterval returns the interval that a claim sets for its replicas, or 0 if it sets none.
+func SyncInterval(c *corev1.PersistentVolumeClaim) time.Duration {
+	interval, _ := parseSyncInterval(c.Annotations[AnnotationSyncInterval]) // a missing value is invalid
+	return interval
+}
+
+func parseSyncInterval(text string) (time.Duration, error) {
+	interval, err := time.ParseDuration(text)
+	if err != nil || interval < minSyncInterval || interval > maxSyncInterval {
+		return 0, errors.New(`must be a duration from 10s to 24h, such as "30s"`)
+	}
+	return interval, nil
 }
 
 // FailoverAfter reports whether a claim fails over automatically, and how long after its node is
@@ -144,6 +181,16 @@ type VolumeReplica struct {
 // Empty reports whether the volume was empty when it was replicated. Files includes the root
 // directory.
 func (c VolumeReplica) Empty() bool { return c.Files == 1 }
+
+// A VolumeFailover records the failover of a directory volume.
+type VolumeFailover struct {
+	From  string    `json:"from"`
+	To    string    `json:"to"`
+	Cause string    `json:"cause"`
+	At    time.Time `json:"at"`
+	// LostAfter is the time of the data from which the volume resumed. It is zero if unknown.
+	LostAfter time.Time `json:"lostAfter,omitzero"`
+}
 
 // A VolumeMove moves a volume to another node. The volume's Pods wait until it completes.
 type VolumeMove struct {

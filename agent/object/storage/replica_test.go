@@ -10,9 +10,10 @@ import (
 
 func TestCheckVolumeSetting(t *testing.T) {
 	for key, values := range map[string]struct{ good, bad []string }{
-		AnnotationCopies:     {good: []string{"0", "1", "2"}, bad: []string{"3", "-1", "01", "one", "+1"}},
-		AnnotationOnNodeLoss: {good: []string{"wait", "copy-after=10m", "copy-after=1h30m"}, bad: []string{"10m", "copy-after=", "copy-after=5s", "copy"}},
-		AnnotationBeforeCopy: {good: []string{"pg_dump -f /backup/all", `["/bin/dump","--all"]`}, bad: []string{" ", "[]", `["a",1]`, "[ -f /x ]"}},
+		AnnotationSyncInterval: {good: []string{"10s", "1m30s", "24h"}, bad: []string{"", "9s", "30", "-1m", "25h"}},
+		AnnotationCopies:       {good: []string{"0", "1", "2"}, bad: []string{"3", "-1", "01", "one", "+1"}},
+		AnnotationOnNodeLoss:   {good: []string{"wait", "copy-after=10m", "copy-after=1h30m"}, bad: []string{"10m", "copy-after=", "copy-after=5s", "copy"}},
+		AnnotationBeforeCopy:   {good: []string{"pg_dump -f /backup/all", `["/bin/dump","--all"]`}, bad: []string{" ", "[]", `["a",1]`, "[ -f /x ]"}},
 	} {
 		for _, v := range values.good {
 			if err := CheckVolumeSetting(key, v); err != nil {

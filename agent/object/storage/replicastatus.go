@@ -14,15 +14,35 @@ import (
 	"github.com/skein-dev/skein/internal/bytesize"
 )
 
-// replicaOverdue is the age at which a replica is reported as stale. Replicas are updated every
-// five minutes, or at least every 30 minutes if the Pod has a slow before-copy command.
-const replicaOverdue = 45 * time.Minute
+const (
+	// defaultOverdue is the age at which a replica is reported as stale. By default, replicas are
+	// updated every five minutes, or at least every 30 minutes if the Pod has a slow before-copy
+	// command.
+	defaultOverdue = 45 * time.Minute
+	// A replica with a sync interval is stale after overdueIntervals. minOverdue leaves time for the
+	// transfer itself, and for a restart of an agent.
+	overdueIntervals = 3
+	minOverdue       = 2 * time.Minute
+)
 
 // ReplicaStatus describes the replicas of a claim's volume.
 type ReplicaStatus struct {
 	Claim    string // NAMESPACE/NAME
 	Desired  int
 	Replicas []VolumeReplica // newest first
+	// Interval is the sync interval, or 0 for the default. ReplicaStatusOf sets it to that of the
+	// claim, but another claim of the consistency group may override it.
+	Interval time.Duration
+	// FullNodes lists the nodes whose disks are full. ReplicaStatusOf leaves it empty.
+	FullNodes []string
+}
+
+// overdue returns the age at which a replica is stale.
+func (s *ReplicaStatus) overdue() time.Duration {
+	if s.Interval == 0 {
+		return defaultOverdue
+	}
+	return max(overdueIntervals*s.Interval, minOverdue)
 }
 
 // ReplicaStatusOf returns the replica status of a claim's volume, or nil if skein does not
@@ -33,7 +53,7 @@ func ReplicaStatusOf(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume
 	}
 	replicas := slices.Clone(s.Replicas)
 	slices.SortStableFunc(replicas, func(a, b VolumeReplica) int { return b.At.Compare(a.At) })
-	return &ReplicaStatus{Claim: c.Namespace + "/" + c.Name, Desired: DesiredReplicas(c), Replicas: replicas}
+	return &ReplicaStatus{Claim: c.Namespace + "/" + c.Name, Desired: DesiredReplicas(c), Replicas: replicas, Interval: SyncInterval(c)}
 }
 
 // Problem describes what is wrong with the replicas, or returns "". others is the number of other
@@ -49,10 +69,12 @@ func (s *ReplicaStatus) Problem(others int, now time.Time) string {
 	for _, c := range s.Replicas {
 		why = cmp.Or(why, c.Problem)
 	}
+	// Other failures often end with the next attempt.
+	blocked := s.Replicas[0].Problem != "" && slices.Contains(s.FullNodes, s.Replicas[0].Node)
 	switch at := s.Replicas[0].At; {
 	case at.IsZero():
 		return why // the initial replication may take a while
-	case now.Sub(at) < replicaOverdue:
+	case now.Sub(at) < s.overdue() && !blocked:
 		return ""
 	case why == "":
 		return "the newest replica is " + replicaAge(at, now) + " old"

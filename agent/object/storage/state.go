@@ -49,6 +49,8 @@ type VolumeState struct {
 	// MissingSince is set while the owner is running but does not have the data, for example
 	// because it was reinstalled.
 	MissingSince time.Time `json:"missingSince,omitzero"`
+	// Failover is the most recent failover of a directory. MirrorState has that of a mirrored volume.
+	Failover *VolumeFailover `json:"failover,omitempty"`
 	// FailoverProblem explains why a failover would be refused although a replica exists.
 	FailoverProblem string        `json:"failoverProblem,omitempty"`
 	Backup          backup.Status `json:"backup,omitzero"`
@@ -105,6 +107,9 @@ type NodeVolume struct {
 	// The remaining fields are set only for the owner.
 
 	Replicas []string `json:"copies,omitempty"` // nodes to replicate to
+	// Interval is the pause between two syncs. It is the same for all volumes of a consistency group,
+	// and 0 if the node chooses it.
+	Interval time.Duration `json:"interval,omitempty"`
 	// Lost lists the nodes in Replicas that have lost their replica and need a new one now.
 	Lost []string    `json:"lost,omitempty"`
 	Move *VolumeMove `json:"move,omitempty"`
