@@ -1,8 +1,11 @@
 package s3bucket
 
 import (
+	"crypto/x509"
 	"errors"
 	"io/fs"
+	"net"
+	"net/http"
 
 	"github.com/minio/minio-go/v7"
 )
@@ -12,6 +15,8 @@ var (
 	ErrStalled = errors.New("the transfer stalled")
 	// ErrLocked indicates that a retention rule or legal hold protects an object.
 	ErrLocked = errors.New("the object is locked")
+	// ErrChanged indicates that an object was replaced while it was being downloaded.
+	ErrChanged = errors.New("the object changed during the download")
 )
 
 // An Error is a failed request. It never contains credentials.
@@ -52,7 +57,16 @@ func (e *Error) Remedy() string {
 	case "QuotaExceeded", "XMinioStorageFull":
 		return "free up space in the bucket, or keep backups for fewer days"
 	}
-	if errors.Is(e.Err, ErrStalled) {
+	var (
+		authority x509.UnknownAuthorityError
+		dns       *net.DNSError
+	)
+	switch {
+	case errors.As(e.Err, &authority):
+		return "if the S3 server has its own certificate authority, provide its certificate in AWS_CA_BUNDLE"
+	case errors.As(e.Err, &dns), isDialError(e.Err), errors.Is(e.Err, http.ErrSchemeMismatch):
+		return "check AWS_ENDPOINT_URL"
+	case errors.Is(e.Err, ErrStalled), errors.Is(e.Err, errGaveUp):
 		return "check the S3 server and any proxy in front of it"
 	}
 	return ""
@@ -62,11 +76,13 @@ func (b *Bucket) wrap(op, key string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return &Error{Op: op, URL: "s3://" + b.name + "/" + key, Code: minio.ToErrorResponse(err).Code, Err: err}
+	var response minio.ErrorResponse
+	errors.As(err, &response)
+	return &Error{Op: op, URL: "s3://" + b.name + "/" + key, Code: response.Code, Err: err}
 }
 
-// refused reports whether the store responded with an error, as opposed to not responding.
+// refused reports whether the store rejected a request, as opposed to being unavailable.
 func refused(err error) bool {
 	var response minio.ErrorResponse
-	return errors.As(err, &response)
+	return errors.As(err, &response) && !isTransient(response)
 }

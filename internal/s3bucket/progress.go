@@ -18,12 +18,13 @@ const (
 	drainTimeout = 2 * time.Minute
 )
 
-// A progressTransport cancels requests that make no progress.
+// A progressTransport cancels requests that make no progress, and records the outcome of each
+// request in the attempt of its context.
 type progressTransport struct{ next http.RoundTripper }
 
 func (t progressTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
-	w := &watchdog{ctx: ctx, cancel: cancel}
+	w := &watchdog{ctx: ctx, cancel: cancel, attempt: attemptOf(ctx)}
 	w.timer = time.AfterFunc(stallTimeout, func() { cancel(fmt.Errorf("%w: the S3 server stopped responding", ErrStalled)) })
 	req = req.WithContext(ctx)
 	if req.Body != nil && req.Body != http.NoBody {
@@ -36,15 +37,17 @@ func (t progressTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 		cancel(nil)
 		return nil, err
 	}
+	w.attempt.responded, w.attempt.retryAfter = true, retryAfter(resp.Header)
 	resp.Body = &responseBody{ReadCloser: resp.Body, watchdog: w}
 	return resp, nil
 }
 
 // A watchdog cancels one request when its timer fires.
 type watchdog struct {
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	timer  *time.Timer
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
+	timer   *time.Timer
+	attempt *attempt
 
 	mu        sync.Mutex
 	responded bool // set once RoundTrip returns; the request body may still be read
@@ -65,11 +68,13 @@ func (w *watchdog) endRequest() {
 	w.timer.Stop()
 }
 
-// explain returns the stall error if the watchdog canceled the request, and err otherwise.
+// explain records that the connection failed. It returns the stall error if the watchdog canceled
+// the request, and err otherwise.
 func (w *watchdog) explain(err error) error {
 	if cause := context.Cause(w.ctx); errors.Is(cause, ErrStalled) {
-		return cause
+		err = cause
 	}
+	w.attempt.connectionErr = err
 	return err
 }
 

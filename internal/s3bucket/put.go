@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/md5"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
@@ -43,33 +44,51 @@ func (b *Bucket) Put(ctx context.Context, key string, r io.Reader, sizeHint int6
 	}
 	if len(part) < partSize {
 		md5Sum, shaSum := checksums(part)
-		_, err := b.core.PutObject(ctx, b.name, key, bytes.NewReader(part), int64(len(part)), md5Sum, shaSum,
-			minio.PutObjectOptions{DisableContentSha256: true})
-		return b.wrap("write", key, err)
+		return b.retry(ctx, "write", key, func(ctx context.Context) error {
+			_, err := b.core.PutObject(ctx, b.name, key, bytes.NewReader(part), int64(len(part)), md5Sum, shaSum,
+				minio.PutObjectOptions{DisableContentSha256: true})
+			return err
+		})
 	}
-	upload, err := b.core.NewMultipartUpload(ctx, b.name, key, minio.PutObjectOptions{})
+	upload := multipart{key: key, mark: rand.Text()}
+	err = b.retry(ctx, "write", key, func(ctx context.Context) (err error) {
+		upload.id, err = b.core.NewMultipartUpload(ctx, b.name, key, minio.PutObjectOptions{UserMetadata: map[string]string{markHeader: upload.mark}})
+		return err
+	})
 	if err != nil {
-		return b.wrap("write", key, err)
+		return err
 	}
-	if err := b.putParts(ctx, key, upload, part, r); err != nil {
+	if err := b.putParts(ctx, upload, part, r); err != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
 		defer cancel()
-		_ = b.core.AbortMultipartUpload(ctx, b.name, key, upload) // AbortUploads tries again later
+		_ = b.core.AbortMultipartUpload(ctx, b.name, key, upload.id) // AbortUploads tries again later
 		return err
 	}
 	return nil
 }
 
+// A multipart is an upload in progress.
+type multipart struct {
+	key, id string
+	mark    string // random; stored with the object, to recognize it if a response is lost
+}
+
+const markHeader = "X-Amz-Meta-Upload"
+
 // putParts uploads part, which is full, followed by the rest of r, and completes the upload.
-func (b *Bucket) putParts(ctx context.Context, key, upload string, part []byte, r io.Reader) error {
+func (b *Bucket) putParts(ctx context.Context, upload multipart, part []byte, r io.Reader) error {
 	var parts []minio.CompletePart
 	for size := len(part); len(part) > 0; {
 		number := len(parts) + 1
 		md5Sum, shaSum := checksums(part)
-		done, err := b.core.PutObjectPart(ctx, b.name, key, upload, number, bytes.NewReader(part), int64(len(part)),
-			minio.PutObjectPartOptions{Md5Base64: md5Sum, Sha256Hex: shaSum, DisableContentSha256: true})
+		var done minio.ObjectPart
+		err := b.retry(ctx, "write", upload.key, func(ctx context.Context) (err error) {
+			done, err = b.core.PutObjectPart(ctx, b.name, upload.key, upload.id, number, bytes.NewReader(part), int64(len(part)),
+				minio.PutObjectPartOptions{Md5Base64: md5Sum, Sha256Hex: shaSum, DisableContentSha256: true})
+			return err
+		})
 		if err != nil {
-			return b.wrap("write", key, err)
+			return err
 		}
 		parts = append(parts, minio.CompletePart{PartNumber: number, ETag: done.ETag})
 		if len(part) < size {
@@ -82,8 +101,22 @@ func (b *Bucket) putParts(ctx context.Context, key, upload string, part []byte, 
 			return err
 		}
 	}
-	_, err := b.core.CompleteMultipartUpload(ctx, b.name, key, upload, parts, minio.PutObjectOptions{})
-	return b.wrap("write", key, err)
+	return b.complete(ctx, upload, parts)
+}
+
+// complete turns the parts of an upload into its object. A store that has already done so for an
+// earlier attempt no longer has the upload, and rejects the request.
+func (b *Bucket) complete(ctx context.Context, upload multipart, parts []minio.CompletePart) error {
+	err := b.retry(ctx, "write", upload.key, func(ctx context.Context) error {
+		_, err := b.core.CompleteMultipartUpload(ctx, b.name, upload.key, upload.id, parts, minio.PutObjectOptions{})
+		return err
+	})
+	if refused(err) {
+		if stored, statErr := b.stat(ctx, upload.key); statErr == nil && stored.Metadata.Get(markHeader) == upload.mark {
+			return nil
+		}
+	}
+	return err
 }
 
 // readPart reads size bytes, or fewer at the end of r, reusing buf. It does not use io.ReadFull,
@@ -120,18 +153,24 @@ func checksums(data []byte) (md5Base64, sha256Hex string) {
 func (b *Bucket) AbortUploads(ctx context.Context, prefix string, stale func(key string, started time.Time) bool) error {
 	const pageSize = 1000
 	for keyMarker, idMarker := "", ""; ; {
-		page, err := b.core.ListMultipartUploads(ctx, b.name, prefix, keyMarker, idMarker, "", pageSize)
+		var page minio.ListMultipartUploadsResult
+		err := b.retry(ctx, "list uploads in", prefix, func(ctx context.Context) (err error) {
+			page, err = b.core.ListMultipartUploads(ctx, b.name, prefix, keyMarker, idMarker, "", pageSize)
+			return err
+		})
 		if refused(err) {
 			return nil
 		}
 		if err != nil {
-			return b.wrap("list uploads in", prefix, err)
+			return err
 		}
 		for _, u := range page.Uploads {
 			if !strings.HasPrefix(u.Key, prefix) || !stale(u.Key, u.Initiated) {
 				continue
 			}
-			err := b.wrap("abort the upload of", u.Key, b.core.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID))
+			err := b.retry(ctx, "abort the upload of", u.Key, func(ctx context.Context) error {
+				return b.core.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID)
+			})
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}

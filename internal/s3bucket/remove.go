@@ -17,7 +17,11 @@ import (
 // object behind a delete marker, and Purge can free it later. If the store also refuses the delete
 // marker because the object is locked, the error matches ErrLocked.
 func (b *Bucket) Remove(ctx context.Context, key string) error {
-	if versions := b.versions(ctx, key)[key]; len(versions) > 0 {
+	all, err := b.versions(ctx, key)
+	if err != nil {
+		return err
+	}
+	if versions := all[key]; len(versions) > 0 {
 		if removed, err := b.removeVersions(ctx, versions); removed || err != nil {
 			return err
 		}
@@ -31,7 +35,10 @@ const maxRefusals = 16
 // Purge frees the versions of deleted objects under prefix for which expired returns true. It skips
 // versions that are still locked, and does nothing in a bucket without versioning.
 func (b *Bucket) Purge(ctx context.Context, prefix string, expired func(key string) bool) error {
-	all := b.versions(ctx, prefix)
+	all, err := b.versions(ctx, prefix)
+	if err != nil {
+		return err
+	}
 	// Oldest first, because locks expire in that order.
 	keys := slices.SortedFunc(maps.Keys(all), func(x, y string) int {
 		return all[x][len(all[x])-1].LastModified.Compare(all[y][len(all[y])-1].LastModified)
@@ -55,19 +62,29 @@ func (b *Bucket) Purge(ctx context.Context, prefix string, expired func(key stri
 	return nil
 }
 
-// versions returns the versions under prefix by key, newest first. It returns nil if listing fails,
-// because many stores and access keys do not allow listing versions.
-func (b *Bucket) versions(ctx context.Context, prefix string) map[string][]minio.ObjectInfo {
+// versions returns the versions under prefix by key, newest first. It returns none if the store
+// rejects the request, because many stores and access keys do not allow listing versions.
+func (b *Bucket) versions(ctx context.Context, prefix string) (map[string][]minio.ObjectInfo, error) {
 	all := map[string][]minio.ObjectInfo{}
-	for v := range b.core.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, Recursive: true, WithVersions: true}) {
-		if v.Err != nil {
-			return nil
+	err := b.retry(ctx, "list versions in", prefix, func(ctx context.Context) error {
+		clear(all)
+		for v := range b.core.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, Recursive: true, WithVersions: true}) {
+			if v.Err != nil {
+				return v.Err
+			}
+			if v.VersionID != "" && strings.HasPrefix(v.Key, prefix) {
+				all[v.Key] = append(all[v.Key], v)
+			}
 		}
-		if v.VersionID != "" && strings.HasPrefix(v.Key, prefix) {
-			all[v.Key] = append(all[v.Key], v)
-		}
+		return ctx.Err()
+	})
+	switch {
+	case errors.Is(err, errGaveUp), ctx.Err() != nil:
+		return nil, err
+	case err != nil:
+		clear(all)
 	}
-	return all
+	return all, nil
 }
 
 // removeVersions deletes the versions of one object. It returns false if the store refuses to
@@ -90,7 +107,9 @@ func (b *Bucket) removeVersions(ctx context.Context, versions []minio.ObjectInfo
 }
 
 func (b *Bucket) removeVersion(ctx context.Context, key, version string) error {
-	err := b.wrap("delete", key, b.core.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{VersionID: version}))
+	err := b.retry(ctx, "delete", key, func(ctx context.Context) error {
+		return b.core.RemoveObject(ctx, b.name, key, minio.RemoveObjectOptions{VersionID: version})
+	})
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -1,15 +1,18 @@
 // Package s3bucket is a small client for one bucket of an S3-compatible store. Every request has a
-// progress deadline, every upload has a checksum, and removal frees space in versioned buckets.
+// progress deadline and is retried for minutes, an interrupted download resumes, every upload has a
+// checksum, and removal frees space in versioned buckets.
 package s3bucket
 
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -27,16 +30,26 @@ type Config struct {
 	// Transport sends the requests. If nil, http.DefaultTransport is used. Agents must use
 	// RemoteTransport.
 	Transport http.RoundTripper
+	// CABundle holds PEM certificates that replace the system's certificate authorities. It requires
+	// that Transport is nil or an *http.Transport.
+	CABundle []byte
+	// RetryFor is how long a request is retried without progress. The default is five minutes. A
+	// negative value disables retries.
+	RetryFor time.Duration
+	// Retrying, if not nil, is called before a failed request waits for its next attempt. It may be
+	// called concurrently.
+	Retrying func(err error, wait time.Duration)
 }
 
 // A Bucket is safe for concurrent use. Errors from the store are of type *Error.
 type Bucket struct {
 	name string
 	core *minio.Core
-}
 
-// maxAttempts limits the attempts per request. Callers retry whole operations later.
-const maxAttempts = 3
+	retryFor time.Duration
+	retrying func(error, time.Duration)
+	reached  atomic.Bool // the store has responded at least once
+}
 
 // Open returns a client for a bucket. It sends no request.
 func Open(cfg Config) (*Bucket, error) {
@@ -47,17 +60,40 @@ func Open(cfg Config) (*Bucket, error) {
 	if cfg.Transport == nil {
 		cfg.Transport = http.DefaultTransport
 	}
+	if len(cfg.CABundle) > 0 {
+		if cfg.Transport, err = trusting(cfg.Transport, cfg.CABundle); err != nil {
+			return nil, err
+		}
+	}
 	core, err := minio.NewCore(u.Host, &minio.Options{
 		Creds:      credentials.NewStaticV4(cfg.AccessKey, cfg.SecretKey, cfg.SessionToken),
 		Secure:     u.Scheme == "https",
 		Region:     cfg.Region,
 		Transport:  progressTransport{cfg.Transport},
-		MaxRetries: maxAttempts,
+		MaxRetries: 1, // the library ignores Retry-After, and cannot resume a download
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the bucket: %w", err)
 	}
-	return &Bucket{name: cfg.Bucket, core: core}, nil
+	return &Bucket{name: cfg.Bucket, core: core, retryFor: cmp.Or(cfg.RetryFor, defaultRetryFor), retrying: cfg.Retrying}, nil
+}
+
+// trusting returns a copy of base that trusts only the certificate authorities in bundle.
+func trusting(base http.RoundTripper, bundle []byte) (http.RoundTripper, error) {
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(bundle) {
+		return nil, errors.New("AWS_CA_BUNDLE contains no PEM certificate")
+	}
+	t, ok := base.(*http.Transport)
+	if !ok {
+		return nil, fmt.Errorf("a %T cannot use AWS_CA_BUNDLE", base)
+	}
+	t = t.Clone()
+	if t.TLSClientConfig == nil {
+		t.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS12}
+	}
+	t.TLSClientConfig.RootCAs = roots
+	return t, nil
 }
 
 // An Object describes a stored object.
@@ -75,45 +111,36 @@ func toObject(o minio.ObjectInfo) Object {
 // List returns all objects whose keys start with prefix.
 func (b *Bucket) List(ctx context.Context, prefix string) ([]Object, error) {
 	var objects []Object
-	for o := range b.core.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: prefix, Recursive: true}) {
-		if o.Err != nil {
-			return nil, b.wrap("list", prefix, o.Err)
+	opt, r := minio.ListObjectsOptions{Prefix: prefix, Recursive: true}, b.newRetrier("list", prefix)
+	err := r.do(ctx, func(ctx context.Context) error {
+		after := opt.StartAfter
+		for o := range b.core.ListObjectsIter(ctx, b.name, opt) {
+			if o.Err != nil {
+				return o.Err
+			}
+			if o.Key > after { // a store may ignore StartAfter
+				objects, opt.StartAfter = append(objects, toObject(o)), o.Key
+				r.progressed()
+			}
 		}
-		objects = append(objects, toObject(o))
-	}
-	// The iterator ends without an error when ctx is canceled.
-	if err := ctx.Err(); err != nil {
-		return nil, b.wrap("list", prefix, err)
+		return ctx.Err() // the iterator ends without an error when ctx is canceled
+	})
+	if err != nil {
+		return nil, err
 	}
 	return objects, nil
 }
 
 // Stat describes an object. The error matches fs.ErrNotExist if the object does not exist.
 func (b *Bucket) Stat(ctx context.Context, key string) (Object, error) {
-	info, err := b.core.StatObject(ctx, b.name, key, minio.StatObjectOptions{})
-	return toObject(info), b.wrap("stat", key, err)
+	info, err := b.stat(ctx, key)
+	return toObject(info), err
 }
 
-// Get opens an object for reading. The error matches fs.ErrNotExist if the object does not exist.
-// The caller may pause between reads for any length of time.
-func (b *Bucket) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	body, _, _, err := b.core.GetObject(ctx, b.name, key, minio.GetObjectOptions{})
-	if err != nil {
-		return nil, b.wrap("read", key, err)
-	}
-	return &download{ReadCloser: body, bucket: b, key: key}, nil
-}
-
-type download struct {
-	io.ReadCloser
-	bucket *Bucket
-	key    string
-}
-
-func (d *download) Read(p []byte) (int, error) {
-	n, err := d.ReadCloser.Read(p)
-	if errors.Is(err, io.EOF) {
-		return n, io.EOF
-	}
-	return n, d.bucket.wrap("read", d.key, err)
+func (b *Bucket) stat(ctx context.Context, key string) (info minio.ObjectInfo, err error) {
+	err = b.retry(ctx, "stat", key, func(ctx context.Context) (err error) {
+		info, err = b.core.StatObject(ctx, b.name, key, minio.StatObjectOptions{})
+		return err
+	})
+	return info, err
 }

@@ -13,8 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/minio/minio-go/v7"
 )
 
@@ -34,11 +32,7 @@ func open(t *testing.T, endpoint string, transport http.RoundTripper) *Bucket {
 // openFake returns an in-memory bucket. If intercept returns true, it has answered the request.
 func openFake(t *testing.T, intercept func(http.ResponseWriter, *http.Request) bool) *Bucket {
 	t.Helper()
-	memory := s3mem.New()
-	if err := memory.CreateBucket("bkt"); err != nil {
-		t.Fatal(err)
-	}
-	store := gofakes3.New(memory, gofakes3.WithLogger(gofakes3.DiscardLog())).Server()
+	store := fakeStore(t)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if intercept == nil || !intercept(w, r) {
 			store.ServeHTTP(w, r)
@@ -69,6 +63,15 @@ func get(t *testing.T, b *Bucket, key string) ([]byte, error) {
 	}
 	defer r.Close()
 	return io.ReadAll(r)
+}
+
+func versions(t *testing.T, b *Bucket, prefix string) map[string][]minio.ObjectInfo {
+	t.Helper()
+	all, err := b.versions(t.Context(), prefix)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
 }
 
 func uploads(t *testing.T, b *Bucket) (keys []string) {
@@ -148,13 +151,13 @@ func testRemoveVersions(t *testing.T, b *Bucket) {
 	for _, key := range []string{"v/a", "v/a", "v/a.sum"} {
 		put(t, b, key, []byte("data"))
 	}
-	if n := len(b.versions(t.Context(), "v/")["v/a"]); n != 2 {
+	if n := len(versions(t, b, "v/")["v/a"]); n != 2 {
 		t.Fatalf("v/a has %d versions, want 2", n)
 	}
 	if err := b.Remove(t.Context(), "v/a"); err != nil {
 		t.Fatal(err)
 	}
-	if left := b.versions(t.Context(), "v/"); len(left) != 1 || len(left["v/a.sum"]) != 1 {
+	if left := versions(t, b, "v/"); len(left) != 1 || len(left["v/a.sum"]) != 1 {
 		t.Errorf("versions after Remove = %v, want only one version of v/a.sum", left)
 	}
 }
@@ -166,7 +169,7 @@ func TestRemoveDeletesVersions(t *testing.T) {
 
 // testLocked expects the versions of lock/a to be locked until unlock returns.
 func testLocked(t *testing.T, b *Bucket, unlock func()) {
-	count := func() int { return len(b.versions(t.Context(), "lock/")["lock/a"]) }
+	count := func() int { return len(versions(t, b, "lock/")["lock/a"]) }
 	purge := func(expired bool) {
 		t.Helper()
 		if err := b.Purge(t.Context(), "lock/", func(string) bool { return expired }); err != nil {
@@ -270,6 +273,7 @@ func TestProgressDeadline(t *testing.T) {
 	for limit, want := range map[int]error{0: ErrStalled, size / 2: ErrStalled, size - 1: ErrStalled, size: nil} {
 		synctest.Test(t, func(t *testing.T) {
 			b := open(t, "http://store.test", store(limit))
+			b.retryFor = -1
 			if err := b.Put(t.Context(), "a", bytes.NewReader(make([]byte, size)), 0); !errors.Is(err, want) {
 				t.Errorf("upload that hangs after %d bytes: %v, want %v", limit, err, want)
 			}

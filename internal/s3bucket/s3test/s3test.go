@@ -1,4 +1,5 @@
-// Package s3test starts a real S3 server, SeaweedFS, on loopback. Only tests import it.
+// Package s3test starts real S3 servers on loopback, and a proxy that injects faults. Only tests
+// import it.
 package s3test
 
 import (
@@ -20,17 +21,17 @@ import (
 // The server accepts these credentials.
 const (
 	AccessKey = "key"
-	SecretKey = "secret"
+	SecretKey = "secret-key" // MinIO requires eight characters
 	Region    = "us-east-1"
 )
 
-// A Server is a running SeaweedFS.
+// A Server is a running S3 server.
 type Server struct {
 	URL    string
 	Client *minio.Client
 }
 
-// Start starts a server that stops when the test ends. The test fails if weed is not on PATH.
+// Start starts SeaweedFS, which stops when the test ends. The test fails if weed is not on PATH.
 func Start(t *testing.T) *Server {
 	t.Helper()
 	weed, err := exec.LookPath("weed")
@@ -50,19 +51,38 @@ func Start(t *testing.T) *Server {
 	for i, service := range []string{"s3", "master", "volume", "filer"} {
 		args = append(args, "-"+service+".port="+ports[2*i], "-"+service+".port.grpc="+ports[2*i+1])
 	}
-	var output strings.Builder
 	cmd := exec.CommandContext(t.Context(), weed, args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &output, &output
+	cmd.Dir = dir
+	return run(t, cmd, net.JoinHostPort("127.0.0.1", ports[0]))
+}
+
+// StartMinIO is like Start, but starts MinIO.
+func StartMinIO(t *testing.T) *Server {
+	t.Helper()
+	program, err := exec.LookPath("minio")
+	if err != nil {
+		t.Fatalf("minio, from the conda-forge package minio-server, is required: %v", err)
+	}
+	dir, address := t.TempDir(), net.JoinHostPort("127.0.0.1", freePorts(t, 1)[0])
+	cmd := exec.CommandContext(t.Context(), program, "server", "--address", address, filepath.Join(dir, "data"))
+	cmd.Env = []string{"HOME=" + dir, "MINIO_ROOT_USER=" + AccessKey, "MINIO_ROOT_PASSWORD=" + SecretKey, "MINIO_BROWSER=off", "MINIO_UPDATE=off"}
+	return run(t, cmd, address)
+}
+
+// run starts a server and waits until it answers at address.
+func run(t *testing.T, cmd *exec.Cmd, address string) *Server {
+	t.Helper()
+	var output strings.Builder
+	cmd.Stdout, cmd.Stderr = &output, &output
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		_ = cmd.Wait() // the context has killed it
 		if log := output.String(); t.Failed() {
-			t.Logf("weed:\n%s", log[max(0, len(log)-3000):])
+			t.Logf("%s:\n%s", cmd.Path, log[max(0, len(log)-3000):])
 		}
 	})
-	address := net.JoinHostPort("127.0.0.1", ports[0])
 	client, err := minio.New(address, &minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, ""), Region: Region, MaxRetries: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -75,7 +95,7 @@ func Start(t *testing.T) *Server {
 		}
 		select {
 		case <-ctx.Done():
-			t.Fatalf("weed did not start: %v", err)
+			t.Fatalf("%s did not start: %v", cmd.Path, err)
 		case <-time.After(250 * time.Millisecond):
 		}
 	}
