@@ -123,7 +123,8 @@ const (
 //	   Ingress, IngressClass, Router, Site, TLSCertificate and GatewayAddress;
 //	   HorizontalPodAutoscalers with minReplicas 0 or the metric requests_per_second
 //	13 the address ranges of the cluster; enforced Pod Security labels;
-//	   incremental BackupSchedules;
+//	   incremental BackupSchedules; paused BackupSchedules and NotificationTargets;
+//	   the certificate authority of a BackupSchedule; the annotation backup.skein.dev/restoring;
 //	   the annotations skein.dev/kubernetes-rollout and skein.dev/next-images
 const FormatNewest = 13
 

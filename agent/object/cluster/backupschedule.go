@@ -19,6 +19,11 @@ const (
 	FormatBackupSchedule = 12
 	// FormatIncrementalBackups is the stored format that introduced BackupScheduleSpec.Incremental.
 	FormatIncrementalBackups = 13
+	// FormatBucketCA is the stored format from which a schedule can have a certificate authority.
+	FormatBucketCA = 13
+	// FormatPaused is the stored format that introduced paused BackupSchedules and
+	// NotificationTargets. Older builds would run them.
+	FormatPaused = 13
 )
 
 // BackupScheduleKind describes BackupSchedules.
@@ -46,6 +51,8 @@ type BackupScheduleSpec struct {
 	Region      string          `json:"region,omitempty"`
 	// Incremental means that the backups share the data that has not changed.
 	Incremental bool `json:"incremental,omitempty"`
+	// Paused is set by a restore, because the original cluster may still use the destination.
+	Paused bool `json:"paused,omitempty"`
 	// SealedKeys holds the bucket's credentials and the backup key, sealed like a Secret's values.
 	SealedKeys []byte `json:"sealedKeys"`
 }

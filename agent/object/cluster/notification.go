@@ -48,6 +48,9 @@ type NotificationTargetSpec struct {
 	To          []string        `json:"to,omitempty"`
 	Label       string          `json:"label,omitempty"` // identifies the cluster in messages
 	After       metav1.Duration `json:"after"`           // how long a problem must last
+	// Paused is set by a restore. The heartbeats of a rehearsal would hide the loss of the original
+	// cluster.
+	Paused bool `json:"paused,omitempty"`
 }
 
 // NotificationTargetStatus records the deliveries to a target, so that the next leader neither

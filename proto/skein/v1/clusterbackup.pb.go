@@ -768,13 +768,18 @@ func (x *RestoreClusterRequest) GetChunk() []byte {
 }
 
 type RestoreClusterStart struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Phase         RestorePhase           `protobuf:"varint,1,opt,name=phase,proto3,enum=skein.v1.RestorePhase" json:"phase,omitempty"`
-	BackupId      string                 `protobuf:"bytes,2,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
-	Namespace     string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`                            // empty means everything in the backup
-	Replace       bool                   `protobuf:"varint,4,opt,name=replace,proto3" json:"replace,omitempty"`                               // overwrite existing objects and data
-	SkipExisting  bool                   `protobuf:"varint,5,opt,name=skip_existing,json=skipExisting,proto3" json:"skip_existing,omitempty"` // keep claims that already have other data, instead of failing
-	Groups        []*RestoreGroup        `protobuf:"bytes,6,rep,name=groups,proto3" json:"groups,omitempty"`                                  // the volume archives of the backup
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Phase        RestorePhase           `protobuf:"varint,1,opt,name=phase,proto3,enum=skein.v1.RestorePhase" json:"phase,omitempty"`
+	BackupId     string                 `protobuf:"bytes,2,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
+	Namespace    string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"`                            // empty means everything in the backup
+	Replace      bool                   `protobuf:"varint,4,opt,name=replace,proto3" json:"replace,omitempty"`                               // overwrite existing objects and data
+	SkipExisting bool                   `protobuf:"varint,5,opt,name=skip_existing,json=skipExisting,proto3" json:"skip_existing,omitempty"` // keep claims that already have other data, instead of failing
+	Groups       []*RestoreGroup        `protobuf:"bytes,6,rep,name=groups,proto3" json:"groups,omitempty"`                                  // the volume archives of the backup
+	// If set, a copy of the namespace is restored under this name. Older agents ignore the field, so
+	// the client must find it in the response to its plan.
+	Into string `protobuf:"bytes,7,opt,name=into,proto3" json:"into,omitempty"`
+	// The step of RESTORE_PHASE_WORKLOADS to run, starting with 1. 0 runs all steps.
+	Step          int32 `protobuf:"varint,8,opt,name=step,proto3" json:"step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -851,6 +856,20 @@ func (x *RestoreClusterStart) GetGroups() []*RestoreGroup {
 	return nil
 }
 
+func (x *RestoreClusterStart) GetInto() string {
+	if x != nil {
+		return x.Into
+	}
+	return ""
+}
+
+func (x *RestoreClusterStart) GetStep() int32 {
+	if x != nil {
+		return x.Step
+	}
+	return 0
+}
+
 // RestoreGroup lists the claims in one volume archive.
 type RestoreGroup struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -921,8 +940,16 @@ type RestoreClusterResponse struct {
 	Warnings []string               `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// Workloads whose Pods match no node in this cluster. They are restored but stay Pending.
 	Unschedulable []*UnschedulableWorkload `protobuf:"bytes,6,rep,name=unschedulable,proto3" json:"unschedulable,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Into          string                   `protobuf:"bytes,7,opt,name=into,proto3" json:"into,omitempty"`   // as in the request
+	Notes         []string                 `protobuf:"bytes,8,rep,name=notes,proto3" json:"notes,omitempty"` // the objects that a copy omits or changes
+	// The number of steps in which the workloads start, in the order of their dependencies.
+	Steps           int32      `protobuf:"varint,9,opt,name=steps,proto3" json:"steps,omitempty"`
+	Dependencies    []*Applied `protobuf:"bytes,10,rep,name=dependencies,proto3" json:"dependencies,omitempty"`                              // workloads that must be ready before the next step
+	StoppedPods     []string   `protobuf:"bytes,11,rep,name=stopped_pods,json=stoppedPods,proto3" json:"stopped_pods,omitempty"`             // NAMESPACE/NAME; for a plan, the Pods that would be stopped
+	PausedSchedules []string   `protobuf:"bytes,12,rep,name=paused_schedules,json=pausedSchedules,proto3" json:"paused_schedules,omitempty"` // restored backup schedules that are paused
+	PausedTargets   []string   `protobuf:"bytes,13,rep,name=paused_targets,json=pausedTargets,proto3" json:"paused_targets,omitempty"`       // restored notification targets that are paused
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RestoreClusterResponse) Reset() {
@@ -993,6 +1020,55 @@ func (x *RestoreClusterResponse) GetWarnings() []string {
 func (x *RestoreClusterResponse) GetUnschedulable() []*UnschedulableWorkload {
 	if x != nil {
 		return x.Unschedulable
+	}
+	return nil
+}
+
+func (x *RestoreClusterResponse) GetInto() string {
+	if x != nil {
+		return x.Into
+	}
+	return ""
+}
+
+func (x *RestoreClusterResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+func (x *RestoreClusterResponse) GetSteps() int32 {
+	if x != nil {
+		return x.Steps
+	}
+	return 0
+}
+
+func (x *RestoreClusterResponse) GetDependencies() []*Applied {
+	if x != nil {
+		return x.Dependencies
+	}
+	return nil
+}
+
+func (x *RestoreClusterResponse) GetStoppedPods() []string {
+	if x != nil {
+		return x.StoppedPods
+	}
+	return nil
+}
+
+func (x *RestoreClusterResponse) GetPausedSchedules() []string {
+	if x != nil {
+		return x.PausedSchedules
+	}
+	return nil
+}
+
+func (x *RestoreClusterResponse) GetPausedTargets() []string {
+	if x != nil {
+		return x.PausedTargets
 	}
 	return nil
 }
@@ -1072,6 +1148,7 @@ type PutBackupScheduleRequest struct {
 	// recipients. The cluster can therefore write backups but not decrypt them.
 	Recipient    string `protobuf:"bytes,10,opt,name=recipient,proto3" json:"recipient,omitempty"`
 	EncryptedKey []byte `protobuf:"bytes,11,opt,name=encrypted_key,json=encryptedKey,proto3" json:"encrypted_key,omitempty"`
+	CaBundle     []byte `protobuf:"bytes,12,opt,name=ca_bundle,json=caBundle,proto3" json:"ca_bundle,omitempty"` // PEM; replaces the system's certificate authorities
 	// If set, the backups are incremental. The value identifies the passphrase or the recipients, so
 	// that backups share data only with others that the same key decrypts.
 	KeyFingerprint []byte `protobuf:"bytes,20,opt,name=key_fingerprint,json=keyFingerprint,proto3" json:"key_fingerprint,omitempty"`
@@ -1182,6 +1259,13 @@ func (x *PutBackupScheduleRequest) GetRecipient() string {
 func (x *PutBackupScheduleRequest) GetEncryptedKey() []byte {
 	if x != nil {
 		return x.EncryptedKey
+	}
+	return nil
+}
+
+func (x *PutBackupScheduleRequest) GetCaBundle() []byte {
+	if x != nil {
+		return x.CaBundle
 	}
 	return nil
 }
@@ -1337,6 +1421,7 @@ type BackupScheduleInfo struct {
 	NextUnix        int64                  `protobuf:"varint,8,opt,name=next_unix,json=nextUnix,proto3" json:"next_unix,omitempty"` // when the next backup is due
 	Error           string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`                        // error from the last attempt
 	Overdue         bool                   `protobuf:"varint,10,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	Paused          bool                   `protobuf:"varint,11,opt,name=paused,proto3" json:"paused,omitempty"`
 	Incremental     bool                   `protobuf:"varint,20,opt,name=incremental,proto3" json:"incremental,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1442,6 +1527,13 @@ func (x *BackupScheduleInfo) GetOverdue() bool {
 	return false
 }
 
+func (x *BackupScheduleInfo) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
 func (x *BackupScheduleInfo) GetIncremental() bool {
 	if x != nil {
 		return x.Incremental
@@ -1529,6 +1621,190 @@ func (*DeleteBackupScheduleResponse) Descriptor() ([]byte, []int) {
 	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{20}
 }
 
+type ResumeBackupScheduleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeBackupScheduleRequest) Reset() {
+	*x = ResumeBackupScheduleRequest{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeBackupScheduleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeBackupScheduleRequest) ProtoMessage() {}
+
+func (x *ResumeBackupScheduleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeBackupScheduleRequest.ProtoReflect.Descriptor instead.
+func (*ResumeBackupScheduleRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ResumeBackupScheduleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ResumeBackupScheduleResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resumed       bool                   `protobuf:"varint,1,opt,name=resumed,proto3" json:"resumed,omitempty"` // false if the schedule was not paused
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeBackupScheduleResponse) Reset() {
+	*x = ResumeBackupScheduleResponse{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeBackupScheduleResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeBackupScheduleResponse) ProtoMessage() {}
+
+func (x *ResumeBackupScheduleResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeBackupScheduleResponse.ProtoReflect.Descriptor instead.
+func (*ResumeBackupScheduleResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ResumeBackupScheduleResponse) GetResumed() bool {
+	if x != nil {
+		return x.Resumed
+	}
+	return false
+}
+
+type RecordClusterBackupRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	BackupId      string                 `protobuf:"bytes,1,opt,name=backup_id,json=backupId,proto3" json:"backup_id,omitempty"`
+	AgeMs         int64                  `protobuf:"varint,2,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"` // time since the backup started
+	Groups        []*RestoreGroup        `protobuf:"bytes,3,rep,name=groups,proto3" json:"groups,omitempty"`             // the volume archives of the backup
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordClusterBackupRequest) Reset() {
+	*x = RecordClusterBackupRequest{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordClusterBackupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordClusterBackupRequest) ProtoMessage() {}
+
+func (x *RecordClusterBackupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordClusterBackupRequest.ProtoReflect.Descriptor instead.
+func (*RecordClusterBackupRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *RecordClusterBackupRequest) GetBackupId() string {
+	if x != nil {
+		return x.BackupId
+	}
+	return ""
+}
+
+func (x *RecordClusterBackupRequest) GetAgeMs() int64 {
+	if x != nil {
+		return x.AgeMs
+	}
+	return 0
+}
+
+func (x *RecordClusterBackupRequest) GetGroups() []*RestoreGroup {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+type RecordClusterBackupResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordClusterBackupResponse) Reset() {
+	*x = RecordClusterBackupResponse{}
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordClusterBackupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordClusterBackupResponse) ProtoMessage() {}
+
+func (x *RecordClusterBackupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_clusterbackup_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordClusterBackupResponse.ProtoReflect.Descriptor instead.
+func (*RecordClusterBackupResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_clusterbackup_proto_rawDescGZIP(), []int{24}
+}
+
 var File_skein_v1_clusterbackup_proto protoreflect.FileDescriptor
 
 const file_skein_v1_clusterbackup_proto_rawDesc = "" +
@@ -1574,29 +1850,39 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x06claims\x18\x03 \x03(\tR\x06claims\"b\n" +
 	"\x15RestoreClusterRequest\x123\n" +
 	"\x05start\x18\x01 \x01(\v2\x1d.skein.v1.RestoreClusterStartR\x05start\x12\x14\n" +
-	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\xed\x01\n" +
+	"\x05chunk\x18\x02 \x01(\fR\x05chunk\"\x95\x02\n" +
 	"\x13RestoreClusterStart\x12,\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x16.skein.v1.RestorePhaseR\x05phase\x12\x1b\n" +
 	"\tbackup_id\x18\x02 \x01(\tR\bbackupId\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x18\n" +
 	"\areplace\x18\x04 \x01(\bR\areplace\x12#\n" +
 	"\rskip_existing\x18\x05 \x01(\bR\fskipExisting\x12.\n" +
-	"\x06groups\x18\x06 \x03(\v2\x16.skein.v1.RestoreGroupR\x06groups\"X\n" +
+	"\x06groups\x18\x06 \x03(\v2\x16.skein.v1.RestoreGroupR\x06groups\x12\x12\n" +
+	"\x04into\x18\a \x01(\tR\x04into\x12\x12\n" +
+	"\x04step\x18\b \x01(\x05R\x04step\"X\n" +
 	"\fRestoreGroup\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x16\n" +
 	"\x06claims\x18\x02 \x03(\tR\x06claims\x12\x12\n" +
-	"\x04node\x18\x03 \x01(\tR\x04node\"\x9c\x02\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\"\x88\x04\n" +
 	"\x16RestoreClusterResponse\x12+\n" +
 	"\aapplied\x18\x01 \x03(\v2\x11.skein.v1.AppliedR\aapplied\x12\x16\n" +
 	"\x06images\x18\x02 \x03(\tR\x06images\x12.\n" +
 	"\x06groups\x18\x03 \x03(\v2\x16.skein.v1.RestoreGroupR\x06groups\x12*\n" +
 	"\x04kept\x18\x04 \x03(\v2\x16.skein.v1.RestoreGroupR\x04kept\x12\x1a\n" +
 	"\bwarnings\x18\x05 \x03(\tR\bwarnings\x12E\n" +
-	"\runschedulable\x18\x06 \x03(\v2\x1f.skein.v1.UnschedulableWorkloadR\runschedulable\"p\n" +
+	"\runschedulable\x18\x06 \x03(\v2\x1f.skein.v1.UnschedulableWorkloadR\runschedulable\x12\x12\n" +
+	"\x04into\x18\a \x01(\tR\x04into\x12\x14\n" +
+	"\x05notes\x18\b \x03(\tR\x05notes\x12\x14\n" +
+	"\x05steps\x18\t \x01(\x05R\x05steps\x125\n" +
+	"\fdependencies\x18\n" +
+	" \x03(\v2\x11.skein.v1.AppliedR\fdependencies\x12!\n" +
+	"\fstopped_pods\x18\v \x03(\tR\vstoppedPods\x12)\n" +
+	"\x10paused_schedules\x18\f \x03(\tR\x0fpausedSchedules\x12%\n" +
+	"\x0epaused_targets\x18\r \x03(\tR\rpausedTargets\"p\n" +
 	"\x15UnschedulableWorkload\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
-	"\x04hint\x18\x03 \x01(\tR\x04hint\"\x9c\x03\n" +
+	"\x04hint\x18\x03 \x01(\tR\x04hint\"\xb9\x03\n" +
 	"\x18PutBackupScheduleRequest\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x1a\n" +
@@ -1611,14 +1897,15 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\rsession_token\x18\t \x01(\tR\fsessionToken\x12\x1c\n" +
 	"\trecipient\x18\n" +
 	" \x01(\tR\trecipient\x12#\n" +
-	"\rencrypted_key\x18\v \x01(\fR\fencryptedKey\x12'\n" +
+	"\rencrypted_key\x18\v \x01(\fR\fencryptedKey\x12\x1b\n" +
+	"\tca_bundle\x18\f \x01(\fR\bcaBundle\x12'\n" +
 	"\x0fkey_fingerprint\x18\x14 \x01(\fR\x0ekeyFingerprint\"q\n" +
 	"\x19PutBackupScheduleResponse\x128\n" +
 	"\bschedule\x18\x01 \x01(\v2\x1c.skein.v1.BackupScheduleInfoR\bschedule\x12\x1a\n" +
 	"\breplaced\x18\x02 \x01(\bR\breplaced\"\x1c\n" +
 	"\x1aListBackupSchedulesRequest\"Y\n" +
 	"\x1bListBackupSchedulesResponse\x12:\n" +
-	"\tschedules\x18\x01 \x03(\v2\x1c.skein.v1.BackupScheduleInfoR\tschedules\"\xe3\x02\n" +
+	"\tschedules\x18\x01 \x03(\v2\x1c.skein.v1.BackupScheduleInfoR\tschedules\"\xfb\x02\n" +
 	"\x12BackupScheduleInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x1c\n" +
@@ -1631,11 +1918,21 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\tnext_unix\x18\b \x01(\x03R\bnextUnix\x12\x14\n" +
 	"\x05error\x18\t \x01(\tR\x05error\x12\x18\n" +
 	"\aoverdue\x18\n" +
-	" \x01(\bR\aoverdue\x12 \n" +
+	" \x01(\bR\aoverdue\x12\x16\n" +
+	"\x06paused\x18\v \x01(\bR\x06paused\x12 \n" +
 	"\vincremental\x18\x14 \x01(\bR\vincremental\"1\n" +
 	"\x1bDeleteBackupScheduleRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x1e\n" +
-	"\x1cDeleteBackupScheduleResponse*\x8a\x01\n" +
+	"\x1cDeleteBackupScheduleResponse\"1\n" +
+	"\x1bResumeBackupScheduleRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"8\n" +
+	"\x1cResumeBackupScheduleResponse\x12\x18\n" +
+	"\aresumed\x18\x01 \x01(\bR\aresumed\"\x80\x01\n" +
+	"\x1aRecordClusterBackupRequest\x12\x1b\n" +
+	"\tbackup_id\x18\x01 \x01(\tR\bbackupId\x12\x15\n" +
+	"\x06age_ms\x18\x02 \x01(\x03R\x05ageMs\x12.\n" +
+	"\x06groups\x18\x03 \x03(\v2\x16.skein.v1.RestoreGroupR\x06groups\"\x1d\n" +
+	"\x1bRecordClusterBackupResponse*\x8a\x01\n" +
 	"\x0eExportPartKind\x12 \n" +
 	"\x1cEXPORT_PART_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18EXPORT_PART_KIND_OBJECTS\x10\x01\x12\x1a\n" +
@@ -1645,7 +1942,7 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x19RESTORE_PHASE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12RESTORE_PHASE_PLAN\x10\x01\x12\x19\n" +
 	"\x15RESTORE_PHASE_PREPARE\x10\x02\x12\x1b\n" +
-	"\x17RESTORE_PHASE_WORKLOADS\x10\x032\xa4\x05\n" +
+	"\x17RESTORE_PHASE_WORKLOADS\x10\x032\xef\x06\n" +
 	"\x14ClusterBackupService\x12R\n" +
 	"\rExportCluster\x12\x1e.skein.v1.ExportClusterRequest\x1a\x1f.skein.v1.ExportClusterResponse0\x01\x12V\n" +
 	"\x0fGetBackupSecret\x12 .skein.v1.GetBackupSecretRequest\x1a!.skein.v1.GetBackupSecretResponse\x12`\n" +
@@ -1653,7 +1950,9 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\x0eRestoreCluster\x12\x1f.skein.v1.RestoreClusterRequest\x1a .skein.v1.RestoreClusterResponse(\x01\x12\\\n" +
 	"\x11PutBackupSchedule\x12\".skein.v1.PutBackupScheduleRequest\x1a#.skein.v1.PutBackupScheduleResponse\x12b\n" +
 	"\x13ListBackupSchedules\x12$.skein.v1.ListBackupSchedulesRequest\x1a%.skein.v1.ListBackupSchedulesResponse\x12e\n" +
-	"\x14DeleteBackupSchedule\x12%.skein.v1.DeleteBackupScheduleRequest\x1a&.skein.v1.DeleteBackupScheduleResponseB\x96\x01\n" +
+	"\x14DeleteBackupSchedule\x12%.skein.v1.DeleteBackupScheduleRequest\x1a&.skein.v1.DeleteBackupScheduleResponse\x12e\n" +
+	"\x14ResumeBackupSchedule\x12%.skein.v1.ResumeBackupScheduleRequest\x1a&.skein.v1.ResumeBackupScheduleResponse\x12b\n" +
+	"\x13RecordClusterBackup\x12$.skein.v1.RecordClusterBackupRequest\x1a%.skein.v1.RecordClusterBackupResponseB\x96\x01\n" +
 	"\fcom.skein.v1B\x12ClusterbackupProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
 var (
@@ -1669,7 +1968,7 @@ func file_skein_v1_clusterbackup_proto_rawDescGZIP() []byte {
 }
 
 var file_skein_v1_clusterbackup_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_skein_v1_clusterbackup_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(ExportPartKind)(0),                  // 0: skein.v1.ExportPartKind
 	(RestorePhase)(0),                    // 1: skein.v1.RestorePhase
@@ -1694,8 +1993,12 @@ var file_skein_v1_clusterbackup_proto_goTypes = []any{
 	(*BackupScheduleInfo)(nil),           // 20: skein.v1.BackupScheduleInfo
 	(*DeleteBackupScheduleRequest)(nil),  // 21: skein.v1.DeleteBackupScheduleRequest
 	(*DeleteBackupScheduleResponse)(nil), // 22: skein.v1.DeleteBackupScheduleResponse
-	(*Applied)(nil),                      // 23: skein.v1.Applied
-	(*ObjectRef)(nil),                    // 24: skein.v1.ObjectRef
+	(*ResumeBackupScheduleRequest)(nil),  // 23: skein.v1.ResumeBackupScheduleRequest
+	(*ResumeBackupScheduleResponse)(nil), // 24: skein.v1.ResumeBackupScheduleResponse
+	(*RecordClusterBackupRequest)(nil),   // 25: skein.v1.RecordClusterBackupRequest
+	(*RecordClusterBackupResponse)(nil),  // 26: skein.v1.RecordClusterBackupResponse
+	(*Applied)(nil),                      // 27: skein.v1.Applied
+	(*ObjectRef)(nil),                    // 28: skein.v1.ObjectRef
 }
 var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	8,  // 0: skein.v1.ExportClusterResponse.start:type_name -> skein.v1.ExportStart
@@ -1706,32 +2009,38 @@ var file_skein_v1_clusterbackup_proto_depIdxs = []int32{
 	12, // 5: skein.v1.RestoreClusterRequest.start:type_name -> skein.v1.RestoreClusterStart
 	1,  // 6: skein.v1.RestoreClusterStart.phase:type_name -> skein.v1.RestorePhase
 	13, // 7: skein.v1.RestoreClusterStart.groups:type_name -> skein.v1.RestoreGroup
-	23, // 8: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
+	27, // 8: skein.v1.RestoreClusterResponse.applied:type_name -> skein.v1.Applied
 	13, // 9: skein.v1.RestoreClusterResponse.groups:type_name -> skein.v1.RestoreGroup
 	13, // 10: skein.v1.RestoreClusterResponse.kept:type_name -> skein.v1.RestoreGroup
 	15, // 11: skein.v1.RestoreClusterResponse.unschedulable:type_name -> skein.v1.UnschedulableWorkload
-	24, // 12: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
-	20, // 13: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
-	20, // 14: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
-	2,  // 15: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
-	3,  // 16: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
-	5,  // 17: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
-	11, // 18: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
-	16, // 19: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
-	18, // 20: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
-	21, // 21: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
-	6,  // 22: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
-	4,  // 23: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
-	6,  // 24: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
-	14, // 25: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
-	17, // 26: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
-	19, // 27: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
-	22, // 28: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
-	22, // [22:29] is the sub-list for method output_type
-	15, // [15:22] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	27, // 12: skein.v1.RestoreClusterResponse.dependencies:type_name -> skein.v1.Applied
+	28, // 13: skein.v1.UnschedulableWorkload.object:type_name -> skein.v1.ObjectRef
+	20, // 14: skein.v1.PutBackupScheduleResponse.schedule:type_name -> skein.v1.BackupScheduleInfo
+	20, // 15: skein.v1.ListBackupSchedulesResponse.schedules:type_name -> skein.v1.BackupScheduleInfo
+	13, // 16: skein.v1.RecordClusterBackupRequest.groups:type_name -> skein.v1.RestoreGroup
+	2,  // 17: skein.v1.ClusterBackupService.ExportCluster:input_type -> skein.v1.ExportClusterRequest
+	3,  // 18: skein.v1.ClusterBackupService.GetBackupSecret:input_type -> skein.v1.GetBackupSecretRequest
+	5,  // 19: skein.v1.ClusterBackupService.ExportClusterBlocks:input_type -> skein.v1.ExportClusterBlocksRequest
+	11, // 20: skein.v1.ClusterBackupService.RestoreCluster:input_type -> skein.v1.RestoreClusterRequest
+	16, // 21: skein.v1.ClusterBackupService.PutBackupSchedule:input_type -> skein.v1.PutBackupScheduleRequest
+	18, // 22: skein.v1.ClusterBackupService.ListBackupSchedules:input_type -> skein.v1.ListBackupSchedulesRequest
+	21, // 23: skein.v1.ClusterBackupService.DeleteBackupSchedule:input_type -> skein.v1.DeleteBackupScheduleRequest
+	23, // 24: skein.v1.ClusterBackupService.ResumeBackupSchedule:input_type -> skein.v1.ResumeBackupScheduleRequest
+	25, // 25: skein.v1.ClusterBackupService.RecordClusterBackup:input_type -> skein.v1.RecordClusterBackupRequest
+	6,  // 26: skein.v1.ClusterBackupService.ExportCluster:output_type -> skein.v1.ExportClusterResponse
+	4,  // 27: skein.v1.ClusterBackupService.GetBackupSecret:output_type -> skein.v1.GetBackupSecretResponse
+	6,  // 28: skein.v1.ClusterBackupService.ExportClusterBlocks:output_type -> skein.v1.ExportClusterResponse
+	14, // 29: skein.v1.ClusterBackupService.RestoreCluster:output_type -> skein.v1.RestoreClusterResponse
+	17, // 30: skein.v1.ClusterBackupService.PutBackupSchedule:output_type -> skein.v1.PutBackupScheduleResponse
+	19, // 31: skein.v1.ClusterBackupService.ListBackupSchedules:output_type -> skein.v1.ListBackupSchedulesResponse
+	22, // 32: skein.v1.ClusterBackupService.DeleteBackupSchedule:output_type -> skein.v1.DeleteBackupScheduleResponse
+	24, // 33: skein.v1.ClusterBackupService.ResumeBackupSchedule:output_type -> skein.v1.ResumeBackupScheduleResponse
+	26, // 34: skein.v1.ClusterBackupService.RecordClusterBackup:output_type -> skein.v1.RecordClusterBackupResponse
+	26, // [26:35] is the sub-list for method output_type
+	17, // [17:26] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_clusterbackup_proto_init() }
@@ -1755,7 +2064,7 @@ func file_skein_v1_clusterbackup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_clusterbackup_proto_rawDesc), len(file_skein_v1_clusterbackup_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   21,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

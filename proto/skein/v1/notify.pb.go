@@ -199,6 +199,7 @@ type NotificationTargetInfo struct {
 	Queued        int32                  `protobuf:"varint,6,opt,name=queued,proto3" json:"queued,omitempty"` // messages that have not been delivered yet
 	LastSentUnix  int64                  `protobuf:"varint,7,opt,name=last_sent_unix,json=lastSentUnix,proto3" json:"last_sent_unix,omitempty"`
 	Error         string                 `protobuf:"bytes,8,opt,name=error,proto3" json:"error,omitempty"` // of the last attempt
+	Paused        bool                   `protobuf:"varint,9,opt,name=paused,proto3" json:"paused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -287,6 +288,13 @@ func (x *NotificationTargetInfo) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *NotificationTargetInfo) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
 }
 
 type ListNotificationsRequest struct {
@@ -597,6 +605,94 @@ func (*RemoveNotificationTargetResponse) Descriptor() ([]byte, []int) {
 	return file_skein_v1_notify_proto_rawDescGZIP(), []int{9}
 }
 
+type ResumeNotificationTargetRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeNotificationTargetRequest) Reset() {
+	*x = ResumeNotificationTargetRequest{}
+	mi := &file_skein_v1_notify_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeNotificationTargetRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeNotificationTargetRequest) ProtoMessage() {}
+
+func (x *ResumeNotificationTargetRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_notify_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeNotificationTargetRequest.ProtoReflect.Descriptor instead.
+func (*ResumeNotificationTargetRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_notify_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ResumeNotificationTargetRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ResumeNotificationTargetResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resumed       bool                   `protobuf:"varint,1,opt,name=resumed,proto3" json:"resumed,omitempty"` // false if the target was not paused
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeNotificationTargetResponse) Reset() {
+	*x = ResumeNotificationTargetResponse{}
+	mi := &file_skein_v1_notify_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeNotificationTargetResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeNotificationTargetResponse) ProtoMessage() {}
+
+func (x *ResumeNotificationTargetResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_notify_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeNotificationTargetResponse.ProtoReflect.Descriptor instead.
+func (*ResumeNotificationTargetResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_notify_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ResumeNotificationTargetResponse) GetResumed() bool {
+	if x != nil {
+		return x.Resumed
+	}
+	return false
+}
+
 type SilenceNotificationsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Object        *ObjectRef             `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`    // unset means the whole cluster; a Namespace includes its contents
@@ -607,7 +703,7 @@ type SilenceNotificationsRequest struct {
 
 func (x *SilenceNotificationsRequest) Reset() {
 	*x = SilenceNotificationsRequest{}
-	mi := &file_skein_v1_notify_proto_msgTypes[10]
+	mi := &file_skein_v1_notify_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -619,7 +715,7 @@ func (x *SilenceNotificationsRequest) String() string {
 func (*SilenceNotificationsRequest) ProtoMessage() {}
 
 func (x *SilenceNotificationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_notify_proto_msgTypes[10]
+	mi := &file_skein_v1_notify_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -632,7 +728,7 @@ func (x *SilenceNotificationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SilenceNotificationsRequest.ProtoReflect.Descriptor instead.
 func (*SilenceNotificationsRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_notify_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_notify_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SilenceNotificationsRequest) GetObject() *ObjectRef {
@@ -658,7 +754,7 @@ type SilenceNotificationsResponse struct {
 
 func (x *SilenceNotificationsResponse) Reset() {
 	*x = SilenceNotificationsResponse{}
-	mi := &file_skein_v1_notify_proto_msgTypes[11]
+	mi := &file_skein_v1_notify_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -670,7 +766,7 @@ func (x *SilenceNotificationsResponse) String() string {
 func (*SilenceNotificationsResponse) ProtoMessage() {}
 
 func (x *SilenceNotificationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_notify_proto_msgTypes[11]
+	mi := &file_skein_v1_notify_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -683,7 +779,7 @@ func (x *SilenceNotificationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SilenceNotificationsResponse.ProtoReflect.Descriptor instead.
 func (*SilenceNotificationsResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_notify_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_notify_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SilenceNotificationsResponse) GetSilence() *NotificationSilenceInfo {
@@ -712,7 +808,7 @@ const file_skein_v1_notify_proto_rawDesc = "" +
 	" \x01(\bR\areplace\"u\n" +
 	"\x1dAddNotificationTargetResponse\x128\n" +
 	"\x06target\x18\x01 \x01(\v2 .skein.v1.NotificationTargetInfoR\x06target\x12\x1a\n" +
-	"\breplaced\x18\x02 \x01(\bR\breplaced\"\x82\x02\n" +
+	"\breplaced\x18\x02 \x01(\bR\breplaced\"\x9a\x02\n" +
 	"\x16NotificationTargetInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12 \n" +
@@ -721,7 +817,8 @@ const file_skein_v1_notify_proto_rawDesc = "" +
 	"\x0eopen_incidents\x18\x05 \x01(\x05R\ropenIncidents\x12\x16\n" +
 	"\x06queued\x18\x06 \x01(\x05R\x06queued\x12$\n" +
 	"\x0elast_sent_unix\x18\a \x01(\x03R\flastSentUnix\x12\x14\n" +
-	"\x05error\x18\b \x01(\tR\x05error\"\x1a\n" +
+	"\x05error\x18\b \x01(\tR\x05error\x12\x16\n" +
+	"\x06paused\x18\t \x01(\bR\x06paused\"\x1a\n" +
 	"\x18ListNotificationsRequest\"\x96\x01\n" +
 	"\x19ListNotificationsResponse\x12:\n" +
 	"\atargets\x18\x01 \x03(\v2 .skein.v1.NotificationTargetInfoR\atargets\x12=\n" +
@@ -736,17 +833,22 @@ const file_skein_v1_notify_proto_rawDesc = "" +
 	"\x1eTestNotificationTargetResponse\"5\n" +
 	"\x1fRemoveNotificationTargetRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\"\n" +
-	" RemoveNotificationTargetResponse\"d\n" +
+	" RemoveNotificationTargetResponse\"5\n" +
+	"\x1fResumeNotificationTargetRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"<\n" +
+	" ResumeNotificationTargetResponse\x12\x18\n" +
+	"\aresumed\x18\x01 \x01(\bR\aresumed\"d\n" +
 	"\x1bSilenceNotificationsRequest\x12+\n" +
 	"\x06object\x18\x01 \x01(\v2\x13.skein.v1.ObjectRefR\x06object\x12\x18\n" +
 	"\aseconds\x18\x02 \x01(\x03R\aseconds\"[\n" +
 	"\x1cSilenceNotificationsResponse\x12;\n" +
-	"\asilence\x18\x01 \x01(\v2!.skein.v1.NotificationSilenceInfoR\asilence2\xa4\x04\n" +
+	"\asilence\x18\x01 \x01(\v2!.skein.v1.NotificationSilenceInfoR\asilence2\x97\x05\n" +
 	"\x13NotificationService\x12h\n" +
 	"\x15AddNotificationTarget\x12&.skein.v1.AddNotificationTargetRequest\x1a'.skein.v1.AddNotificationTargetResponse\x12\\\n" +
 	"\x11ListNotifications\x12\".skein.v1.ListNotificationsRequest\x1a#.skein.v1.ListNotificationsResponse\x12k\n" +
 	"\x16TestNotificationTarget\x12'.skein.v1.TestNotificationTargetRequest\x1a(.skein.v1.TestNotificationTargetResponse\x12q\n" +
-	"\x18RemoveNotificationTarget\x12).skein.v1.RemoveNotificationTargetRequest\x1a*.skein.v1.RemoveNotificationTargetResponse\x12e\n" +
+	"\x18RemoveNotificationTarget\x12).skein.v1.RemoveNotificationTargetRequest\x1a*.skein.v1.RemoveNotificationTargetResponse\x12q\n" +
+	"\x18ResumeNotificationTarget\x12).skein.v1.ResumeNotificationTargetRequest\x1a*.skein.v1.ResumeNotificationTargetResponse\x12e\n" +
 	"\x14SilenceNotifications\x12%.skein.v1.SilenceNotificationsRequest\x1a&.skein.v1.SilenceNotificationsResponseB\x8f\x01\n" +
 	"\fcom.skein.v1B\vNotifyProtoP\x01Z1github.com/skein-dev/skein/proto/skein/v1;skeinv1\xa2\x02\x03SXX\xaa\x02\bSkein.V1\xca\x02\bSkein\\V1\xe2\x02\x14Skein\\V1\\GPBMetadata\xea\x02\tSkein::V1b\x06proto3"
 
@@ -762,7 +864,7 @@ func file_skein_v1_notify_proto_rawDescGZIP() []byte {
 	return file_skein_v1_notify_proto_rawDescData
 }
 
-var file_skein_v1_notify_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_skein_v1_notify_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_skein_v1_notify_proto_goTypes = []any{
 	(*AddNotificationTargetRequest)(nil),     // 0: skein.v1.AddNotificationTargetRequest
 	(*AddNotificationTargetResponse)(nil),    // 1: skein.v1.AddNotificationTargetResponse
@@ -774,28 +876,32 @@ var file_skein_v1_notify_proto_goTypes = []any{
 	(*TestNotificationTargetResponse)(nil),   // 7: skein.v1.TestNotificationTargetResponse
 	(*RemoveNotificationTargetRequest)(nil),  // 8: skein.v1.RemoveNotificationTargetRequest
 	(*RemoveNotificationTargetResponse)(nil), // 9: skein.v1.RemoveNotificationTargetResponse
-	(*SilenceNotificationsRequest)(nil),      // 10: skein.v1.SilenceNotificationsRequest
-	(*SilenceNotificationsResponse)(nil),     // 11: skein.v1.SilenceNotificationsResponse
-	(*ObjectRef)(nil),                        // 12: skein.v1.ObjectRef
+	(*ResumeNotificationTargetRequest)(nil),  // 10: skein.v1.ResumeNotificationTargetRequest
+	(*ResumeNotificationTargetResponse)(nil), // 11: skein.v1.ResumeNotificationTargetResponse
+	(*SilenceNotificationsRequest)(nil),      // 12: skein.v1.SilenceNotificationsRequest
+	(*SilenceNotificationsResponse)(nil),     // 13: skein.v1.SilenceNotificationsResponse
+	(*ObjectRef)(nil),                        // 14: skein.v1.ObjectRef
 }
 var file_skein_v1_notify_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.AddNotificationTargetResponse.target:type_name -> skein.v1.NotificationTargetInfo
 	2,  // 1: skein.v1.ListNotificationsResponse.targets:type_name -> skein.v1.NotificationTargetInfo
 	5,  // 2: skein.v1.ListNotificationsResponse.silences:type_name -> skein.v1.NotificationSilenceInfo
-	12, // 3: skein.v1.SilenceNotificationsRequest.object:type_name -> skein.v1.ObjectRef
+	14, // 3: skein.v1.SilenceNotificationsRequest.object:type_name -> skein.v1.ObjectRef
 	5,  // 4: skein.v1.SilenceNotificationsResponse.silence:type_name -> skein.v1.NotificationSilenceInfo
 	0,  // 5: skein.v1.NotificationService.AddNotificationTarget:input_type -> skein.v1.AddNotificationTargetRequest
 	3,  // 6: skein.v1.NotificationService.ListNotifications:input_type -> skein.v1.ListNotificationsRequest
 	6,  // 7: skein.v1.NotificationService.TestNotificationTarget:input_type -> skein.v1.TestNotificationTargetRequest
 	8,  // 8: skein.v1.NotificationService.RemoveNotificationTarget:input_type -> skein.v1.RemoveNotificationTargetRequest
-	10, // 9: skein.v1.NotificationService.SilenceNotifications:input_type -> skein.v1.SilenceNotificationsRequest
-	1,  // 10: skein.v1.NotificationService.AddNotificationTarget:output_type -> skein.v1.AddNotificationTargetResponse
-	4,  // 11: skein.v1.NotificationService.ListNotifications:output_type -> skein.v1.ListNotificationsResponse
-	7,  // 12: skein.v1.NotificationService.TestNotificationTarget:output_type -> skein.v1.TestNotificationTargetResponse
-	9,  // 13: skein.v1.NotificationService.RemoveNotificationTarget:output_type -> skein.v1.RemoveNotificationTargetResponse
-	11, // 14: skein.v1.NotificationService.SilenceNotifications:output_type -> skein.v1.SilenceNotificationsResponse
-	10, // [10:15] is the sub-list for method output_type
-	5,  // [5:10] is the sub-list for method input_type
+	10, // 9: skein.v1.NotificationService.ResumeNotificationTarget:input_type -> skein.v1.ResumeNotificationTargetRequest
+	12, // 10: skein.v1.NotificationService.SilenceNotifications:input_type -> skein.v1.SilenceNotificationsRequest
+	1,  // 11: skein.v1.NotificationService.AddNotificationTarget:output_type -> skein.v1.AddNotificationTargetResponse
+	4,  // 12: skein.v1.NotificationService.ListNotifications:output_type -> skein.v1.ListNotificationsResponse
+	7,  // 13: skein.v1.NotificationService.TestNotificationTarget:output_type -> skein.v1.TestNotificationTargetResponse
+	9,  // 14: skein.v1.NotificationService.RemoveNotificationTarget:output_type -> skein.v1.RemoveNotificationTargetResponse
+	11, // 15: skein.v1.NotificationService.ResumeNotificationTarget:output_type -> skein.v1.ResumeNotificationTargetResponse
+	13, // 16: skein.v1.NotificationService.SilenceNotifications:output_type -> skein.v1.SilenceNotificationsResponse
+	11, // [11:17] is the sub-list for method output_type
+	5,  // [5:11] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
 	5,  // [5:5] is the sub-list for extension extendee
 	0,  // [0:5] is the sub-list for field type_name
@@ -813,7 +919,7 @@ func file_skein_v1_notify_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_notify_proto_rawDesc), len(file_skein_v1_notify_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

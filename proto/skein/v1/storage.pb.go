@@ -150,7 +150,7 @@ type VolumeInfo struct {
 	UnusedSince   int64                  `protobuf:"varint,21,opt,name=unused_since,json=unusedSince,proto3" json:"unused_since,omitempty"` // Unix time since which no Pod has used it; 0 if in use or unknown
 	Replaced      bool                   `protobuf:"varint,22,opt,name=replaced,proto3" json:"replaced,omitempty"`                          // the claim still exists, but a restore gave it another volume
 	Made          int64                  `protobuf:"varint,23,opt,name=made,proto3" json:"made,omitempty"`                                  // creation time, in Unix seconds
-	Backup        *VolumeBackupInfo      `protobuf:"bytes,30,opt,name=backup,proto3" json:"backup,omitempty"`                               // absent if the volume has no backups in a bucket and none has failed
+	Backup        *VolumeBackupInfo      `protobuf:"bytes,30,opt,name=backup,proto3" json:"backup,omitempty"`                               // absent if the volume has no backup and none has failed
 	Mirror        *VolumeMirrorInfo      `protobuf:"bytes,40,opt,name=mirror,proto3" json:"mirror,omitempty"`                               // absent unless the volume is mirrored; copies is then empty
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -522,15 +522,16 @@ func (x *MirrorCopyInfo) GetRepairedBytes() int64 {
 	return 0
 }
 
-// VolumeBackupInfo describes the last backup of a volume in its bucket.
+// VolumeBackupInfo describes the last backup of a volume.
 type VolumeBackupInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`       // empty if there is none
-	At            int64                  `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`      // point in time of its data, in Unix seconds
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`       // the last backup in the claim's own bucket; empty if there is none
+	At            int64                  `protobuf:"varint,2,opt,name=at,proto3" json:"at,omitempty"`      // point in time of the newest data in any backup, in Unix seconds
 	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"` // failed, overdue, damaged or unverified; empty if there is no problem
 	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
 	VerifiedAt    int64                  `protobuf:"varint,5,opt,name=verified_at,json=verifiedAt,proto3" json:"verified_at,omitempty"`          // when a backup last passed verification, in Unix seconds
 	RestoreTested bool                   `protobuf:"varint,6,opt,name=restore_tested,json=restoreTested,proto3" json:"restore_tested,omitempty"` // that verification included a restore
+	ClusterBackup string                 `protobuf:"bytes,7,opt,name=cluster_backup,json=clusterBackup,proto3" json:"cluster_backup,omitempty"`  // ID of the last cluster backup that contains the volume
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -605,6 +606,13 @@ func (x *VolumeBackupInfo) GetRestoreTested() bool {
 		return x.RestoreTested
 	}
 	return false
+}
+
+func (x *VolumeBackupInfo) GetClusterBackup() string {
+	if x != nil {
+		return x.ClusterBackup
+	}
+	return ""
 }
 
 // VolumeRemains is the old data of a volume on a node that was lost and returned after the volume
@@ -1366,7 +1374,7 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\vstale_since\x18\x05 \x01(\x03R\n" +
 	"staleSince\x12\x18\n" +
 	"\aproblem\x18\x06 \x01(\tR\aproblem\x12%\n" +
-	"\x0erepaired_bytes\x18\a \x01(\x03R\rrepairedBytes\"\xaa\x01\n" +
+	"\x0erepaired_bytes\x18\a \x01(\x03R\rrepairedBytes\"\xd1\x01\n" +
 	"\x10VolumeBackupInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\x03R\x02at\x12\x14\n" +
@@ -1374,7 +1382,8 @@ const file_skein_v1_storage_proto_rawDesc = "" +
 	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x1f\n" +
 	"\vverified_at\x18\x05 \x01(\x03R\n" +
 	"verifiedAt\x12%\n" +
-	"\x0erestore_tested\x18\x06 \x01(\bR\rrestoreTested\"g\n" +
+	"\x0erestore_tested\x18\x06 \x01(\bR\rrestoreTested\x12%\n" +
+	"\x0ecluster_backup\x18\a \x01(\tR\rclusterBackup\"g\n" +
 	"\rVolumeRemains\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

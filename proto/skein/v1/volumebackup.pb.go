@@ -1877,9 +1877,10 @@ type BackupTarget struct {
 	AccessKey     string                 `protobuf:"bytes,5,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
 	SecretKey     string                 `protobuf:"bytes,6,opt,name=secret_key,json=secretKey,proto3" json:"secret_key,omitempty"`
 	SessionToken  string                 `protobuf:"bytes,7,opt,name=session_token,json=sessionToken,proto3" json:"session_token,omitempty"`
-	Recipients    []string               `protobuf:"bytes,8,rep,name=recipients,proto3" json:"recipients,omitempty"` // age recipients to encrypt backups for
-	Passphrase    string                 `protobuf:"bytes,9,opt,name=passphrase,proto3" json:"passphrase,omitempty"` // instead of recipients
-	Identity      string                 `protobuf:"bytes,10,opt,name=identity,proto3" json:"identity,omitempty"`    // age identity that decrypts backups encrypted for recipients
+	Recipients    []string               `protobuf:"bytes,8,rep,name=recipients,proto3" json:"recipients,omitempty"`              // age recipients to encrypt backups for
+	Passphrase    string                 `protobuf:"bytes,9,opt,name=passphrase,proto3" json:"passphrase,omitempty"`              // instead of recipients
+	Identity      string                 `protobuf:"bytes,10,opt,name=identity,proto3" json:"identity,omitempty"`                 // age identity that decrypts backups encrypted for recipients
+	CaBundle      []byte                 `protobuf:"bytes,11,opt,name=ca_bundle,json=caBundle,proto3" json:"ca_bundle,omitempty"` // PEM; replaces the system's certificate authorities
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1982,6 +1983,13 @@ func (x *BackupTarget) GetIdentity() string {
 		return x.Identity
 	}
 	return ""
+}
+
+func (x *BackupTarget) GetCaBundle() []byte {
+	if x != nil {
+		return x.CaBundle
+	}
+	return nil
 }
 
 var File_skein_v1_volumebackup_proto protoreflect.FileDescriptor
@@ -2141,7 +2149,7 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\x06backup\x18\x01 \x01(\v2\x16.skein.v1.StoredBackupR\x06backup\x12\x18\n" +
 	"\anotices\x18\x02 \x03(\tR\anotices\x125\n" +
 	"\x06others\x18\x03 \x03(\v2\x1d.skein.v1.StoreVolumeResponseR\x06others\x12\x16\n" +
-	"\x06damage\x18\x04 \x01(\tR\x06damage\"\xb1\x02\n" +
+	"\x06damage\x18\x04 \x01(\tR\x06damage\"\xce\x02\n" +
 	"\fBackupTarget\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x1a\n" +
@@ -2159,7 +2167,8 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"passphrase\x18\t \x01(\tR\n" +
 	"passphrase\x12\x1a\n" +
 	"\bidentity\x18\n" +
-	" \x01(\tR\bidentity2\x97\x03\n" +
+	" \x01(\tR\bidentity\x12\x1b\n" +
+	"\tca_bundle\x18\v \x01(\fR\bcaBundle2\x97\x03\n" +
 	"\x13VolumeBackupService\x12I\n" +
 	"\n" +
 	"SaveVolume\x12\x1b.skein.v1.SaveVolumeRequest\x1a\x1c.skein.v1.SaveVolumeResponse0\x01\x12R\n" +

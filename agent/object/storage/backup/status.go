@@ -26,7 +26,7 @@ const (
 // BackedUp is the condition that shows a Status on a PersistentVolumeClaim.
 const BackedUp corev1.PersistentVolumeClaimConditionType = "BackedUp"
 
-// A Status describes the backups of a volume in its bucket.
+// A Status describes the backups of a volume.
 type Status struct {
 	// Due is the scheduled time of the last scheduled backup. It is zero until there has been one.
 	Due time.Time `json:"due,omitzero"`
@@ -49,6 +49,10 @@ type Status struct {
 	RestoreTested bool      `json:"restoreTested,omitempty"`
 	// VerifyProblem is why the scheduled verification could not run.
 	VerifyProblem string `json:"verifyProblem,omitempty"`
+	// ClusterID and ClusterAt describe the last cluster backup that contains the volume. All other
+	// fields describe the backups in the claim's own bucket.
+	ClusterID string    `json:"clusterID,omitempty"`
+	ClusterAt time.Time `json:"clusterAt,omitzero"`
 }
 
 // A State is the most serious problem of a Status.
@@ -92,12 +96,14 @@ func (s *Status) DataTime() time.Time {
 // Info returns the status as the API shows it, or nil if there is nothing to show.
 func (s *Status) Info() *skeinv1.VolumeBackupInfo {
 	state, problem := s.State()
-	if s.ID == "" && state == StateOK {
+	if s.ID == "" && s.ClusterID == "" && state == StateOK {
 		return nil
 	}
-	info := &skeinv1.VolumeBackupInfo{Id: s.ID, State: string(state), Problem: problem, RestoreTested: s.RestoreTested}
-	if at := s.DataTime(); !at.IsZero() {
-		info.At = at.Unix()
+	info := &skeinv1.VolumeBackupInfo{Id: s.ID, State: string(state), Problem: problem, RestoreTested: s.RestoreTested, ClusterBackup: s.ClusterID}
+	for _, at := range []time.Time{s.DataTime(), s.ClusterAt} {
+		if !at.IsZero() {
+			info.At = max(info.At, at.Unix())
+		}
 	}
 	if !s.Verified.IsZero() {
 		info.VerifiedAt = s.Verified.Unix()

@@ -45,6 +45,12 @@ const (
 	// ClusterBackupServiceDeleteBackupScheduleProcedure is the procedure name of the
 	// ClusterBackupService's DeleteBackupSchedule RPC.
 	ClusterBackupServiceDeleteBackupScheduleProcedure = "/skein.v1.ClusterBackupService/DeleteBackupSchedule"
+	// ClusterBackupServiceResumeBackupScheduleProcedure is the procedure name of the
+	// ClusterBackupService's ResumeBackupSchedule RPC.
+	ClusterBackupServiceResumeBackupScheduleProcedure = "/skein.v1.ClusterBackupService/ResumeBackupSchedule"
+	// ClusterBackupServiceRecordClusterBackupProcedure is the procedure name of the
+	// ClusterBackupService's RecordClusterBackup RPC.
+	ClusterBackupServiceRecordClusterBackupProcedure = "/skein.v1.ClusterBackupService/RecordClusterBackup"
 )
 
 var (
@@ -97,6 +103,20 @@ var (
 			Procedure:  ClusterBackupServiceDeleteBackupScheduleProcedure,
 		}
 	})
+	clusterBackupServiceResumeBackupScheduleSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_clusterbackup_proto.Services().ByName("ClusterBackupService").Methods().ByName("ResumeBackupSchedule"),
+			Procedure:  ClusterBackupServiceResumeBackupScheduleProcedure,
+		}
+	})
+	clusterBackupServiceRecordClusterBackupSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_clusterbackup_proto.Services().ByName("ClusterBackupService").Methods().ByName("RecordClusterBackup"),
+			Procedure:  ClusterBackupServiceRecordClusterBackupProcedure,
+		}
+	})
 )
 
 // ClusterBackupServiceClient is a client for the skein.v1.ClusterBackupService service.
@@ -115,6 +135,10 @@ type ClusterBackupServiceClient interface {
 	ListBackupSchedules(context.Context, *v1.ListBackupSchedulesRequest) (*v1.ListBackupSchedulesResponse, error)
 	// DeleteBackupSchedule deletes a schedule. Its backups stay in the bucket.
 	DeleteBackupSchedule(context.Context, *v1.DeleteBackupScheduleRequest) (*v1.DeleteBackupScheduleResponse, error)
+	// ResumeBackupSchedule starts a schedule that a restore has paused.
+	ResumeBackupSchedule(context.Context, *v1.ResumeBackupScheduleRequest) (*v1.ResumeBackupScheduleResponse, error)
+	// RecordClusterBackup makes a backup that the client has stored the last backup of its claims.
+	RecordClusterBackup(context.Context, *v1.RecordClusterBackupRequest) (*v1.RecordClusterBackupResponse, error)
 }
 
 // NewClusterBackupServiceClient constructs a client for the skein.v1.ClusterBackupService service.
@@ -227,6 +251,10 @@ type ClusterBackupServiceHandler interface {
 	ListBackupSchedules(context.Context, *v1.ListBackupSchedulesRequest) (*v1.ListBackupSchedulesResponse, error)
 	// DeleteBackupSchedule deletes a schedule. Its backups stay in the bucket.
 	DeleteBackupSchedule(context.Context, *v1.DeleteBackupScheduleRequest) (*v1.DeleteBackupScheduleResponse, error)
+	// ResumeBackupSchedule starts a schedule that a restore has paused.
+	ResumeBackupSchedule(context.Context, *v1.ResumeBackupScheduleRequest) (*v1.ResumeBackupScheduleResponse, error)
+	// RecordClusterBackup makes a backup that the client has stored the last backup of its claims.
+	RecordClusterBackup(context.Context, *v1.RecordClusterBackupRequest) (*v1.RecordClusterBackupResponse, error)
 }
 
 // RegisterClusterBackupServiceHandler registers svc as the skein.v1.ClusterBackupService
@@ -241,6 +269,8 @@ func RegisterClusterBackupServiceHandler(server *connect.Server, svc ClusterBack
 		connect.Method{Spec: clusterBackupServicePutBackupScheduleSpec(), Handler: adapter.putBackupSchedule},
 		connect.Method{Spec: clusterBackupServiceListBackupSchedulesSpec(), Handler: adapter.listBackupSchedules},
 		connect.Method{Spec: clusterBackupServiceDeleteBackupScheduleSpec(), Handler: adapter.deleteBackupSchedule},
+		connect.Method{Spec: clusterBackupServiceResumeBackupScheduleSpec(), Handler: adapter.resumeBackupSchedule},
+		connect.Method{Spec: clusterBackupServiceRecordClusterBackupSpec(), Handler: adapter.recordClusterBackup},
 	)
 }
 
@@ -331,6 +361,14 @@ func (UnimplementedClusterBackupServiceHandler) DeleteBackupSchedule(context.Con
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.DeleteBackupSchedule is not implemented")
 }
 
+func (UnimplementedClusterBackupServiceHandler) ResumeBackupSchedule(context.Context, *v1.ResumeBackupScheduleRequest) (*v1.ResumeBackupScheduleResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.ResumeBackupSchedule is not implemented")
+}
+
+func (UnimplementedClusterBackupServiceHandler) RecordClusterBackup(context.Context, *v1.RecordClusterBackupRequest) (*v1.RecordClusterBackupResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ClusterBackupService.RecordClusterBackup is not implemented")
+}
+
 type clusterBackupServiceClient struct {
 	client *connect.Client
 }
@@ -386,6 +424,22 @@ func (c *clusterBackupServiceClient) ListBackupSchedules(ctx context.Context, re
 func (c *clusterBackupServiceClient) DeleteBackupSchedule(ctx context.Context, req *v1.DeleteBackupScheduleRequest) (*v1.DeleteBackupScheduleResponse, error) {
 	var res v1.DeleteBackupScheduleResponse
 	if err := c.client.CallUnary(ctx, clusterBackupServiceDeleteBackupScheduleSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterBackupServiceClient) ResumeBackupSchedule(ctx context.Context, req *v1.ResumeBackupScheduleRequest) (*v1.ResumeBackupScheduleResponse, error) {
+	var res v1.ResumeBackupScheduleResponse
+	if err := c.client.CallUnary(ctx, clusterBackupServiceResumeBackupScheduleSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *clusterBackupServiceClient) RecordClusterBackup(ctx context.Context, req *v1.RecordClusterBackupRequest) (*v1.RecordClusterBackupResponse, error) {
+	var res v1.RecordClusterBackupResponse
+	if err := c.client.CallUnary(ctx, clusterBackupServiceRecordClusterBackupSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -455,6 +509,30 @@ func (h clusterBackupServiceHandler) deleteBackupSchedule(ctx context.Context, _
 		return err
 	}
 	res, err := h.svc.DeleteBackupSchedule(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterBackupServiceHandler) resumeBackupSchedule(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ResumeBackupScheduleRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ResumeBackupSchedule(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h clusterBackupServiceHandler) recordClusterBackup(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.RecordClusterBackupRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.RecordClusterBackup(ctx, &req)
 	if err != nil {
 		return err
 	}

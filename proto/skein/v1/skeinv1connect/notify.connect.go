@@ -36,6 +36,9 @@ const (
 	// NotificationServiceRemoveNotificationTargetProcedure is the procedure name of the
 	// NotificationService's RemoveNotificationTarget RPC.
 	NotificationServiceRemoveNotificationTargetProcedure = "/skein.v1.NotificationService/RemoveNotificationTarget"
+	// NotificationServiceResumeNotificationTargetProcedure is the procedure name of the
+	// NotificationService's ResumeNotificationTarget RPC.
+	NotificationServiceResumeNotificationTargetProcedure = "/skein.v1.NotificationService/ResumeNotificationTarget"
 	// NotificationServiceSilenceNotificationsProcedure is the procedure name of the
 	// NotificationService's SilenceNotifications RPC.
 	NotificationServiceSilenceNotificationsProcedure = "/skein.v1.NotificationService/SilenceNotifications"
@@ -70,6 +73,13 @@ var (
 			Procedure:  NotificationServiceRemoveNotificationTargetProcedure,
 		}
 	})
+	notificationServiceResumeNotificationTargetSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_notify_proto.Services().ByName("NotificationService").Methods().ByName("ResumeNotificationTarget"),
+			Procedure:  NotificationServiceResumeNotificationTargetProcedure,
+		}
+	})
 	notificationServiceSilenceNotificationsSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeUnary,
@@ -87,6 +97,8 @@ type NotificationServiceClient interface {
 	// TestNotificationTarget sends one message from the leader, and fails if it is not accepted.
 	TestNotificationTarget(context.Context, *v1.TestNotificationTargetRequest) (*v1.TestNotificationTargetResponse, error)
 	RemoveNotificationTarget(context.Context, *v1.RemoveNotificationTargetRequest) (*v1.RemoveNotificationTargetResponse, error)
+	// ResumeNotificationTarget starts the deliveries to a target that a restore has paused.
+	ResumeNotificationTarget(context.Context, *v1.ResumeNotificationTargetRequest) (*v1.ResumeNotificationTargetResponse, error)
 	// SilenceNotifications creates, replaces or ends a silence.
 	SilenceNotifications(context.Context, *v1.SilenceNotificationsRequest) (*v1.SilenceNotificationsResponse, error)
 }
@@ -105,6 +117,8 @@ type NotificationServiceHandler interface {
 	// TestNotificationTarget sends one message from the leader, and fails if it is not accepted.
 	TestNotificationTarget(context.Context, *v1.TestNotificationTargetRequest) (*v1.TestNotificationTargetResponse, error)
 	RemoveNotificationTarget(context.Context, *v1.RemoveNotificationTargetRequest) (*v1.RemoveNotificationTargetResponse, error)
+	// ResumeNotificationTarget starts the deliveries to a target that a restore has paused.
+	ResumeNotificationTarget(context.Context, *v1.ResumeNotificationTargetRequest) (*v1.ResumeNotificationTargetResponse, error)
 	// SilenceNotifications creates, replaces or ends a silence.
 	SilenceNotifications(context.Context, *v1.SilenceNotificationsRequest) (*v1.SilenceNotificationsResponse, error)
 }
@@ -118,6 +132,7 @@ func RegisterNotificationServiceHandler(server *connect.Server, svc Notification
 		connect.Method{Spec: notificationServiceListNotificationsSpec(), Handler: adapter.listNotifications},
 		connect.Method{Spec: notificationServiceTestNotificationTargetSpec(), Handler: adapter.testNotificationTarget},
 		connect.Method{Spec: notificationServiceRemoveNotificationTargetSpec(), Handler: adapter.removeNotificationTarget},
+		connect.Method{Spec: notificationServiceResumeNotificationTargetSpec(), Handler: adapter.resumeNotificationTarget},
 		connect.Method{Spec: notificationServiceSilenceNotificationsSpec(), Handler: adapter.silenceNotifications},
 	)
 }
@@ -139,6 +154,10 @@ func (UnimplementedNotificationServiceHandler) TestNotificationTarget(context.Co
 
 func (UnimplementedNotificationServiceHandler) RemoveNotificationTarget(context.Context, *v1.RemoveNotificationTargetRequest) (*v1.RemoveNotificationTargetResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.NotificationService.RemoveNotificationTarget is not implemented")
+}
+
+func (UnimplementedNotificationServiceHandler) ResumeNotificationTarget(context.Context, *v1.ResumeNotificationTargetRequest) (*v1.ResumeNotificationTargetResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.NotificationService.ResumeNotificationTarget is not implemented")
 }
 
 func (UnimplementedNotificationServiceHandler) SilenceNotifications(context.Context, *v1.SilenceNotificationsRequest) (*v1.SilenceNotificationsResponse, error) {
@@ -176,6 +195,14 @@ func (c *notificationServiceClient) TestNotificationTarget(ctx context.Context, 
 func (c *notificationServiceClient) RemoveNotificationTarget(ctx context.Context, req *v1.RemoveNotificationTargetRequest) (*v1.RemoveNotificationTargetResponse, error) {
 	var res v1.RemoveNotificationTargetResponse
 	if err := c.client.CallUnary(ctx, notificationServiceRemoveNotificationTargetSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *notificationServiceClient) ResumeNotificationTarget(ctx context.Context, req *v1.ResumeNotificationTargetRequest) (*v1.ResumeNotificationTargetResponse, error) {
+	var res v1.ResumeNotificationTargetResponse
+	if err := c.client.CallUnary(ctx, notificationServiceResumeNotificationTargetSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -233,6 +260,18 @@ func (h notificationServiceHandler) removeNotificationTarget(ctx context.Context
 		return err
 	}
 	res, err := h.svc.RemoveNotificationTarget(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h notificationServiceHandler) resumeNotificationTarget(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ResumeNotificationTargetRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ResumeNotificationTarget(ctx, &req)
 	if err != nil {
 		return err
 	}
