@@ -11,6 +11,7 @@ import (
 // A Request asks for an image to be present on this node.
 type Request struct {
 	Reference string
+	Namespace string // the Pod's namespace, whose own images take precedence
 	Digest    string // if set, overrides the digest that Reference resolves to
 	Policy    corev1.PullPolicy
 	Keys      [][]byte // registry credentials, in Docker's config format

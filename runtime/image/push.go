@@ -135,13 +135,19 @@ func (p *Push) Receive(i int, r io.Reader) error {
 // Finish tags the images of the archive. It must be called after all files have been received. If
 // ref is not empty, Finish tags a single image as ref: the image that has that name in the archive,
 // or else the archive's only image.
-func (p *Push) Finish(ref string) ([]Imported, error) {
+func (p *Push) Finish(ref string) ([]Imported, error) { return p.FinishAs(ref, ref) }
+
+// FinishAs is like Finish, but gives the image that ref selects the name tag.
+func (p *Push) FinishAs(ref, tag string) ([]Imported, error) {
 	named, err := p.store.interpret(p.ctx, p.archive)
 	if err != nil {
 		return nil, err
 	}
 	if ref != "" {
 		if named, err = selectImage(named, ref); err != nil {
+			return nil, err
+		}
+		if named[0].name, err = tagged(tag); err != nil {
 			return nil, err
 		}
 	}

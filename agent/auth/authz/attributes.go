@@ -49,6 +49,11 @@ const (
 	ResourceTokens          = "tokens"          // join tokens and user tokens
 )
 
+// ResourceNamespaceImages is the namespaced resource of APIGroup that stands for the images that
+// belong to one namespace. It is separate from "images" so that a cluster-wide binding of the role
+// edit gives no access to the shared images.
+const ResourceNamespaceImages = "namespaceimages"
+
 // Action returns the attributes of a verb on a resource such as "pods" or "pods/log".
 func Action(verb, group, resource string) Attributes {
 	resource, subresource, _ := strings.Cut(resource, "/")

@@ -120,6 +120,7 @@ func tokenRoles() (metrics, view, edit []rbacv1.PolicyRule) {
 		rule(readVerbs, gatewayGroup, withStatus("gatewayclasses")),
 		rule(readVerbs, "metrics.k8s.io", "nodes pods"),
 		rule("get", APIGroup, ResourceStatus+" routers/log"),
+		rule("list", APIGroup, ResourceNamespaceImages),
 	})
 	edit = slices.Concat(view, kindRules(writeVerbs, func(k *object.Kind) bool { return k.Writer != object.RoleAdmin }), []rbacv1.PolicyRule{
 		rule(readVerbs, "", "secrets"),
@@ -129,6 +130,7 @@ func tokenRoles() (metrics, view, edit []rbacv1.PolicyRule) {
 		rule(writeVerbs, "events.k8s.io", "events"),
 		rule(writeVerbs, "extensions", extensionKinds+" "+extensionScales),
 		rule("get", APIGroup, "images/config"),
+		rule("create delete", APIGroup, ResourceNamespaceImages),
 	})
 	return metrics, view, edit
 }
@@ -165,8 +167,9 @@ var builtinClusterRoles = sync.OnceValue(func() map[string]*rbacv1.ClusterRole {
 	add("system:aggregate-to-admin", "admin", kubernetesAdmin()...)
 	add("skein:aggregate-to-view", "view",
 		rule(readVerbs, "", "persistentvolumeclaims/backups"), rule(readVerbs, "metrics.k8s.io", "nodes pods"), rule(readVerbs, APIGroup, "revisions"),
-		rule(readVerbs, gatewayGroup, withStatus(gatewayKinds)))
-	add("skein:aggregate-to-edit", "edit", rule(allVerbs, "", volumeData), rule(readVerbs, "", "secrets/metadata"), rule(writeVerbs, gatewayGroup, gatewayKinds))
+		rule(readVerbs, gatewayGroup, withStatus(gatewayKinds)), rule("list", APIGroup, ResourceNamespaceImages))
+	add("skein:aggregate-to-edit", "edit", rule(allVerbs, "", volumeData), rule(readVerbs, "", "secrets/metadata"), rule(writeVerbs, gatewayGroup, gatewayKinds),
+		rule("create delete", APIGroup, ResourceNamespaceImages))
 
 	add("system:auth-delegator", "", rule("create", "authentication.k8s.io", "tokenreviews"), rule("create", "authorization.k8s.io", "subjectaccessreviews"))
 	add("system:basic-user", "",

@@ -53,6 +53,7 @@ var namespaced = sync.OnceValue(func() map[groupResource]bool {
 	} {
 		out[groupResource{APIGroup, name}] = false
 	}
+	out[groupResource{APIGroup, ResourceNamespaceImages}] = true
 	return out
 })
 

@@ -25,6 +25,7 @@ type ListImagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Wide          bool                   `protobuf:"varint,1,opt,name=wide,proto3" json:"wide,omitempty"`
 	NoHeaders     bool                   `protobuf:"varint,2,opt,name=no_headers,json=noHeaders,proto3" json:"no_headers,omitempty"`
+	Namespace     string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"` // as in PushStart
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -71,6 +72,13 @@ func (x *ListImagesRequest) GetNoHeaders() bool {
 		return x.NoHeaders
 	}
 	return false
+}
+
+func (x *ListImagesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
 }
 
 type ListImagesResponse struct {
@@ -341,7 +349,8 @@ func (x *PullImageResponse) GetPull() *ImagePull {
 type RemoveImageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
-	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // remove it even if Pods use it; running Pods keep their image
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`        // remove it even if Pods use it; running Pods keep their image
+	Namespace     string                 `protobuf:"bytes,3,opt,name=namespace,proto3" json:"namespace,omitempty"` // as in PushStart
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -388,6 +397,13 @@ func (x *RemoveImageRequest) GetForce() bool {
 		return x.Force
 	}
 	return false
+}
+
+func (x *RemoveImageRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
 }
 
 type RemoveImageResponse struct {
@@ -554,6 +570,247 @@ func (x *PruneImagesResponse) GetSilent() []string {
 	return nil
 }
 
+type ExpireImagesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Repository    string                 `protobuf:"bytes,1,opt,name=repository,proto3" json:"repository,omitempty"`        // a name without a tag; empty lists all rules
+	Namespace     string                 `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`          // as in PushStart
+	Set           *ImageExpiry           `protobuf:"bytes,3,opt,name=set,proto3" json:"set,omitempty"`                      // the new rule; if absent, the current one is returned
+	Clear         bool                   `protobuf:"varint,4,opt,name=clear,proto3" json:"clear,omitempty"`                 // remove the rule
+	DryRun        bool                   `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // return the effect of set without storing it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpireImagesRequest) Reset() {
+	*x = ExpireImagesRequest{}
+	mi := &file_skein_v1_image_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpireImagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpireImagesRequest) ProtoMessage() {}
+
+func (x *ExpireImagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_image_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpireImagesRequest.ProtoReflect.Descriptor instead.
+func (*ExpireImagesRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ExpireImagesRequest) GetRepository() string {
+	if x != nil {
+		return x.Repository
+	}
+	return ""
+}
+
+func (x *ExpireImagesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ExpireImagesRequest) GetSet() *ImageExpiry {
+	if x != nil {
+		return x.Set
+	}
+	return nil
+}
+
+func (x *ExpireImagesRequest) GetClear() bool {
+	if x != nil {
+		return x.Clear
+	}
+	return false
+}
+
+func (x *ExpireImagesRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+type ExpireImagesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Repositories  []*ExpiringRepository  `protobuf:"bytes,1,rep,name=repositories,proto3" json:"repositories,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpireImagesResponse) Reset() {
+	*x = ExpireImagesResponse{}
+	mi := &file_skein_v1_image_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpireImagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpireImagesResponse) ProtoMessage() {}
+
+func (x *ExpireImagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_image_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpireImagesResponse.ProtoReflect.Descriptor instead.
+func (*ExpireImagesResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ExpireImagesResponse) GetRepositories() []*ExpiringRepository {
+	if x != nil {
+		return x.Repositories
+	}
+	return nil
+}
+
+// ImageExpiry selects the unused tags of a repository that are removed.
+type ImageExpiry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keep          int32                  `protobuf:"varint,1,opt,name=keep,proto3" json:"keep,omitempty"`                                    // number of most recently pushed tags that never expire; at least 1
+	OlderThanMs   int64                  `protobuf:"varint,2,opt,name=older_than_ms,json=olderThanMs,proto3" json:"older_than_ms,omitempty"` // minimum time since the tag was pushed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImageExpiry) Reset() {
+	*x = ImageExpiry{}
+	mi := &file_skein_v1_image_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImageExpiry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImageExpiry) ProtoMessage() {}
+
+func (x *ImageExpiry) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_image_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImageExpiry.ProtoReflect.Descriptor instead.
+func (*ImageExpiry) Descriptor() ([]byte, []int) {
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ImageExpiry) GetKeep() int32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
+func (x *ImageExpiry) GetOlderThanMs() int64 {
+	if x != nil {
+		return x.OlderThanMs
+	}
+	return 0
+}
+
+type ExpiringRepository struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Repository    string                 `protobuf:"bytes,1,opt,name=repository,proto3" json:"repository,omitempty"`
+	Rule          *ImageExpiry           `protobuf:"bytes,2,opt,name=rule,proto3" json:"rule,omitempty"`       // absent if the repository has no rule
+	Tags          int32                  `protobuf:"varint,3,opt,name=tags,proto3" json:"tags,omitempty"`      // number of tags, including the expired ones
+	Expired       []string               `protobuf:"bytes,4,rep,name=expired,proto3" json:"expired,omitempty"` // references that are due for removal
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExpiringRepository) Reset() {
+	*x = ExpiringRepository{}
+	mi := &file_skein_v1_image_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExpiringRepository) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExpiringRepository) ProtoMessage() {}
+
+func (x *ExpiringRepository) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_image_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExpiringRepository.ProtoReflect.Descriptor instead.
+func (*ExpiringRepository) Descriptor() ([]byte, []int) {
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ExpiringRepository) GetRepository() string {
+	if x != nil {
+		return x.Repository
+	}
+	return ""
+}
+
+func (x *ExpiringRepository) GetRule() *ImageExpiry {
+	if x != nil {
+		return x.Rule
+	}
+	return nil
+}
+
+func (x *ExpiringRepository) GetTags() int32 {
+	if x != nil {
+		return x.Tags
+	}
+	return 0
+}
+
+func (x *ExpiringRepository) GetExpired() []string {
+	if x != nil {
+		return x.Expired
+	}
+	return nil
+}
+
 // GivenUp lists the images that one node removed, or would remove in a dry run.
 type GivenUp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -565,7 +822,7 @@ type GivenUp struct {
 
 func (x *GivenUp) Reset() {
 	*x = GivenUp{}
-	mi := &file_skein_v1_image_proto_msgTypes[9]
+	mi := &file_skein_v1_image_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -577,7 +834,7 @@ func (x *GivenUp) String() string {
 func (*GivenUp) ProtoMessage() {}
 
 func (x *GivenUp) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[9]
+	mi := &file_skein_v1_image_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -590,7 +847,7 @@ func (x *GivenUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GivenUp.ProtoReflect.Descriptor instead.
 func (*GivenUp) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{9}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GivenUp) GetNode() string {
@@ -615,7 +872,7 @@ type HeldImagesRequest struct {
 
 func (x *HeldImagesRequest) Reset() {
 	*x = HeldImagesRequest{}
-	mi := &file_skein_v1_image_proto_msgTypes[10]
+	mi := &file_skein_v1_image_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -627,7 +884,7 @@ func (x *HeldImagesRequest) String() string {
 func (*HeldImagesRequest) ProtoMessage() {}
 
 func (x *HeldImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[10]
+	mi := &file_skein_v1_image_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -640,7 +897,7 @@ func (x *HeldImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldImagesRequest.ProtoReflect.Descriptor instead.
 func (*HeldImagesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{10}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{14}
 }
 
 type HeldImagesResponse struct {
@@ -652,7 +909,7 @@ type HeldImagesResponse struct {
 
 func (x *HeldImagesResponse) Reset() {
 	*x = HeldImagesResponse{}
-	mi := &file_skein_v1_image_proto_msgTypes[11]
+	mi := &file_skein_v1_image_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -664,7 +921,7 @@ func (x *HeldImagesResponse) String() string {
 func (*HeldImagesResponse) ProtoMessage() {}
 
 func (x *HeldImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[11]
+	mi := &file_skein_v1_image_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -677,7 +934,7 @@ func (x *HeldImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldImagesResponse.ProtoReflect.Descriptor instead.
 func (*HeldImagesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{11}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *HeldImagesResponse) GetImages() []*HeldImage {
@@ -697,7 +954,7 @@ type HeldImage struct {
 
 func (x *HeldImage) Reset() {
 	*x = HeldImage{}
-	mi := &file_skein_v1_image_proto_msgTypes[12]
+	mi := &file_skein_v1_image_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -709,7 +966,7 @@ func (x *HeldImage) String() string {
 func (*HeldImage) ProtoMessage() {}
 
 func (x *HeldImage) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[12]
+	mi := &file_skein_v1_image_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -722,7 +979,7 @@ func (x *HeldImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldImage.ProtoReflect.Descriptor instead.
 func (*HeldImage) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{12}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HeldImage) GetImage() *ImageEntry {
@@ -749,7 +1006,7 @@ type HeldBlob struct {
 
 func (x *HeldBlob) Reset() {
 	*x = HeldBlob{}
-	mi := &file_skein_v1_image_proto_msgTypes[13]
+	mi := &file_skein_v1_image_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -761,7 +1018,7 @@ func (x *HeldBlob) String() string {
 func (*HeldBlob) ProtoMessage() {}
 
 func (x *HeldBlob) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[13]
+	mi := &file_skein_v1_image_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -774,7 +1031,7 @@ func (x *HeldBlob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldBlob.ProtoReflect.Descriptor instead.
 func (*HeldBlob) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{13}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HeldBlob) GetDigest() string {
@@ -800,7 +1057,7 @@ type PullHereRequest struct {
 
 func (x *PullHereRequest) Reset() {
 	*x = PullHereRequest{}
-	mi := &file_skein_v1_image_proto_msgTypes[14]
+	mi := &file_skein_v1_image_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -812,7 +1069,7 @@ func (x *PullHereRequest) String() string {
 func (*PullHereRequest) ProtoMessage() {}
 
 func (x *PullHereRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[14]
+	mi := &file_skein_v1_image_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -825,7 +1082,7 @@ func (x *PullHereRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullHereRequest.ProtoReflect.Descriptor instead.
 func (*PullHereRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{14}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PullHereRequest) GetReference() string {
@@ -844,7 +1101,7 @@ type PullHereResponse struct {
 
 func (x *PullHereResponse) Reset() {
 	*x = PullHereResponse{}
-	mi := &file_skein_v1_image_proto_msgTypes[15]
+	mi := &file_skein_v1_image_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -856,7 +1113,7 @@ func (x *PullHereResponse) String() string {
 func (*PullHereResponse) ProtoMessage() {}
 
 func (x *PullHereResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[15]
+	mi := &file_skein_v1_image_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -869,7 +1126,7 @@ func (x *PullHereResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PullHereResponse.ProtoReflect.Descriptor instead.
 func (*PullHereResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{15}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PullHereResponse) GetPull() *ImagePull {
@@ -889,7 +1146,7 @@ type CopyImageRequest struct {
 
 func (x *CopyImageRequest) Reset() {
 	*x = CopyImageRequest{}
-	mi := &file_skein_v1_image_proto_msgTypes[16]
+	mi := &file_skein_v1_image_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +1158,7 @@ func (x *CopyImageRequest) String() string {
 func (*CopyImageRequest) ProtoMessage() {}
 
 func (x *CopyImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[16]
+	mi := &file_skein_v1_image_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +1171,7 @@ func (x *CopyImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyImageRequest.ProtoReflect.Descriptor instead.
 func (*CopyImageRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{16}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CopyImageRequest) GetImage() *ImportedImage {
@@ -939,7 +1196,7 @@ type CopyImageResponse struct {
 
 func (x *CopyImageResponse) Reset() {
 	*x = CopyImageResponse{}
-	mi := &file_skein_v1_image_proto_msgTypes[17]
+	mi := &file_skein_v1_image_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -951,7 +1208,7 @@ func (x *CopyImageResponse) String() string {
 func (*CopyImageResponse) ProtoMessage() {}
 
 func (x *CopyImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[17]
+	mi := &file_skein_v1_image_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -964,7 +1221,7 @@ func (x *CopyImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyImageResponse.ProtoReflect.Descriptor instead.
 func (*CopyImageResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{17}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{21}
 }
 
 type GiveUpImagesRequest struct {
@@ -980,7 +1237,7 @@ type GiveUpImagesRequest struct {
 
 func (x *GiveUpImagesRequest) Reset() {
 	*x = GiveUpImagesRequest{}
-	mi := &file_skein_v1_image_proto_msgTypes[18]
+	mi := &file_skein_v1_image_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -992,7 +1249,7 @@ func (x *GiveUpImagesRequest) String() string {
 func (*GiveUpImagesRequest) ProtoMessage() {}
 
 func (x *GiveUpImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[18]
+	mi := &file_skein_v1_image_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1005,7 +1262,7 @@ func (x *GiveUpImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GiveUpImagesRequest.ProtoReflect.Descriptor instead.
 func (*GiveUpImagesRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *GiveUpImagesRequest) GetReferences() []string {
@@ -1052,7 +1309,7 @@ type GiveUpImagesResponse struct {
 
 func (x *GiveUpImagesResponse) Reset() {
 	*x = GiveUpImagesResponse{}
-	mi := &file_skein_v1_image_proto_msgTypes[19]
+	mi := &file_skein_v1_image_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1321,7 @@ func (x *GiveUpImagesResponse) String() string {
 func (*GiveUpImagesResponse) ProtoMessage() {}
 
 func (x *GiveUpImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[19]
+	mi := &file_skein_v1_image_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,7 +1334,7 @@ func (x *GiveUpImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GiveUpImagesResponse.ProtoReflect.Descriptor instead.
 func (*GiveUpImagesResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GiveUpImagesResponse) GetImages() []*ImageEntry {
@@ -1101,7 +1358,7 @@ type PushImageRequest struct {
 
 func (x *PushImageRequest) Reset() {
 	*x = PushImageRequest{}
-	mi := &file_skein_v1_image_proto_msgTypes[20]
+	mi := &file_skein_v1_image_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1113,7 +1370,7 @@ func (x *PushImageRequest) String() string {
 func (*PushImageRequest) ProtoMessage() {}
 
 func (x *PushImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[20]
+	mi := &file_skein_v1_image_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1126,7 +1383,7 @@ func (x *PushImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushImageRequest.ProtoReflect.Descriptor instead.
 func (*PushImageRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PushImageRequest) GetMessage() isPushImageRequest_Message {
@@ -1186,17 +1443,20 @@ func (*PushImageRequest_Part) isPushImageRequest_Message() {}
 func (*PushImageRequest_Complete) isPushImageRequest_Message() {}
 
 type PushStart struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"` // name for the image; empty uses the name in the archive
-	Node          string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`           // node to store the image on; empty means any
-	Entries       []*PushEntry           `protobuf:"bytes,3,rep,name=entries,proto3" json:"entries,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Reference string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"` // name for the image; empty uses the name in the archive
+	Node      string                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`           // node to store the image on; empty means any
+	Entries   []*PushEntry           `protobuf:"bytes,3,rep,name=entries,proto3" json:"entries,omitempty"`
+	// The namespace whose own images the request is about. It is ignored if the caller may manage the
+	// images that all namespaces share.
+	Namespace     string `protobuf:"bytes,4,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PushStart) Reset() {
 	*x = PushStart{}
-	mi := &file_skein_v1_image_proto_msgTypes[21]
+	mi := &file_skein_v1_image_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1468,7 @@ func (x *PushStart) String() string {
 func (*PushStart) ProtoMessage() {}
 
 func (x *PushStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[21]
+	mi := &file_skein_v1_image_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1481,7 @@ func (x *PushStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushStart.ProtoReflect.Descriptor instead.
 func (*PushStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PushStart) GetReference() string {
@@ -1245,6 +1505,13 @@ func (x *PushStart) GetEntries() []*PushEntry {
 	return nil
 }
 
+func (x *PushStart) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
 // PushEntry describes a file in the archive. Entries are in archive order.
 type PushEntry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1260,7 +1527,7 @@ type PushEntry struct {
 
 func (x *PushEntry) Reset() {
 	*x = PushEntry{}
-	mi := &file_skein_v1_image_proto_msgTypes[22]
+	mi := &file_skein_v1_image_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1272,7 +1539,7 @@ func (x *PushEntry) String() string {
 func (*PushEntry) ProtoMessage() {}
 
 func (x *PushEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[22]
+	mi := &file_skein_v1_image_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1285,7 +1552,7 @@ func (x *PushEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry.ProtoReflect.Descriptor instead.
 func (*PushEntry) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PushEntry) GetName() string {
@@ -1340,7 +1607,7 @@ type PushPart struct {
 
 func (x *PushPart) Reset() {
 	*x = PushPart{}
-	mi := &file_skein_v1_image_proto_msgTypes[23]
+	mi := &file_skein_v1_image_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1352,7 +1619,7 @@ func (x *PushPart) String() string {
 func (*PushPart) ProtoMessage() {}
 
 func (x *PushPart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[23]
+	mi := &file_skein_v1_image_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1365,7 +1632,7 @@ func (x *PushPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushPart.ProtoReflect.Descriptor instead.
 func (*PushPart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PushPart) GetEntry() int32 {
@@ -1395,7 +1662,7 @@ type PushImageResponse struct {
 
 func (x *PushImageResponse) Reset() {
 	*x = PushImageResponse{}
-	mi := &file_skein_v1_image_proto_msgTypes[24]
+	mi := &file_skein_v1_image_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1407,7 +1674,7 @@ func (x *PushImageResponse) String() string {
 func (*PushImageResponse) ProtoMessage() {}
 
 func (x *PushImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[24]
+	mi := &file_skein_v1_image_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1420,7 +1687,7 @@ func (x *PushImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushImageResponse.ProtoReflect.Descriptor instead.
 func (*PushImageResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PushImageResponse) GetMessage() isPushImageResponse_Message {
@@ -1474,7 +1741,7 @@ type PushNeeds struct {
 
 func (x *PushNeeds) Reset() {
 	*x = PushNeeds{}
-	mi := &file_skein_v1_image_proto_msgTypes[25]
+	mi := &file_skein_v1_image_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1486,7 +1753,7 @@ func (x *PushNeeds) String() string {
 func (*PushNeeds) ProtoMessage() {}
 
 func (x *PushNeeds) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_image_proto_msgTypes[25]
+	mi := &file_skein_v1_image_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1499,7 +1766,7 @@ func (x *PushNeeds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushNeeds.ProtoReflect.Descriptor instead.
 func (*PushNeeds) Descriptor() ([]byte, []int) {
-	return file_skein_v1_image_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_image_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *PushNeeds) GetEntries() []int32 {
@@ -1520,11 +1787,12 @@ var File_skein_v1_image_proto protoreflect.FileDescriptor
 
 const file_skein_v1_image_proto_rawDesc = "" +
 	"\n" +
-	"\x14skein/v1/image.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x1askein/v1/imageconfig.proto\x1a\x14skein/v1/layer.proto\"F\n" +
+	"\x14skein/v1/image.proto\x12\bskein.v1\x1a\x16skein/v1/cluster.proto\x1a\x1askein/v1/imageconfig.proto\x1a\x14skein/v1/layer.proto\"d\n" +
 	"\x11ListImagesRequest\x12\x12\n" +
 	"\x04wide\x18\x01 \x01(\bR\x04wide\x12\x1d\n" +
 	"\n" +
-	"no_headers\x18\x02 \x01(\bR\tnoHeaders\"n\n" +
+	"no_headers\x18\x02 \x01(\bR\tnoHeaders\x12\x1c\n" +
+	"\tnamespace\x18\x03 \x01(\tR\tnamespace\"n\n" +
 	"\x12ListImagesResponse\x12,\n" +
 	"\x06images\x18\x01 \x03(\v2\x14.skein.v1.ImageEntryR\x06images\x12\x16\n" +
 	"\x06silent\x18\x02 \x03(\tR\x06silent\x12\x12\n" +
@@ -1547,10 +1815,11 @@ const file_skein_v1_image_proto_rawDesc = "" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12\x10\n" +
 	"\x03all\x18\x03 \x01(\bR\x03all\"<\n" +
 	"\x11PullImageResponse\x12'\n" +
-	"\x04pull\x18\x01 \x01(\v2\x13.skein.v1.ImagePullR\x04pull\"H\n" +
+	"\x04pull\x18\x01 \x01(\v2\x13.skein.v1.ImagePullR\x04pull\"f\n" +
 	"\x12RemoveImageRequest\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"V\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\x12\x1c\n" +
+	"\tnamespace\x18\x03 \x01(\tR\tnamespace\"V\n" +
 	"\x13RemoveImageResponse\x12'\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x11.skein.v1.GivenUpR\x05nodes\x12\x16\n" +
 	"\x06silent\x18\x02 \x03(\tR\x06silent\"c\n" +
@@ -1560,7 +1829,27 @@ const file_skein_v1_image_proto_rawDesc = "" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"V\n" +
 	"\x13PruneImagesResponse\x12'\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x11.skein.v1.GivenUpR\x05nodes\x12\x16\n" +
-	"\x06silent\x18\x02 \x03(\tR\x06silent\"K\n" +
+	"\x06silent\x18\x02 \x03(\tR\x06silent\"\xab\x01\n" +
+	"\x13ExpireImagesRequest\x12\x1e\n" +
+	"\n" +
+	"repository\x18\x01 \x01(\tR\n" +
+	"repository\x12\x1c\n" +
+	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12'\n" +
+	"\x03set\x18\x03 \x01(\v2\x15.skein.v1.ImageExpiryR\x03set\x12\x14\n" +
+	"\x05clear\x18\x04 \x01(\bR\x05clear\x12\x17\n" +
+	"\adry_run\x18\x05 \x01(\bR\x06dryRun\"X\n" +
+	"\x14ExpireImagesResponse\x12@\n" +
+	"\frepositories\x18\x01 \x03(\v2\x1c.skein.v1.ExpiringRepositoryR\frepositories\"E\n" +
+	"\vImageExpiry\x12\x12\n" +
+	"\x04keep\x18\x01 \x01(\x05R\x04keep\x12\"\n" +
+	"\rolder_than_ms\x18\x02 \x01(\x03R\volderThanMs\"\x8d\x01\n" +
+	"\x12ExpiringRepository\x12\x1e\n" +
+	"\n" +
+	"repository\x18\x01 \x01(\tR\n" +
+	"repository\x12)\n" +
+	"\x04rule\x18\x02 \x01(\v2\x15.skein.v1.ImageExpiryR\x04rule\x12\x12\n" +
+	"\x04tags\x18\x03 \x01(\x05R\x04tags\x12\x18\n" +
+	"\aexpired\x18\x04 \x03(\tR\aexpired\"K\n" +
 	"\aGivenUp\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12,\n" +
 	"\x06images\x18\x02 \x03(\v2\x14.skein.v1.ImageEntryR\x06images\"\x13\n" +
@@ -1595,11 +1884,12 @@ const file_skein_v1_image_proto_rawDesc = "" +
 	"\x05start\x18\x01 \x01(\v2\x13.skein.v1.PushStartH\x00R\x05start\x12(\n" +
 	"\x04part\x18\x02 \x01(\v2\x12.skein.v1.PushPartH\x00R\x04part\x12\x1c\n" +
 	"\bcomplete\x18\x03 \x01(\bH\x00R\bcompleteB\t\n" +
-	"\amessage\"l\n" +
+	"\amessage\"\x8a\x01\n" +
 	"\tPushStart\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12-\n" +
-	"\aentries\x18\x03 \x03(\v2\x13.skein.v1.PushEntryR\aentries\"\x8f\x01\n" +
+	"\aentries\x18\x03 \x03(\v2\x13.skein.v1.PushEntryR\aentries\x12\x1c\n" +
+	"\tnamespace\x18\x04 \x01(\tR\tnamespace\"\x8f\x01\n" +
 	"\tPushEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x16\n" +
@@ -1616,7 +1906,7 @@ const file_skein_v1_image_proto_rawDesc = "" +
 	"\amessage\"9\n" +
 	"\tPushNeeds\x12\x18\n" +
 	"\aentries\x18\x01 \x03(\x05R\aentries\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node2\xd0\x03\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node2\x9f\x04\n" +
 	"\fImageService\x12G\n" +
 	"\n" +
 	"ListImages\x12\x1b.skein.v1.ListImagesRequest\x1a\x1c.skein.v1.ListImagesResponse\x12F\n" +
@@ -1624,6 +1914,7 @@ const file_skein_v1_image_proto_rawDesc = "" +
 	"\tPushImage\x12\x1a.skein.v1.PushImageRequest\x1a\x1b.skein.v1.PushImageResponse(\x010\x01\x12J\n" +
 	"\vRemoveImage\x12\x1c.skein.v1.RemoveImageRequest\x1a\x1d.skein.v1.RemoveImageResponse\x12J\n" +
 	"\vPruneImages\x12\x1c.skein.v1.PruneImagesRequest\x1a\x1d.skein.v1.PruneImagesResponse\x12M\n" +
+	"\fExpireImages\x12\x1d.skein.v1.ExpireImagesRequest\x1a\x1e.skein.v1.ExpireImagesResponse\x12M\n" +
 	"\fInspectImage\x12\x1d.skein.v1.InspectImageRequest\x1a\x1e.skein.v1.InspectImageResponse2\xcc\x03\n" +
 	"\x10ImagePeerService\x12G\n" +
 	"\n" +
@@ -1648,7 +1939,7 @@ func file_skein_v1_image_proto_rawDescGZIP() []byte {
 	return file_skein_v1_image_proto_rawDescData
 }
 
-var file_skein_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_skein_v1_image_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_skein_v1_image_proto_goTypes = []any{
 	(*ListImagesRequest)(nil),    // 0: skein.v1.ListImagesRequest
 	(*ListImagesResponse)(nil),   // 1: skein.v1.ListImagesResponse
@@ -1659,75 +1950,84 @@ var file_skein_v1_image_proto_goTypes = []any{
 	(*RemoveImageResponse)(nil),  // 6: skein.v1.RemoveImageResponse
 	(*PruneImagesRequest)(nil),   // 7: skein.v1.PruneImagesRequest
 	(*PruneImagesResponse)(nil),  // 8: skein.v1.PruneImagesResponse
-	(*GivenUp)(nil),              // 9: skein.v1.GivenUp
-	(*HeldImagesRequest)(nil),    // 10: skein.v1.HeldImagesRequest
-	(*HeldImagesResponse)(nil),   // 11: skein.v1.HeldImagesResponse
-	(*HeldImage)(nil),            // 12: skein.v1.HeldImage
-	(*HeldBlob)(nil),             // 13: skein.v1.HeldBlob
-	(*PullHereRequest)(nil),      // 14: skein.v1.PullHereRequest
-	(*PullHereResponse)(nil),     // 15: skein.v1.PullHereResponse
-	(*CopyImageRequest)(nil),     // 16: skein.v1.CopyImageRequest
-	(*CopyImageResponse)(nil),    // 17: skein.v1.CopyImageResponse
-	(*GiveUpImagesRequest)(nil),  // 18: skein.v1.GiveUpImagesRequest
-	(*GiveUpImagesResponse)(nil), // 19: skein.v1.GiveUpImagesResponse
-	(*PushImageRequest)(nil),     // 20: skein.v1.PushImageRequest
-	(*PushStart)(nil),            // 21: skein.v1.PushStart
-	(*PushEntry)(nil),            // 22: skein.v1.PushEntry
-	(*PushPart)(nil),             // 23: skein.v1.PushPart
-	(*PushImageResponse)(nil),    // 24: skein.v1.PushImageResponse
-	(*PushNeeds)(nil),            // 25: skein.v1.PushNeeds
-	(*ImagePull)(nil),            // 26: skein.v1.ImagePull
-	(*ImportedImage)(nil),        // 27: skein.v1.ImportedImage
-	(*ImportImageResponse)(nil),  // 28: skein.v1.ImportImageResponse
-	(*InspectImageRequest)(nil),  // 29: skein.v1.InspectImageRequest
-	(*InspectImageResponse)(nil), // 30: skein.v1.InspectImageResponse
+	(*ExpireImagesRequest)(nil),  // 9: skein.v1.ExpireImagesRequest
+	(*ExpireImagesResponse)(nil), // 10: skein.v1.ExpireImagesResponse
+	(*ImageExpiry)(nil),          // 11: skein.v1.ImageExpiry
+	(*ExpiringRepository)(nil),   // 12: skein.v1.ExpiringRepository
+	(*GivenUp)(nil),              // 13: skein.v1.GivenUp
+	(*HeldImagesRequest)(nil),    // 14: skein.v1.HeldImagesRequest
+	(*HeldImagesResponse)(nil),   // 15: skein.v1.HeldImagesResponse
+	(*HeldImage)(nil),            // 16: skein.v1.HeldImage
+	(*HeldBlob)(nil),             // 17: skein.v1.HeldBlob
+	(*PullHereRequest)(nil),      // 18: skein.v1.PullHereRequest
+	(*PullHereResponse)(nil),     // 19: skein.v1.PullHereResponse
+	(*CopyImageRequest)(nil),     // 20: skein.v1.CopyImageRequest
+	(*CopyImageResponse)(nil),    // 21: skein.v1.CopyImageResponse
+	(*GiveUpImagesRequest)(nil),  // 22: skein.v1.GiveUpImagesRequest
+	(*GiveUpImagesResponse)(nil), // 23: skein.v1.GiveUpImagesResponse
+	(*PushImageRequest)(nil),     // 24: skein.v1.PushImageRequest
+	(*PushStart)(nil),            // 25: skein.v1.PushStart
+	(*PushEntry)(nil),            // 26: skein.v1.PushEntry
+	(*PushPart)(nil),             // 27: skein.v1.PushPart
+	(*PushImageResponse)(nil),    // 28: skein.v1.PushImageResponse
+	(*PushNeeds)(nil),            // 29: skein.v1.PushNeeds
+	(*ImagePull)(nil),            // 30: skein.v1.ImagePull
+	(*ImportedImage)(nil),        // 31: skein.v1.ImportedImage
+	(*ImportImageResponse)(nil),  // 32: skein.v1.ImportImageResponse
+	(*InspectImageRequest)(nil),  // 33: skein.v1.InspectImageRequest
+	(*InspectImageResponse)(nil), // 34: skein.v1.InspectImageResponse
 }
 var file_skein_v1_image_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.ListImagesResponse.images:type_name -> skein.v1.ImageEntry
-	26, // 1: skein.v1.PullImageResponse.pull:type_name -> skein.v1.ImagePull
-	9,  // 2: skein.v1.RemoveImageResponse.nodes:type_name -> skein.v1.GivenUp
-	9,  // 3: skein.v1.PruneImagesResponse.nodes:type_name -> skein.v1.GivenUp
-	2,  // 4: skein.v1.GivenUp.images:type_name -> skein.v1.ImageEntry
-	12, // 5: skein.v1.HeldImagesResponse.images:type_name -> skein.v1.HeldImage
-	2,  // 6: skein.v1.HeldImage.image:type_name -> skein.v1.ImageEntry
-	13, // 7: skein.v1.HeldImage.blobs:type_name -> skein.v1.HeldBlob
-	26, // 8: skein.v1.PullHereResponse.pull:type_name -> skein.v1.ImagePull
-	27, // 9: skein.v1.CopyImageRequest.image:type_name -> skein.v1.ImportedImage
-	2,  // 10: skein.v1.GiveUpImagesResponse.images:type_name -> skein.v1.ImageEntry
-	21, // 11: skein.v1.PushImageRequest.start:type_name -> skein.v1.PushStart
-	23, // 12: skein.v1.PushImageRequest.part:type_name -> skein.v1.PushPart
-	22, // 13: skein.v1.PushStart.entries:type_name -> skein.v1.PushEntry
-	25, // 14: skein.v1.PushImageResponse.needs:type_name -> skein.v1.PushNeeds
-	28, // 15: skein.v1.PushImageResponse.done:type_name -> skein.v1.ImportImageResponse
-	0,  // 16: skein.v1.ImageService.ListImages:input_type -> skein.v1.ListImagesRequest
-	3,  // 17: skein.v1.ImageService.PullImage:input_type -> skein.v1.PullImageRequest
-	20, // 18: skein.v1.ImageService.PushImage:input_type -> skein.v1.PushImageRequest
-	5,  // 19: skein.v1.ImageService.RemoveImage:input_type -> skein.v1.RemoveImageRequest
-	7,  // 20: skein.v1.ImageService.PruneImages:input_type -> skein.v1.PruneImagesRequest
-	29, // 21: skein.v1.ImageService.InspectImage:input_type -> skein.v1.InspectImageRequest
-	10, // 22: skein.v1.ImagePeerService.HeldImages:input_type -> skein.v1.HeldImagesRequest
-	14, // 23: skein.v1.ImagePeerService.PullHere:input_type -> skein.v1.PullHereRequest
-	20, // 24: skein.v1.ImagePeerService.PushHere:input_type -> skein.v1.PushImageRequest
-	18, // 25: skein.v1.ImagePeerService.GiveUpImages:input_type -> skein.v1.GiveUpImagesRequest
-	16, // 26: skein.v1.ImagePeerService.CopyImage:input_type -> skein.v1.CopyImageRequest
-	29, // 27: skein.v1.ImagePeerService.InspectHere:input_type -> skein.v1.InspectImageRequest
-	1,  // 28: skein.v1.ImageService.ListImages:output_type -> skein.v1.ListImagesResponse
-	4,  // 29: skein.v1.ImageService.PullImage:output_type -> skein.v1.PullImageResponse
-	24, // 30: skein.v1.ImageService.PushImage:output_type -> skein.v1.PushImageResponse
-	6,  // 31: skein.v1.ImageService.RemoveImage:output_type -> skein.v1.RemoveImageResponse
-	8,  // 32: skein.v1.ImageService.PruneImages:output_type -> skein.v1.PruneImagesResponse
-	30, // 33: skein.v1.ImageService.InspectImage:output_type -> skein.v1.InspectImageResponse
-	11, // 34: skein.v1.ImagePeerService.HeldImages:output_type -> skein.v1.HeldImagesResponse
-	15, // 35: skein.v1.ImagePeerService.PullHere:output_type -> skein.v1.PullHereResponse
-	24, // 36: skein.v1.ImagePeerService.PushHere:output_type -> skein.v1.PushImageResponse
-	19, // 37: skein.v1.ImagePeerService.GiveUpImages:output_type -> skein.v1.GiveUpImagesResponse
-	17, // 38: skein.v1.ImagePeerService.CopyImage:output_type -> skein.v1.CopyImageResponse
-	30, // 39: skein.v1.ImagePeerService.InspectHere:output_type -> skein.v1.InspectImageResponse
-	28, // [28:40] is the sub-list for method output_type
-	16, // [16:28] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	30, // 1: skein.v1.PullImageResponse.pull:type_name -> skein.v1.ImagePull
+	13, // 2: skein.v1.RemoveImageResponse.nodes:type_name -> skein.v1.GivenUp
+	13, // 3: skein.v1.PruneImagesResponse.nodes:type_name -> skein.v1.GivenUp
+	11, // 4: skein.v1.ExpireImagesRequest.set:type_name -> skein.v1.ImageExpiry
+	12, // 5: skein.v1.ExpireImagesResponse.repositories:type_name -> skein.v1.ExpiringRepository
+	11, // 6: skein.v1.ExpiringRepository.rule:type_name -> skein.v1.ImageExpiry
+	2,  // 7: skein.v1.GivenUp.images:type_name -> skein.v1.ImageEntry
+	16, // 8: skein.v1.HeldImagesResponse.images:type_name -> skein.v1.HeldImage
+	2,  // 9: skein.v1.HeldImage.image:type_name -> skein.v1.ImageEntry
+	17, // 10: skein.v1.HeldImage.blobs:type_name -> skein.v1.HeldBlob
+	30, // 11: skein.v1.PullHereResponse.pull:type_name -> skein.v1.ImagePull
+	31, // 12: skein.v1.CopyImageRequest.image:type_name -> skein.v1.ImportedImage
+	2,  // 13: skein.v1.GiveUpImagesResponse.images:type_name -> skein.v1.ImageEntry
+	25, // 14: skein.v1.PushImageRequest.start:type_name -> skein.v1.PushStart
+	27, // 15: skein.v1.PushImageRequest.part:type_name -> skein.v1.PushPart
+	26, // 16: skein.v1.PushStart.entries:type_name -> skein.v1.PushEntry
+	29, // 17: skein.v1.PushImageResponse.needs:type_name -> skein.v1.PushNeeds
+	32, // 18: skein.v1.PushImageResponse.done:type_name -> skein.v1.ImportImageResponse
+	0,  // 19: skein.v1.ImageService.ListImages:input_type -> skein.v1.ListImagesRequest
+	3,  // 20: skein.v1.ImageService.PullImage:input_type -> skein.v1.PullImageRequest
+	24, // 21: skein.v1.ImageService.PushImage:input_type -> skein.v1.PushImageRequest
+	5,  // 22: skein.v1.ImageService.RemoveImage:input_type -> skein.v1.RemoveImageRequest
+	7,  // 23: skein.v1.ImageService.PruneImages:input_type -> skein.v1.PruneImagesRequest
+	9,  // 24: skein.v1.ImageService.ExpireImages:input_type -> skein.v1.ExpireImagesRequest
+	33, // 25: skein.v1.ImageService.InspectImage:input_type -> skein.v1.InspectImageRequest
+	14, // 26: skein.v1.ImagePeerService.HeldImages:input_type -> skein.v1.HeldImagesRequest
+	18, // 27: skein.v1.ImagePeerService.PullHere:input_type -> skein.v1.PullHereRequest
+	24, // 28: skein.v1.ImagePeerService.PushHere:input_type -> skein.v1.PushImageRequest
+	22, // 29: skein.v1.ImagePeerService.GiveUpImages:input_type -> skein.v1.GiveUpImagesRequest
+	20, // 30: skein.v1.ImagePeerService.CopyImage:input_type -> skein.v1.CopyImageRequest
+	33, // 31: skein.v1.ImagePeerService.InspectHere:input_type -> skein.v1.InspectImageRequest
+	1,  // 32: skein.v1.ImageService.ListImages:output_type -> skein.v1.ListImagesResponse
+	4,  // 33: skein.v1.ImageService.PullImage:output_type -> skein.v1.PullImageResponse
+	28, // 34: skein.v1.ImageService.PushImage:output_type -> skein.v1.PushImageResponse
+	6,  // 35: skein.v1.ImageService.RemoveImage:output_type -> skein.v1.RemoveImageResponse
+	8,  // 36: skein.v1.ImageService.PruneImages:output_type -> skein.v1.PruneImagesResponse
+	10, // 37: skein.v1.ImageService.ExpireImages:output_type -> skein.v1.ExpireImagesResponse
+	34, // 38: skein.v1.ImageService.InspectImage:output_type -> skein.v1.InspectImageResponse
+	15, // 39: skein.v1.ImagePeerService.HeldImages:output_type -> skein.v1.HeldImagesResponse
+	19, // 40: skein.v1.ImagePeerService.PullHere:output_type -> skein.v1.PullHereResponse
+	28, // 41: skein.v1.ImagePeerService.PushHere:output_type -> skein.v1.PushImageResponse
+	23, // 42: skein.v1.ImagePeerService.GiveUpImages:output_type -> skein.v1.GiveUpImagesResponse
+	21, // 43: skein.v1.ImagePeerService.CopyImage:output_type -> skein.v1.CopyImageResponse
+	34, // 44: skein.v1.ImagePeerService.InspectHere:output_type -> skein.v1.InspectImageResponse
+	32, // [32:45] is the sub-list for method output_type
+	19, // [19:32] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_image_proto_init() }
@@ -1738,12 +2038,12 @@ func file_skein_v1_image_proto_init() {
 	file_skein_v1_cluster_proto_init()
 	file_skein_v1_imageconfig_proto_init()
 	file_skein_v1_layer_proto_init()
-	file_skein_v1_image_proto_msgTypes[20].OneofWrappers = []any{
+	file_skein_v1_image_proto_msgTypes[24].OneofWrappers = []any{
 		(*PushImageRequest_Start)(nil),
 		(*PushImageRequest_Part)(nil),
 		(*PushImageRequest_Complete)(nil),
 	}
-	file_skein_v1_image_proto_msgTypes[24].OneofWrappers = []any{
+	file_skein_v1_image_proto_msgTypes[28].OneofWrappers = []any{
 		(*PushImageResponse_Needs)(nil),
 		(*PushImageResponse_Done)(nil),
 	}
@@ -1753,7 +2053,7 @@ func file_skein_v1_image_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_image_proto_rawDesc), len(file_skein_v1_image_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   26,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

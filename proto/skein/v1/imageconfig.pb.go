@@ -84,7 +84,9 @@ type InspectImageRequest struct {
 	// Do not record the digest that the reference resolves to.
 	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// Inspect the image on a node of this architecture, such as "arm64", if the cluster has one.
-	Architecture  string `protobuf:"bytes,5,opt,name=architecture,proto3" json:"architecture,omitempty"`
+	Architecture string `protobuf:"bytes,5,opt,name=architecture,proto3" json:"architecture,omitempty"`
+	// Resolve the reference as a Pod of this namespace would, which prefers the namespace's own images.
+	Namespace     string `protobuf:"bytes,6,opt,name=namespace,proto3" json:"namespace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -150,6 +152,13 @@ func (x *InspectImageRequest) GetDryRun() bool {
 func (x *InspectImageRequest) GetArchitecture() string {
 	if x != nil {
 		return x.Architecture
+	}
+	return ""
+}
+
+func (x *InspectImageRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
 	}
 	return ""
 }
@@ -420,14 +429,15 @@ var File_skein_v1_imageconfig_proto protoreflect.FileDescriptor
 
 const file_skein_v1_imageconfig_proto_rawDesc = "" +
 	"\n" +
-	"\x1askein/v1/imageconfig.proto\x12\bskein.v1\"\xcf\x01\n" +
+	"\x1askein/v1/imageconfig.proto\x12\bskein.v1\"\xed\x01\n" +
 	"\x13InspectImageRequest\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\x125\n" +
 	"\vpull_policy\x18\x02 \x01(\x0e2\x14.skein.v1.PullPolicyR\n" +
 	"pullPolicy\x12&\n" +
 	"\x0fmax_age_seconds\x18\x03 \x01(\x03R\rmaxAgeSeconds\x12\x17\n" +
 	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12\"\n" +
-	"\farchitecture\x18\x05 \x01(\tR\farchitecture\"\xae\x01\n" +
+	"\farchitecture\x18\x05 \x01(\tR\farchitecture\x12\x1c\n" +
+	"\tnamespace\x18\x06 \x01(\tR\tnamespace\"\xae\x01\n" +
 	"\x14InspectImageResponse\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x1d\n" +
 	"\n" +

@@ -36,6 +36,8 @@ const (
 	ImageServiceRemoveImageProcedure = "/skein.v1.ImageService/RemoveImage"
 	// ImageServicePruneImagesProcedure is the procedure name of the ImageService's PruneImages RPC.
 	ImageServicePruneImagesProcedure = "/skein.v1.ImageService/PruneImages"
+	// ImageServiceExpireImagesProcedure is the procedure name of the ImageService's ExpireImages RPC.
+	ImageServiceExpireImagesProcedure = "/skein.v1.ImageService/ExpireImages"
 	// ImageServiceInspectImageProcedure is the procedure name of the ImageService's InspectImage RPC.
 	ImageServiceInspectImageProcedure = "/skein.v1.ImageService/InspectImage"
 	// ImagePeerServiceHeldImagesProcedure is the procedure name of the ImagePeerService's HeldImages
@@ -91,6 +93,13 @@ var (
 			Procedure:  ImageServicePruneImagesProcedure,
 		}
 	})
+	imageServiceExpireImagesSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeUnary,
+			Schema:     v1.File_skein_v1_image_proto.Services().ByName("ImageService").Methods().ByName("ExpireImages"),
+			Procedure:  ImageServiceExpireImagesProcedure,
+		}
+	})
 	imageServiceInspectImageSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeUnary,
@@ -113,6 +122,8 @@ type ImageServiceClient interface {
 	RemoveImage(context.Context, *v1.RemoveImageRequest) (*v1.RemoveImageResponse, error)
 	// PruneImages removes images that no Pod or Deployment uses.
 	PruneImages(context.Context, *v1.PruneImagesRequest) (*v1.PruneImagesResponse, error)
+	// ExpireImages sets or shows the rule by which unused tags of a pushed repository are removed.
+	ExpireImages(context.Context, *v1.ExpireImagesRequest) (*v1.ExpireImagesResponse, error)
 	// InspectImage resolves a reference as a Pod would, and returns the image's configuration.
 	InspectImage(context.Context, *v1.InspectImageRequest) (*v1.InspectImageResponse, error)
 }
@@ -192,6 +203,8 @@ type ImageServiceHandler interface {
 	RemoveImage(context.Context, *v1.RemoveImageRequest) (*v1.RemoveImageResponse, error)
 	// PruneImages removes images that no Pod or Deployment uses.
 	PruneImages(context.Context, *v1.PruneImagesRequest) (*v1.PruneImagesResponse, error)
+	// ExpireImages sets or shows the rule by which unused tags of a pushed repository are removed.
+	ExpireImages(context.Context, *v1.ExpireImagesRequest) (*v1.ExpireImagesResponse, error)
 	// InspectImage resolves a reference as a Pod would, and returns the image's configuration.
 	InspectImage(context.Context, *v1.InspectImageRequest) (*v1.InspectImageResponse, error)
 }
@@ -205,6 +218,7 @@ func RegisterImageServiceHandler(server *connect.Server, svc ImageServiceHandler
 		connect.Method{Spec: imageServicePushImageSpec(), Handler: adapter.pushImage},
 		connect.Method{Spec: imageServiceRemoveImageSpec(), Handler: adapter.removeImage},
 		connect.Method{Spec: imageServicePruneImagesSpec(), Handler: adapter.pruneImages},
+		connect.Method{Spec: imageServiceExpireImagesSpec(), Handler: adapter.expireImages},
 		connect.Method{Spec: imageServiceInspectImageSpec(), Handler: adapter.inspectImage},
 	)
 }
@@ -271,6 +285,10 @@ func (UnimplementedImageServiceHandler) PruneImages(context.Context, *v1.PruneIm
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ImageService.PruneImages is not implemented")
 }
 
+func (UnimplementedImageServiceHandler) ExpireImages(context.Context, *v1.ExpireImagesRequest) (*v1.ExpireImagesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ImageService.ExpireImages is not implemented")
+}
+
 func (UnimplementedImageServiceHandler) InspectImage(context.Context, *v1.InspectImageRequest) (*v1.InspectImageResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.ImageService.InspectImage is not implemented")
 }
@@ -314,6 +332,14 @@ func (c *imageServiceClient) RemoveImage(ctx context.Context, req *v1.RemoveImag
 func (c *imageServiceClient) PruneImages(ctx context.Context, req *v1.PruneImagesRequest) (*v1.PruneImagesResponse, error) {
 	var res v1.PruneImagesResponse
 	if err := c.client.CallUnary(ctx, imageServicePruneImagesSpec(), req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+func (c *imageServiceClient) ExpireImages(ctx context.Context, req *v1.ExpireImagesRequest) (*v1.ExpireImagesResponse, error) {
+	var res v1.ExpireImagesResponse
+	if err := c.client.CallUnary(ctx, imageServiceExpireImagesSpec(), req, &res); err != nil {
 		return nil, err
 	}
 	return &res, nil
@@ -371,6 +397,18 @@ func (h imageServiceHandler) pruneImages(ctx context.Context, _ connect.Spec, st
 		return err
 	}
 	res, err := h.svc.PruneImages(ctx, &req)
+	if err != nil {
+		return err
+	}
+	return stream.Send(res)
+}
+
+func (h imageServiceHandler) expireImages(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	var req v1.ExpireImagesRequest
+	if err := stream.Receive(&req); err != nil {
+		return err
+	}
+	res, err := h.svc.ExpireImages(ctx, &req)
 	if err != nil {
 		return err
 	}
