@@ -29,6 +29,9 @@ type converter struct {
 	objects    map[string]bool   // other objects already added, as KIND/NAME
 	bindings   []binding         // published ports
 	routed     map[string][]int  // the ports that Ingresses use, by workload
+
+	protections map[string]*protection // by volume; use converter.protection
+	soleUsers   map[string]string      // the service that mounts each volume with one writer
 }
 
 func (c *converter) refuse(at, hint, format string, args ...any) {
@@ -91,6 +94,7 @@ func (c *converter) claimLabels() object { return object{PartOf: c.namespace, Co
 
 func (c *converter) convert() {
 	c.mounted, c.objects = map[string]string{}, map[string]bool{}
+	c.protections, c.soleUsers = map[string]*protection{}, map[string]string{}
 	if c.namespace == "" {
 		c.refuse("", "set a project name with -p", "the project has no name")
 		return
@@ -107,6 +111,7 @@ func (c *converter) convert() {
 		return
 	}
 	c.checkNames()
+	c.warnMisplacedOptions()
 	c.resolveContainerRefs()
 	c.planBuilds()
 	c.planClaims()
@@ -199,6 +204,7 @@ func (c *converter) workload(group []types.ServiceConfig) {
 		c.checkRestart(s)
 		p.add(s)
 	}
+	p.warnPartialFailover()
 	spec := p.spec()
 	if p.nodePaths {
 		c.out.hostPathSpecs = append(c.out.hostPathSpecs, spec)

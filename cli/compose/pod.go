@@ -28,6 +28,8 @@ type pod struct {
 	hostPorts      bool     // uses host ports, so old and new Pods cannot overlap
 	writes         bool     // writes to persistent volumes, so only one Pod may run at a time
 	nodePaths      bool     // mounts host paths without selecting a node
+
+	protections []*protection // of the named volumes that the project creates
 }
 
 func (p *pod) meta() object {

@@ -181,10 +181,10 @@ func (p *pod) mount(m volumeMount) []object {
 func (p *pod) namedMount(m volumeMount) object {
 	key, mount := m.Source, m.object()
 	defined := p.c.project.Volumes[key]
-	options, extension := defined.DriverOpts, p.c.volumeExtension(key)
+	options, protection := defined.DriverOpts, p.c.protection(key)
 	switch {
-	case extension != (volumeExtension{}) && (options["type"] != "" || bool(defined.External)):
-		p.c.refuse(p.c.sources.at("volumes", key, "x-skein"), "remove x-skein, or let the project create an ordinary volume", "x-skein does not apply to an external volume or one with a type")
+	case len(protection.options) > 0 && (options["type"] != "" || bool(defined.External)):
+		p.c.refuse(protection.at(""), "remove x-skein, or let the project create an ordinary volume", "x-skein does not apply to an external volume or one with a type")
 		return nil
 	case defined.Driver != "" && defined.Driver != "local":
 		p.c.refuse(p.c.sources.at("volumes", key, "driver"), "remove the driver key; the cluster stores the data and keeps a replica on another node", "the volume driver %s is not supported", defined.Driver)
@@ -205,7 +205,8 @@ func (p *pod) namedMount(m volumeMount) object {
 		return p.populatedMount(m, p.claimVolume(p.c.externalClaim(key), m, volumeOptions(m)))
 	}
 	spec := claimSpec{Claim: Claim{Source: p.c.volumeSource(key), At: m.at, legacyName: objectName(key)}, size: sizeToQuantity(options["size"])}
-	extension.apply(p.c, key, &spec)
+	protection.apply(&spec)
+	p.protect(protection)
 	claim, _ := p.c.addClaim(spec)
 	return p.populatedMount(m, p.claimVolume(claim, m, volumeOptions(m)))
 }

@@ -69,6 +69,7 @@ func (m *Manifest) Locate(err error) error {
 	}
 	f.Message = m.LocateText(f.Message)
 	if m.Project != nil {
+		f.Message = compose.NameOptions(f.Message)
 		f.Hint = strings.ReplaceAll(f.Hint, "leave spec.replicas out of the manifest", "omit deploy.replicas from the Compose file")
 	}
 	return &f

@@ -1,0 +1,317 @@
+package compose
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/skein-dev/skein/cli/internal/textutil"
+)
+
+// This file converts the x-skein key of a top-level volume, which describes how the volume's data
+// is protected. It refuses unknown options, because a misspelled one would leave the data
+// unprotected. The server validates the values that become annotations.
+
+const extensionKey = "x-skein"
+
+// The options in x-skein. A dot separates the keys of nested mappings.
+const (
+	optionMirrored = "mirrored"
+	optionSize     = "size"
+	optionReplicas = "replicas"
+	optionInterval = "sync_interval"
+	optionFailover = "failover_after"
+	optionWriters  = "writers"
+	optionBackup   = "backup"
+	optionSchedule = "backup.schedule"
+	optionTo       = "backup.to"
+	optionSecret   = "backup.secret"
+	optionKeep     = "backup.keep"
+	optionVerify   = "backup.verify"
+)
+
+// optionNames lists the keys of each mapping by its prefix.
+var optionNames = map[string][]string{
+	"":                 {optionMirrored, optionSize, optionReplicas, optionInterval, optionFailover, optionWriters, optionBackup},
+	optionBackup + ".": {"schedule", "to", "secret", "keep", "verify"},
+}
+
+// optionAnnotations maps options to the claim annotations that they set.
+var optionAnnotations = map[string]string{
+	optionReplicas: "skein.dev/copies",
+	optionInterval: "skein.dev/sync-interval",
+	optionFailover: "skein.dev/on-node-loss",
+	optionSchedule: "skein.dev/backup",
+	optionTo:       "skein.dev/backup-to",
+	optionSecret:   "skein.dev/backup-secret",
+	optionKeep:     "skein.dev/backup-keep",
+	optionVerify:   "skein.dev/backup-verify",
+}
+
+const (
+	mirroredClass       = "mirrored" // the built-in StorageClass of mirrored volumes
+	sharedAnnotation    = "volume.skein.dev/shared"
+	defaultBackupSecret = "volume-backup"
+	never               = "never"
+)
+
+// NameOptions replaces the paths of claim annotations in a server's message with the x-skein
+// options that set them.
+func NameOptions(message string) string {
+	for option, annotation := range optionAnnotations {
+		message = strings.ReplaceAll(message, "metadata.annotations["+strconv.Quote(annotation)+"]", extensionKey+"."+option)
+	}
+	return message
+}
+
+// A protection holds the x-skein options of one top-level volume.
+type protection struct {
+	c       *converter
+	volume  string            // the volume's key
+	options map[string]string // never has empty values
+}
+
+// protection returns the options of a top-level volume. It parses them on the first call.
+func (c *converter) protection(volume string) *protection {
+	if p := c.protections[volume]; p != nil {
+		return p
+	}
+	p := &protection{c: c, volume: volume, options: map[string]string{}}
+	c.protections[volume] = p
+	if raw, present := c.project.Volumes[volume].Extensions[extensionKey]; present {
+		before := len(c.refused)
+		if p.read("", raw); len(c.refused) == before { // a misspelled option is not also a missing one
+			p.checkValues()
+			p.checkCombination()
+		}
+	}
+	return p
+}
+
+// at returns the location of an option, or of x-skein itself if option is empty.
+func (p *protection) at(option string) string {
+	return p.c.sources.at(append([]string{"volumes", p.volume, extensionKey}, strings.Split(option, ".")...)...)
+}
+
+func (p *protection) refuse(option, hint, format string, args ...any) {
+	p.c.refuse(p.at(option), hint, "%s %s", strings.TrimSuffix(extensionKey+"."+option, "."), fmt.Sprintf(format, args...))
+}
+
+// read adds the options in a mapping. prefix is a key of optionNames.
+func (p *protection) read(prefix string, raw any) {
+	mapping, ok := raw.(map[string]any)
+	if !ok {
+		example := "x-skein: {mirrored: true, size: 5G}"
+		if prefix != "" {
+			example = `backup: {schedule: "@daily", to: s3://BUCKET/PREFIX}`
+		}
+		p.refuse(strings.TrimSuffix(prefix, "."), "for example, "+example, "must be a mapping")
+	}
+	for _, name := range sortedKeys(mapping) {
+		option, value := prefix+name, mapping[name]
+		switch {
+		case !slices.Contains(optionNames[prefix], name):
+			hint := "the options are " + strings.Join(optionNames[prefix], ", ")
+			if near := textutil.Nearest(name, optionNames[prefix]); near != "" {
+				hint = "did you mean " + near + "?"
+			}
+			p.c.refuse(p.at(option), hint, "x-skein: unknown option %q", option)
+		case option == optionBackup:
+			p.read(option+".", value)
+		case !isScalar(value):
+			p.refuse(option, "set it, or remove the key", "must have a single value")
+		default:
+			p.options[option] = fmt.Sprint(value)
+		}
+	}
+}
+
+// isScalar reports whether a YAML value is a number, a Boolean or a string that is not empty.
+func isScalar(value any) bool {
+	switch value.(type) {
+	case nil, map[string]any, []any:
+		return false
+	}
+	return value != ""
+}
+
+var validSize = regexp.MustCompile(`^[0-9]+(\.[0-9]+)?([KMGTPE]i)?$`)
+
+// checkValues checks the options that do not reach the server unchanged.
+func (p *protection) checkValues() {
+	if value := p.options[optionMirrored]; !slices.Contains([]string{"", "true", "false"}, value) {
+		p.refuse(optionMirrored, "", "must be true or false, not %q", value)
+	}
+	if value := p.options[optionSize]; value != "" && !validSize.MatchString(sizeToQuantity(value)) {
+		p.refuse(optionSize, "for example, size: 5G", "is an invalid size: %q", value)
+	}
+	if value := p.options[optionWriters]; !slices.Contains([]string{"", "one", "many"}, value) {
+		p.refuse(optionWriters, "", "must be one or many, not %q", value)
+	}
+	if _, err := time.ParseDuration(p.options[optionFailover]); p.failsOver() && err != nil {
+		p.refuse(optionFailover, "", "must be never or a duration such as 5m, not %q", p.options[optionFailover])
+	}
+}
+
+// checkCombination refuses options that contradict each other or lack another.
+func (p *protection) checkCombination() {
+	for _, option := range p.replicaOptions() {
+		switch {
+		case p.mirrored():
+			p.refuse(option, "remove one of the two keys", "contradicts mirrored: a mirror has every write, and always takes over at once")
+		case p.options[optionReplicas] == "0":
+			p.refuse(option, "remove one of the two keys", "needs a replica, but replicas is 0")
+		}
+	}
+	if p.mirrored() && p.options[optionFailover] == never {
+		p.refuse(optionFailover, "remove one of the two keys", "contradicts mirrored: a mirror always takes over")
+	}
+	switch schedule := p.options[optionSchedule]; {
+	case schedule == "" && slices.ContainsFunc(sortedKeys(p.options), func(option string) bool { return strings.HasPrefix(option, optionBackup) }):
+		p.refuse(optionSchedule, `set a cron schedule such as "@daily", or "never" to back up only on demand`, "is missing")
+	case schedule != "" && schedule != never && p.options[optionTo] == "":
+		p.refuse(optionTo, "set it to s3://BUCKET/PREFIX", "is missing")
+	}
+}
+
+func (p *protection) mirrored() bool  { return p.options[optionMirrored] == "true" }
+func (p *protection) oneWriter() bool { return p.options[optionWriters] == "one" }
+func (p *protection) failsOver() bool { return cmp.Or(p.options[optionFailover], never) != never }
+
+// replicaOptions returns the options that are set and that apply only to asynchronous replicas.
+func (p *protection) replicaOptions() (set []string) {
+	if p.options[optionInterval] != "" {
+		set = append(set, optionInterval)
+	}
+	if p.failsOver() {
+		set = append(set, optionFailover)
+	}
+	return set
+}
+
+// apply adds the options to the volume's claim.
+func (p *protection) apply(claim *claimSpec) {
+	if len(p.options) > 0 {
+		claim.At = p.at("") // for the server's messages
+	}
+	claim.size = cmp.Or(sizeToQuantity(p.options[optionSize]), claim.size)
+	claim.spec, claim.annotations = object{}, p.annotations()
+	if p.oneWriter() {
+		claim.spec["accessModes"] = []any{"ReadWriteOncePod"}
+	}
+	stored := p.c.claims.find(p.c.claimName(claim.Source))
+	if p.mirrored() {
+		claim.size = cmp.Or(claim.size, claimSize)                            // the whole size is reserved
+		if stored == nil || stored.Deleted || stored.Class == mirroredClass { // the class of a claim cannot change
+			claim.spec["storageClassName"] = mirroredClass
+		}
+	}
+	if stored != nil && !stored.Deleted {
+		p.warnUnconverted(stored)
+	}
+}
+
+// annotations returns the claim's annotations, and records the Secret that they refer to.
+func (p *protection) annotations() object {
+	values := maps.Clone(p.options)
+	if delete(values, optionFailover); p.failsOver() {
+		values[optionFailover] = "copy-after=" + p.options[optionFailover]
+	} else if p.options[optionFailover] == never {
+		values[optionFailover] = "wait"
+	}
+	if values[optionTo] != "" {
+		// Name the default too, so that a setting of the namespace cannot replace it.
+		name := cmp.Or(values[optionSecret], defaultBackupSecret)
+		values[optionSecret] = name
+		p.c.require(p.at(optionSecret), "secret", name, "secret "+name+" is needed for x-skein.backup",
+			"skein create secret generic "+name+" --from-literal=AWS_ACCESS_KEY_ID=… --from-literal=AWS_SECRET_ACCESS_KEY=… --from-literal=AWS_ENDPOINT_URL=…")
+	}
+	out := object{}
+	for option, annotation := range optionAnnotations {
+		put(out, annotation, values[option])
+	}
+	if values[optionWriters] == "many" {
+		out[sharedAnnotation] = "true"
+	}
+	return out
+}
+
+// warnUnconverted warns if an existing volume is not of the kind that the file describes. Apply does
+// not convert the volume, because that restarts its Pods and releases before 0.4.0 ignored the
+// option.
+func (p *protection) warnUnconverted(stored *StoredClaim) {
+	command := "skein volume mirror " + stored.Name + " -n " + p.c.namespace
+	removed := stored.Class == mirroredClass || p.options[optionMirrored] == "false" || len(p.replicaOptions()) > 0
+	switch {
+	case p.mirrored() && !stored.Mirrored:
+		p.c.warn(p.at(optionMirrored), `the volume %s already exists and is not mirrored; convert it with "%s"`, p.volume, command)
+	case !p.mirrored() && stored.Mirrored && removed:
+		p.c.warn(p.at(optionMirrored), `the volume %s already exists and stays mirrored; convert it with "%s --off"`, p.volume, command)
+	}
+}
+
+// protect checks the Pod against the options of a volume that it mounts.
+func (p *pod) protect(volume *protection) {
+	if slices.Contains(p.protections, volume) {
+		return
+	}
+	p.protections = append(p.protections, volume)
+	if !volume.oneWriter() {
+		return
+	}
+	p.writes = true // even a read-only mount keeps the next Pod from starting
+	first := p.group[0]
+	other, taken := p.c.soleUsers[volume.volume]
+	p.c.soleUsers[volume.volume] = first.Name
+	switch {
+	case taken:
+		volume.refuse(optionWriters, "remove the key, or mount the volume in only one service",
+			"is one, but the services %s and %s both mount the volume %s", other, first.Name, volume.volume)
+	case isGlobal(first):
+		volume.refuse(optionWriters, "remove the key, or the service's mode", "is one, but the service %s is global", first.Name)
+	case first.GetScale() > 1:
+		volume.refuse(optionWriters, `run one replica, or set "writers: many" if the application supports several`,
+			"is one, but the service %s has %d replicas", first.Name, first.GetScale())
+	}
+}
+
+// warnPartialFailover warns if only some of the Pod's named volumes fail over automatically.
+func (p *pod) warnPartialFailover() {
+	automatic := slices.IndexFunc(p.protections, (*protection).failsOver)
+	manual := slices.IndexFunc(p.protections, func(v *protection) bool { return !v.failsOver() && !v.mirrored() })
+	if automatic >= 0 && manual >= 0 {
+		p.c.warn(p.protections[automatic].at(optionFailover), "x-skein.%s has no effect unless the volume %s has it too, because the service %s mounts both volumes",
+			optionFailover, p.protections[manual].volume, p.group[0].Name)
+	}
+}
+
+// warnMisplacedOptions warns about volume options that are in a place where they are not read.
+// Earlier releases accepted such files.
+func (c *converter) warnMisplacedOptions() {
+	check := func(raw any, path ...string) {
+		mapping, _ := raw.(map[string]any)
+		if i := slices.IndexFunc(optionNames[""], func(name string) bool { return mapping[name] != nil }); i >= 0 {
+			c.warn(c.sources.at(path...), "%s.%s has no effect here; set it in x-skein of a volume under the top-level key volumes", path[len(path)-1], optionNames[""][i])
+		}
+	}
+	check(c.project.Extensions[extensionKey], extensionKey)
+	for _, name := range c.project.ServiceNames() {
+		s := c.project.Services[name]
+		check(s.Extensions[extensionKey], "services", name, extensionKey)
+		for i, mount := range s.Volumes {
+			check(mount.Extensions[extensionKey], "services", name, "volumes", strconv.Itoa(i), extensionKey)
+		}
+	}
+	for _, volume := range sortedKeys(c.project.Volumes) {
+		for _, key := range sortedKeys(c.project.Volumes[volume].Extensions) {
+			if key != extensionKey && textutil.Nearest(key, []string{extensionKey}) != "" {
+				c.warn(c.sources.at("volumes", volume, key), "%s has no effect; did you mean %s?", key, extensionKey)
+			}
+		}
+	}
+}
