@@ -96,6 +96,10 @@ func parseReplicas(text string) (int, error) {
 	return 0, errors.New(`must be "0", "1" or "2"`)
 }
 
+// DefaultSyncInterval applies to most claims without AnnotationSyncInterval. Nodes extend it for
+// volumes that are slow to sync.
+const DefaultSyncInterval = 5 * time.Minute
+
 // The range of AnnotationSyncInterval. Each sync pauses the Pods and commits a transaction.
 const (
 	minSyncInterval = 10 * time.Second
@@ -173,6 +177,7 @@ type VolumeReplica struct {
 	// Problem is why the replica is not being updated, and Since is when the problem started.
 	Problem string    `json:"problem,omitempty"`
 	Since   time.Time `json:"since,omitzero"`
+	Full    bool      `json:"full,omitempty"` // the problem is that the node's disk lacks space
 	// Lost is set when the node reports that it no longer has the replica. It is cleared when a new
 	// replica is complete.
 	Lost bool `json:"lost,omitempty"`

@@ -33,8 +33,6 @@ type ReplicaStatus struct {
 	// Interval is the sync interval, or 0 for the default. ReplicaStatusOf sets it to that of the
 	// claim, but another claim of the consistency group may override it.
 	Interval time.Duration
-	// FullNodes lists the nodes whose disks are full. ReplicaStatusOf leaves it empty.
-	FullNodes []string
 }
 
 // overdue returns the age at which a replica is stale.
@@ -69,12 +67,10 @@ func (s *ReplicaStatus) Problem(others int, now time.Time) string {
 	for _, c := range s.Replicas {
 		why = cmp.Or(why, c.Problem)
 	}
-	// Other failures often end with the next attempt.
-	blocked := s.Replicas[0].Problem != "" && slices.Contains(s.FullNodes, s.Replicas[0].Node)
 	switch at := s.Replicas[0].At; {
 	case at.IsZero():
 		return why // the initial replication may take a while
-	case now.Sub(at) < s.overdue() && !blocked:
+	case now.Sub(at) < s.overdue() && !s.Replicas[0].Full: // other failures often end with the next attempt
 		return ""
 	case why == "":
 		return "the newest replica is " + replicaAge(at, now) + " old"

@@ -18,30 +18,25 @@ func TestReplicaProblems(t *testing.T) {
 		s.Interval = interval
 		return s
 	}
-	onFullNode := func(problem string) *ReplicaStatus {
-		s := state("default/a", 1, VolumeReplica{Node: "n2", At: fresh.At, Problem: problem})
-		s.FullNodes = []string{"n2"}
-		return s
-	}
+	full := VolumeReplica{Node: "n2", At: fresh.At, Problem: "the disk is full", Full: true}
 	for name, tt := range map[string]struct {
 		all    []*ReplicaStatus
 		others int
 		want   []string // nil: no message
 	}{
-		"healthy":                 {all: []*ReplicaStatus{state("default/a", 1, fresh), state("default/b", 0)}, others: 2},
-		"one of two is recent":    {all: []*ReplicaStatus{state("default/c", 2, fresh, old)}, others: 2},
-		"initial replication":     {all: []*ReplicaStatus{state("default/a", 1, VolumeReplica{Node: "n2"})}, others: 1},
-		"single node":             {all: []*ReplicaStatus{state("default/a", 1)}},
-		"stale replica":           {all: []*ReplicaStatus{state("default/a", 1, old)}, others: 1, want: []string{"default/a (the newest replica is 3h old: the disk of node n3 is full)"}},
-		"short interval, recent":  {all: []*ReplicaStatus{every(10*time.Second, 90*time.Second)}, others: 1},
-		"short interval, stale":   {all: []*ReplicaStatus{every(10*time.Second, 3*time.Minute)}, others: 1, want: []string{"default/a (the newest replica is 3m old)"}},
-		"long interval, recent":   {all: []*ReplicaStatus{every(6*time.Hour, 7*time.Hour)}, others: 1},
-		"long interval, stale":    {all: []*ReplicaStatus{every(6*time.Hour, 19*time.Hour)}, others: 1, want: []string{"19h old"}},
-		"full node, still synced": {all: []*ReplicaStatus{onFullNode("")}, others: 1},
-		"full node, sync failed":  {all: []*ReplicaStatus{onFullNode("the disk is full")}, others: 1, want: []string{"default/a (the newest replica is 5m old: the disk is full)"}},
-		"no eligible node":        {all: []*ReplicaStatus{state("default/a", 1)}, others: 1, want: []string{"default/a (no other node can hold a replica)"}},
-		"never replicated":        {all: []*ReplicaStatus{state("default/a", 1, VolumeReplica{Node: "n2", Problem: "it failed"})}, others: 1, want: []string{"default/a (it failed)"}},
-		"long list is truncated":  {all: []*ReplicaStatus{state("d/a", 1), state("d/b", 1), state("d/c", 1), state("d/d", 1), state("d/e", 1)}, others: 1, want: []string{"d/a", "d/b", "d/c", "and 2 more"}},
+		"healthy":                {all: []*ReplicaStatus{state("default/a", 1, fresh), state("default/b", 0)}, others: 2},
+		"one of two is recent":   {all: []*ReplicaStatus{state("default/c", 2, fresh, old)}, others: 2},
+		"initial replication":    {all: []*ReplicaStatus{state("default/a", 1, VolumeReplica{Node: "n2"})}, others: 1},
+		"single node":            {all: []*ReplicaStatus{state("default/a", 1)}},
+		"stale replica":          {all: []*ReplicaStatus{state("default/a", 1, old)}, others: 1, want: []string{"default/a (the newest replica is 3h old: the disk of node n3 is full)"}},
+		"short interval, recent": {all: []*ReplicaStatus{every(10*time.Second, 90*time.Second)}, others: 1},
+		"short interval, stale":  {all: []*ReplicaStatus{every(10*time.Second, 3*time.Minute)}, others: 1, want: []string{"default/a (the newest replica is 3m old)"}},
+		"long interval, recent":  {all: []*ReplicaStatus{every(6*time.Hour, 7*time.Hour)}, others: 1},
+		"long interval, stale":   {all: []*ReplicaStatus{every(6*time.Hour, 19*time.Hour)}, others: 1, want: []string{"19h old"}},
+		"full disk":              {all: []*ReplicaStatus{state("default/a", 1, full)}, others: 1, want: []string{"default/a (the newest replica is 5m old: the disk is full)"}},
+		"no eligible node":       {all: []*ReplicaStatus{state("default/a", 1)}, others: 1, want: []string{"default/a (no other node can hold a replica)"}},
+		"never replicated":       {all: []*ReplicaStatus{state("default/a", 1, VolumeReplica{Node: "n2", Problem: "it failed"})}, others: 1, want: []string{"default/a (it failed)"}},
+		"long list is truncated": {all: []*ReplicaStatus{state("d/a", 1), state("d/b", 1), state("d/c", 1), state("d/d", 1), state("d/e", 1)}, others: 1, want: []string{"d/a", "d/b", "d/c", "and 2 more"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := ReplicaProblems(tt.all, tt.others, now)

@@ -401,6 +401,7 @@ type CopyReport struct {
 	Stopped       bool   `protobuf:"varint,9,opt,name=stopped,proto3" json:"stopped,omitempty"`
 	MoveNs        int64  `protobuf:"varint,10,opt,name=move_ns,json=moveNs,proto3" json:"move_ns,omitempty"` // when the move that this update serves was requested, in Unix nanoseconds
 	Warning       string `protobuf:"bytes,11,opt,name=warning,proto3" json:"warning,omitempty"`              // metadata that the replica lacks, although it is usable
+	Full          bool   `protobuf:"varint,12,opt,name=full,proto3" json:"full,omitempty"`                   // the problem is that the replica's disk lacks space
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -512,6 +513,13 @@ func (x *CopyReport) GetWarning() string {
 	return ""
 }
 
+func (x *CopyReport) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
 type CopyNowRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"` // volume ID
@@ -593,7 +601,7 @@ const file_skein_v1_volume_proto_rawDesc = "" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"C\n" +
 	"\x13ReportCopiesRequest\x12,\n" +
 	"\x06copies\x18\x01 \x03(\v2\x14.skein.v1.CopyReportR\x06copies\"\x16\n" +
-	"\x14ReportCopiesResponse\"\xa3\x02\n" +
+	"\x14ReportCopiesResponse\"\xb7\x02\n" +
 	"\n" +
 	"CopyReport\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1e\n" +
@@ -610,7 +618,8 @@ const file_skein_v1_volume_proto_rawDesc = "" +
 	"\astopped\x18\t \x01(\bR\astopped\x12\x17\n" +
 	"\amove_ns\x18\n" +
 	" \x01(\x03R\x06moveNs\x12\x18\n" +
-	"\awarning\x18\v \x01(\tR\awarning\"(\n" +
+	"\awarning\x18\v \x01(\tR\awarning\x12\x12\n" +
+	"\x04full\x18\f \x01(\bR\x04full\"(\n" +
 	"\x0eCopyNowRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume2\xc1\x02\n" +
 	"\rVolumeService\x12I\n" +
