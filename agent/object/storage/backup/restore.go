@@ -1,5 +1,11 @@
 package backup
 
+import (
+	"strconv"
+
+	"github.com/skein-dev/skein/agent/object/kind"
+)
+
 // Annotations that mark the objects of an unfinished restore. They do not have the skein.dev prefix,
 // so that a user can remove them to abandon the restore.
 const (
@@ -13,3 +19,14 @@ const (
 
 // FormatRestoring is the first stored format whose builds honor AnnotationRestoring.
 const FormatRestoring = 13
+
+// StoppedReplicas returns the replicas of a workload that a restore has scaled to zero, or else 0.
+// scale is the Scale of its kind, and may be nil.
+func StoppedReplicas(obj kind.Object, scale func(kind.Object) **int32) int32 {
+	text := obj.GetAnnotations()[AnnotationStoppedReplicas]
+	if text == "" || scale == nil || *scale(obj) == nil || **scale(obj) != 0 {
+		return 0
+	}
+	n, _ := strconv.ParseInt(text, 10, 32) // 0 if it is not a number
+	return max(0, int32(n))
+}
