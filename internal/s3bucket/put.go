@@ -152,10 +152,10 @@ func checksums(data []byte) (md5Base64, sha256Hex string) {
 // nothing if the store does not support or permit listing uploads.
 func (b *Bucket) AbortUploads(ctx context.Context, prefix string, stale func(key string, started time.Time) bool) error {
 	const pageSize = 1000
-	for keyMarker, idMarker := "", ""; ; {
+	for scope, keyMarker, idMarker := prefix, "", ""; ; {
 		var page minio.ListMultipartUploadsResult
 		err := b.retry(ctx, "list uploads in", prefix, func(ctx context.Context) (err error) {
-			page, err = b.core.ListMultipartUploads(ctx, b.name, prefix, keyMarker, idMarker, "", pageSize)
+			page, err = b.core.ListMultipartUploads(ctx, b.name, scope, keyMarker, idMarker, "", pageSize)
 			return err
 		})
 		if refused(err) {
@@ -163,6 +163,10 @@ func (b *Bucket) AbortUploads(ctx context.Context, prefix string, stale func(key
 		}
 		if err != nil {
 			return err
+		}
+		if len(page.Uploads) == 0 && keyMarker == "" && scope != "" {
+			scope = "" // MinIO lists the uploads of one key or of the whole bucket, but not of a prefix
+			continue
 		}
 		for _, u := range page.Uploads {
 			if !strings.HasPrefix(u.Key, prefix) || !stale(u.Key, u.Initiated) {
