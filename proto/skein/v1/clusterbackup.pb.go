@@ -477,10 +477,9 @@ func (*ExportClusterResponse_Blocks) isExportClusterResponse_Message() {}
 // has 20 bytes for each: the ID, and the size as a big-endian integer.
 type ExportBlocks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Put           []byte                 `protobuf:"bytes,1,opt,name=put,proto3" json:"put,omitempty"`                // a list of blocks
-	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`              // the contents of those blocks
-	Compressed    bool                   `protobuf:"varint,3,opt,name=compressed,proto3" json:"compressed,omitempty"` // data is compressed with zstd
-	Append        []byte                 `protobuf:"bytes,4,opt,name=append,proto3" json:"append,omitempty"`          // a list of blocks
+	Put           []byte                 `protobuf:"bytes,1,opt,name=put,proto3" json:"put,omitempty"`       // a list of blocks
+	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`     // the contents of those blocks
+	Append        []byte                 `protobuf:"bytes,3,opt,name=append,proto3" json:"append,omitempty"` // a list of blocks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -527,13 +526,6 @@ func (x *ExportBlocks) GetData() []byte {
 		return x.Data
 	}
 	return nil
-}
-
-func (x *ExportBlocks) GetCompressed() bool {
-	if x != nil {
-		return x.Compressed
-	}
-	return false
 }
 
 func (x *ExportBlocks) GetAppend() []byte {
@@ -1281,6 +1273,7 @@ type PutBackupScheduleResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Schedule      *BackupScheduleInfo    `protobuf:"bytes,1,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	Replaced      bool                   `protobuf:"varint,2,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	Notices       []string               `protobuf:"bytes,20,rep,name=notices,proto3" json:"notices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1327,6 +1320,13 @@ func (x *PutBackupScheduleResponse) GetReplaced() bool {
 		return x.Replaced
 	}
 	return false
+}
+
+func (x *PutBackupScheduleResponse) GetNotices() []string {
+	if x != nil {
+		return x.Notices
+	}
+	return nil
 }
 
 type ListBackupSchedulesRequest struct {
@@ -1827,14 +1827,11 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	"\awarning\x18\x05 \x01(\tH\x00R\awarning\x12\x14\n" +
 	"\x04done\x18\x06 \x01(\bH\x00R\x04done\x120\n" +
 	"\x06blocks\x18\a \x01(\v2\x16.skein.v1.ExportBlocksH\x00R\x06blocksB\t\n" +
-	"\amessage\"l\n" +
+	"\amessage\"L\n" +
 	"\fExportBlocks\x12\x10\n" +
 	"\x03put\x18\x01 \x01(\fR\x03put\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\x12\x1e\n" +
-	"\n" +
-	"compressed\x18\x03 \x01(\bR\n" +
-	"compressed\x12\x16\n" +
-	"\x06append\x18\x04 \x01(\fR\x06append\"F\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\x12\x16\n" +
+	"\x06append\x18\x03 \x01(\fR\x06append\"F\n" +
 	"\vExportStart\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -1899,10 +1896,11 @@ const file_skein_v1_clusterbackup_proto_rawDesc = "" +
 	" \x01(\tR\trecipient\x12#\n" +
 	"\rencrypted_key\x18\v \x01(\fR\fencryptedKey\x12\x1b\n" +
 	"\tca_bundle\x18\f \x01(\fR\bcaBundle\x12'\n" +
-	"\x0fkey_fingerprint\x18\x14 \x01(\fR\x0ekeyFingerprint\"q\n" +
+	"\x0fkey_fingerprint\x18\x14 \x01(\fR\x0ekeyFingerprint\"\x8b\x01\n" +
 	"\x19PutBackupScheduleResponse\x128\n" +
 	"\bschedule\x18\x01 \x01(\v2\x1c.skein.v1.BackupScheduleInfoR\bschedule\x12\x1a\n" +
-	"\breplaced\x18\x02 \x01(\bR\breplaced\"\x1c\n" +
+	"\breplaced\x18\x02 \x01(\bR\breplaced\x12\x18\n" +
+	"\anotices\x18\x14 \x03(\tR\anotices\"\x1c\n" +
 	"\x1aListBackupSchedulesRequest\"Y\n" +
 	"\x1bListBackupSchedulesResponse\x12:\n" +
 	"\tschedules\x18\x01 \x03(\v2\x1c.skein.v1.BackupScheduleInfoR\tschedules\"\xfb\x02\n" +
