@@ -52,7 +52,7 @@ skein volume undelete data --volume pvc-…  choose among several volumes`,
 				},
 				Action: s.Action(runUndelete),
 			},
-			copyVolumeCommand(s), moveVolumeCommand(s), mirrorVolumeCommand(s), failoverVolumeCommand(s),
+			importVolumeCommand(s), copyVolumeCommand(s), moveVolumeCommand(s), mirrorVolumeCommand(s), failoverVolumeCommand(s),
 		}, backupCommands(s)...),
 	}
 }

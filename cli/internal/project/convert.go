@@ -103,7 +103,8 @@ func projectFiles(files []string, texts map[string][]byte) (names []string, cont
 	return names, contents
 }
 
-func convert(ctx context.Context, s *cmdutil.Session, options compose.Options) (*manifest.Manifest, error) {
+// convertQuietly converts a project without printing its warnings.
+func convertQuietly(ctx context.Context, options compose.Options) (*compose.Manifest, error) {
 	project, err := compose.Convert(ctx, options)
 	var invalid compose.Refusals
 	var inspection *compose.InspectError
@@ -114,6 +115,14 @@ func convert(ctx context.Context, s *cmdutil.Session, options compose.Options) (
 		return nil, ValidationError(invalid)
 	case err != nil:
 		return nil, clierr.Unreadable(err)
+	}
+	return project, nil
+}
+
+func convert(ctx context.Context, s *cmdutil.Session, options compose.Options) (*manifest.Manifest, error) {
+	project, err := convertQuietly(ctx, options)
+	if err != nil {
+		return nil, err
 	}
 	for _, note := range project.Warnings {
 		fmt.Fprintf(s.Stderr, "warning: %s\n", textutil.Sanitize(note.String()))

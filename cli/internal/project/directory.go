@@ -3,10 +3,6 @@ package project
 import (
 	"archive/tar"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
-	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -23,6 +19,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/spec"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	"github.com/skein-dev/skein/cli/internal/upload"
+	"github.com/skein-dev/skein/cli/internal/volumearchive"
 	"github.com/skein-dev/skein/internal/bytesize"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -33,7 +30,7 @@ func (v *volumeSetup) copyDir(dir compose.LocalCopy, node string) (string, error
 	state, stateErr := readDirState(dir) // read first, so that the next apply detects edits made during the copy
 	files := 0
 	out, err := v.restore(&skeinv1.RestoreVolumeStart{Claim: dir.Claim, Node: node}, func(archive *volumeArchive) error {
-		defer func() { files = archive.files }()
+		defer func() { files = archive.Files() }()
 		return archive.addTree(dir)
 	})
 	if err != nil {
@@ -93,63 +90,18 @@ func (v *volumeSetup) restore(start *skeinv1.RestoreVolumeStart, fill func(*volu
 	return stream.CloseAndReceive()
 }
 
-// volumeArchive writes files in the backup format described in docs/reference/storage.md.
-type volumeArchive struct {
-	out   *tar.Writer
-	sums  []string // lines of SHA256SUMS
-	files int      // excluding directories
-}
-
-func newVolumeArchive(w io.Writer) *volumeArchive { return &volumeArchive{out: tar.NewWriter(w)} }
+// volumeArchive adds local files to the archive of a volume.
+type volumeArchive struct{ *volumearchive.Writer }
 
 func writeArchive(w io.Writer, start *skeinv1.RestoreVolumeStart, now time.Time, fill func(*volumeArchive) error) error {
-	packed := &plainZstd{w: w}
-	a := newVolumeArchive(packed)
-	writeFile := func(name string, text []byte) error {
-		if err := a.out.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o600, Size: int64(len(text)), ModTime: now, Format: tar.FormatPAX}); err != nil {
-			return err
-		}
-		_, err := a.out.Write(text)
-		return err
-	}
-	metadata, err := json.Marshal(map[string]any{"format": 1, "id": start.GetClaim(), "claim": start.GetNamespace() + "/" + start.GetClaim(), "moment": now.UTC(), "size": spec.DefaultClaimSize})
+	out, err := volumearchive.NewWriter(w, volumearchive.About{Claim: start.GetNamespace() + "/" + start.GetClaim(), Moment: now, Size: spec.DefaultClaimSize})
 	if err != nil {
 		return err
 	}
-	if err := writeFile("volume.json", metadata); err != nil {
+	if err := fill(&volumeArchive{out}); err != nil {
 		return err
 	}
-	if err := fill(a); err != nil {
-		return err
-	}
-	slices.SortFunc(a.sums, func(x, y string) int { return strings.Compare(x[sha256.Size*2:], y[sha256.Size*2:]) })
-	if err := writeFile("SHA256SUMS", []byte(strings.Join(a.sums, ""))); err != nil {
-		return err
-	}
-	return errors.Join(a.out.Close(), packed.Close())
-}
-
-// add writes one entry. name is relative to the volume's root, which is ".". Numeric owners are kept.
-func (a *volumeArchive) add(name string, h *tar.Header, content io.Reader) error {
-	h.Name, h.Format, h.Uname, h.Gname = path.Join("data", name), tar.FormatPAX, "", ""
-	if h.Typeflag == tar.TypeDir {
-		h.Name += "/"
-	} else {
-		a.files++
-	}
-	if err := a.out.WriteHeader(h); err != nil || h.Typeflag != tar.TypeReg {
-		return err
-	}
-	hash := sha256.New()
-	if _, err := io.CopyN(io.MultiWriter(a.out, hash), content, h.Size); err != nil {
-		return fmt.Errorf("read %s: %w", name, err)
-	}
-	line := hex.EncodeToString(hash.Sum(nil)) + "  " + h.Name + "\n"
-	if strings.ContainsAny(h.Name, "\\\n\r") { // escape the name as sha256sum does
-		line = `\` + hex.EncodeToString(hash.Sum(nil)) + "  " + strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`).Replace(h.Name) + "\n"
-	}
-	a.sums = append(a.sums, line)
-	return nil
+	return out.Close()
 }
 
 // addTree adds a local directory to the archive. A nested path that is stored in another claim
@@ -166,7 +118,7 @@ func (a *volumeArchive) addTree(dir compose.LocalCopy) error {
 				return err
 			}
 		}
-		return a.add(name, &tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}, nil)
+		return a.Add(name, &tar.Header{Typeflag: tar.TypeDir, Mode: 0o755}, nil)
 	}
 	err := walkDir(dir, func(localName, name string, info fs.FileInfo) error {
 		if info.IsDir() {
@@ -180,7 +132,7 @@ func (a *volumeArchive) addTree(dir compose.LocalCopy) error {
 		if err == nil && !nested.IsFile {
 			err = addDir(nested.Path)
 		} else if err == nil {
-			err = errors.Join(addDir(path.Dir(nested.Path)), a.add(nested.Path, &tar.Header{Typeflag: tar.TypeReg, Mode: 0o644}, strings.NewReader("")))
+			err = errors.Join(addDir(path.Dir(nested.Path)), a.Add(nested.Path, &tar.Header{Typeflag: tar.TypeReg, Mode: 0o644}, strings.NewReader("")))
 		}
 	}
 	return err
@@ -201,14 +153,14 @@ func (a *volumeArchive) addLocal(localName, name string, info fs.FileInfo) (err 
 		return err
 	}
 	if !info.Mode().IsRegular() {
-		return a.add(name, h, nil)
+		return a.Add(name, h, nil)
 	}
 	file, err := os.Open(localName)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	return a.add(name, h, file)
+	return a.Add(name, h, file)
 }
 
 // localPath returns the path of dir with symbolic links resolved.
@@ -243,45 +195,3 @@ func walkDir(dir compose.LocalCopy, visit func(localName, name string, info fs.F
 		return visit(localName, name, info)
 	})
 }
-
-// plainZstd writes a zstd frame (RFC 8878) of uncompressed raw blocks, which avoids a dependency on
-// a zstd library.
-type plainZstd struct {
-	w       io.Writer
-	started bool
-}
-
-// The block and window sizes are both 128 KiB, the maximum for a raw block.
-const (
-	zstdBlock  = 128 << 10
-	zstdWindow = (17 - 10) << 3 // encodes the base-2 logarithm of the size
-)
-
-func (z *plainZstd) Write(text []byte) (int, error) {
-	written := 0
-	for part := range slices.Chunk(text, zstdBlock) {
-		if err := z.block(part, 0); err != nil {
-			return written, err
-		}
-		written += len(part)
-	}
-	return written, nil
-}
-
-func (z *plainZstd) block(part []byte, last uint32) error {
-	if !z.started {
-		z.started = true
-		if _, err := z.w.Write([]byte{0x28, 0xb5, 0x2f, 0xfd, 0, zstdWindow}); err != nil {
-			return err
-		}
-	}
-	header := binary.LittleEndian.AppendUint32(nil, uint32(len(part))<<3|last) //nolint:gosec // at most zstdBlock
-	if _, err := z.w.Write(header[:3]); err != nil {
-		return err
-	}
-	_, err := z.w.Write(part)
-	return err
-}
-
-// Close ends the frame with an empty last block.
-func (z *plainZstd) Close() error { return z.block(nil, 1) }

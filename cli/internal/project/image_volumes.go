@@ -17,7 +17,6 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/textutil"
-	"github.com/skein-dev/skein/internal/tarcopy"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -67,7 +66,7 @@ func (v *volumeSetup) saveImageVolumes(all []unsavedVolume, node string) (string
 	for range copyAttempts {
 		var first []byte
 		for _, unsaved := range all {
-			sum, err := v.readImageVolume(unsaved, newVolumeArchive(io.Discard))
+			sum, err := v.readImageVolume(unsaved, discardFile)
 			if err != nil {
 				return "", clierr.Failed(v.QualifyHint(hint), "%s: read %s in %s: %s", claim.At, claim.Target, resource.FormatRef(unsaved.pod), clierr.From(err).Message)
 			}
@@ -77,7 +76,7 @@ func (v *volumeSetup) saveImageVolumes(all []unsavedVolume, node string) (string
 			first = sum
 		}
 		out, err := v.restore(&skeinv1.RestoreVolumeStart{Claim: claim.Name, Node: node}, func(archive *volumeArchive) error {
-			second, err := v.readImageVolume(all[0], archive)
+			second, err := v.readImageVolume(all[0], archive.Add)
 			if err == nil && !bytes.Equal(first, second) {
 				return errChanging
 			}
@@ -95,9 +94,14 @@ func (v *volumeSetup) saveImageVolumes(all []unsavedVolume, node string) (string
 	return "", clierr.Failed(v.QualifyHint("stop the process that writes to the directory and apply again; or "+hint), "%s: cannot copy %s from %s into a volume, because the directory keeps changing", claim.At, claim.Target, claim.App)
 }
 
-// readImageVolume adds the files of a VOLUME directory to an archive. It returns a checksum of
+func discardFile(_ string, _ *tar.Header, content io.Reader) error {
+	_, err := io.Copy(io.Discard, content)
+	return err
+}
+
+// readImageVolume passes the files of a VOLUME directory to add. It returns a checksum of
 // their names and contents.
-func (v *volumeSetup) readImageVolume(from unsavedVolume, archive *volumeArchive) ([]byte, error) {
+func (v *volumeSetup) readImageVolume(from unsavedVolume, add func(string, *tar.Header, io.Reader) error) ([]byte, error) {
 	hash := sha256.New()
 	inData := func(name string) string {
 		_, rest, _ := strings.Cut(name, "/")
@@ -108,8 +112,7 @@ func (v *volumeSetup) readImageVolume(from unsavedVolume, archive *volumeArchive
 			return fmt.Errorf("%s is not a directory", from.claim.Target)
 		}
 		fmt.Fprintf(hash, "%q %q %d\n", h.Name, h.Linkname, h.Size)
-		delete(h.PAXRecords, tarcopy.RecordLink) // store each hard link as a separate file
-		return archive.add(inData(h.Name), h, io.TeeReader(content, hash))
+		return add(inData(h.Name), h, io.TeeReader(content, hash)) // each hard link is a separate file
 	})
 	return hash.Sum(nil), err
 }

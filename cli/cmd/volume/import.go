@@ -1,0 +1,216 @@
+package volume
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/project"
+	"github.com/skein-dev/skein/cli/internal/spec"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+	"github.com/skein-dev/skein/cli/internal/upload"
+	"github.com/skein-dev/skein/cli/internal/volumearchive"
+	"github.com/skein-dev/skein/cli/internal/volumesource"
+	"github.com/skein-dev/skein/cli/internal/wait"
+	"github.com/skein-dev/skein/internal/bytesize"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func importVolumeCommand(s *cmdutil.Session) *cli.Command {
+	return &cli.Command{
+		Name: "import", ArgsUsage: "CLAIM SOURCE", Usage: "fill a claim with existing files, creating it if needed",
+		UsageText: `skein volume import data ./files
+skein volume import data files.tar.gz --size 50Gi --mirrored
+skein volume import data ssh://admin@old.example.com/srv/data --sudo
+
+# Copy a Docker volume
+docker run --rm -v data:/v busybox tar -c -C /v . | skein volume import data -
+
+# Copy a directory of a stopped container
+docker cp web:/uploads - | skein volume import data - --strip-components 1`,
+		Description: "SOURCE is a directory, a tar archive (plain, gzip or zstd), - for an archive on standard input, " +
+			"or ssh://[USER@]HOST[:PORT]/PATH. Numeric owners, modes, links, extended attributes and modification " +
+			"times are kept. Stop the programs that write to the source first. The claim gets the data only after " +
+			"all of it has arrived. In the directory of a Compose project, CLAIM is a volume or a mounted directory " +
+			"of that project, such as db_data or ./uploads, and the claim is created as the file describes it.",
+		Flags: slices.Concat([]cli.Flag{
+			&cli.BoolFlag{Name: "replace", Usage: "replace the claim's data and restart its Pods; the old data is kept for up to seven days"},
+			&cli.BoolFlag{Name: "sudo", Usage: "with ssh://, read the directory as root; sudo must not ask for a password"},
+			&cli.IntFlag{Name: "strip-components", Usage: "remove `N` leading directories from the names in an archive"},
+			&cli.BoolFlag{Name: "ignore-locks", Usage: "import the directory of a database that did not shut down cleanly"},
+			&cli.StringFlag{Name: "size", Usage: "`SIZE` of a new claim (default: " + spec.DefaultClaimSize + ")"},
+			&cli.BoolFlag{Name: "mirrored", Usage: "give a new claim a mirrored volume"},
+			&cli.StringFlag{Name: "node", Usage: "store the data on the node `NAME`"},
+			&cli.StringSliceFlag{Name: "filename", Aliases: []string{"f"}, Usage: "Compose `FILE` that defines the volume; may be repeated"},
+		}, project.Flags(), cmdutil.WaitFlags()),
+		Action: s.Action(importVolume),
+	}
+}
+
+func importVolume(s *cmdutil.Session, c *cli.Context) error {
+	switch {
+	case c.NArg() < 2:
+		return clierr.MissingArg(c, "a claim and a source")
+	case c.NArg() > 2:
+		return clierr.UnexpectedArg(c, c.Args().Get(2))
+	case c.Args().Get(1) == "-" && s.InTTY:
+		return clierr.Usage("pipe a tar archive into the command", "standard input is a terminal")
+	}
+	if _, ok := spec.ClaimBytes(c.String("size")); !ok && c.IsSet("size") {
+		return clierr.Usage("for example, --size 10Gi or --size 500Mi", "invalid size %q", c.String("size"))
+	}
+	bar := output.NewBar(output.NewProgress(s.Redraw, true, s.Columns), "importing", s.Now)
+	options := volumesource.Options{
+		Stdin: s.Stdin, Stderr: s.Stderr, Sudo: c.Bool("sudo"), IgnoreLocks: c.Bool("ignore-locks"), Progress: func(int64, int64) {},
+		Warn: func(text string) {
+			bar.Clear()
+			s.Warn([]string{text})
+		},
+	}
+	if s.ErrTTY && !c.Bool("quiet") {
+		options.Progress = bar.Set
+	}
+	if c.IsSet("strip-components") {
+		options.Strip = new(c.Int("strip-components"))
+	}
+	source, err := volumesource.Parse(c.Args().Get(1), options)
+	if err != nil {
+		return err
+	}
+	target, err := prepareImport(s, c)
+	if err != nil {
+		return err
+	}
+	waiter, err := wait.New(s, c, target.cluster)
+	if err != nil {
+		return err
+	}
+	start := &skeinv1.RestoreVolumeStart{
+		Namespace: target.cluster.Namespace, Claim: target.claim, Replace: c.Bool("replace"), Node: target.node, Archives: 1,
+		WaitMs: waiter.Timeout.Milliseconds(), NodeIsOff: new(false),
+	}
+	if waiter.Disabled {
+		start.WaitMs = -1
+	}
+	out, err := target.send(c.Context, start, source)
+	bar.Clear()
+	if err != nil {
+		return err
+	}
+	target.printResult(s, out)
+	return nil
+}
+
+// pack writes the source as an archive. The archive is complete only if pack returns nil.
+func (t *importTarget) pack(ctx context.Context, to io.Writer, source *volumesource.Source) error {
+	w, err := volumearchive.NewWriter(to, t.about)
+	if err != nil {
+		return err
+	}
+	w.Limit, _ = spec.ClaimBytes(t.about.Size) // 0, which is no limit, for an unusual form
+	if err := source.CopyTo(ctx, w); errors.Is(err, volumearchive.ErrTooLarge) {
+		return clierr.Failed(t.growHint, "the files need more than the %s of persistentvolumeclaim/%s", t.about.Size, t.claim)
+	} else if err != nil {
+		return err
+	}
+	if err := t.checkUnchanged(ctx); err != nil {
+		return err
+	}
+	t.files = w.Files()
+	return w.Close()
+}
+
+// send restores the claim from the source.
+func (t *importTarget) send(ctx context.Context, start *skeinv1.RestoreVolumeStart, source *volumesource.Source) (*skeinv1.RestoreVolumeResponse, error) {
+	ctx, cancel := context.WithCancel(ctx) // stops ssh, and makes the node discard a partial volume
+	defer cancel()
+	reader, writer := io.Pipe()
+	// Closing the pipe also ends the call if pack is blocked on standard input.
+	context.AfterFunc(ctx, func() { _ = writer.CloseWithError(ctx.Err()) })
+	packed := make(chan error, 1)
+	go func() {
+		err := t.pack(ctx, writer, source)
+		packed <- err
+		_ = writer.CloseWithError(err) // always nil
+	}()
+	unsent := func() error {
+		if ctx.Err() != nil {
+			return notImported(errInterrupted)
+		}
+		return notImported(<-packed)
+	}
+	archive := bufio.NewReader(reader)
+	if _, err := archive.Peek(1); err != nil { // ssh may wait for a password first
+		return nil, unsent()
+	}
+	stream, err := t.cluster.RestoreVolume(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := upload.SendArchives(stream.Send, start, []io.Reader{archive}); err != nil {
+		return nil, unsent()
+	}
+	out, err := stream.CloseAndReceive()
+	if err == nil {
+		return out, <-packed
+	}
+	if len(packed) == 0 { // the cluster cannot have accepted an incomplete archive
+		if ctx.Err() != nil {
+			return nil, unsent()
+		}
+		return nil, notImported(err)
+	}
+	f := *clierr.From(err)
+	if f.Hint == "" || ctx.Err() != nil {
+		f.Hint = `run "skein volume ls" to see whether the claim has the data`
+	}
+	if ctx.Err() != nil {
+		f.Message = "stopped waiting for the import"
+	}
+	return nil, &f
+}
+
+var errInterrupted = &clierr.Failure{Message: "the import was interrupted", Code: clierr.ExitCanceled}
+
+// notImported adds to an error that the claim's data is as before.
+func notImported(err error) error {
+	f := *clierr.From(err)
+	f.Message = strings.TrimSuffix(f.Message, "; nothing was changed") + "; nothing was imported"
+	return &f
+}
+
+func (t *importTarget) printResult(s *cmdutil.Session, out *skeinv1.RestoreVolumeResponse) {
+	action := "imported"
+	if out.GetMade() {
+		action = "created and imported"
+	}
+	files := fmt.Sprintf("%d files", t.files)
+	if t.files == 1 {
+		files = "1 file"
+	}
+	fmt.Fprintf(s.Text(), "persistentvolumeclaim/%s %s on %s: %s, %s\n",
+		textutil.Sanitize(t.claim), action, textutil.Sanitize(out.GetNode()), files, bytesize.BinaryWithUnit(out.GetFilled().GetBytes()))
+	s.Warn(out.GetFilled().GetNotices())
+	if out.GetReplaced() != "" && out.GetReplaced() != t.emptyVolume {
+		period := "for seven days"
+		if out.GetReplacedAtRisk() {
+			period = "for now"
+		}
+		var old deletedVolume
+		old.Metadata.Name, old.Spec.ClaimRef.Name, old.Spec.ClaimRef.Namespace = out.GetReplaced(), t.claim, t.cluster.Namespace
+		fmt.Fprintf(s.Text(), "the previous data is kept %s as volume %s\n", period, textutil.Sanitize(out.GetReplaced()))
+		fmt.Fprintf(s.Text(), "to undo the import, once no Pod uses the claim: %s\n", switchCommand(&old))
+	}
+	if len(out.GetPods()) > 0 {
+		fmt.Fprintf(s.Text(), "restarted: pod/%s\n", textutil.Sanitize(strings.Join(out.GetPods(), ", pod/")))
+	}
+}

@@ -1,0 +1,61 @@
+package output
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/skein-dev/skein/internal/bytesize"
+)
+
+const (
+	barWidth    = 20
+	barInterval = 100 * time.Millisecond
+)
+
+// A Bar shows the progress of a transfer on a terminal.
+type Bar struct {
+	progress *Progress
+	subject  string
+	now      func() time.Time
+
+	mu             sync.Mutex
+	started, drawn time.Time
+}
+
+// NewBar returns a Bar that draws nothing until Set is called.
+func NewBar(progress *Progress, subject string, now func() time.Time) *Bar {
+	return &Bar{progress: progress, subject: subject, now: now}
+}
+
+// Set shows that done of total bytes were transferred. total is an estimate, or 0 if it is unknown.
+func (b *Bar) Set(done, total int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := b.now()
+	if b.started.IsZero() {
+		b.started = now
+	}
+	if now.Sub(b.drawn) < barInterval {
+		return
+	}
+	b.drawn = now
+	b.progress.Update(b.subject, "", barText(done, total, now.Sub(b.started)))
+}
+
+// Clear erases the bar.
+func (b *Bar) Clear() { b.progress.Done(b.subject, "") }
+
+func barText(done, total int64, elapsed time.Duration) string {
+	text := bytesize.BinaryWithUnit(done)
+	if total > 0 {
+		total = max(total, done)
+		part := float64(done) / float64(total)
+		text = fmt.Sprintf("[%-*s] %3d%%  %s of %s", barWidth, strings.Repeat("=", int(part*barWidth)), int(part*100), text, bytesize.BinaryWithUnit(total))
+	}
+	if elapsed >= time.Second {
+		text += ", " + bytesize.BinaryWithUnit(int64(float64(done)/elapsed.Seconds())) + "/s"
+	}
+	return text
+}

@@ -1,0 +1,145 @@
+package volumesource
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+)
+
+// A stamp changes whenever a file is written or replaced.
+type stamp struct {
+	inode                   inode // zero if the platform has none
+	size, modified, changed int64
+	linked                  bool // the file has several names
+}
+
+type inode struct{ device, number uint64 }
+
+// localDir reads a directory of this host.
+type localDir struct {
+	root   string
+	before map[string]stamp
+	linked map[inode]string // first name of each file with hard links
+	meter  meter
+}
+
+// readDir lists the directory before and after it reads the files, and fails if the lists differ.
+func readDir(ctx context.Context, root string, opt *Options, add addFunc) error {
+	root, err := filepath.EvalSymlinks(root)
+	if err != nil {
+		return clierr.Unreadable(err)
+	}
+	d := &localDir{root: root, before: map[string]stamp{}, linked: map[inode]string{}, meter: meter{report: opt.Progress}}
+	err = d.walk(ctx, func(_, name string, info fs.FileInfo, now stamp) error {
+		if d.before[name] = now; !info.Mode().IsRegular() {
+			return nil
+		}
+		d.meter.total += info.Size()
+		return checkLock(name, info.Size(), opt)
+	})
+	if err != nil {
+		return err
+	}
+	err = d.walk(ctx, func(file, name string, info fs.FileInfo, now stamp) error {
+		if err := d.unchanged(name, now); err != nil {
+			return err
+		}
+		err := d.addFile(file, name, info, add)
+		if after, statErr := stampOf(file); err != nil && (statErr != nil || after != now) {
+			return changedError(name)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	err = d.walk(ctx, func(_, name string, _ fs.FileInfo, now stamp) error {
+		defer delete(d.before, name)
+		return d.unchanged(name, now)
+	})
+	for name := range d.before {
+		if err == nil {
+			return changedError(name)
+		}
+	}
+	return err
+}
+
+func (d *localDir) unchanged(name string, now stamp) error {
+	if old, ok := d.before[name]; !ok || old != now {
+		return changedError(name)
+	}
+	return nil
+}
+
+func changedError(name string) error {
+	return clierr.Failed(hintStop, "the source changed while it was being read, at %q", name)
+}
+
+// walk calls visit with the path, the name in the volume and the state of each file.
+func (d *localDir) walk(ctx context.Context, visit func(file, name string, info fs.FileInfo, now stamp) error) error {
+	err := filepath.Walk(d.root, func(file string, info fs.FileInfo, err error) error {
+		if err := errors.Join(err, ctx.Err()); err != nil {
+			return err
+		}
+		name, err := filepath.Rel(d.root, file)
+		if err != nil {
+			return err
+		}
+		now, err := stampOf(file)
+		if err != nil {
+			return err
+		}
+		return visit(file, filepath.ToSlash(name), info, now)
+	})
+	pathErr, ok := errors.AsType[*fs.PathError](err)
+	switch {
+	case ok && errors.Is(err, fs.ErrNotExist):
+		return changedError(pathErr.Path)
+	case ok && errors.Is(err, fs.ErrPermission):
+		return clierr.Failed(`run skein as root, or pipe in the output of "sudo tar -c --xattrs -C DIRECTORY ."`, "cannot read %q: %v", pathErr.Path, pathErr.Err)
+	}
+	return err
+}
+
+func (d *localDir) addFile(file, name string, info fs.FileInfo, add addFunc) (err error) {
+	link := ""
+	switch mode := info.Mode(); {
+	case mode&fs.ModeSocket != 0:
+		return nil // programs recreate their sockets
+	case mode&fs.ModeSymlink != 0:
+		if link, err = os.Readlink(file); err != nil {
+			return err
+		}
+	}
+	h, err := tar.FileInfoHeader(info, filepath.ToSlash(link))
+	if err != nil {
+		return err
+	}
+	if h.PAXRecords, err = attributes(file); err != nil {
+		return err
+	}
+	if !info.Mode().IsRegular() {
+		return add(name, h, nil)
+	}
+	if id := d.before[name]; id.linked {
+		if first, seen := d.linked[id.inode]; seen {
+			d.meter.done += h.Size
+			h.Typeflag, h.Linkname = tar.TypeLink, first
+			return add(name, h, nil)
+		}
+		d.linked[id.inode] = name
+	}
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	d.meter.Reader = f
+	return add(name, h, &d.meter)
+}
