@@ -78,6 +78,18 @@ func (f *fake) PruneImages(_ context.Context, req *skeinv1.PruneImagesRequest) (
 	return &skeinv1.PruneImagesResponse{Nodes: []*skeinv1.GivenUp{{Node: "n1", Images: []*skeinv1.ImageEntry{{References: []string{"old:1"}, Size: 3e6}}}}}, nil
 }
 
+// ExpireImages returns the requested rule for a repository of three tags.
+func (f *fake) ExpireImages(_ context.Context, req *skeinv1.ExpireImagesRequest) (*skeinv1.ExpireImagesResponse, error) {
+	if req.GetRepository() == "" {
+		return &skeinv1.ExpireImagesResponse{}, nil
+	}
+	out := &skeinv1.ExpiringRepository{Repository: req.GetRepository(), Rule: req.GetSet(), Tags: 3}
+	if req.GetSet() != nil {
+		out.Expired = []string{req.GetRepository() + ":1"}
+	}
+	return &skeinv1.ExpireImagesResponse{Repositories: []*skeinv1.ExpiringRepository{out}}, nil
+}
+
 // PushImage requests every file whose name does not start with "cached".
 func (f *fake) PushImage(_ context.Context, stream skeinv1connect.ImageServicePushImageServerStream) error {
 	first, err := stream.Receive()

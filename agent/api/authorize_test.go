@@ -108,7 +108,7 @@ func TestNamespaceTokenIsConfined(t *testing.T) {
 		"Top -A":         apitest.ErrorOf(u.Top(ctx, &skeinv1.TopRequest{Kind: "pods", Namespace: "shop", AllNamespaces: true})),
 		"Doctor":         apitest.ErrorOf(u.Doctor(ctx, &skeinv1.DoctorRequest{})),
 		"CheckSites":     apitest.ErrorOf(u.CheckSites(ctx, &skeinv1.CheckSitesRequest{Url: "http://bank.test"})),
-		"ListImages":     apitest.ErrorOf(u.ListImages(ctx, &skeinv1.ListImagesRequest{})),
+		"PruneImages":    apitest.ErrorOf(u.PruneImages(ctx, &skeinv1.PruneImagesRequest{})),
 		"Drain":          apitest.FirstError(u.Drain(ctx, &skeinv1.DrainRequest{Node: "n1", Shutdown: true})),
 		"CreateToken":    apitest.ErrorOf(u.CreateToken(ctx, &skeinv1.CreateTokenRequest{Role: "view", Namespace: "shop"})),
 		"AuditLog":       apitest.ErrorOf(u.AuditLog(ctx, &skeinv1.AuditLogRequest{Namespace: "shop"})),

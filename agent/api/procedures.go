@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
@@ -43,6 +44,16 @@ func byRequest[T any](verb, resource string, targets func(p *planner, req *T)) p
 func byKind[T any](verb string, targets func(p *planner, req *T)) procedure {
 	out := byRequest(verb, "pods", targets)
 	out.anyKind = true
+	return out
+}
+
+// onImages declares a procedure that acts on the shared images or on those of one namespace.
+func onImages[T any](verb string, request func(req *T) (verb, namespace string)) procedure {
+	out := byKind(verb, func(p *planner, req *T) {
+		verb, namespace := request(req)
+		p.add(p.server.ImageAction(p.ctx, verb, namespace))
+	})
+	out.action = authz.Action(verb, authz.APIGroup, "images")
 	return out
 }
 
@@ -186,12 +197,20 @@ var procedures = map[string]procedure{
 		p.claims(req.GetNamespace(), req.GetClaim())
 	}),
 
-	// Image names are shared by all namespaces.
-	rpc.ImageServiceListImagesProcedure:    cluster("list", authz.APIGroup, "images"),
+	rpc.ImageServiceListImagesProcedure: onImages("list", func(req *skeinv1.ListImagesRequest) (string, string) {
+		return "list", req.GetNamespace()
+	}),
+	rpc.ImageServicePushImageProcedure: onImages("create", func(req *skeinv1.PushImageRequest) (string, string) {
+		return "create", req.GetStart().GetNamespace()
+	}),
+	rpc.ImageServiceRemoveImageProcedure: onImages("delete", func(req *skeinv1.RemoveImageRequest) (string, string) {
+		return "delete", req.GetNamespace()
+	}),
+	rpc.ImageServiceExpireImagesProcedure: onImages("list", func(req *skeinv1.ExpireImagesRequest) (string, string) {
+		return images.ExpiryVerb(req), req.GetNamespace()
+	}),
 	rpc.ImageServicePullImageProcedure:     cluster("create", authz.APIGroup, "images"),
-	rpc.ImageServicePushImageProcedure:     cluster("create", authz.APIGroup, "images"),
 	rpc.ClusterServiceImportImageProcedure: cluster("create", authz.APIGroup, "images"),
-	rpc.ImageServiceRemoveImageProcedure:   cluster("delete", authz.APIGroup, "images"),
 	rpc.ImageServicePruneImagesProcedure:   cluster("deletecollection", authz.APIGroup, "images"),
 	// Converting a Compose file needs the configuration of its images. A user who may run an image
 	// can read that anyway.

@@ -294,6 +294,9 @@ func imageCalls(t *testing.T) map[string]roleCall {
 		"RemoveImage": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			return apitest.ErrorOf(c.RemoveImage(t.Context(), &skeinv1.RemoveImageRequest{Reference: "web:1"}))
 		}},
+		"ExpireImages": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
+			return apitest.ErrorOf(c.ExpireImages(t.Context(), &skeinv1.ExpireImagesRequest{Repository: "web", Clear: true}))
+		}},
 		"InspectImage": {role: backend.RoleEdit, fail: true, call: func(c clients) error {
 			return apitest.ErrorOf(c.InspectImage(t.Context(), &skeinv1.InspectImageRequest{Reference: "web:1"}))
 		}},

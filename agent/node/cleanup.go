@@ -96,10 +96,8 @@ func (n *Node) imagesInUse(ctx context.Context) (map[string]bool, error) {
 			return nil, err
 		}
 		for _, m := range containerspec.Members(pod) {
-			if ref, err := image.Familiar(m.Image); err == nil {
-				used[ref] = true
-			}
-			used[object.PinnedImage(pod, m.Name)] = true
+			digest := object.PinnedImage(pod, m.Name)
+			used[object.ResolveImage(n.cfg.Replica.Store(), pod.Namespace, m.Image, digest)], used[digest] = true, true
 		}
 	}
 	assignment, err := object.VolumeAssignmentOf(n.cfg.Replica.Store(), n.cfg.Name)

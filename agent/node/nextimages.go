@@ -69,7 +69,7 @@ func (w *podWorker) pullNextImages(ctx context.Context, pod *corev1.Pod) (again 
 func (w *podWorker) ensureNextImages(ctx context.Context, pod *corev1.Pod, images []core.NextImage, keys [][]byte) error {
 	for _, next := range images {
 		watch := &podPullWatcher{worker: w, pod: pod, image: next.Image}
-		_, err := w.node.cfg.Images.Ensure(ctx, imagepull.Request{Reference: next.Image, Digest: next.Digest, Policy: next.Policy, Keys: keys, Watch: watch})
+		_, err := w.node.cfg.Images.Ensure(ctx, imagepull.Request{Reference: next.Image, Namespace: pod.Namespace, Digest: next.Digest, Policy: next.Policy, Keys: keys, Watch: watch})
 		watch.end(err)
 		var spaceErr *image.SpaceError
 		if errors.As(err, &spaceErr) || errors.Is(err, unix.ENOSPC) {

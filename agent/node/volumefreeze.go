@@ -56,7 +56,8 @@ func (n *Node) VolumeImages(id string) (map[string]string, error) {
 			continue
 		}
 		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-			out[c.Image] = object.PinnedImage(pod, c.Name)
+			digest := object.PinnedImage(pod, c.Name)
+			out[object.ResolveImage(n.cfg.Replica.Store(), pod.Namespace, c.Image, digest)] = digest
 		}
 	}
 	return out, nil

@@ -38,6 +38,7 @@ type ImageRequest struct {
 	Service      string
 	At           string
 	Reference    string
+	Namespace    string        // the project's
 	Architecture string        // from platform, or ""
 	Always       bool          // resolve the tag at the registry
 	MaxAge       time.Duration // with Always: resolve only if the last result is older than this
@@ -100,7 +101,7 @@ func (p *pod) pinImage(s types.ServiceConfig, container object) {
 		p.c.refuse(p.at(s, "pull_policy"), "use always, never, missing, daily, weekly or every_12h", "pull_policy: %s", err)
 	}
 	request := ImageRequest{
-		Service: s.Name, At: p.at(s, "image"), Reference: s.Image, MaxAge: maxAge,
+		Service: s.Name, At: p.at(s, "image"), Reference: s.Image, Namespace: p.c.out.Project, MaxAge: maxAge,
 		Always: policy == types.PullPolicyAlways || policy == types.PullPolicyRefresh, Never: policy == types.PullPolicyNever,
 	}
 	request.Architecture, _ = architectureOf(s.Platform)

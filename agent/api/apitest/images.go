@@ -90,7 +90,7 @@ func (p *push) Receive(i int, r io.Reader) error {
 }
 
 func (p *push) Finish(ref string) ([]object.ImageSpec, error) {
-	return []object.ImageSpec{{Reference: ref, Digest: "sha256:1", MediaType: fmt.Sprint(p.received)}}, nil
+	return []object.ImageSpec{{Reference: ref, Digest: p.entries[0].GetDigest(), MediaType: fmt.Sprint(p.received)}}, nil
 }
 
 func (p *push) Close() {}

@@ -234,6 +234,9 @@ func (s *Server) addImages(ctx context.Context, inv *inventory, pods []*corev1.P
 	for _, pod := range pods {
 		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 			ref, digest := podspec.FamiliarImage(c.Image), object.PinnedImage(pod, c.Name)
+			if own := object.NamespaceImage(pod.Namespace, ref); tags[own] != "" {
+				ref = own
+			}
 			if current := tags[ref]; digest != "" && current != "" && current != digest && tags[object.EarlierImage(ref, digest)] != "" {
 				used.images[digest] = true
 				kind, name := object.WorkloadOf(pod)

@@ -66,20 +66,29 @@ func queryNodes[T any](ctx context.Context, s *Server, query func(ctx context.Co
 	return answers, unreachable
 }
 
-// ListImages merges the image lists of all nodes.
-func (c *imageHandler) ListImages(ctx context.Context, req *skeinv1.ListImagesRequest) (*skeinv1.ListImagesResponse, error) {
-	held, unreachable := queryNodes(ctx, c.Server, func(ctx context.Context, node string) ([]*skeinv1.HeldImage, error) {
-		if node == c.Cfg.Name {
-			return c.Cfg.ImageManager.List(ctx)
+// heldImages returns the images by node, and the nodes that did not respond.
+func (s *Server) heldImages(ctx context.Context) (held map[string][]*skeinv1.HeldImage, unreachable []string) {
+	return queryNodes(ctx, s, func(ctx context.Context, node string) ([]*skeinv1.HeldImage, error) {
+		if node == s.Cfg.Name {
+			return s.Cfg.ImageManager.List(ctx)
 		}
-		res, err := c.Cfg.Peers.Images(node).HeldImages(ctx, &skeinv1.HeldImagesRequest{})
+		res, err := s.Cfg.Peers.Images(node).HeldImages(ctx, &skeinv1.HeldImagesRequest{})
 		return res.GetImages(), err
 	})
+}
+
+// ListImages merges the image lists of all nodes.
+func (c *imageHandler) ListImages(ctx context.Context, req *skeinv1.ListImagesRequest) (*skeinv1.ListImagesResponse, error) {
+	in, err := c.scopeOf(ctx, "list", req.GetNamespace())
+	if err != nil {
+		return nil, err
+	}
+	held, unreachable := c.heldImages(ctx)
 	list, err := c.markPushed(JoinImages(held))
 	if err != nil {
 		return nil, err
 	}
-	out := &skeinv1.ListImagesResponse{Images: list, Silent: unreachable}
+	out := &skeinv1.ListImagesResponse{Images: in.filter(list), Silent: unreachable}
 	out.Text = FormatImages(out.GetImages(), req, c.Cfg.Now())
 	return out, nil
 }
@@ -248,10 +257,18 @@ func (c *imageHandler) pullNodes(req *skeinv1.PullImageRequest) ([]string, error
 // templates, including those of Revisions kept for rollback.
 func (s *Server) imageUsers() (map[string][]string, error) {
 	out := map[string][]string{}
-	note := func(spec *corev1.PodSpec, user string) {
+	note := func(namespace string, spec *corev1.PodSpec, user string) {
 		for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
-			if ref, err := s.Cfg.ImageManager.Familiar(c.Image); err == nil && !slices.Contains(out[ref], user) {
-				out[ref] = append(out[ref], user)
+			// The namespace's own name counts even without an Image, so that the result does not
+			// depend on whether that Image has just been deleted.
+			resolved := object.ResolveImage(s.Cfg.Consensus.Store(), namespace, c.Image, "")
+			for _, ref := range []string{resolved, object.NamespaceImage(namespace, resolved)} {
+				if !slices.Contains(out[ref], user) {
+					out[ref] = append(out[ref], user)
+				}
+			}
+			if _, digest, ok := strings.Cut(c.Image, "@"); ok {
+				out[digest] = append(out[digest], user)
 			}
 		}
 	}
@@ -266,7 +283,7 @@ func (s *Server) imageUsers() (map[string][]string, error) {
 				return nil, err
 			}
 			user := strings.ToLower(kind) + "/" + row.Key.Name
-			note(spec, user)
+			note(row.Key.Namespace, spec, user)
 			digests, err := object.RunImages(row)
 			if err != nil {
 				return nil, err
@@ -284,9 +301,13 @@ func (c *imageHandler) RemoveImage(ctx context.Context, req *skeinv1.RemoveImage
 	if !c.Cfg.Consensus.IsLeader() {
 		return nil, backend.ErrNotLeader
 	}
-	ref, err := c.Cfg.ImageManager.Familiar(req.GetReference())
+	in, err := c.scopeOf(ctx, "delete", req.GetNamespace())
 	if err != nil {
-		return nil, backend.BadRequest("%v", err)
+		return nil, err
+	}
+	ref, err := c.stored(in, req.GetReference())
+	if err != nil {
+		return nil, err
 	}
 	used, err := c.imageUsers()
 	if err != nil {
@@ -294,11 +315,14 @@ func (c *imageHandler) RemoveImage(ctx context.Context, req *skeinv1.RemoveImage
 	}
 	users := used[ref]
 	if _, digest, earlier := strings.Cut(ref, "@"); earlier {
-		users = append(users, used[digest]...)
+		users = slices.Compact(slices.Sorted(slices.Values(slices.Concat(users, used[digest]))))
 	}
 	if len(users) > 0 && !req.GetForce() {
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitUnsafe, "first delete the objects that use the image, or remove it anyway with --force",
-			"image %s is used by %s", ref, joinFirst(users, 3))
+			"image %s is used by %s", in.name(ref), joinFirst(users, 3))
+	}
+	if err := c.keepAliases(ctx, ref); err != nil {
+		return nil, err
 	}
 	known, err := c.deleteReference(ctx, ref)
 	if err != nil {
@@ -307,6 +331,9 @@ func (c *imageHandler) RemoveImage(ctx context.Context, req *skeinv1.RemoveImage
 	out := &skeinv1.RemoveImageResponse{}
 	out.Nodes, out.Silent = c.removeOnAllNodes(ctx, &skeinv1.GiveUpImagesRequest{References: []string{ref}})
 	if !known && len(out.GetNodes()) == 0 && len(out.GetSilent()) == 0 {
+		if in != "" {
+			return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list images with "skein image ls"`, "namespace %s has no image %s", in, in.name(ref))
+		}
 		return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list images with "skein image ls"`, "no node has image %s", ref)
 	}
 	return out, nil
@@ -322,8 +349,15 @@ func joinFirst(list []string, n int) string {
 
 // deleteReference deletes the Image for a reference and reports whether it existed.
 func (s *Server) deleteReference(ctx context.Context, ref string) (bool, error) {
+	if object.ImageOf(s.Cfg.Consensus.Store(), ref) == nil {
+		return false, nil
+	}
+	by := s.Writer(ctx)
+	if owner, _ := object.SplitImage(ref); owner != "" {
+		by.Can = store.Unrestricted // the caller is authorized for the namespace, and Images are cluster-scoped
+	}
 	key := state.Key{Kind: object.KindImage, Name: object.ImageName(ref)}
-	result, err := s.Store.Change(ctx, s.Writer(ctx), store.Options{}, store.Change{Key: key, Delete: &store.DeleteOptions{Direct: true}})
+	result, err := s.Store.Change(ctx, by, store.Options{}, store.Change{Key: key, Delete: &store.DeleteOptions{Direct: true}})
 	return result.Action == store.Deleted, err
 }
 
@@ -357,13 +391,7 @@ func (c *imageHandler) deletePrunedReferences(ctx context.Context, pruned *skein
 		return nil // an unreachable node may still have the image
 	}
 	keep := map[string]bool{}
-	held, unreachable := queryNodes(ctx, c.Server, func(ctx context.Context, node string) ([]*skeinv1.HeldImage, error) {
-		if node == c.Cfg.Name {
-			return c.Cfg.ImageManager.List(ctx)
-		}
-		res, err := c.Cfg.Peers.Images(node).HeldImages(ctx, &skeinv1.HeldImagesRequest{})
-		return res.GetImages(), err
-	})
+	held, unreachable := c.heldImages(ctx)
 	if len(unreachable) > 0 {
 		return nil
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/node/imagecopies"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -35,12 +36,7 @@ func (p *imagePeerHandler) CopyImage(ctx context.Context, req *skeinv1.CopyImage
 
 // copyTo makes a node copy an image, and records an event for the node.
 func (s *Server) copyTo(ctx context.Context, node string, img object.ImageSpec, sources []string) error {
-	var err error
-	if node == s.Cfg.Name {
-		err = s.Cfg.ImageManager.Copy(ctx, img, sources)
-	} else {
-		err = s.copyToPeer(ctx, node, img, sources)
-	}
+	err := s.copyImage(ctx, node, img, sources)
 	if n, ok := s.Node(node); ok && err == nil {
 		s.Cfg.Duties.RecordEvent(&corev1.Event{
 			InvolvedObject: corev1.ObjectReference{Kind: object.KindNode, APIVersion: "v1", Name: node, UID: n.UID},
@@ -51,7 +47,10 @@ func (s *Server) copyTo(ctx context.Context, node string, img object.ImageSpec, 
 	return err
 }
 
-func (s *Server) copyToPeer(ctx context.Context, node string, img object.ImageSpec, sources []string) error {
+func (s *Server) copyImage(ctx context.Context, node string, img object.ImageSpec, sources []string) error {
+	if node == s.Cfg.Name {
+		return s.Cfg.ImageManager.Copy(ctx, img, sources)
+	}
 	_, err := s.Cfg.Peers.Images(node).CopyImage(ctx, &skeinv1.CopyImageRequest{Image: ImageMessage(img), Sources: sources})
 	switch {
 	case err == nil:
@@ -71,6 +70,9 @@ func (s *Server) register(ctx context.Context, upload *skeinv1.ImportImageRespon
 		if err := s.Name(ctx, ImageOf(img)); err != nil {
 			return fmt.Errorf("tag image %s: %w", img.GetReference(), err)
 		}
+		if err := s.recordPush(ctx, img.GetReference()); err != nil {
+			return fmt.Errorf("record push of image %s: %w", img.GetReference(), err)
+		}
 	}
 	seen := map[string]bool{}
 	for _, img := range upload.GetImages() {
@@ -84,6 +86,46 @@ func (s *Server) register(ctx context.Context, upload *skeinv1.ImportImageRespon
 		if err != nil {
 			upload.Warnings = append(upload.Warnings, fmt.Sprintf("image %s is only on %s (%v); it will be copied to a second node as soon as possible",
 				img.GetReference(), upload.GetNode(), err))
+		}
+	}
+	return nil
+}
+
+// keepAliases prepares the removal of a pushed reference. A node stores its copy of an image under
+// one of the image's names, so keepAliases tags it with a remaining name wherever ref is the only one.
+func (s *Server) keepAliases(ctx context.Context, ref string) error {
+	rows := s.Cfg.Consensus.Store()
+	img := object.ImageOf(rows, ref)
+	if img == nil {
+		return nil
+	}
+	var aliases []object.ImageSpec
+	for _, row := range rows.List(object.KindImage, "", kind.IndexDigest+img.Spec.Digest) {
+		other, err := object.Decode[object.Image](row)
+		if err != nil {
+			return err
+		}
+		if !other.Spec.Registry && other.Spec.Reference != ref {
+			aliases = append(aliases, other.Spec)
+		}
+	}
+	if len(aliases) == 0 {
+		return nil
+	}
+	held, _ := s.heldImages(ctx) // an unreachable node does not remove the reference either
+	for node, list := range held {
+		i := slices.IndexFunc(list, func(h *skeinv1.HeldImage) bool { return h.GetImage().GetDigest() == img.Spec.Digest })
+		if i < 0 || slices.ContainsFunc(aliases, func(a object.ImageSpec) bool { return slices.Contains(list[i].GetImage().GetReferences(), a.Reference) }) {
+			continue
+		}
+		var others []string
+		for other := range held {
+			if other != node {
+				others = append(others, other)
+			}
+		}
+		if err := s.copyImage(ctx, node, aliases[0], others); err != nil {
+			return fmt.Errorf("keep the image's other name on node %s: %w", node, err)
 		}
 	}
 	return nil

@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -37,6 +38,7 @@ func (s *Server) ImportImage(ctx context.Context, stream skeinv1connect.ClusterS
 	if err != nil {
 		return nil, backend.BadRequest("the archive is empty")
 	}
+	defer s.expiry.protect("")()
 	node := first.GetNode()
 	if node == "" || node == s.Cfg.Name {
 		return s.importLocal(ctx, first, stream)
@@ -175,6 +177,8 @@ func (s *Server) putImage(ctx context.Context, img object.ImageSpec, replace fun
 			switch {
 			case !ok:
 				return s.newImage(img), nil
+			case existing.Spec.Reference != img.Reference:
+				return nil, fmt.Errorf("its object name is taken by image %s; use another tag", existing.Spec.Reference)
 			case !replace(existing.Spec):
 				stored = existing.Spec
 			case existing.Spec.Digest != img.Digest:

@@ -14,8 +14,6 @@ import (
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
-	"github.com/skein-dev/skein/agent/store"
-	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -43,9 +41,10 @@ func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectIma
 	if err != nil {
 		return nil, backend.BadRequest("%v", err)
 	}
+	ref = object.ResolveImage(c.Cfg.Consensus.Store(), req.GetNamespace(), ref, "")
 	policy := req.GetPullPolicy()
 	if maxAge := req.GetMaxAgeSeconds(); policy == skeinv1.PullPolicy_PULL_POLICY_ALWAYS && maxAge > 0 {
-		if img, _ := c.recorded(ref); img != nil && c.Cfg.Now().Sub(resolvedAt(img)).Seconds() < float64(maxAge) {
+		if img := object.ImageOf(c.Cfg.Consensus.Store(), ref); img != nil && c.Cfg.Now().Sub(resolvedAt(img)).Seconds() < float64(maxAge) {
 			policy = skeinv1.PullPolicy_PULL_POLICY_MISSING
 		}
 	}
@@ -54,7 +53,7 @@ func (c *imageHandler) InspectImage(ctx context.Context, req *skeinv1.InspectIma
 		return nil, err
 	}
 	// All namespaces share the record, so changing an existing one needs a cluster-wide permission.
-	existing, _ := c.recorded(ref)
+	existing := object.ImageOf(c.Cfg.Consensus.Store(), ref)
 	if out.GetResolved() && !req.GetDryRun() && (existing == nil || c.Allowed(ctx, authz.Action("get", authz.APIGroup, "images/config"))) {
 		spec := object.ImageSpec{Reference: ref, Digest: out.GetDigest(), MediaType: out.GetMediaType(), Registry: true}
 		if err := c.recordResolved(ctx, spec, req.GetMaxAgeSeconds() > 0); err != nil {
@@ -138,19 +137,6 @@ func (p *imagePeerHandler) InspectHere(ctx context.Context, req *skeinv1.Inspect
 	return p.Cfg.ImageManager.Inspect(ctx, req.GetReference(), req.GetPullPolicy())
 }
 
-// recorded returns the Image of a reference and its row's version, or nil.
-func (s *Server) recorded(ref string) (*object.Image, uint64) {
-	row, ok := s.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindImage, Name: object.ImageName(ref)})
-	if !ok {
-		return nil, 0
-	}
-	img, err := object.Decode[object.Image](row)
-	if err != nil {
-		return nil, 0
-	}
-	return img, row.Version
-}
-
 func resolvedAt(img *object.Image) time.Time {
 	if at := kind.JSONAnnotation[time.Time](img, annotationResolved); at != nil {
 		return *at
@@ -166,10 +152,7 @@ func (s *Server) recordResolved(ctx context.Context, spec object.ImageSpec, stam
 	if err != nil || !stamp {
 		return err
 	}
-	return s.editImage(ctx, spec.Reference, store.Change{Edit: func(live object.Object) (object.Object, error) {
-		if live != nil {
-			kind.SetJSONAnnotation(live, annotationResolved, s.Cfg.Now().UTC().Truncate(time.Second))
-		}
-		return live, nil
-	}})
+	return s.annotate(ctx, spec.Reference, func(live object.Object) {
+		kind.SetJSONAnnotation(live, annotationResolved, s.Cfg.Now().UTC().Truncate(time.Second))
+	})
 }

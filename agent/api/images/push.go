@@ -31,6 +31,16 @@ func (c *imageHandler) PushImage(ctx context.Context, stream skeinv1connect.Imag
 	if err != nil || first.GetStart() == nil {
 		return backend.BadRequest("the first message must list the entries of the archive")
 	}
+	in, err := c.scopeOf(ctx, "create", first.GetStart().GetNamespace())
+	if err != nil {
+		return err
+	}
+	ref, err := c.pushedAs(in, first.GetStart().GetReference())
+	if err != nil {
+		return err
+	}
+	first.GetStart().Reference = ref
+	defer c.expiry.protect(ref)()
 	var done *skeinv1.ImportImageResponse
 	switch node := first.GetStart().GetNode(); node {
 	case "", c.Cfg.Name:
@@ -44,7 +54,26 @@ func (c *imageHandler) PushImage(ctx context.Context, stream skeinv1connect.Imag
 	if err := c.register(ctx, done); err != nil {
 		return err
 	}
+	done.References = in.names(done.GetReferences())
 	return stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Done{Done: done}})
+}
+
+// pushedAs returns the reference that a push is stored under, or "" if the archive names its images.
+func (s *Server) pushedAs(in scope, name string) (string, error) {
+	switch {
+	case name == "" && in == "":
+		return "", nil
+	case name == "":
+		return "", backend.BadRequest("a push to a namespace must name the image")
+	}
+	ref, err := s.stored(in, name)
+	if err != nil && in == "" {
+		return "", backend.Errorf(connect.CodeInvalidArgument, backend.ExitFailed, "", "push: invalid image name %q", name)
+	}
+	if owner, _ := object.SplitImage(ref); err == nil && owner != "" {
+		err = s.requireFormat("the images of a namespace")
+	}
+	return ref, err
 }
 
 // pushOn relays the client's stream to another node.

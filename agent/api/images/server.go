@@ -15,6 +15,7 @@ import (
 type Server struct {
 	*backend.Server
 	replicator *imagecopies.Replicator
+	expiry     expiryGuard
 }
 
 // New returns a Server.

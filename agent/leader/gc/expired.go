@@ -105,7 +105,7 @@ func (g *Collector) usedImages() (used map[string]bool, candidates []state.Key) 
 		markUsed(p.Shape.Images)
 	}
 	for key, name := range g.Cache.Images {
-		if !used[podspec.FamiliarImage(name)] && !used[name] {
+		if _, short := object.SplitImage(name); !used[podspec.FamiliarImage(short)] && !used[name] {
 			candidates = append(candidates, key)
 		}
 	}

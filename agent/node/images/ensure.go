@@ -29,6 +29,7 @@ func (i *Images) Ensure(ctx context.Context, req imagepull.Request) (string, err
 	if err != nil {
 		return "", &imagepull.Error{Reason: "InvalidImageName", Err: err}
 	}
+	ref = object.ResolveImage(i.cfg.Replica.Store(), req.Namespace, ref, req.Digest)
 	if req.Digest == "" {
 		return i.ensure(ctx, ref, req)
 	}

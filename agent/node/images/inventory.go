@@ -12,7 +12,6 @@ import (
 	"github.com/skein-dev/skein/agent/node/imagecopies"
 	"github.com/skein-dev/skein/agent/node/images/pull"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/podspec"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/image"
 )
@@ -86,7 +85,7 @@ func (i *Images) hasPullNeverUser(ctx context.Context, digest string) bool {
 			}
 			spec := kind.PodTemplate(obj).Spec
 			for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
-				if c.ImagePullPolicy == corev1.PullNever && slices.Contains(held[idx].References, podspec.FamiliarImage(c.Image)) {
+				if c.ImagePullPolicy == corev1.PullNever && slices.Contains(held[idx].References, object.ResolveImage(i.cfg.Log, row.Key.Namespace, c.Image, "")) {
 					return true
 				}
 			}
@@ -160,7 +159,8 @@ type Push struct{ *image.Push }
 // Finish tags the received images. If ref is not empty, only the image with that reference is
 // tagged.
 func (p Push) Finish(ref string) ([]object.ImageSpec, error) {
-	list, err := p.Push.Finish(ref)
+	_, name := object.SplitImage(ref) // the name in the archive
+	list, err := p.FinishAs(name, ref)
 	return toSpecs(list), err
 }
 

@@ -341,7 +341,7 @@ var withoutRow = map[string]string{
 		AuditLog SaveSnapshot ExportCluster ExportClusterBlocks GetBackupSecret ListBackupSchedules
 		ListNotifications TestNotificationTarget RemoveRemains`,
 	"TestWebhooksGuardStreams covers them": "Exec CopyIn CopyOut Attach PortForward",
-	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages InspectImage PutBackupSchedule
+	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages ExpireImages InspectImage PutBackupSchedule
 		DeleteBackupSchedule RemoveNotificationTarget RunBackup`,
 	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume",
 	"the leader's controllers carry them out":       "ConvertVolume CopyVolume MoveVolume FailoverVolume",

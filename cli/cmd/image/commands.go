@@ -43,7 +43,8 @@ skein image push app:v3 -f app.tar  from a "docker save" archive
 docker save app:v3 | skein image push app:v3 -f -`,
 			Description: "Only layers that are missing from the cluster are uploaded, and the image is stored on " +
 				"two nodes. The file is the output of \"docker save\" or a tar archive with an OCI layout, " +
-				"optionally compressed with gzip.",
+				"optionally compressed with gzip. With a token that is limited to a namespace, the image belongs " +
+				"to that namespace, and other namespaces' Pods are unaffected.",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "file", Aliases: []string{"f"}, Usage: "read the image from `FILE`, or - for standard input"},
 				&cli.StringFlag{Name: "node", Usage: "store the image on `NODE` (default: any node)"},
@@ -69,6 +70,7 @@ skein image prune --all              include images that cannot be pulled`,
 			},
 			Action: s.Action(pruneImages),
 		},
+		expireCommand(s),
 	}
 }
 
@@ -84,7 +86,7 @@ func listImages(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	resp, err := cluster.ListImages(c.Context, &skeinv1.ListImagesRequest{Wide: format == "wide", NoHeaders: c.Bool("no-headers")})
+	resp, err := cluster.ListImages(c.Context, &skeinv1.ListImagesRequest{Namespace: cluster.Namespace, Wide: format == "wide", NoHeaders: c.Bool("no-headers")})
 	if err != nil {
 		return err
 	}
@@ -154,7 +156,7 @@ func removeImages(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	for _, ref := range c.Args().Slice() {
-		resp, err := cluster.RemoveImage(c.Context, &skeinv1.RemoveImageRequest{Reference: ref, Force: c.Bool("force")})
+		resp, err := cluster.RemoveImage(c.Context, &skeinv1.RemoveImageRequest{Reference: ref, Namespace: cluster.Namespace, Force: c.Bool("force")})
 		if err != nil {
 			return err
 		}

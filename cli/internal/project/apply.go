@@ -179,7 +179,7 @@ func checkProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, p
 	if err := checkData(s, c, cluster, project); err != nil || len(project.Builds) == 0 {
 		return err
 	}
-	images, err := cluster.ListImages(c.Context, &skeinv1.ListImagesRequest{})
+	images, err := cluster.ListImages(c.Context, &skeinv1.ListImagesRequest{Namespace: cluster.Namespace})
 	if connect.CodeOf(err) == connect.CodePermissionDenied {
 		return nil // the list is needed only for warnings
 	} else if err != nil {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"connectrpc.com/connect/v2"
 	"github.com/urfave/cli/v2"
 
 	"github.com/skein-dev/skein/cli/compose"
@@ -65,16 +66,19 @@ func buildImages(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, re
 	}
 	slices.Sort(tags)
 	for _, tag := range slices.Compact(tags) {
-		if err := pushBuilt(s, c, b, tag); err != nil {
+		if err := pushBuilt(s, c, b, requests[0].Namespace, tag); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// buildPlatforms returns the platform of each build.
-func buildPlatforms(ctx context.Context, cluster *client.Cluster, builds []*compose.Build) (map[*compose.Build]string, error) {
+// nodeLabels returns the labels of each node, or nil if the user may not list nodes.
+func nodeLabels(ctx context.Context, cluster *client.Cluster) ([]map[string]any, error) {
 	response, err := cluster.Get(ctx, &skeinv1.GetRequest{Kind: "node", Format: skeinv1.Format_FORMAT_JSON})
+	if connect.CodeOf(err) == connect.CodePermissionDenied {
+		return nil, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -90,6 +94,15 @@ func buildPlatforms(ctx context.Context, cluster *client.Cluster, builds []*comp
 	for _, node := range nodes.Items {
 		labels = append(labels, node.Metadata.Labels)
 	}
+	return labels, nil
+}
+
+// buildPlatforms returns the platform of each build.
+func buildPlatforms(ctx context.Context, cluster *client.Cluster, builds []*compose.Build) (map[*compose.Build]string, error) {
+	labels, err := nodeLabels(ctx, cluster)
+	if err != nil {
+		return nil, err
+	}
 	platforms := map[*compose.Build]string{}
 	for _, build := range builds {
 		var invalid compose.Refusals
@@ -103,7 +116,7 @@ func buildPlatforms(ctx context.Context, cluster *client.Cluster, builds []*comp
 }
 
 // pushBuilt uploads an image from the builder's store.
-func pushBuilt(s *cmdutil.Session, c *cli.Context, b *builder, tag string) error {
+func pushBuilt(s *cmdutil.Session, c *cli.Context, b *builder, namespace, tag string) error {
 	dir, err := os.MkdirTemp("", "skein-build-")
 	if err != nil {
 		return err
@@ -119,7 +132,7 @@ func pushBuilt(s *cmdutil.Session, c *cli.Context, b *builder, tag string) error
 	}
 	defer archive.Close()
 	// Write to stderr: stdout is reserved for the applied objects, whose format -o controls.
-	return upload.PushArchive(s, c, &skeinv1.PushStart{Reference: tag}, archive, s.Stderr)
+	return upload.PushArchive(s, c, &skeinv1.PushStart{Reference: tag, Namespace: namespace}, archive, s.Stderr)
 }
 
 // builder runs the user's docker, podman or buildah.

@@ -99,7 +99,7 @@ func imageLookups(requests []compose.ImageRequest, pull bool) []*imageLookup {
 	var lookups []*imageLookup
 next:
 	for _, r := range requests {
-		request := &skeinv1.InspectImageRequest{Reference: r.Reference, Architecture: r.Architecture, PullPolicy: skeinv1.PullPolicy_PULL_POLICY_MISSING}
+		request := &skeinv1.InspectImageRequest{Reference: r.Reference, Namespace: r.Namespace, Architecture: r.Architecture, PullPolicy: skeinv1.PullPolicy_PULL_POLICY_MISSING}
 		switch {
 		case r.Never:
 			request.PullPolicy = skeinv1.PullPolicy_PULL_POLICY_NEVER

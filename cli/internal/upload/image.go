@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/sha256"
@@ -76,7 +77,7 @@ func PushArchive(s *cmdutil.Session, c *cli.Context, start *skeinv1.PushStart, a
 		return err
 	}
 	defer func() { _ = stream.Close() }()
-	start.Entries = entries
+	start.Entries, start.Namespace = entries, cmp.Or(start.GetNamespace(), cluster.Namespace)
 	if err := stream.Send(&skeinv1.PushImageRequest{Message: &skeinv1.PushImageRequest_Start{Start: start}}); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}

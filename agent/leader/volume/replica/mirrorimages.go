@@ -25,7 +25,8 @@ func (p *pass) runningImages(g *group) (map[string]string, error) {
 			images = map[string]string{}
 		}
 		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
-			images[c.Image] = object.PinnedImage(pod, c.Name)
+			digest := object.PinnedImage(pod, c.Name)
+			images[object.ResolveImage(p.Store, pod.Namespace, c.Image, digest)] = digest
 		}
 	}
 	return images, nil
