@@ -104,7 +104,8 @@ func (s *Server) RestoreClaims(ctx context.Context, start *skeinv1.RestoreVolume
 
 	out := restoreResponse(start.GetClaim(), restore, filled, done)
 	notices := placement.Warnings
-	if rest := plan.omitted(placement.Related); len(rest) > 0 {
+	// An import has no claim of origin, and fills one claim at a time.
+	if rest := plan.omitted(placement.Related); len(rest) > 0 && out.GetFilled().GetClaim() != "" {
 		notices = append(notices, fmt.Sprintf("this restore did not include %s, which the same Pods use; data from different points in "+
 			"time may be inconsistent", strings.Join(rest, ", ")))
 	}
