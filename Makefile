@@ -126,6 +126,7 @@ RACE := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(TEST) -race
 
 .PHONY: test-deps
 test-deps: root deps payload $(PROMTOOL)/promtool
+	@$(INSTALL) busybox-static openssh-client openssh-server
 
 .PHONY: test
 test: test-deps ## Run the unit and kernel tests, then the short ones under the race detector
@@ -198,11 +199,14 @@ COMPOSE := $(CACHE)/docker-compose
 $(COMPOSE)/bin/docker-compose:
 	$(CONDA) $(COMPOSE) docker-compose
 
-.PHONY: compose-test
-compose-test: root build $(COMPOSE)/bin/docker-compose ## Record the Compose scenarios matching RUN on Docker, then compare a lab with them
-	@$(INSTALL) busybox-static
+.PHONY: docker-deps
+docker-deps: root $(COMPOSE)/bin/docker-compose
 	@command -v dockerd >/dev/null || $(INSTALL) docker.io
 	@command -v docker >/dev/null || $(INSTALL) docker-cli
+
+.PHONY: compose-test
+compose-test: root build docker-deps ## Record the Compose scenarios matching RUN on Docker, then compare a lab with them
+	@$(INSTALL) busybox-static
 	$(COMPOSE_TEST) -run 'TestRecord/$(RUN)' -record -compose $(COMPOSE)/bin/docker-compose
 	$(COMPOSE_TEST) -run 'TestReplay/$(RUN)'
 
@@ -235,8 +239,8 @@ images: root deps ## Build the nginx, Redis, PostgreSQL, Apache, Python and Patr
 RELEASES := $(notdir $(patsubst %/,%,$(wildcard agent/agenttest/testdata/released/*/)))
 
 .PHONY: lab-test
-lab-test: root build images $(RELEASES:%=.cache/commit/%/skeind) ## Run the lab tests matching RUN against bin/, including upgrades from each release
-	@$(INSTALL) busybox-static chromium
+lab-test: root build images docker-deps $(RELEASES:%=.cache/commit/%/skeind) ## Run the lab tests matching RUN against bin/, including upgrades from each release
+	@$(INSTALL) busybox-static chromium openssh-client openssh-server
 	$(LAB_TEST) '$(or $(RUN),.)'
 
 .PHONY: lab-rollouts

@@ -60,7 +60,7 @@ const (
 // leader. Pages that create an Ingress cannot follow deploy/exposing, whose Service takes port 80.
 var guideSequences = [][]string{
 	{"start/install", "start/first-application", "start/concepts", "start/coming-from", "deploy/compose", "deploy/ci", "deploy/examples", "operate/monitoring", "operate/dashboard"},
-	{"operate/backup", "operate/access", "operate/production", "operate/logs", "deploy/https", "deploy/gateway", "operate/troubleshooting", "deploy/jobs", "deploy/autoscaling"},
+	{"operate/backup", "operate/access", "operate/production", "operate/logs", "deploy/https", "deploy/gateway", "operate/troubleshooting", "deploy/jobs", "deploy/autoscaling", "deploy/database"},
 	{"operate/nodes", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/api-access", "deploy/configuration", "deploy/kubectl"},
 	{"operate/failures", "operate/notifications", "deploy/helm", "deploy/operators", "deploy/gitops"},
 	{"deploy/mirrored-volumes"},
@@ -115,7 +115,7 @@ func TestGuidesNameExistingCommands(t *testing.T) {
 		}
 		for _, file := range files {
 			page := dir + "/" + strings.TrimSuffix(filepath.Base(file), ".md")
-			if !slices.Contains(slices.Concat(guideSequences...), page) {
+			if !slices.Contains(slices.Concat(guideSequences...), page) && page != dockerGuide {
 				t.Errorf("%s is not in guideSequences", page)
 			}
 			var lines []string
@@ -262,7 +262,7 @@ func guidePort(t *testing.T) int {
 	return 0
 }
 
-func runGuides(t *testing.T, id string, images guideImageSet, pages []string) {
+func newGuideLab(t *testing.T, id string, images guideImageSet) *guideLab {
 	t.Helper()
 	objects := s3mem.New()
 	if err := objects.CreateBucket("my-bucket"); err != nil {
@@ -274,6 +274,12 @@ func runGuides(t *testing.T, id string, images guideImageSet, pages []string) {
 	}
 	g.down(t) // an interrupted run may have left the lab behind
 	t.Cleanup(func() { g.down(t) })
+	return g
+}
+
+func runGuides(t *testing.T, id string, images guideImageSet, pages []string) {
+	t.Helper()
+	g := newGuideLab(t, id, images)
 	for i, page := range pages {
 		namespace := path.Base(page)
 		if i == 0 {
