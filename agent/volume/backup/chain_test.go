@@ -3,7 +3,6 @@ package backup
 import (
 	"bytes"
 	"crypto/rand"
-	"errors"
 	"io"
 	"net/http"
 	"os"
@@ -267,12 +266,16 @@ func TestUnreachableStoreIsNotDamage(t *testing.T) {
 			store.ServeHTTP(rw, r)
 			return
 		}
+		if r.Header.Get("Range") != "" { // the download cannot resume
+			rw.WriteHeader(http.StatusForbidden)
+			return
+		}
 		rw.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
 		rw.Header().Set("Content-Length", "1000")
 		io.WriteString(rw, "half")
 	}))
-	if out, err := w.backups.Verify(t.Context(), &skeinv1.VerifyStoredRequest{Target: w.target, Id: first}); !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Errorf("Verify() = %v, %v; want io.ErrUnexpectedEOF", out, err)
+	if out, err := w.backups.Verify(t.Context(), &skeinv1.VerifyStoredRequest{Target: w.target, Id: first}); !isStoreError(err) {
+		t.Errorf("Verify() = %v, %v; want the store's error", out, err)
 	}
 	if w.intercept.Store(interceptor(nil)); len(w.good(t, w.target)) != 1 {
 		t.Error("the backup was marked as damaged")

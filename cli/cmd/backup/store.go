@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -60,6 +62,12 @@ func bucketConfig() (s3bucket.Config, error) {
 	if cfg.AccessKey == "" || cfg.SecretKey == "" {
 		return cfg, clierr.Usage("also set AWS_ENDPOINT_URL unless the bucket is on Amazon S3", "a bucket requires the environment variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
+	if file := os.Getenv("AWS_CA_BUNDLE"); file != "" {
+		var err error
+		if cfg.CABundle, err = os.ReadFile(file); err != nil {
+			return cfg, clierr.Usage("set it to a file with PEM certificates", "AWS_CA_BUNDLE: %v", err)
+		}
+	}
 	return cfg, nil
 }
 
@@ -87,10 +95,29 @@ func openBackupLocation(s *cmdutil.Session, c *cli.Context) (*backupLocation, er
 	if err != nil {
 		return nil, err
 	}
+	cfg.Retrying = noteRetries(s)
 	if location.Store, err = clusterbackup.OpenBucket(location.name, cfg); err != nil {
 		return nil, clierr.Usage("", "%v", err)
 	}
 	return location, nil
+}
+
+// noteRetries returns a function that prints failed requests, at most one every few seconds.
+func noteRetries(s *cmdutil.Session) func(error, time.Duration) {
+	const interval = 5 * time.Second
+	var (
+		mu   sync.Mutex
+		next time.Time
+	)
+	return func(err error, wait time.Duration) {
+		mu.Lock()
+		defer mu.Unlock()
+		if now := time.Now(); now.After(next) || wait > interval {
+			next = now.Add(interval)
+			text := strings.Join(strings.Fields(err.Error()), " ") // a proxy may respond with a page of HTML
+			fmt.Fprintf(s.Stderr, "retrying in %s: %.300s\n", max(wait.Round(time.Second), time.Second), textutil.Sanitize(text))
+		}
+	}
 }
 
 // explain adds a hint to a storage or backup error.
