@@ -84,6 +84,7 @@ var validations = []step{
 	{kinds(object.KindMutatingWebhookConfiguration, object.KindValidatingWebhookConfiguration), (*Store).checkMatchConditions},
 	{func(k *object.Kind) bool { return object.IsCustom(k.Name) }, policy((*Store).checkCustomVersion)},
 	{withPods, unlessFinalizing((*Store).checkPodSecurity)},
+	{kinds(object.KindPod), (*Store).checkHeldClaims},
 	{withPods, policy(func(s *Store, w *write) error { return s.checkRouterHostPorts(w.next, w.before, w.batch.given) })},
 	{kinds(object.KindPod, object.KindPersistentVolumeClaim), policy(func(s *Store, w *write) error { return s.checkLimits(w.next, w.before, w.batch.given) })},
 	{kinds(object.KindConfigMap, object.KindSecret), func(s *Store, w *write) error { return s.CheckNotRevisionCopy(w.before) }},

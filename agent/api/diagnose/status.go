@@ -373,6 +373,7 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 				pods, err = dg.PodsOwnedBy(row.Key.Namespace, row.UID)
 				return pods
 			})
+			o.add(restoreProblems(&k, obj)...)
 			health := k.Health(obj, pods)
 			o.add(dg.healthProblems(obj, &health, pods)...)
 			if health.Desired > 0 && o.Partial == "" { // one workload's surplus does not offset another's shortfall

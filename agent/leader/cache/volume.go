@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/podspec"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/mountopts"
@@ -23,6 +24,7 @@ type Claim struct {
 	Ending bool   // deleted once no Pod uses it
 	Size   int64  // disk space reserved for it, in bytes
 	Own    bool   // created for one Pod and deleted with it
+	Held   bool   // a restore is replacing its data
 
 	// Size equals one of these two fields, depending on whether the namespace is a Compose project.
 	sizeInProject, sizeElsewhere int64
@@ -118,6 +120,7 @@ func (c *Cache) putClaim(row *state.Row) error {
 	out := &Claim{
 		Key: row.Key, Volume: claim.Spec.VolumeName, Ending: claim.DeletionTimestamp != nil, Own: core.IsEphemeralClaim(claim),
 		Alone:         slices.Contains(claim.Spec.AccessModes, corev1.ReadWriteOncePod),
+		Held:          claim.Annotations[backup.AnnotationRestoring] != "",
 		sizeInProject: reservedBytes(claim, true), sizeElsewhere: reservedBytes(claim, false),
 	}
 	c.Claims[row.Key] = out
@@ -291,6 +294,9 @@ func (c *Cache) syncClaim(key state.Key) {
 				entry.Size = claim.Size
 			}
 		}
+	}
+	if claim.Held && !claim.Ending {
+		entry.Waits = "is being restored from a backup"
 	}
 	c.View.PutClaim(name, entry)
 }

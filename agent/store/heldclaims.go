@@ -1,0 +1,33 @@
+package store
+
+import (
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// checkHeldClaims rejects a new Pod that would bypass the scheduler and start on a claim that a
+// restore holds.
+func (s *Store) checkHeldClaims(w *write) error {
+	pod := w.next.(*corev1.Pod)
+	if w.before != nil || pod.Spec.NodeName == "" {
+		return nil
+	}
+	for _, name := range core.Claims(pod) {
+		row, ok := s.state().Get(state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: pod.Namespace, Name: name})
+		if !ok {
+			continue
+		}
+		claim, err := object.Meta(row)
+		if err != nil {
+			return err
+		}
+		if id := claim.GetAnnotations()[backup.AnnotationRestoring]; id != "" {
+			return errorf(Refused, "try again when the restore has finished", "persistentvolumeclaim %q is being restored from backup %s%s", name, id, nothingChanged)
+		}
+	}
+	return nil
+}
