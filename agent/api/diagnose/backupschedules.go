@@ -9,8 +9,8 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 )
 
-// addBackupScheduleProblems reports the schedules whose last backup failed or is overdue. Only
-// administrators see the error, because it may name the bucket.
+// addBackupScheduleProblems reports the schedules that are paused, or whose last backup failed or is
+// overdue. Only administrators see the error, because it may name the bucket.
 func (dg *Diagnoser) addBackupScheduleProblems(ctx context.Context, o *Overview) error {
 	for _, row := range dg.Cfg.Consensus.Store().List(cluster.KindBackupSchedule, "", "") {
 		b, err := object.Decode[cluster.BackupSchedule](row)
@@ -19,6 +19,10 @@ func (dg *Diagnoser) addBackupScheduleProblems(ctx context.Context, o *Overview)
 		}
 		var problem string
 		switch {
+		case b.Spec.Paused:
+			resume := "skein backup resume " + b.Name
+			o.add(objectProblem(row.Key, "paused", fmt.Sprintf("backup schedule %s is paused after a restore and creates no backups (run %q)", b.Name, resume)).withRemedy(resume))
+			continue
 		case b.Status.Error != "" && dg.Allowed(ctx, authz.Action("list", authz.APIGroup, authz.ResourceBackupSchedules)):
 			problem = "the last backup failed: " + b.Status.Error
 		case b.Status.Error != "":

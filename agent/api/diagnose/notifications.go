@@ -9,14 +9,18 @@ import (
 	"github.com/skein-dev/skein/agent/object/cluster"
 )
 
-// addNotificationProblems reports the targets whose last delivery failed, and notes silences. Only
-// administrators see the error, because it may name the server.
+// addNotificationProblems reports the targets that are paused or whose last delivery failed, and
+// notes silences. Only administrators see the error, because it may name the server.
 func (dg *Diagnoser) addNotificationProblems(ctx context.Context, o *Overview) error {
 	store := dg.Cfg.Consensus.Store()
 	for _, row := range store.List(cluster.KindNotificationTarget, "", "") {
 		t, err := object.Decode[cluster.NotificationTarget](row)
 		if err != nil {
 			return err
+		}
+		if t.Spec.Paused {
+			resume := "skein notify resume " + t.Name
+			o.add(objectProblem(row.Key, "paused", fmt.Sprintf("notification target %s is paused after a restore and gets no messages (run %q)", t.Name, resume)).withRemedy(resume))
 		}
 		if t.Status.Error == "" {
 			continue

@@ -111,6 +111,7 @@ func (s *Server) putSecret(key state.Key, settings *delivery.Target) (ops []*log
 func targetInfo(t *cluster.NotificationTarget) *skeinv1.NotificationTargetInfo {
 	info := &skeinv1.NotificationTargetInfo{
 		Name: t.Name, Type: t.Spec.Type, Destination: t.Spec.Destination, AfterSeconds: int64(t.Spec.After.Seconds()), Error: t.Status.Error,
+		Paused: t.Spec.Paused,
 	}
 	if !t.Status.LastSent.IsZero() {
 		info.LastSentUnix = t.Status.LastSent.Unix()
@@ -170,6 +171,25 @@ func (s *Server) TestNotificationTarget(ctx context.Context, req *skeinv1.TestNo
 			"node %s cannot deliver to target %s: %s", s.Cfg.Name, t.Name, delivery.Line(err.Error(), 500))
 	}
 	return &skeinv1.TestNotificationTargetResponse{}, nil
+}
+
+// ResumeNotificationTarget starts the deliveries to a paused target.
+func (s *Server) ResumeNotificationTarget(ctx context.Context, req *skeinv1.ResumeNotificationTargetRequest) (*skeinv1.ResumeNotificationTargetResponse, error) {
+	t, err := s.target(req.GetName())
+	if err != nil {
+		return nil, err
+	}
+	out := &skeinv1.ResumeNotificationTargetResponse{}
+	_, err = s.Store.Change(ctx, s.Writer(ctx), store.Options{}, store.Change{Key: object.KeyOf(t), Edit: func(live object.Object) (object.Object, error) {
+		if t, exists := live.(*cluster.NotificationTarget); exists {
+			out.Resumed, t.Spec.Paused = t.Spec.Paused, false
+		}
+		return live, nil
+	}})
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
 }
 
 // RemoveNotificationTarget deletes a target and its Secret.

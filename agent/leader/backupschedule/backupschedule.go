@@ -89,6 +89,9 @@ func (s *Scheduler) sync(ctx context.Context, key state.Key) time.Duration {
 		s.Log.Warn("invalid backup schedule", "schedule", key.Name, "err", err)
 		return maxSleep
 	}
+	if b.Spec.Paused {
+		return maxSleep
+	}
 	if wait := max(due.Sub(s.Now()), time.Until(s.retries[b.UID].at)); wait > 0 {
 		return wait
 	}

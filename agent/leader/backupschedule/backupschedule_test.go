@@ -103,5 +103,10 @@ func TestSchedule(t *testing.T) {
 		w.Delete(object.KeyOf(b))
 		until(55)
 		r.expect(t, "00:30 prune 00:40 cancelled", nil)
+
+		b.UID, b.ResourceVersion, b.Spec.Paused = "restored", "", true
+		w.Put(b)
+		until(75)
+		r.expect(t, "", nil)
 	})
 }

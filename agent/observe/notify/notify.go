@@ -11,6 +11,7 @@ package notify
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -133,8 +134,9 @@ func (n *Notifier) sample(ctx context.Context, senders map[string]*sender, jobs 
 	}
 }
 
+// targets returns the targets that are not paused.
 func (n *Notifier) targets() []*cluster.NotificationTarget {
-	return list[cluster.NotificationTarget](n, cluster.KindNotificationTarget)
+	return slices.DeleteFunc(list[cluster.NotificationTarget](n, cluster.KindNotificationTarget), func(t *cluster.NotificationTarget) bool { return t.Spec.Paused })
 }
 
 func (n *Notifier) silences() []*cluster.NotificationSilence {

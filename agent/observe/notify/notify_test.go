@@ -326,6 +326,9 @@ func TestNamespaceCannotUseUpIncidents(t *testing.T) {
 func TestHeartbeats(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.addTarget("ok", delivery.Heartbeat)
+		for _, kind := range []string{delivery.Heartbeat, delivery.Webhook} {
+			w.put(&cluster.NotificationTarget{ObjectMeta: metav1.ObjectMeta{Name: "paused-" + kind}, Spec: cluster.NotificationTargetSpec{Type: kind, Paused: true}})
+		}
 		index := w.store.Index()
 		w.start("n1", lead)
 		w.pass(150*time.Second, nodeDown)

@@ -24,6 +24,7 @@ type listedTarget struct {
 	Queued       int32     `json:"queued"`
 	LastSent     time.Time `json:"lastSent,omitzero"`
 	Error        string    `json:"error,omitempty"`
+	Paused       bool      `json:"paused,omitempty"`
 }
 
 type listedSilence struct {
@@ -53,7 +54,7 @@ func list(s *cmdutil.Session, c *cli.Context) error {
 	for _, t := range resp.GetTargets() {
 		item := listedTarget{
 			Name: t.GetName(), Type: t.GetType(), Destination: t.GetDestination(), AfterSeconds: t.GetAfterSeconds(),
-			Incidents: t.GetOpenIncidents(), Queued: t.GetQueued(), Error: t.GetError(),
+			Incidents: t.GetOpenIncidents(), Queued: t.GetQueued(), Error: t.GetError(), Paused: t.GetPaused(),
 		}
 		if t.GetLastSentUnix() != 0 {
 			item.LastSent = time.Unix(t.GetLastSentUnix(), 0).UTC()
@@ -96,6 +97,9 @@ func (t *listedTarget) row() []string {
 	}
 	if t.Error != "" {
 		status = "Failing"
+	}
+	if t.Paused {
+		status = "Paused"
 	}
 	return []string{
 		textutil.Sanitize(t.Name), textutil.Sanitize(t.Type), textutil.Sanitize(t.Destination), after,

@@ -48,6 +48,11 @@ skein notify add heartbeat https://status.example.com/ping/KEY`,
 				Action:    s.Action(testTargets),
 			},
 			{
+				Name: "resume", ArgsUsage: "[NAME…]", Usage: "resume the targets that a restore has paused",
+				UsageText: "skein notify resume        resume all targets\nskein notify resume slack  resume one target",
+				Action:    s.Action(resumeTargets),
+			},
+			{
 				Name: "rm", Aliases: []string{"remove"}, ArgsUsage: "NAME…", Usage: "remove targets", UsageText: "skein notify rm slack",
 				Action: s.Action(removeTargets),
 			},

@@ -116,6 +116,32 @@ func testTargets(s *cmdutil.Session, c *cli.Context) error {
 	})
 }
 
+func resumeTargets(s *cmdutil.Session, c *cli.Context) error {
+	cluster, err := s.Connect(c)
+	if err != nil {
+		return err
+	}
+	names := c.Args().Slice()
+	if len(names) == 0 {
+		all, err := cluster.ListNotifications(c.Context, &skeinv1.ListNotificationsRequest{})
+		if err != nil {
+			return needsUpgrade(err)
+		}
+		for _, t := range all.GetTargets() {
+			if t.GetPaused() {
+				names = append(names, t.GetName())
+			}
+		}
+	}
+	if len(names) == 0 {
+		fmt.Fprintln(s.Stderr, "no notification target is paused")
+	}
+	return forEach(s, names, "is active", func(name string) error {
+		_, err := cluster.ResumeNotificationTarget(c.Context, &skeinv1.ResumeNotificationTargetRequest{Name: name})
+		return err
+	})
+}
+
 func removeTargets(s *cmdutil.Session, c *cli.Context) error {
 	if !c.Args().Present() {
 		return clierr.MissingArg(c, "a target name")
