@@ -168,7 +168,7 @@ func restoreAll(t *testing.T, from, to *Store) {
 			prerequisites = append(prerequisites, item.Manifest)
 		}
 	}
-	if _, err := to.Restore(t.Context(), admin, saved, prerequisites, false); err != nil {
+	if _, err := to.Restore(t.Context(), admin.From(FromRestore), saved, prerequisites, false); err != nil {
 		t.Fatalf("restore: %v", err)
 	}
 }

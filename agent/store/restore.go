@@ -29,13 +29,14 @@ func IsPrerequisite(saved *manifest.Saved) bool {
 
 // Restore writes objects from a snapshot or backup in one transaction. prerequisites holds all
 // objects of the whole restore for which IsPrerequisite is true. They are treated as if they
-// existed, because they may be written in the same transaction, or not at all in a dry run.
+// existed, because they may be written in the same transaction, or not at all in a dry run. The
+// writer's Source determines which rules apply.
 func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved, prerequisites []manifest.Manifest, dryRun bool) ([]Result, error) { //nolint:revive // dryRun mirrors the request
 	changes := make([]Change, len(saved))
 	for i, item := range saved {
 		changes[i] = Change{Key: item.Key(), draft: func(_ context.Context, w *write) error { return s.draftRestored(w, item) }}
 	}
-	set := newChangeSet(by.From(FromRestore), Options{DryRun: dryRun}, changes...)
+	set := newChangeSet(by, Options{DryRun: dryRun}, changes...)
 	set.given, set.restore = prerequisites, &restoreSet{saved: saved}
 	set.finish = func(ops []*logv1.Op) ([]*logv1.Op, error) {
 		versions, err := s.restoreVersions(saved, set.results(), prerequisites)

@@ -477,6 +477,8 @@ func TestOnlyAdministratorsUseClusterBackups(t *testing.T) {
 		apitest.ErrorOf(w.client.PutBackupSchedule(t.Context(), &skeinv1.PutBackupScheduleRequest{})),
 		apitest.ErrorOf(w.client.ListBackupSchedules(t.Context(), &skeinv1.ListBackupSchedulesRequest{})),
 		apitest.ErrorOf(w.client.DeleteBackupSchedule(t.Context(), &skeinv1.DeleteBackupScheduleRequest{Name: "nightly"})),
+		apitest.ErrorOf(w.client.ResumeBackupSchedule(t.Context(), &skeinv1.ResumeBackupScheduleRequest{Name: "nightly"})),
+		apitest.ErrorOf(w.client.RecordClusterBackup(t.Context(), &skeinv1.RecordClusterBackupRequest{})),
 	}
 	if n := skeinv1.File_skein_v1_clusterbackup_proto.Services().Get(0).Methods().Len(); n != len(errs) {
 		t.Errorf("%d of %d methods are tested", len(errs), n)
@@ -523,15 +525,5 @@ func TestLostDataIsRestoredWithoutReplace(t *testing.T) {
 	groups := w.mustRestore(b, &request{Phase: plan, SkipExisting: true}).GetGroups()
 	if len(groups) != 1 || groups[0].GetClaims()[0] != "data" {
 		t.Errorf("the plan restores %v, want data", groups)
-	}
-}
-
-func TestBackupNamesOmittedNotificationTargets(t *testing.T) {
-	w := startShop(t)
-	w.Put(&cluster.NotificationTarget{ObjectMeta: metav1.ObjectMeta{Name: "ops", UID: "ops"}})
-	for namespace, want := range map[string]bool{"": true, "shop": false} {
-		if got := w.mustExport(namespace).warnings; strings.Contains(got, "notification targets are not in the backup (ops)") != want {
-			t.Errorf("namespace %q: warnings = %q, want the target named: %t", namespace, got, want)
-		}
 	}
 }

@@ -252,20 +252,31 @@ func TestRestoreDoesNotNeedWebhooks(t *testing.T) {
 	}
 }
 
-func TestReplaceRefusesReplicatedDatabase(t *testing.T) {
+func TestReplaceChecksTheMembersOfAnOperatedDatabase(t *testing.T) {
 	w := startOperated(t)
 	b := w.mustExport("")
-	wal := w.claim("wal")
-	wal.OwnerReferences = w.claim("data").OwnerReferences
-	w.Put(wal)
-	for _, phase := range []skeinv1.RestorePhase{plan, prepare} {
-		if _, err := w.restore(b, &request{Phase: phase, Replace: true}); err == nil || !strings.Contains(err.Error(), "/main, because") {
-			t.Errorf("phase %v: got %v, want an error that names the database", phase, err)
+	addMember := func(name string) {
+		claim := w.claim(name)
+		claim.OwnerReferences = w.claim("data").OwnerReferences
+		w.Put(claim)
+	}
+	wantRefusal := func(reason string) {
+		t.Helper()
+		for _, phase := range []skeinv1.RestorePhase{plan, prepare} {
+			if _, err := w.restore(b, &request{Phase: phase, Replace: true}); err == nil || !strings.Contains(err.Error(), "/main, because "+reason) {
+				t.Errorf("phase %v: got %v, want a refusal because %s", phase, err, reason)
+			}
 		}
 	}
-	w.mustRestore(b, &request{Phase: plan, SkipExisting: true})
-
-	// The claims of a single member are in one group and are replaced together.
-	b.groups = []*skeinv1.RestoreGroup{{Namespace: "shop", Claims: []string{"data", "wal"}}}
+	addMember("wal")
 	w.mustRestore(b, &request{Phase: plan, Replace: true})
+
+	w.Backend.Cfg.Format = func() uint32 { return 12 } // an older leader would ignore the hold
+	wantRefusal("its running members")
+	w.mustRestore(b, &request{Phase: plan, SkipExisting: true})
+	w.Backend.Cfg.Format = nil
+
+	w.bind("unused", "n1")
+	addMember("unused")
+	wantRefusal("its claim unused is not in the backup")
 }

@@ -1,6 +1,7 @@
 package clusterbackups
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -8,14 +9,13 @@ import (
 
 	"connectrpc.com/connect/v2"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/api/snapshots"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -35,9 +35,13 @@ type restore struct {
 	out     *skeinv1.RestoreClusterResponse
 	objects objects
 	groups  []*skeinv1.RestoreGroup // groups in scope, limited to claims in the backup
+	dryRun  bool
 
 	awaitingData map[state.Key]bool // empty claims that will get the backup's data
 	keptData     map[state.Key]bool // claims that keep their current data
+	held         map[state.Key]bool // claims that no Pod may use until all data is replaced
+	created      map[state.Key]bool // objects that this call has created
+	updated      map[string]bool    // UIDs of the objects that this call has changed and that cannot be scaled
 }
 
 // RestoreCluster implements ClusterBackupService.
@@ -51,7 +55,9 @@ func (h *handler) RestoreCluster(ctx context.Context, stream skeinv1connect.Clus
 	}
 	r := &restore{
 		Server: h.Server, req: first.GetStart(), out: &skeinv1.RestoreClusterResponse{},
-		awaitingData: map[state.Key]bool{}, keptData: map[state.Key]bool{},
+		dryRun:       first.GetStart().GetPhase() == skeinv1.RestorePhase_RESTORE_PHASE_PLAN,
+		awaitingData: map[state.Key]bool{}, keptData: map[state.Key]bool{}, held: map[state.Key]bool{},
+		created: map[state.Key]bool{}, updated: map[string]bool{},
 	}
 	if r.objects, err = readObjects(&backend.Chunks[*skeinv1.RestoreClusterRequest]{Stream: stream, Pending: first.GetChunk()}, h.Store.Definitions().Current()); err != nil {
 		return nil, err
@@ -75,7 +81,7 @@ func (r *restore) run(ctx context.Context) error {
 		return err
 	}
 	r.prepareClaims()
-	saved, err := snapshots.Restorable(r.objects)
+	saved, err := r.objects.restorable()
 	if err != nil {
 		return backend.BadRequest("this cluster cannot restore the objects of the backup: %v", err)
 	}
@@ -83,12 +89,14 @@ func (r *restore) run(ctx context.Context) error {
 	if late < 0 {
 		late = len(saved)
 	}
+	steps := stepsOf(saved[late:])
+	r.out.Steps = int32(len(steps)) //nolint:gosec // at most the number of objects
 	switch phase {
 	case skeinv1.RestorePhase_RESTORE_PHASE_PLAN:
 		return r.plan(ctx, saved)
 	case skeinv1.RestorePhase_RESTORE_PHASE_PREPARE:
 		if r.req.GetReplace() {
-			if err := r.stopChanged(ctx, saved[late:]); err != nil {
+			if err := r.stop(ctx, saved[late:]); err != nil {
 				return err
 			}
 		}
@@ -97,10 +105,7 @@ func (r *restore) run(ctx context.Context) error {
 		}
 		return r.write(ctx, saved[:late])
 	case skeinv1.RestorePhase_RESTORE_PHASE_WORKLOADS:
-		if err := r.write(ctx, saved[late:]); err != nil {
-			return err
-		}
-		return r.Store.RestoreOwners(ctx, saved)
+		return r.start(ctx, steps, saved)
 	}
 	return backend.BadRequest("unknown restore phase %d", phase)
 }
@@ -113,7 +118,28 @@ func claimKey(namespace, name string) state.Key {
 	return state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name}
 }
 
+// scope returns the namespace that the restore writes to, or "" for all.
+func (r *restore) scope() string { return cmp.Or(r.req.GetInto(), r.req.GetNamespace()) }
+
+func (s *Server) supports(format uint32) bool { return s.Cfg.Format == nil || s.Cfg.Format() >= format }
+
+// listOf returns the cluster's objects of a kind, in one namespace or in all.
+func listOf[T any](s *Server, kind, namespace string) (out []*T, _ error) {
+	for _, row := range s.Cfg.Consensus.Store().List(kind, namespace, "") {
+		obj, err := object.Decode[T](row)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, obj)
+	}
+	return out, nil
+}
+
 func (r *restore) selectScope() error {
+	if err := r.checkCopy(); err != nil {
+		return err
+	}
+	r.objects.clearStops()
 	if ns := r.req.GetNamespace(); ns != "" {
 		var names []string
 		for _, n := range all[*corev1.Namespace](r.objects) {
@@ -124,14 +150,23 @@ func (r *restore) selectScope() error {
 				"backup %s does not contain namespace %q; nothing was changed", r.req.GetBackupId(), ns)
 		}
 	}
+	if r.isCopy() {
+		if err := r.selectCopy(); err != nil {
+			return err
+		}
+	}
 	known := map[state.Key]bool{}
 	for _, claim := range all[*corev1.PersistentVolumeClaim](r.objects) {
 		known[object.KeyOf(claim)] = true
 	}
 	for _, g := range r.req.GetGroups() {
-		claims := slices.DeleteFunc(slices.Clone(g.GetClaims()), func(name string) bool { return !known[claimKey(g.GetNamespace(), name)] })
+		if ns := r.req.GetNamespace(); ns != "" && ns != g.GetNamespace() {
+			continue
+		}
+		namespace := cmp.Or(r.scope(), g.GetNamespace())
+		claims := slices.DeleteFunc(slices.Clone(g.GetClaims()), func(name string) bool { return !known[claimKey(namespace, name)] })
 		if len(claims) > 0 {
-			r.groups = append(r.groups, &skeinv1.RestoreGroup{Namespace: g.GetNamespace(), Claims: claims})
+			r.groups = append(r.groups, &skeinv1.RestoreGroup{Namespace: namespace, Claims: claims})
 		}
 	}
 	return nil
@@ -157,7 +192,6 @@ func (s *Server) current(key state.Key) (claim *corev1.PersistentVolumeClaim, vo
 // data and the request specifies neither Replace nor SkipExisting.
 func (r *restore) classifyGroups() error {
 	var conflicts []string
-	operated := map[types.UID]*skeinv1.RestoreGroup{}
 	for _, g := range r.groups {
 		var withData []string
 		restored, lost := 0, 0
@@ -167,16 +201,15 @@ func (r *restore) classifyGroups() error {
 			if err != nil {
 				return err
 			}
+			if id := holder(claim); id != "" && !r.req.GetReplace() {
+				return refuse("run that restore again with --replace",
+					"the restore of backup %.40s has not finished replacing the data of %s; nothing was changed", id, describe(claim))
+			}
 			if r.awaitingData[key] = volume == nil; volume == nil {
 				continue
 			}
 			if r.VolumeState(volume).Unrecoverable() {
 				lost++
-			}
-			if r.req.GetReplace() {
-				if err := checkOperated(claim, g, operated); err != nil {
-					return err
-				}
 			}
 			withData = append(withData, g.GetNamespace()+"/"+name)
 			if claim.Annotations[annotationRestoredFrom] == r.req.GetBackupId() {
@@ -207,25 +240,8 @@ func (r *restore) classifyGroups() error {
 		return refuse("restore only what is missing with --skip-existing or -n NAMESPACE, or overwrite with --replace (the current data is kept for seven days)",
 			"these claims already have data: %s; nothing was changed", summarize(conflicts, ", "))
 	}
-	return nil
-}
-
-// checkOperated refuses to replace the data of a custom object that has claims in several groups.
-// Groups are replaced one at a time, and a restore cannot stop an operator, so the members that
-// still run would replicate the current data to the restored ones. seen maps each custom object to
-// its first group.
-func checkOperated(claim *corev1.PersistentVolumeClaim, g *skeinv1.RestoreGroup, seen map[types.UID]*skeinv1.RestoreGroup) error {
-	for _, owner := range claim.OwnerReferences {
-		if !object.IsExtension(owner.APIVersion) {
-			continue
-		}
-		if first, ok := seen[owner.UID]; ok && first != g {
-			group, _, _ := strings.Cut(owner.APIVersion, "/")
-			name := strings.ToLower(owner.Kind) + "." + group + "/" + owner.Name
-			return refuse(fmt.Sprintf("delete it with \"skein delete %s%s\", wait until its claims are deleted, and restore again", name, backend.NamespaceFlag(claim.Namespace)),
-				"cannot replace the data of %s, because its running members would overwrite the restored ones; nothing was changed", name)
-		}
-		seen[owner.UID] = g
+	if r.req.GetReplace() {
+		return r.chooseHeld()
 	}
 	return nil
 }
@@ -257,7 +273,8 @@ func (r *restore) requireData() error {
 	return nil
 }
 
-// prepareClaims detaches the claims of the backup from the volumes that skein had provisioned.
+// prepareClaims detaches the claims of the backup from the volumes that skein had provisioned. It
+// also marks the held claims, so that writing them does not release them.
 func (r *restore) prepareClaims() {
 	static := map[string]bool{}
 	for _, v := range all[*corev1.PersistentVolume](r.objects) {
@@ -265,14 +282,14 @@ func (r *restore) prepareClaims() {
 	}
 	for _, claim := range all[*corev1.PersistentVolumeClaim](r.objects) {
 		delete(claim.Annotations, annotationRestoredFrom)
+		if r.held[object.KeyOf(claim)] && !r.dryRun {
+			annotate(claim, backup.AnnotationRestoring, r.req.GetBackupId())
+		}
 		switch {
 		case r.awaitingData[object.KeyOf(claim)]:
 			// The old volume name would bind the claim to data that this cluster may have kept.
 			claim.Spec.VolumeName = "pvc-" + r.Cfg.UID()
-			if claim.Annotations == nil {
-				claim.Annotations = map[string]string{}
-			}
-			claim.Annotations[annotationRestoredFrom] = r.req.GetBackupId()
+			annotate(claim, annotationRestoredFrom, r.req.GetBackupId())
 		case storage.Provisioned(claim.Spec.VolumeName) && !static[claim.Spec.VolumeName]:
 			claim.Spec.VolumeName = ""
 		}
@@ -284,6 +301,12 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 	if err := r.write(ctx, saved); err != nil {
 		return err
 	}
+	if err := r.listUsers(); err != nil {
+		return err
+	}
+	if err := r.restoreSettings(ctx); err != nil {
+		return err
+	}
 	for _, img := range all[*object.Image](r.objects) {
 		if img.Spec.Registry {
 			continue
@@ -292,14 +315,19 @@ func (r *restore) plan(ctx context.Context, saved []*manifest.Saved) error {
 		switch {
 		case err != nil:
 			return err
-		case existing == "" || existing == img.Spec.Digest || r.req.GetReplace():
+		case existing == "" || existing == img.Spec.Digest || r.replacesImages():
 			r.out.Images = append(r.out.Images, img.Spec.Reference)
+		case r.isCopy():
+			r.warn("image %s has been pushed again since the backup, and the copy runs the current one", img.Spec.Reference)
 		default:
 			r.warn("image %s differs from the one in the backup and is kept; pass --replace to overwrite it", img.Spec.Reference)
 		}
 	}
 	return r.place(saved)
 }
+
+// replacesImages is false for a copy, because it shares its images with the original.
+func (r *restore) replacesImages() bool { return r.req.GetReplace() && !r.isCopy() }
 
 func (r *restore) imageDigest(reference string) (string, error) {
 	row, ok := r.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindImage, Name: object.ImageName(reference)})
@@ -319,8 +347,11 @@ func (r *restore) imageDigest(reference string) (string, error) {
 func (r *restore) nameImages(ctx context.Context) error {
 	for _, img := range all[*object.Image](r.objects) {
 		existing, err := r.imageDigest(img.Spec.Reference)
-		if err == nil && (existing == "" || r.req.GetReplace() && img.Spec.Registry) { // importing a pushed image has already named it
+		if err == nil && (existing == "" || r.replacesImages()) {
 			err = r.images.Name(ctx, img.Spec)
+		}
+		if err == nil && r.isCopy() {
+			err = r.shareImage(ctx, img.Spec.Reference)
 		}
 		if err != nil {
 			return err
@@ -367,7 +398,6 @@ func (r *restore) action(s *manifest.Saved) (string, error) {
 // write creates and updates objects. In the planning phase it only validates them.
 func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 	var changes []*manifest.Saved
-	var prerequisites []manifest.Manifest
 	var kept []string
 	for _, s := range saved {
 		action, err := r.action(s)
@@ -383,27 +413,22 @@ func (r *restore) write(ctx context.Context, saved []*manifest.Saved) error {
 			continue
 		case manifest.Created:
 			r.warnCreated(s)
+			r.created[s.Key()] = true
+		default:
+			if row, ok := r.Cfg.Consensus.Store().Get(s.Key()); ok && s.Kind.Scale == nil {
+				r.updated[row.UID] = true
+			}
 		}
-		if changes = append(changes, s); store.IsPrerequisite(s) {
-			prerequisites = append(prerequisites, s.Manifest)
-		}
+		changes = append(changes, s)
 	}
 	if len(kept) > 0 {
 		r.warn("these objects differ from the backup and are kept (pass --replace to overwrite them): %s", summarize(kept, ", "))
 	}
-	dryRun := r.req.GetPhase() == skeinv1.RestorePhase_RESTORE_PHASE_PLAN
-	for len(changes) > 0 {
-		n := snapshots.NextBatch(changes)
-		results, err := r.Store.Restore(ctx, r.Writer(ctx), changes[:n], prerequisites, dryRun)
-		if err != nil {
-			return err
-		}
-		for _, result := range results {
-			r.out.Warnings = append(r.out.Warnings, result.Warnings...)
-		}
-		changes = changes[n:]
+	results, err := r.commit(ctx, changes)
+	for _, result := range results {
+		r.out.Warnings = append(r.out.Warnings, result.Warnings...)
 	}
-	return nil
+	return err
 }
 
 func hasEnded(s *manifest.Saved) bool { return s.Kind.Ended != nil && s.Kind.Ended(s.Original()) }
@@ -415,7 +440,7 @@ func (r *restore) warnCreated(s *manifest.Saved) {
 	switch {
 	case s.Start != nil:
 		r.warn("%s is restored to revision %d, because the rollout of revision %d was not complete at the time of the backup", describe(s.Object), s.Start.Revision.Spec.Number, s.Start.Requested)
-	case s.Kind.Ended != nil && s.Kind.Pods.Serve != object.Yes && !hasEnded(s):
+	case s.Kind.Ended != nil && s.Kind.Pods.Serve != object.Yes && !hasEnded(s) && !isSuspended(s):
 		r.warn("%s had not finished at the time of the backup and will run again", describe(s.Object))
 	}
 }

@@ -33,6 +33,7 @@ type scheduleKeys struct {
 	AccessKey    string            `json:"accessKey"`
 	SecretKey    string            `json:"secretKey"`
 	SessionToken string            `json:"sessionToken,omitempty"`
+	CABundle     []byte            `json:"caBundle,omitempty"`
 	Backup       clusterbackup.Key `json:"backup"`
 }
 
@@ -51,7 +52,10 @@ func scheduleName(spec *cluster.BackupScheduleSpec) string {
 func (s *Server) openBucket(spec *cluster.BackupScheduleSpec, keys *scheduleKeys) (*clusterbackup.Bucket, error) {
 	return clusterbackup.OpenBucket(spec.Destination, s3bucket.Config{
 		Endpoint: spec.Endpoint, Region: spec.Region, Transport: s.transport,
-		AccessKey: keys.AccessKey, SecretKey: keys.SecretKey, SessionToken: keys.SessionToken,
+		AccessKey: keys.AccessKey, SecretKey: keys.SecretKey, SessionToken: keys.SessionToken, CABundle: keys.CABundle,
+		Retrying: func(err error, wait time.Duration) {
+			s.Log.Warn("retrying a request to a backup bucket", "wait", wait, "err", err)
+		},
 	})
 }
 
@@ -80,6 +84,9 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 		return nil, refuse("upgrade every node (\"skein get nodes -o wide\" shows their versions)",
 			"backup schedules require a newer cluster version (stored format %d; the cluster uses format %d); nothing was changed", cluster.FormatBackupSchedule, s.Cfg.Format())
 	}
+	if len(req.GetCaBundle()) > 0 && !s.supports(cluster.FormatBucketCA) {
+		return nil, refuse("upgrade every node, or unset AWS_CA_BUNDLE", "a schedule with its own certificate authority requires a newer cluster version; nothing was changed")
+	}
 	if s.Cfg.Sealer == nil {
 		return nil, store.ErrNoSealer
 	}
@@ -104,7 +111,7 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 		}
 	}
 	keys := &scheduleKeys{
-		AccessKey: req.GetAccessKey(), SecretKey: req.GetSecretKey(), SessionToken: req.GetSessionToken(),
+		AccessKey: req.GetAccessKey(), SecretKey: req.GetSecretKey(), SessionToken: req.GetSessionToken(), CABundle: req.GetCaBundle(),
 		Backup: clusterbackup.Key{Recipient: req.GetRecipient(), Encrypted: req.GetEncryptedKey()},
 	}
 	if err := keys.Backup.Validate(); err != nil {
@@ -146,7 +153,7 @@ func bucketHint(err error) string {
 func scheduleInfo(b *cluster.BackupSchedule, now time.Time) *skeinv1.BackupScheduleInfo {
 	info := &skeinv1.BackupScheduleInfo{
 		Name: b.Name, Destination: b.Spec.Destination, Namespace: b.Spec.Namespace, Schedule: b.Spec.Schedule,
-		KeepSeconds: int64(b.Spec.Keep.Seconds()), LastBackup: b.Status.LastBackup, Error: b.Status.Error, Overdue: b.Overdue(now),
+		KeepSeconds: int64(b.Spec.Keep.Seconds()), LastBackup: b.Status.LastBackup, Error: b.Status.Error, Overdue: b.Overdue(now), Paused: b.Spec.Paused,
 	}
 	if !b.Status.LastSuccess.IsZero() {
 		info.LastSuccessUnix = b.Status.LastSuccess.Unix()
@@ -217,6 +224,9 @@ func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (i
 		Key: key, Time: s.Cfg.Now(), Namespace: b.Spec.Namespace, Schedule: b.Name,
 	})
 	if err == nil {
+		if err := s.recordBackup(ctx, record.ID, record.Time, contents.Groups()); err != nil {
+			s.Log.Warn("cannot record a cluster backup on its volumes", "backup", record.ID, "err", err)
+		}
 		return record.ID, contents.Warnings, nil
 	}
 	hint := bucketHint(err)

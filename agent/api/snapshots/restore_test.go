@@ -18,9 +18,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
-	"github.com/skein-dev/skein/agent/api/snapshots"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/snapshotfile"
@@ -202,24 +200,6 @@ func TestRestoreBatchLimits(t *testing.T) {
 	w := apitest.New(t)
 	for i := range 3 {
 		w.MustApply(fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: big%d}, data: {a: %s}}", i, bytes.Repeat([]byte("x"), 900_000)))
-	}
-	var large []*manifest.Saved
-	for _, row := range w.Consensus.Store().List(object.KindConfigMap, "", "") {
-		saved, err := manifest.FromSnapshot(row)
-		if err != nil {
-			t.Fatal(err)
-		}
-		large = append(large, saved)
-	}
-	if n := snapshots.NextBatch(large); n != 1 {
-		t.Errorf("got a batch of %d large objects, want 1", n)
-	}
-	small := make([]*manifest.Saved, 250)
-	for i := range small {
-		small[i] = &manifest.Saved{Size: 100}
-	}
-	if n := snapshots.NextBatch(small); n != snapshots.RestoreBatch {
-		t.Errorf("got a batch of %d small objects, want %d", n, snapshots.RestoreBatch)
 	}
 	other := apitest.Start(t)
 	if _, err := other.RestoreSnapshot(w.SaveSnapshot(), &skeinv1.RestoreSnapshotRequest{}); err != nil || len(other.Consensus.Store().List(object.KindConfigMap, "", "")) != 3 {

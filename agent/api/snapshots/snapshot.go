@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/agent/api/clusterbackups"
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/manifest"
@@ -110,16 +111,11 @@ func (send snapshotStream) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// snapshotContent holds the user objects of a snapshot.
+// snapshotContent holds the objects of a snapshot that a restore may use.
 type snapshotContent struct {
-	objects []*manifest.Saved
-	images  []object.ImageSpec
-	named   map[state.Key]bool
-	secrets []*state.Row         // still encrypted
-	sealed  []*skeinv1.ObjectRef // Secrets that only another cluster can decrypt
-
-	revisions   map[state.Key][]*state.Row // by Deployment
-	definitions []state.Key                // all CustomResourceDefinitions, including those that were being deleted
+	objects []object.Object
+	secrets []*state.Row // still encrypted
+	sealed  []state.Key  // Secrets that only another cluster can decrypt
 }
 
 // RestoreSnapshot restores the user objects in a snapshot. It leaves controller-managed objects,
@@ -133,7 +129,7 @@ func (s *Server) RestoreSnapshot(ctx context.Context, stream skeinv1connect.Clus
 	if err != nil {
 		return nil, backend.BadRequest("the snapshot is empty")
 	}
-	content := &snapshotContent{named: map[state.Key]bool{}, revisions: map[state.Key][]*state.Row{}}
+	content := &snapshotContent{}
 	body := &backend.Chunks[*skeinv1.RestoreSnapshotRequest]{Stream: stream, Pending: first.GetChunk()}
 	header, err := snapshotfile.Read(body, content.add)
 	if err != nil {
@@ -142,64 +138,41 @@ func (s *Server) RestoreSnapshot(ctx context.Context, stream skeinv1connect.Clus
 	if err := s.unseal(content, header.GetSeal(), first.GetPassphrase()); err != nil {
 		return nil, err
 	}
-	if err := content.chooseInitialRevisions(); err != nil {
+	results, err := s.backups.RestoreObjects(ctx, content.objects, first.GetDryRun())
+	if err != nil {
 		return nil, err
 	}
-	out := &skeinv1.RestoreSnapshotResponse{Header: header, Unopened: content.sealed}
-	if err := s.restore(ctx, content, first.GetDryRun(), out); err != nil {
-		return nil, err
+	out, named := &skeinv1.RestoreSnapshotResponse{Header: header}, map[state.Key]bool{}
+	for _, result := range results {
+		result.Action = strings.Join(append([]string{result.Action}, result.Warnings...), "; ")
+		out.Applied, named[result.Key] = append(out.Applied, backend.AppliedOne(result)), true
 	}
-	for _, ref := range content.sealed {
+	for _, key := range content.sealed {
+		ref := &skeinv1.ObjectRef{Kind: "secret", Namespace: key.Namespace, Name: key.Name}
+		out.Unopened, named[key] = append(out.Unopened, ref), true // do not prune an existing Secret of that name
 		out.Applied = append(out.Applied, &skeinv1.Applied{Object: ref, Action: "skipped: encrypted by another cluster"})
 	}
-	return out, s.pruneOthers(ctx, content, first.GetPrune(), first.GetDryRun(), out)
+	return out, s.pruneOthers(ctx, named, first.GetPrune(), first.GetDryRun(), out)
 }
 
-// add adds an object from the snapshot if it is a user object.
 func (r *snapshotContent) add(o *logv1.Object) error {
 	row := state.RowOf(o)
-	if row.Key.Kind == object.KindImage {
-		img, err := object.Decode[object.Image](row)
-		if err != nil {
-			return err
-		}
-		r.images = append(r.images, img.Spec)
+	switch kind, known := object.KindNamed(row.Key.Kind); {
+	case !known || !clusterbackups.Includes(&kind) || object.CopyOf(row) != "": // a copy is recreated by its Revision
 		return nil
-	}
-	if row.Key.Kind == object.KindRevision {
-		return r.keepRevision(row)
-	}
-	if kind, known := object.KindNamed(row.Key.Kind); !known || !kind.Manifest || object.CopyOf(row) != "" { // owned objects are recreated by their owners
-		return nil
-	}
-	if row.Key.Kind == object.KindCustomResourceDefinition {
-		r.definitions = append(r.definitions, row.Key)
-	}
-	if row.Key.Kind == object.KindSecret {
+	case row.Key.Kind == object.KindSecret:
 		r.secrets = append(r.secrets, row) // decrypted once the header is available
 		return nil
 	}
 	return r.addDecrypted(row)
 }
 
-// addDecrypted adds an object that has no encrypted values.
-func (r *snapshotContent) addDecrypted(decrypted *state.Row) error {
-	saved, err := manifest.FromSnapshot(decrypted)
-	if err != nil || saved == nil {
-		return err
+func (r *snapshotContent) addDecrypted(row *state.Row) error {
+	obj, err := object.DecodeAny(row)
+	if err == nil {
+		r.objects = append(r.objects, obj)
 	}
-	r.objects = append(r.objects, saved)
-	r.named[decrypted.Key] = true
-	return nil
-}
-
-// dropDeletedKinds omits the custom objects whose definition was being deleted.
-func (r *snapshotContent) dropDeletedKinds() {
-	deleted := map[string]bool{}
-	for _, key := range r.definitions {
-		deleted[key.Name] = !r.named[key]
-	}
-	r.objects = slices.DeleteFunc(r.objects, func(o *manifest.Saved) bool { return object.IsCustom(o.Kind.Name) && deleted[o.Kind.Name] })
+	return err
 }
 
 // unseal decrypts the Secrets of a snapshot. If the snapshot is protected by a passphrase (seal is
@@ -218,8 +191,7 @@ func (s *Server) unseal(content *snapshotContent, seal *skeinv1.SnapshotSeal, pa
 		case errors.Is(err, identity.ErrUnseal) && seal != nil:
 			return backend.BadRequest("incorrect passphrase for this snapshot; nothing was changed")
 		case errors.Is(err, identity.ErrUnseal):
-			content.sealed = append(content.sealed, &skeinv1.ObjectRef{Kind: "secret", Namespace: row.Key.Namespace, Name: row.Key.Name})
-			content.named[row.Key] = true // do not prune an existing Secret of that name
+			content.sealed = append(content.sealed, row.Key)
 		case err != nil:
 			return err
 		default:
@@ -231,76 +203,9 @@ func (s *Server) unseal(content *snapshotContent, seal *skeinv1.SnapshotSeal, pa
 	return nil
 }
 
-// Limits on one restore transaction. Objects are restored in the order of their kinds.
-const (
-	RestoreBatch = 100
-	restoreBytes = 1 << 20 // a single larger object is still allowed
-)
-
-// NextBatch returns how many of the objects go into one transaction.
-func NextBatch(objects []*manifest.Saved) int {
-	size := 0
-	for i, o := range objects {
-		if o.Kind.Name == object.KindCustomResourceDefinition {
-			return max(i, 1) // alone, because validating it is slow and its names must not conflict with another's
-		}
-		size += o.Size
-		for _, d := range o.Dependents { // they get their owner reference in the same transaction
-			size += d.Size
-		}
-		if i == RestoreBatch || i > 0 && size > restoreBytes {
-			return i
-		}
-	}
-	return len(objects)
-}
-
-func (s *Server) restore(ctx context.Context, content *snapshotContent, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
-	content.dropDeletedKinds()
-	content.objects = order(content.objects)
-	prerequisites := []manifest.Manifest{}
-	for _, o := range content.objects {
-		if store.IsPrerequisite(o) {
-			prerequisites = append(prerequisites, o.Manifest)
-		}
-	}
-	if !dry {
-		for _, img := range content.images {
-			if err := s.images.Name(ctx, img); err != nil {
-				return err
-			}
-		}
-	}
-	for rest := content.objects; len(rest) > 0; {
-		batch := rest[:NextBatch(rest)]
-		rest = rest[len(batch):]
-		done, err := s.Store.Restore(ctx, s.Writer(ctx), batch, prerequisites, dry)
-		if err != nil {
-			return partialRestoreError(len(out.GetApplied()), len(content.objects), err)
-		}
-		for _, result := range done {
-			result.Action = strings.Join(append([]string{result.Action}, result.Warnings...), "; ")
-			out.Applied = append(out.Applied, backend.AppliedOne(result))
-		}
-	}
-	if dry {
-		return nil
-	}
-	return s.Store.RestoreOwners(ctx, content.objects)
-}
-
-// partialRestoreError adds the progress of a failed restore to err. The restore can safely be
-// repeated.
-func partialRestoreError(done, total int, err error) error {
-	if done == 0 {
-		return err
-	}
-	return fmt.Errorf("failed after restoring %d of %d objects: %w", done, total, err)
-}
-
 // pruneOthers handles the user objects that are not in the snapshot. It deletes them if prune is
 // set, and otherwise lists them as kept.
-func (s *Server) pruneOthers(ctx context.Context, content *snapshotContent, prune, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
+func (s *Server) pruneOthers(ctx context.Context, named map[state.Key]bool, prune, dry bool, out *skeinv1.RestoreSnapshotResponse) error {
 	var kinds []object.Kind // custom kinds first, because deleting a definition deletes its objects
 	for _, def := range s.Store.Definitions().Current().All() {
 		kinds = append(kinds, def.Kind())
@@ -314,7 +219,7 @@ func (s *Server) pruneOthers(ctx context.Context, content *snapshotContent, prun
 			if err != nil {
 				return err
 			}
-			if content.named[row.Key] || manifest.SkipRestore(obj) || object.IsBuiltin(row) ||
+			if named[row.Key] || manifest.SkipRestore(obj) || object.IsBuiltin(row) ||
 				kind.Name == object.KindNamespace && row.Key.Name == backend.DefaultNamespace {
 				continue
 			}

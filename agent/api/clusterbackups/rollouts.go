@@ -1,4 +1,4 @@
-package snapshots
+package clusterbackups
 
 import (
 	"cmp"
@@ -11,30 +11,26 @@ import (
 	"github.com/skein-dev/skein/consensus/state"
 )
 
-// A snapshot may be taken during a rollout, or after a Deployment's newest revision has failed. In
+// A backup may be created during a rollout, or after a Deployment's newest revision has failed. In
 // the original cluster, the previous revision's Pods keep serving in both cases. A new cluster has
 // no such Pods, so the restored Deployment starts with the previous revision.
 
-// keepRevision records a Revision from the snapshot under its Deployment.
-func (r *snapshotContent) keepRevision(row *state.Row) error {
-	rev, err := object.Decode[object.Revision](row)
-	if err != nil {
-		return err
-	}
-	owner := state.Key{Kind: object.KindDeployment, Namespace: row.Key.Namespace, Name: kind.ControllerName(rev)}
-	r.revisions[owner] = append(r.revisions[owner], row)
-	return nil
+// revisions holds the saved Revisions of each Deployment.
+type revisions map[state.Key][]*state.Row
+
+func (r revisions) add(rev *object.Revision, row *state.Row) {
+	owner := state.Key{Kind: object.KindDeployment, Namespace: rev.Namespace, Name: kind.ControllerName(rev)}
+	r[owner] = append(r[owner], row)
 }
 
-// chooseInitialRevisions makes each newly created Deployment start with the last revision that was
-// serving.
-func (r *snapshotContent) chooseInitialRevisions() error {
-	for _, saved := range r.objects {
+// chooseInitial makes each newly created Deployment start with the last revision that was serving.
+func (r revisions) chooseInitial(objects []*manifest.Saved) error {
+	for _, saved := range objects {
 		d, ok := saved.Original().(*appsv1.Deployment)
 		if !ok {
 			continue
 		}
-		rollout, err := object.NewRollout(d, r.revisions[saved.Key()])
+		rollout, err := object.NewRollout(d, r[saved.Key()])
 		if err != nil {
 			return err
 		}
