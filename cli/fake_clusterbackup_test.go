@@ -39,7 +39,7 @@ func (f fakeClusterBackups) ExportCluster(_ context.Context, _ *skeinv1.ExportCl
 }
 
 // RestoreCluster restores one Deployment. In "pinned" mode the Deployment is pinned to a missing
-// node.
+// node. Except in "current" mode, it answers like release 0.3.0.
 func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1connect.ClusterBackupServiceRestoreClusterServerStream) (*skeinv1.RestoreClusterResponse, error) {
 	first, err := stream.Receive()
 	for err == nil {
@@ -51,6 +51,15 @@ func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1conn
 	web, out := &skeinv1.ObjectRef{Kind: "deployment", Namespace: "default", Name: "web"}, &skeinv1.RestoreClusterResponse{}
 	if first.GetStart().GetPhase() != skeinv1.RestorePhase_RESTORE_PHASE_PREPARE {
 		out.Applied = []*skeinv1.Applied{{Object: web, Action: "created", Awaitable: true}}
+	}
+	if start := first.GetStart(); f.fake.currentMode() == "current" {
+		out.Into, out.Steps, out.PausedSchedules, out.PausedTargets = start.GetInto(), 2, []string{"nightly"}, []string{"ops"}
+		if start.GetInto() != "" {
+			out.Notes = []string{"left out ingress/web of " + start.GetNamespace()}
+		}
+		if start.GetStep() == 2 {
+			web.Name = "second"
+		}
 	}
 	if f.fake.currentMode() == "pinned" {
 		out.Unschedulable = []*skeinv1.UnschedulableWorkload{{Object: web, Reason: "deployment default/web is pinned to node old1"}}

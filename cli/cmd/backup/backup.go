@@ -16,7 +16,7 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		Usage:    "create, verify and restore cluster backups",
 		Subcommands: []*cli.Command{
 			backupCreateCommand(s), backupListCommand(s), backupRestoreCommand(s), backupVerifyCommand(s),
-			backupSchedulesCommand(s), backupUnscheduleCommand(s),
+			backupSchedulesCommand(s), backupResumeCommand(s), backupUnscheduleCommand(s),
 		},
 	}
 }

@@ -107,6 +107,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		return location.explain(needsUpgrade(err))
 	}
 	s.Warn(contents.Warnings)
+	recordBackup(c.Context, s, cluster, record, contents)
 	if c.Bool("quiet") {
 		fmt.Fprintln(s.Stdout, record.ID)
 		return nil

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,23 +34,30 @@ func backupRestoreCommand(s *cmdutil.Session) *cli.Command {
 # Restore one namespace from the newest backup
 skein backup restore s3://bucket/skein --identity-file key.txt -n shop
 
+# Create a staging copy of a namespace
+skein backup restore backups/ --passphrase-file backup.pass \
+    -n shop --into shop-staging
+
 # Preview the restore of an older backup
 skein backup restore backups/ --passphrase-file backup.pass \
     --from 2026-12-20T03 --dry-run`,
 		Description: "Requires the admin role. Verifies the whole backup first, then restores images, " +
 			"configuration, data and finally workloads. If the restore is interrupted, run the command " +
 			"again. Without --replace, nothing is overwritten: existing objects are kept, and the " +
-			"restore fails if a claim holds different data. For a bucket, set AWS_ACCESS_KEY_ID and " +
+			"restore fails if a claim holds different data. With --replace, the Pods that use the claims " +
+			"are stopped until all data is replaced. Backup schedules and notification targets are " +
+			"restored paused. For a bucket, set AWS_ACCESS_KEY_ID and " +
 			"AWS_SECRET_ACCESS_KEY, and also AWS_ENDPOINT_URL unless the bucket is on Amazon S3.",
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "from", Usage: "backup `ID` or a unique prefix of it (default: the newest backup)"},
 			encryption.PassphraseFlag("that the backup was created with"),
 			&cli.StringFlag{Name: "identity-file", Usage: "`FILE` with the age secret key of one of the backup's recipients"},
+			&cli.StringFlag{Name: "into", Usage: "restore a copy of one namespace as `NAMESPACE`, without its host names, published ports and privileges"},
 			&cli.BoolFlag{Name: "replace", Usage: "overwrite existing objects, images and data; replaced data is kept for seven days"},
 			&cli.BoolFlag{Name: "skip-existing", Usage: "skip claims that already have data, and restore everything else"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "verify the backup and print the plan without changing anything"},
 			&cli.BoolFlag{Name: "no-verify", Usage: "skip the initial verification; corruption is then detected only during the restore"},
-			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait until the workloads are ready"},
+			&cli.BoolFlag{Name: "no-wait", Usage: "do not wait until the workloads are ready, except for depends_on"},
 			&cli.StringFlag{Name: "timeout", Value: "10m", Usage: "stop waiting for the workloads after `DURATION`; 0 waits forever"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "do not print progress"},
 		},
@@ -65,6 +73,7 @@ type clusterRestore struct {
 	objects []byte
 	start   *skeinv1.RestoreClusterStart
 	out     io.Writer // progress output
+	wait    *wait.Waiter
 }
 
 func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
@@ -76,13 +85,15 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return location.explain(err)
 	}
-	wait, err := wait.New(s, c, r.cluster)
-	if err != nil {
+	if r.wait, err = wait.New(s, c, r.cluster); err != nil {
 		return err
 	}
 	plan, err := r.phase(c.Context, skeinv1.RestorePhase_RESTORE_PHASE_PLAN)
 	if err != nil {
 		return needsUpgrade(err)
+	}
+	if plan.GetInto() != r.start.GetInto() { // an older agent has planned to restore the original
+		return clierr.Failed("upgrade every node", "the cluster runs a version that does not support --into; nothing was changed")
 	}
 	parts := r.requiredParts(plan)
 	if !c.Bool("no-verify") {
@@ -101,26 +112,57 @@ func restoreClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	for _, g := range plan.GetKept() {
 		fmt.Fprintf(r.out, "kept the existing data in %s\n", formatClaims(g))
 	}
+	for _, note := range plan.GetNotes() {
+		fmt.Fprintln(s.Stderr, "note: "+textutil.Sanitize(note))
+	}
 	if c.Bool("dry-run") {
 		r.printPlan(plan)
 		return nil
 	}
-	workloads, err := r.apply(c.Context, plan)
+	done, err := r.apply(c.Context, plan)
 	if err != nil {
 		fmt.Fprintln(s.Stderr, "the restore is incomplete; run the same command again to continue")
+		if r.start.GetReplace() {
+			fmt.Fprintln(s.Stderr, s.Qualify(`until then, Pods that use the replaced claims may stay stopped; "skein status" lists the claims`))
+		}
 		return clierr.ForObject(location.explain(err), true) // omit "nothing was changed": earlier steps made changes
 	}
-	workloads = slices.DeleteFunc(workloads, func(a *skeinv1.Applied) bool {
+	err = clierr.Join(append(unschedulable, waitByNamespace(c.Context, r.wait, schedulable(plan, done.GetApplied()))))
+	if into := r.start.GetInto(); into != "" {
+		fmt.Fprintf(s.Text(), "backup %s restored into namespace %s\n", r.backup.Record.ID, into)
+		return err
+	}
+	fmt.Fprintf(s.Text(), "backup %s restored\n", r.backup.Record.ID)
+	r.printPaused(done)
+	return err
+}
+
+// schedulable omits the workloads that cannot become ready.
+func schedulable(plan *skeinv1.RestoreClusterResponse, workloads []*skeinv1.Applied) []*skeinv1.Applied {
+	return slices.DeleteFunc(workloads, func(a *skeinv1.Applied) bool {
 		return slices.ContainsFunc(plan.GetUnschedulable(), func(u *skeinv1.UnschedulableWorkload) bool {
 			return resource.DisplayName(u.GetObject()) == resource.DisplayName(a.GetObject())
 		})
 	})
-	err = clierr.Join(append(unschedulable, waitByNamespace(c.Context, wait, workloads)))
-	fmt.Fprintf(s.Text(), "backup %s restored\n", r.backup.Record.ID)
-	if r.backup.Record.Schedule != "" {
-		fmt.Fprintln(s.Stderr, s.Qualify("note: a restore does not create backup schedules; run \"skein backup schedules\" to list the existing ones"))
+}
+
+// printPaused prints the commands that resume the restored schedules and targets.
+func (r *clusterRestore) printPaused(done *skeinv1.RestoreClusterResponse) {
+	for _, paused := range []struct {
+		what, command string
+		names         []string
+	}{
+		{"backup schedules", "backup", done.GetPausedSchedules()},
+		{"notification targets", "notify", done.GetPausedTargets()},
+	} {
+		if len(paused.names) > 0 {
+			command := fmt.Sprintf("skein %s resume %s", paused.command, textutil.Sanitize(strings.Join(paused.names, " ")))
+			fmt.Fprintln(r.Stderr, r.Qualify(fmt.Sprintf("note: the restored %s are paused; if this cluster replaces the original, run %q", paused.what, command)))
+		}
 	}
-	return err
+	if r.backup.Record.Schedule != "" && len(done.GetPausedSchedules()) == 0 {
+		fmt.Fprintln(r.Stderr, r.Qualify(`note: this restore did not create a backup schedule; run "skein backup schedules" to list the existing ones`))
+	}
 }
 
 func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLocation) (*clusterRestore, error) {
@@ -132,6 +174,8 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 		return nil, clierr.Usage("", "backups are encrypted: use --passphrase-file FILE or --identity-file FILE")
 	case c.Bool("replace") && c.Bool("skip-existing"):
 		return nil, clierr.Usage("", "--replace and --skip-existing cannot be used together")
+	case c.IsSet("into") && c.String("into") == "":
+		return nil, clierr.Usage("", "--into requires a namespace name")
 	}
 	record, err := chooseBackup(s, c, location)
 	if err != nil {
@@ -140,6 +184,11 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 	r := &clusterRestore{Session: s, out: s.Text(), start: &skeinv1.RestoreClusterStart{
 		BackupId: record.ID, Namespace: backupNamespace(s, c), Replace: c.Bool("replace"), SkipExisting: c.Bool("skip-existing"),
 	}}
+	if r.start.Into = c.String("into"); r.start.GetInto() != "" {
+		if r.start.Namespace = cmp.Or(r.start.GetNamespace(), record.Namespace); r.start.GetNamespace() == "" {
+			return nil, clierr.Usage("", "--into requires -n NAMESPACE, the namespace to copy")
+		}
+	}
 	if c.Bool("quiet") {
 		r.out = io.Discard
 	}
@@ -149,9 +198,7 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 	if r.objects, err = r.backup.ReadAll(c.Context, r.backup.Contents.Of(clusterbackup.Objects)[0]); err != nil {
 		return nil, err
 	}
-	for _, part := range r.backup.Contents.Of(clusterbackup.Volumes) {
-		r.start.Groups = append(r.start.Groups, &skeinv1.RestoreGroup{Namespace: part.Namespace, Claims: part.Claims})
-	}
+	r.start.Groups = r.backup.Contents.Groups()
 	fmt.Fprintf(r.out, "using backup %s of %s, from %s\n", record.ID, backupScope(record.Namespace), record.Time.UTC().Format(time.RFC3339))
 	r.cluster, err = s.Connect(c)
 	return r, err
@@ -173,8 +220,9 @@ func (r *clusterRestore) requiredImages(plan *skeinv1.RestoreClusterResponse) []
 // groupArchive returns the part that holds a group's data. If there is none, it returns the zero
 // Part, which fails when read.
 func (r *clusterRestore) groupArchive(g *skeinv1.RestoreGroup) clusterbackup.Part {
+	namespace := cmp.Or(r.start.GetNamespace(), g.GetNamespace()) // the groups of a copy have its namespace
 	for _, part := range r.backup.Contents.Of(clusterbackup.Volumes) {
-		if part.Namespace == g.GetNamespace() && len(g.GetClaims()) > 0 && slices.Contains(part.Claims, g.GetClaims()[0]) {
+		if part.Namespace == namespace && len(g.GetClaims()) > 0 && slices.Contains(part.Claims, g.GetClaims()[0]) {
 			return part
 		}
 	}
@@ -189,10 +237,23 @@ func (r *clusterRestore) printPlan(plan *skeinv1.RestoreClusterResponse) {
 	for _, image := range plan.GetImages() {
 		fmt.Fprintf(r.Stdout, "image %s imported (dry run)\n", textutil.Sanitize(image))
 	}
+	printStopped(r.Stdout, plan, " (dry run)")
 	for _, g := range plan.GetGroups() {
 		fmt.Fprintf(r.Stdout, "%s restored to node %s (dry run)\n", formatClaims(g), textutil.Sanitize(g.GetNode()))
 	}
 	printRestoredObjects(r.Stdout, plan, " (dry run)")
+	for _, name := range plan.GetPausedSchedules() {
+		fmt.Fprintf(r.Stdout, "backup schedule %s restored and paused (dry run)\n", textutil.Sanitize(name))
+	}
+	for _, name := range plan.GetPausedTargets() {
+		fmt.Fprintf(r.Stdout, "notification target %s restored and paused (dry run)\n", textutil.Sanitize(name))
+	}
+}
+
+func printStopped(w io.Writer, phase *skeinv1.RestoreClusterResponse, suffix string) {
+	for _, pod := range phase.GetStoppedPods() {
+		fmt.Fprintf(w, "pod %s stopped%s\n", textutil.Sanitize(pod), suffix)
+	}
 }
 
 func printRestoredObjects(w io.Writer, phase *skeinv1.RestoreClusterResponse, suffix string) {
@@ -203,27 +264,51 @@ func printRestoredObjects(w io.Writer, phase *skeinv1.RestoreClusterResponse, su
 	}
 }
 
-// apply executes plan and returns the objects that its last phase applied.
-func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreClusterResponse) ([]*skeinv1.Applied, error) {
+// apply executes plan and returns the result of its last phase.
+func (r *clusterRestore) apply(ctx context.Context, plan *skeinv1.RestoreClusterResponse) (*skeinv1.RestoreClusterResponse, error) {
 	for _, part := range r.requiredImages(plan) {
 		if err := r.importImage(ctx, part); err != nil {
 			return nil, err
 		}
 		fmt.Fprintf(r.out, "image %s imported\n", textutil.Sanitize(part.Image))
 	}
+	if n := len(plan.GetStoppedPods()); n > 0 {
+		fmt.Fprintf(r.out, "stopping %s until all data is replaced\n", pluralize(n, "Pod"))
+	}
 	prepared, err := r.phase(ctx, skeinv1.RestorePhase_RESTORE_PHASE_PREPARE)
 	if err != nil {
 		return nil, err
 	}
+	printStopped(r.out, prepared, "")
 	printRestoredObjects(r.out, prepared, "")
 	for _, g := range plan.GetGroups() {
 		if err := r.restoreGroup(ctx, g); err != nil {
 			return nil, err
 		}
 	}
-	workloads, err := r.phase(ctx, skeinv1.RestorePhase_RESTORE_PHASE_WORKLOADS)
-	printRestoredObjects(r.out, workloads, "")
-	return workloads.GetApplied(), err
+	return r.startWorkloads(ctx, plan)
+}
+
+// startWorkloads runs the steps of the last phase, and returns their combined result. A dependency
+// that fails does not hold back the later steps, so that the restore always completes.
+func (r *clusterRestore) startWorkloads(ctx context.Context, plan *skeinv1.RestoreClusterResponse) (*skeinv1.RestoreClusterResponse, error) {
+	dependencies := *r.wait
+	dependencies.Disabled = false
+	var applied []*skeinv1.Applied
+	for r.start.Step = 1; ; r.start.Step++ {
+		out, err := r.phase(ctx, skeinv1.RestorePhase_RESTORE_PHASE_WORKLOADS)
+		if err != nil {
+			return nil, err
+		}
+		printRestoredObjects(r.out, out, "")
+		if applied = append(applied, out.GetApplied()...); r.start.GetStep() >= out.GetSteps() {
+			out.Applied = applied
+			return out, nil
+		}
+		if err := waitByNamespace(ctx, &dependencies, schedulable(plan, out.GetDependencies())); err != nil && ctx.Err() == nil {
+			r.Warn([]string{"starting the remaining services although a dependency is not ready: " + err.Error()})
+		}
+	}
 }
 
 func (r *clusterRestore) phase(ctx context.Context, phase skeinv1.RestorePhase) (*skeinv1.RestoreClusterResponse, error) {

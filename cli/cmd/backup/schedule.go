@@ -58,6 +58,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 	out, err := cluster.PutBackupSchedule(c.Context, &skeinv1.PutBackupScheduleRequest{
 		Destination: location.name, Namespace: backupNamespace(s, c), Schedule: c.String("schedule"), KeepSeconds: int64(keep / time.Second),
 		Endpoint: bucket.Endpoint, Region: bucket.Region, AccessKey: bucket.AccessKey, SecretKey: bucket.SecretKey, SessionToken: bucket.SessionToken,
+		CaBundle:  bucket.CABundle,
 		Recipient: key.Recipient, EncryptedKey: key.Encrypted,
 	})
 	if err != nil {
@@ -134,6 +135,8 @@ func listBackupSchedules(s *cmdutil.Session, c *cli.Context) error {
 
 func scheduleStatus(b *skeinv1.BackupScheduleInfo) string {
 	switch {
+	case b.GetPaused():
+		return "Paused"
 	case b.GetError() != "":
 		return "Failed"
 	case b.GetOverdue():

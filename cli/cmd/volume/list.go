@@ -157,6 +157,13 @@ func describeBackup(b *skeinv1.VolumeBackupInfo) string {
 	if b.GetProblem() != "" {
 		text += "; " + textutil.Sanitize(b.GetProblem())
 	}
+	switch id := textutil.Sanitize(b.GetClusterBackup()); {
+	case id == "":
+	case b.GetId() == "" && b.GetProblem() == "":
+		return "cluster backup " + id
+	default:
+		text += "; cluster backup " + id
+	}
 	return text
 }
 
