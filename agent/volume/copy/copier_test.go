@@ -290,6 +290,39 @@ func TestReplicationInterval(t *testing.T) {
 	})
 }
 
+func TestRequestedInterval(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.files = manyFiles + 1
+		w.own("v1", "n2")
+		w.advance(time.Minute)
+		every := func(interval time.Duration) {
+			w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}, Interval: interval}})
+			w.advance(time.Second)
+		}
+		every(10 * time.Second)
+		if sent, _ := w.advance(time.Minute); len(sent) != 6 {
+			t.Errorf("every 10s: got %d transfers in a minute, want 6", len(sent))
+		}
+		every(2 * time.Hour)
+		if sent, _ := w.advance(time.Hour); len(sent) != 0 {
+			t.Errorf("every 2h: got %d transfers in an hour, want none", len(sent))
+		}
+		w.mu.Lock()
+		w.fails["n2"] = replication.ErrFull
+		w.mu.Unlock()
+		every(10 * time.Second)
+		if _, reports := w.advance(5 * time.Second); len(reports) != 1 || !reports[0].GetFull() {
+			t.Errorf("got the reports %v, want one about the full disk", reports)
+		}
+		w.mu.Lock()
+		delete(w.fails, "n2")
+		w.mu.Unlock()
+		if sent, _ := w.advance(10 * time.Second); len(sent) != 1 {
+			t.Errorf("got %d transfers within one interval after a failure, want 1", len(sent))
+		}
+	})
+}
+
 func TestVolumeWithoutDataIsNotSent(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.assign(map[string]storage.NodeVolume{"v1": {Generation: 1, Replicas: []string{"n2"}}})

@@ -1,6 +1,7 @@
 package copy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -15,7 +16,7 @@ import (
 
 // Replication intervals.
 const (
-	interval            = 5 * time.Minute
+	interval            = storage.DefaultSyncInterval
 	largeVolumeInterval = 10 * time.Minute // for a volume with many files, because scanning it is slow
 	manyFiles           = 50_000
 	// hookIntervalFactor is the minimum ratio of the interval between transfers to the time spent
@@ -191,6 +192,9 @@ func (j *job) run(ctx context.Context) {
 		if p.moving && p != phaseBefore || j.outdated(before, members) {
 			j.due = time.Now()
 		}
+		if before != nil && before[0].Interval != members[0].Interval && j.completed {
+			j.due = time.Now() // the next transfer was scheduled with the old interval
+		}
 		before, phaseBefore = members, p
 		switch wait := time.Until(j.due); {
 		case j.stopped != nil && len(waiters) == 0:
@@ -227,7 +231,11 @@ func (j *job) finish(members []member, o outcome, requested bool) (recorded <-ch
 		if j.failingSince.IsZero() {
 			j.failingSince = now
 		}
-		j.due = now.Add(j.backoff(p, o.err))
+		delay := j.backoff(p, o.err)
+		if requested := members[0].Interval; requested > 0 && !errors.Is(o.err, replication.ErrFreeze) { // that error stalls the Pods
+			delay = min(delay, requested)
+		}
+		j.due = now.Add(delay)
 		// An absent volume is not reported here, because a Pod that needs the volume reports it.
 		if (!isTransient(o.err) || now.Sub(j.failingSince) >= transientGrace) && !errors.Is(o.err, errAbsent) {
 			j.copier.reports.add(false, reports...)
@@ -235,15 +243,7 @@ func (j *job) finish(members []member, o outcome, requested bool) (recorded <-ch
 		return nil
 	}
 	j.completed, j.failingSince, j.tries = true, time.Time{}, 0
-	var files int64
-	for _, r := range o.reports {
-		files += r.Replica.Files
-	}
-	delay := interval
-	if files > manyFiles {
-		delay = largeVolumeInterval
-	}
-	j.due = now.Add(max(delay, min(hookIntervalFactor*o.hooks, maxHookInterval)))
+	j.due = now.Add(cmp.Or(members[0].Interval, defaultInterval(o)))
 	if p.moving {
 		j.due = now.Add(moveInterval)
 	}
@@ -257,12 +257,25 @@ func (j *job) finish(members []member, o outcome, requested bool) (recorded <-ch
 	return nil
 }
 
+// defaultInterval returns the pause after a transfer of volumes whose claims set no interval.
+func defaultInterval(o outcome) time.Duration {
+	var files int64
+	for _, r := range o.reports {
+		files += r.Replica.Files
+	}
+	delay := interval
+	if files > manyFiles {
+		delay = largeVolumeInterval
+	}
+	return max(delay, min(hookIntervalFactor*o.hooks, maxHookInterval))
+}
+
 // buildReports returns one report per member.
 func (j *job) buildReports(members []member, o outcome) []*skeinv1.CopyReport {
 	moving := j.phaseOf(members).moving
 	out := make([]*skeinv1.CopyReport, len(members))
 	for i, m := range members {
-		out[i] = &skeinv1.CopyReport{Volume: m.id, Generation: m.Generation, Node: j.node, Stopped: o.stopped, Problem: o.problem}
+		out[i] = &skeinv1.CopyReport{Volume: m.id, Generation: m.Generation, Node: j.node, Stopped: o.stopped, Problem: o.problem, Full: errors.Is(o.err, replication.ErrFull)}
 		if moving {
 			out[i].MoveNs = m.Move.Since.UnixNano()
 		}
