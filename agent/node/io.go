@@ -170,6 +170,7 @@ func (w *podWorker) report(ctx context.Context, pod *corev1.Pod, statuses []cont
 	_, v.expired = w.expiry(pod)
 	v.evicted = w.evicted
 	v.nextImages = w.nextImagesCondition()
+	v.leased = w.node.leases.confirms(pod)
 	v.blockers = containerspec.WaitsFor(containerspec.Members(pod), statuses, w.isUp(statuses))
 	status := podStatus(v)
 	w.updateRecord(ctx, pod, statuses, &status)

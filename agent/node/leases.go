@@ -78,6 +78,17 @@ func (l *leases) mayStart(pod *corev1.Pod) bool {
 	return false
 }
 
+// confirms reports whether the driver enforces a lease that was requested after the Pod had been
+// scheduled. The driver enforces it until the Pod's sandbox is removed, even without an agent.
+func (l *leases) confirms(pod *corev1.Pod) bool {
+	if !core.HasLateLease(pod.Annotations) {
+		return false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.holder.MayStart(l.node.cfg.Driver.SinceBoot(), string(pod.UID))
+}
+
 // hold keeps renewing the Pod's lease while a container starts. The caller must call done when the
 // start has finished. A start can wait behind many other starts for a long time. If the lease
 // lapsed meanwhile, the Pod would be frozen and would block all the other starts.

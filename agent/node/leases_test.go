@@ -13,6 +13,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/cluster/lease"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/runtime/container"
 	"github.com/skein-dev/skein/runtime/container/containertest"
 )
@@ -99,6 +100,39 @@ func TestUnenforceableLeaseIsReleased(t *testing.T) {
 			t.Errorf("%v is running without a lease", got)
 		}
 	})
+}
+
+func TestLateLeaseIsConfirmedOnceEnforced(t *testing.T) {
+	for _, enforced := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
+			n := w.newNode()
+			if n.cfg.Lessor = w; !enforced {
+				n.cfg.Driver = leaseFailingDriver{n.cfg.Driver}
+			}
+			stop := w.runNode(n)
+			w.putObject(newPod("db"))
+			advance(time.Minute)
+			pod, before := w.get("db"), w.running("db")
+			if err := core.SetPodVolumes(pod, core.PodVolumes{"data": {ID: "v1", Leased: true, Late: true}}); err != nil {
+				t.Fatal(err)
+			}
+			w.putObject(pod)
+			advance(2 * time.Second)
+			if got := core.Fenced(w.get("db")); got != enforced {
+				t.Errorf("Fenced() = %t, want %t", got, enforced)
+			}
+			advance(time.Minute)
+			if after := w.running("db"); len(after) != 1 || after[0].ID != before[0].ID {
+				t.Errorf("got the containers %v, want %v to keep running", after, before)
+			}
+			stop()
+			advance(lease.Wait)
+			if running := len(w.running("db")) > 0; running == enforced {
+				t.Errorf("enforced = %t: without an agent, running = %t", enforced, running)
+			}
+		})
+	}
 }
 
 // slowStartDriver delays each start, as if it were queued behind a hundred others.

@@ -28,6 +28,7 @@ type view struct {
 	expired        bool                      // the active deadline has passed
 	blockers       []string                  // init containers and sidecars that block the app containers
 	nextImages     *corev1.PodCondition      // see [podWorker.nextImagesCondition]; may be nil
+	leased         bool                      // see [leases.confirms]
 	hostIP         string
 	podIP          string // empty if the Pod has no address of its own
 	now            time.Time
@@ -227,6 +228,9 @@ func setConditions(out *corev1.PodStatus, v view) {
 		c := *v.nextImages
 		c.LastTransitionTime = metav1.Time{Time: now.Truncate(time.Second)}
 		out.Conditions = append(out.Conditions, c)
+	}
+	if v.leased && core.PodCondition(v.pod, core.PodLeased).Type == "" { // once set, it is kept below
+		out.Conditions = append(out.Conditions, corev1.PodCondition{Type: core.PodLeased, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Time{Time: now.Truncate(time.Second)}})
 	}
 	for _, c := range old.Conditions { // keep conditions set by other components, such as the scheduler
 		if c.Type != corev1.PodInitialized && c.Type != corev1.PodReady && c.Type != corev1.ContainersReady && !core.IsNextImagesCondition(c.Type) {
