@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // warnChanged returns the warnings for a changed object that do not depend on the rest of the set.
@@ -21,9 +22,8 @@ func (s *Store) warnChanged(set *changeSet, i int) ([]string, error) {
 	return append(unleased, warnSize(set.out.Objects[i])...), err
 }
 
-// warnUnleased warns if a claim requests automatic failover while a Pod without a lease uses the
-// claim. A Pod gets its lease when it is scheduled. A Pod without a lease may keep writing on a
-// lost node.
+// warnUnleased warns if a claim requests automatic failover while a Pod that cannot get a lease uses
+// the claim. A Pod without a lease may keep writing on a lost node.
 func (s *Store) warnUnleased(obj object.Object) ([]string, error) {
 	claim, ok := obj.(*corev1.PersistentVolumeClaim)
 	if !ok {
@@ -31,6 +31,9 @@ func (s *Store) warnUnleased(obj object.Object) ([]string, error) {
 	}
 	if _, automatic := storage.FailoverAfter(claim); !automatic {
 		return nil, nil
+	}
+	if warning, err := s.warnUnleasedOnDownNode(claim); warning != nil || err != nil || s.format() >= core.FormatLateLease {
+		return warning, err
 	}
 	for _, row := range s.state().List(object.KindPod, claim.Namespace, "") {
 		pod, err := object.Decode[corev1.Pod](row)
@@ -48,4 +51,21 @@ func (s *Store) warnUnleased(obj object.Object) ([]string, error) {
 			claim.Name, storage.AnnotationOnNodeLoss, restart)}, nil
 	}
 	return nil, nil
+}
+
+// warnUnleasedOnDownNode warns if the node of a claim's directory went down before all of the claim's
+// Pods had leases.
+func (s *Store) warnUnleasedOnDownNode(claim *corev1.PersistentVolumeClaim) ([]string, error) {
+	obj, err := lookUp(s.state(), state.Key{Kind: object.KindPersistentVolume, Name: claim.Spec.VolumeName}, nil)
+	v, bound := obj.(*corev1.PersistentVolume)
+	if !bound || !storage.IsManaged(v) || storage.OwnershipOf(v).Leased || storage.OwnershipOf(v).Mirrored {
+		return nil, err
+	}
+	obj, err = lookUp(s.state(), state.Key{Kind: object.KindNode, Name: storage.VolumeNode(v)}, nil)
+	node, exists := obj.(*corev1.Node)
+	if !exists || core.NodeStatus(node) == "Ready" {
+		return nil, err
+	}
+	return []string{fmt.Sprintf("persistentvolumeclaim/%s: %s takes effect only when node %s is back, because the claim's Pods may still be running there; "+
+		`to fail over now, see "skein volume failover %s%s"`, claim.Name, storage.AnnotationOnNodeLoss, node.Name, claim.Name, namespaceFlag(claim.Namespace))}, nil
 }

@@ -11,11 +11,15 @@ import (
 
 func TestCopyAfterWarnsAboutPodsWithoutALease(t *testing.T) {
 	t.Parallel()
-	for _, leased := range []bool{false, true} {
+	for _, tt := range []struct {
+		format       uint32
+		leased, want bool
+	}{{format: core.FormatLateLease - 1, want: true}, {format: core.FormatLateLease - 1, leased: true}, {format: core.FormatLateLease}} {
 		s := newStore()
+		s.cfg.Format = func() uint32 { return tt.format }
 		pod := &corev1.Pod{}
 		pod.Namespace, pod.Name, pod.UID = "default", "db", "db"
-		if err := core.SetPodVolumes(pod, map[string]core.PodVolume{"data": {ID: "v1", Leased: leased}}); err != nil {
+		if err := core.SetPodVolumes(pod, map[string]core.PodVolume{"data": {ID: "v1", Leased: tt.leased}}); err != nil {
 			t.Fatal(err)
 		}
 		put(t, s, pod, 0)
@@ -24,8 +28,8 @@ func TestCopyAfterWarnsAboutPodsWithoutALease(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Join(done.Results[0].Warnings, "\n"); strings.Contains(got, "restarted") == leased {
-			t.Errorf("leased = %t: warnings = %q, want a restart warning only without a lease", leased, got)
+		if got := strings.Join(done.Results[0].Warnings, "\n"); strings.Contains(got, "restarted") != tt.want {
+			t.Errorf("%+v: got the warnings %q", tt, got)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func (n *Node) Lost() bool {
 func (n *Node) sameResources(o *Node) bool {
 	a, b := &n.Place, &o.Place
 	return a.Zone == b.Zone && a.CPU == b.CPU && a.Memory == b.Memory && a.Disk == b.Disk && a.Pods == b.Pods &&
-		a.Ready == b.Ready && a.Cordoned == b.Cordoned && a.Drained == b.Drained && slices.Equal(a.Taints, b.Taints) && a.Unfit == b.Unfit && a.Problem == b.Problem && a.Slow == b.Slow && a.Leaving == b.Leaving && a.Users == b.Users && a.NoMemoryCgroup == b.NoMemoryCgroup && maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Images, b.Images) && slices.Equal(a.Ports, b.Ports) &&
+		a.Ready == b.Ready && a.Cordoned == b.Cordoned && a.Drained == b.Drained && slices.Equal(a.Taints, b.Taints) && a.Unfit == b.Unfit && a.Full == b.Full && a.Problem == b.Problem && a.Slow == b.Slow && a.Leaving == b.Leaving && a.Users == b.Users && a.NoMemoryCgroup == b.NoMemoryCgroup && maps.Equal(a.Labels, b.Labels) && slices.Equal(a.Images, b.Images) && slices.Equal(a.Ports, b.Ports) &&
 		slices.Equal(a.Addresses, b.Addresses)
 }
 
@@ -103,6 +103,7 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 		case core.BlocksNewPods(c.Type):
 			// A node under resource pressure gets no new Pods.
 			if c.Status == corev1.ConditionTrue {
+				out.Place.Full = c.Type == corev1.NodeDiskPressure && !out.Place.Unfit
 				out.Place.Unfit, out.Place.Problem = true, core.ConditionText(c.Type)
 			}
 		}

@@ -44,6 +44,7 @@ type Pod struct {
 	Deleting    bool
 	stopped     bool             // see core.PodStopped
 	Leased      bool             // may run only while it holds a lease
+	Fenced      bool             // see core.Fenced
 	Exclusive   bool             // two instances must never run at the same time
 	ExclusiveIn string           // scope of exclusivity, if Exclusive
 	Nominated   string           // node on which Pods are preempted for this Pod; empty once scheduled
@@ -111,6 +112,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		out.Nominated = p.Status.NominatedNodeName
 	}
 	out.Leased = core.Leased(p.Annotations)
+	out.Fenced = out.Leased && core.Fenced(p)
 	if cost, err := strconv.ParseInt(p.Annotations[corev1.PodDeletionCost], 10, 32); err == nil {
 		out.Cost = int32(cost)
 	}

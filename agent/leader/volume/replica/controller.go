@@ -75,7 +75,7 @@ func (c *Controller) Controller() *controller.Controller {
 		Name: "volumes", Queue: c.queue, Reconcile: c.reconcile, Resync: resyncInterval,
 		Watches: cache.Watches{
 			OnNode: func(old, now *cache.Node) {
-				if old == nil || now == nil || !old.SameHealth(now) || old.Place.Cordoned != now.Place.Cordoned || old.Place.Unfit != now.Place.Unfit || drainsVolumes(old) != drainsVolumes(now) ||
+				if old == nil || now == nil || !old.SameHealth(now) || old.Place.Cordoned != now.Place.Cordoned || old.Place.Unfit != now.Place.Unfit || old.Place.Full != now.Place.Full || drainsVolumes(old) != drainsVolumes(now) ||
 					(old.Drain.Leaving == nil) != (now.Drain.Leaving == nil) || !maps.Equal(old.Place.Labels, now.Place.Labels) {
 					c.nodesChanged.Store(true)
 					c.queue.Add(controller.Everything)
@@ -83,6 +83,9 @@ func (c *Controller) Controller() *controller.Controller {
 			},
 			OnPod: func(old, now *cache.Pod) {
 				if now == nil && old != nil && len(old.Lasting()) > 0 { // a move may be waiting for this Pod to stop
+					c.queue.Add(controller.Everything)
+				}
+				if now != nil && old != nil && old.Fenced != now.Fenced { // automatic failover may be waiting for its lease
 					c.queue.Add(controller.Everything)
 				}
 				if now != nil && old != nil && old.Phase != now.Phase && len(now.Lasting()) > 0 && c.anyMirrored.Load() { // mirrors need its images

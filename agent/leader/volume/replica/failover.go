@@ -120,27 +120,6 @@ func (p *pass) cached(node string) *cache.Node {
 	return p.Cache.Nodes[node]
 }
 
-// recordLeased records whether all Pods that may write to a volume run under leases. The answer is
-// recorded in advance because it cannot be determined while the node is down.
-func (p *pass) recordLeased(v *volume, automatic bool) error { //nolint:revive // automatic is data, not a mode
-	leased := automatic
-	if automatic && !v.own.Leased && p.lacks(v) {
-		return nil // the node was replaced by another host with the same name
-	}
-	for _, row := range p.Store.List(object.KindPod, v.Spec.ClaimRef.Namespace, object.NodeIndex(v.owner())) {
-		if !leased {
-			break
-		}
-		pod, err := object.Decode[corev1.Pod](row)
-		if err != nil {
-			return err
-		}
-		leased = !core.UsesVolume(pod, v.id()) || core.HasLeasedVolume(pod.Annotations) || core.PodFinished(pod)
-	}
-	v.own.Leased = leased
-	return nil
-}
-
 // recoveryHint suggests what to do when a volume cannot currently fail over with its group.
 func (p *pass) recoveryHint(g *group, v *volume) string {
 	if len(g.volumes) > 1 && len(g.pods) > 0 {
@@ -190,12 +169,19 @@ func (p *pass) promote(g *group, plan plan, cause string) {
 		}
 		from, replica := v.owner(), storage.ReplicaOn(v.Copies, to)
 		text := fmt.Sprintf("failed over to the replica on %s because %s is lost: the replica is from %s", to, from, p.describeLoss(v, replica))
+		p.recordFailover(v, to, cause, replica.At)
 		p.setOwner(v, to)
 		p.event(v, corev1.EventTypeWarning, "FailedOver", text)
 	}
 	if plan.onward != "" {
 		p.startMove(g, storage.VolumeMove{To: plan.onward})
 	}
+}
+
+// recordFailover records that a directory is about to resume on a node from data that lacks the
+// writes after a time. Status and notifications report the record.
+func (p *pass) recordFailover(v *volume, to, cause string, lostAfter time.Time) {
+	v.state.Failover = &storage.VolumeFailover{From: v.owner(), To: to, Cause: cause, At: p.now.UTC().Truncate(time.Millisecond), LostAfter: lostAfter}
 }
 
 // describeLoss describes when a replica was taken and which writes a failover to it loses.

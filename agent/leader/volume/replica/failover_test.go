@@ -122,11 +122,39 @@ func TestAutomaticFailoverNeedsLeasedPods(t *testing.T) {
 		c.Annotations = map[string]string{storage.AnnotationOnNodeLoss: "copy-after=1m"}
 		d.Put(c)
 		d.Settle()
-		d.isolate(primary) // its Pod has no lease and keeps writing
+		d.isolate(primary) // its node has not confirmed a lease
 		time.Sleep(10 * time.Minute)
 		if d.VolumeNode("data") != primary || d.Events("data")["FailoverImpossible"] == 0 {
 			t.Errorf("the data is on %s with events %[3]v, want it still on %[2]s and a FailoverImpossible event", d.VolumeNode("data"), primary, d.Events("data"))
 		}
+	})
+}
+
+func TestRunningPodGetsLease(t *testing.T) {
+	withDisks(t, []string{"n1", "n2", "n3", "n4"}, func(d *disks) {
+		primary := d.deployDatabase("")
+		pod := func() *corev1.Pod {
+			return leadertest.Decode[corev1.Pod](d.World, d.Store.List(object.KindPod, "", object.NodeIndex(primary))[0])
+		}
+		uid := pod().UID
+		c := leadertest.Decode[corev1.PersistentVolumeClaim](d.World, leadertest.Found(d.Store.Get(leadertest.ClaimKey("data"))))
+		c.Annotations = map[string]string{storage.AnnotationOnNodeLoss: "copy-after=1m"}
+		d.Put(c)
+		time.Sleep(5 * time.Second)
+		confirmed := pod()
+		if confirmed.UID != uid || !core.Leased(confirmed.Annotations) || storage.OwnershipOf(d.VolumeOf("data")).Leased {
+			t.Fatalf("got Pod %+v and volume %v, want the same Pod with a lease that does not count yet", confirmed.ObjectMeta, d.VolumeOf("data").Annotations)
+		}
+		confirmed.Status.Conditions = append(confirmed.Status.Conditions, corev1.PodCondition{Type: core.PodLeased, Status: corev1.ConditionTrue})
+		d.Put(confirmed)
+		time.Sleep(5 * time.Second)
+		replicated := replicasOf(d.World, "data")[0]
+		d.isolate(primary)
+		time.Sleep(2 * time.Minute)
+		if f := d.VolumeStateOf("data").Failover; f == nil || f.From != primary || f.To != replicated.Node || !f.LostAfter.Equal(replicated.At) {
+			t.Fatalf("got the failover %+v, want one from %s to the replica %+v", f, primary, replicated)
+		}
+		d.wantIntact("data", nil)
 	})
 }
 

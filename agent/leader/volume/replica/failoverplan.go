@@ -12,8 +12,8 @@ import (
 // A plan describes where a group fails over to.
 type plan struct {
 	to string // the node whose replicas become the volumes; empty if there is none
-	// onward is set if the Pods cannot run on the node to. It is the node that the volumes move to
-	// after the failover.
+	// onward is set if the Pods cannot run on the node to, or its disk is full. It is the node that
+	// the volumes move to after the failover.
 	onward  string
 	mixed   bool   // the replicas are from different times
 	problem string // why no node was found, if to is empty
@@ -74,6 +74,8 @@ func (p *pass) plan(g *group) plan {
 				problem = "node " + name + " has the replica but cannot run the Pods that use the volume: " + why
 				continue
 			}
+		} else if p.nodes[name].full && !g.volumes[0].own.Mirrored { // a mirror has reserved its space
+			next.onward, _ = p.target(g)
 		}
 		if best.to == "" || cmp.Or(boolToInt(best.mixed)-boolToInt(next.mixed), boolToInt(best.onward != "")-boolToInt(next.onward != ""), at.Compare(g.replicatedOn(best.to))) > 0 {
 			best = next

@@ -13,7 +13,7 @@ func ReportsOf(copies []*skeinv1.CopyReport) []Report {
 	for i, c := range copies {
 		reports[i] = Report{
 			Volume: c.GetVolume(), Generation: c.GetGeneration(), Node: c.GetNode(), Bytes: c.GetBytes(), Files: c.GetFiles(),
-			Problem: c.GetProblem(), Warning: c.GetWarning(), Sent: c.GetBytesSent(), Stopped: c.GetStopped(),
+			Problem: c.GetProblem(), Full: c.GetFull(), Warning: c.GetWarning(), Sent: c.GetBytesSent(), Stopped: c.GetStopped(),
 		}
 		if c.GetMoveNs() != 0 {
 			reports[i].Move = time.Unix(0, c.GetMoveNs())

@@ -23,6 +23,7 @@ type node struct {
 	zone          string
 	ready         bool
 	unschedulable bool // gets no new replicas: cordoned, shutting down or short of disk
+	full          bool // its disk is full
 	// lost is how long this leader has seen the node as not ready, or 0 if it is ready.
 	lost     time.Duration
 	free     int64 // estimated free disk space in bytes
@@ -35,7 +36,7 @@ func (p *pass) readNodes() {
 	defer p.Cache.Unlock()
 	for name, n := range p.Cache.Nodes {
 		out := &node{
-			name: name, zone: n.Place.Zone, ready: n.Place.Ready, free: n.Place.Disk,
+			name: name, zone: n.Place.Zone, ready: n.Place.Ready, free: n.Place.Disk, full: n.Place.Full,
 			unschedulable: n.Place.Cordoned || n.Place.Leaving || n.Place.Unfit || n.Place.Slow,
 		}
 		if !out.ready {
@@ -73,7 +74,7 @@ func (p *pass) assign() error {
 			Size: v.Spec.Capacity.Storage().Value(),
 		}
 		replicaEntry := ownerEntry
-		replicaEntry.Owner = v.owner()
+		replicaEntry.Owner, ownerEntry.Interval = v.owner(), v.group.syncInterval()
 		for _, c := range v.Copies {
 			set(c.Node, v.id(), replicaEntry)
 			if v.shouldSend(c) {

@@ -52,6 +52,14 @@ func (v *volume) sourceOn(node string) source {
 	return source{quarantined: storage.QuarantinedOn(v.state.Quarantined, node)}
 }
 
+// at returns the time of the data, or zero if it is unknown.
+func (s source) at() time.Time {
+	if s.replica != nil {
+		return s.replica.At
+	}
+	return s.quarantined.Written
+}
+
 func (s source) text() string {
 	if s.replica != nil {
 		return "node " + s.replica.Node + " has a replica from " + s.replica.At.UTC().Format("2006-01-02 15:04:05") + " UTC"
@@ -98,6 +106,7 @@ func (c *Controller) FailoverRemains(ctx context.Context, claim state.Key, node 
 		localPods := g.localPods()
 		for i, member := range g.volumes {
 			text := "failed over to quarantined data because " + member.owner() + " is lost: " + sources[i].text()
+			p.recordFailover(member, node, "a user requested it", sources[i].at())
 			p.setOwner(member, node)
 			if sources[i].quarantined != nil {
 				member.own.Quarantined = sources[i].quarantined.Name

@@ -71,6 +71,27 @@ func (g *group) lead() (lead *volume, want int) {
 	return lead, want
 }
 
+// syncInterval returns the shortest interval among the group's replicated claims, or 0 if that is the
+// default.
+func (g *group) syncInterval() (shortest time.Duration) {
+	usesDefault := false
+	for _, v := range g.volumes {
+		if v.Claim == nil || v.own.Mirrored || storage.DesiredReplicas(v.Claim) == 0 {
+			continue
+		}
+		switch interval := storage.SyncInterval(v.Claim); {
+		case interval == 0:
+			usesDefault = true
+		case shortest == 0 || interval < shortest:
+			shortest = interval
+		}
+	}
+	if usesDefault && shortest > storage.DefaultSyncInterval {
+		return 0
+	}
+	return shortest
+}
+
 // size returns the bytes in the largest replica of a volume.
 func (v *volume) size() (size int64) {
 	if v.own.Mirrored {
@@ -147,10 +168,10 @@ func (p *pass) healthy(v *volume, c storage.VolumeReplica) bool {
 	if n.lost >= replaceReplicaAfter {
 		return false
 	}
-	if n.lost == 0 && n.unschedulable && c.Problem != "" && p.now.Sub(c.Since) >= replaceReplicaAfter {
-		return false // the node's disk is full
+	if n.lost == 0 && (n.full || c.Full) {
+		return false // waiting does not help, and the node needs the space
 	}
-	return true
+	return n.lost > 0 || !n.unschedulable || c.Problem == "" || p.now.Sub(c.Since) < replaceReplicaAfter
 }
 
 // best returns the node that should get a new replica of a volume, or nil. In order of importance,

@@ -114,6 +114,67 @@ func TestReplicaReplacedAfterLongOutage(t *testing.T) {
 	})
 }
 
+func TestReplicaLeavesFullDisk(t *testing.T) {
+	for name, fill := range map[string]func(w *leadertest.World, node string){
+		"disk pressure": func(w *leadertest.World, node string) {
+			w.EditNode(node, func(n *corev1.Node) {
+				n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue})
+			})
+		},
+		"no room for the changes": func(w *leadertest.World, node string) {
+			reportReplica(w, "data", replica.Report{Node: node, Problem: "no space", Full: true})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+				w.PutClaim("data", corev1.ReadWriteOnce)
+				w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+				w.Settle()
+				first := replicasOf(w, "data")[0].Node
+				reportReplica(w, "data", replica.Report{Node: first, At: time.Now()})
+				fill(w, first)
+				time.Sleep(5 * time.Second)
+				got := replicasOf(w, "data")
+				if len(got) != 2 {
+					t.Fatalf("got replicas %+v, want the old one and a new one", got)
+				}
+				reportReplica(w, "data", replica.Report{Node: got[1].Node, At: time.Now()})
+				w.Settle()
+				if current := replicasOf(w, "data"); len(current) != 1 || current[0].Node == first {
+					t.Errorf("after the new replica completed: got %+v, want only the new replica", current)
+				}
+			})
+		})
+	}
+}
+
+func TestGroupHasShortestSyncInterval(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2", "n3"}, func(w *leadertest.World) {
+		claims := []string{"data", "wal"}
+		for _, name := range claims {
+			w.PutClaim(name, corev1.ReadWriteOnce)
+		}
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims(claims...))
+		w.Settle()
+		for _, tt := range []struct {
+			set  [2]string
+			want time.Duration
+		}{{[2]string{"30s", ""}, 30 * time.Second}, {[2]string{"1h", ""}, 0}, {[2]string{"2h", "1h"}, time.Hour}, {}} {
+			for i, name := range claims {
+				c := leadertest.Decode[corev1.PersistentVolumeClaim](w, leadertest.Found(w.Store.Get(leadertest.ClaimKey(name))))
+				c.Annotations = map[string]string{storage.AnnotationSyncInterval: tt.set[i]}
+				w.Put(c)
+			}
+			time.Sleep(5 * time.Second)
+			for _, name := range claims {
+				if v, _ := nodeVolume(w, w.VolumeNode(name), name); v.Interval != tt.want {
+					t.Errorf("with the intervals %q, %s has %v, want %v", tt.set, name, v.Interval, tt.want)
+				}
+			}
+		}
+	})
+}
+
 // An idle cluster writes nothing, and no replicas are assigned in a stored format that predates
 // them.
 func TestReplicasRequireFormatAndSettle(t *testing.T) {

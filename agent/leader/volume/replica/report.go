@@ -22,6 +22,7 @@ type Report struct {
 	At           time.Time
 	Bytes, Files int64
 	Problem      string // why the replica could not be updated
+	Full         bool   // the problem is that the replica's disk lacks space
 	Warning      string // metadata that the replica lacks, although it is usable
 	// Sent is the size of the last transfer in bytes. If it is small, the next transfer will be
 	// quick.
@@ -123,7 +124,7 @@ func (p *pass) applyReport(v *volume, replica *storage.VolumeReplica, r Report) 
 	if r.Problem != "" && r.Problem != replica.Problem {
 		p.event(v, corev1.EventTypeWarning, "CopyFailed", "cannot replicate to node "+r.Node+": "+r.Problem)
 	}
-	replica.Problem = r.Problem
+	replica.Problem, replica.Full = r.Problem, r.Full
 	if last, _ := p.lastReport(r.Volume, r.Node); r.Warning != "" && r.Warning != last.Warning {
 		p.event(v, corev1.EventTypeWarning, "ReplicaIncomplete", "the replica on node "+r.Node+" is incomplete: "+r.Warning)
 	}
