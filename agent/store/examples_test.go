@@ -23,10 +23,9 @@ var (
 	secretKeyRE    = regexp.MustCompile(`--(?:random|from-literal) ([^\s=]+)`)
 )
 
-// All examples must apply together in one namespace. Only three warnings are expected: about
-// exposed ports, about the Secret that the example's header tells the user to create, and about two
-// writers if the header mentions them. The Secret in the header must have all keys that the example
-// reads.
+// All examples must apply together in one namespace. Only two warnings are expected: about exposed
+// ports, and about the Secret that the example's header tells the user to create. That Secret must
+// have all keys that the example reads.
 func TestExamplesApply(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(examples, "*.yaml"))
 	if err != nil || len(files) < 9 {
@@ -64,8 +63,7 @@ func TestExamplesApply(t *testing.T) {
 			}
 			for _, r := range done.Results {
 				warnings := slices.DeleteFunc(r.Warnings, func(w string) bool {
-					return strings.Contains(w, "on every node to all clients") || strings.Contains(w, "is waiting for Secret") ||
-						strings.Contains(w, "two writers") && strings.Contains(header, "two Pods can write")
+					return strings.Contains(w, "on every node to all clients") || strings.Contains(w, "is waiting for Secret")
 				})
 				if r.Action != manifest.Created || len(warnings) > 0 {
 					t.Errorf("%s: got %s with warnings %q, want created with none", r.Key, r.Action, warnings)

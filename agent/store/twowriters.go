@@ -61,16 +61,11 @@ func (s *Store) newTwoWriters(old, next object.Object) ([]string, error) {
 // twoWriters returns the warnings for a Deployment. Claims in set take precedence over stored ones.
 func (s *Store) twoWriters(d *appsv1.Deployment, set []object.Object) (out []string, err error) {
 	for _, name := range overlappingClaims(d) {
-		key := state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: d.Namespace, Name: name}
-		var claim *corev1.PersistentVolumeClaim
-		if i := slices.IndexFunc(set, func(obj object.Object) bool { return object.KeyOf(obj) == key }); i >= 0 {
-			claim, _ = set[i].(*corev1.PersistentVolumeClaim)
-		} else if row, ok := s.state().Get(key); ok {
-			if claim, err = object.Decode[corev1.PersistentVolumeClaim](row); err != nil {
-				return nil, err
-			}
+		obj, err := lookUp(s.state(), state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: d.Namespace, Name: name}, set)
+		if err != nil {
+			return nil, err
 		}
-		if claim != nil {
+		if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok {
 			out = append(out, twoWritersWarning(d, claim)...)
 		}
 	}
@@ -78,33 +73,18 @@ func (s *Store) twoWriters(d *appsv1.Deployment, set []object.Object) (out []str
 }
 
 func twoWritersWarning(d *appsv1.Deployment, c *corev1.PersistentVolumeClaim) []string {
-	if !slices.Contains(c.Spec.AccessModes, corev1.ReadWriteOnce) || storage.Shared(c) {
+	// warnSharedWrites covers several replicas.
+	if !slices.Contains(c.Spec.AccessModes, corev1.ReadWriteOnce) || storage.SharedOnPurpose(c) || *d.Spec.Replicas > 1 {
 		return nil
 	}
-	remedy := `"strategy: {type: Recreate}"`
-	if *d.Spec.Replicas > 1 {
-		remedy = `"replicas: 1" and ` + remedy
-	}
 	return []string{fmt.Sprintf("deployment/%s: in a rolling update, the old and the new Pod both write to the ReadWriteOnce claim %s; "+
-		"if the application does not support two writers, set %s", d.Name, c.Name, remedy)}
+		`if the application does not support two writers, set "strategy: {type: Recreate}"`, d.Name, c.Name)}
 }
 
 // overlappingClaims returns the claims that old and new Pods write to at the same time in a rollout.
-func overlappingClaims(d *appsv1.Deployment) (names []string) {
+func overlappingClaims(d *appsv1.Deployment) []string {
 	if d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType || core.Exclusive(d.Spec.Template.Annotations) {
 		return nil
 	}
-	spec := &d.Spec.Template.Spec
-	written := map[string]bool{}
-	for _, c := range slices.Concat(spec.InitContainers, spec.Containers) {
-		for _, m := range c.VolumeMounts {
-			written[m.Name] = written[m.Name] || !m.ReadOnly
-		}
-	}
-	for _, v := range spec.Volumes {
-		if c := v.PersistentVolumeClaim; c != nil && !c.ReadOnly && written[v.Name] && !slices.Contains(names, c.ClaimName) {
-			names = append(names, c.ClaimName)
-		}
-	}
-	return names
+	return sharedClaims(d)
 }

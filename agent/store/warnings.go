@@ -53,6 +53,9 @@ var warners = []warner{
 	{kinds(admissionpolicy.KindPolicy, admissionpolicy.KindBinding), onDeclare, (*Store).warnNotEnforced},
 	{kinds(object.KindPriorityClass), always, (*Store).warnDefaultClass},
 	{kinds(object.KindDeployment, object.KindPersistentVolumeClaim), always, (*Store).warnTwoWriters},
+	{func(k *object.Kind) bool {
+		return k.Scale != nil || k.Name == object.KindHorizontalPodAutoscaler || k.Name == object.KindPersistentVolumeClaim
+	}, always, (*Store).warnSharedWrites},
 	{kinds(object.KindPersistentVolumeClaim), always, (*Store).warnChanged},
 	{withPods, onSpec, (*Store).warnChanged},
 }

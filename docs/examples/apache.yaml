@@ -2,12 +2,12 @@
 #
 #   skein apply -f apache.yaml
 #   skein cp ./site/. deploy/apache:/usr/local/apache2/htdocs
-#
-# apply warns that two Pods can write to the claim. That is safe here: Apache only reads the site.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: apache
+  annotations:
+    volume.skein.dev/shared: "true"   # the replicas only read the site
 spec:
   accessModes: [ReadWriteOnce]
   resources:

@@ -53,6 +53,9 @@ func strategyFor(volumes []spec.MountedVolume) *spec.Strategy {
 	return nil
 }
 
+// sharedAnnotation declares that several replicas are meant to write to a claim.
+const sharedAnnotation = "volume.skein.dev/shared"
+
 // claims returns manifests for the claims that do not exist yet.
 func claims(volumes []spec.MountedVolume, namespace string, existing map[string]bool) ([][]byte, error) {
 	var out [][]byte
@@ -73,6 +76,9 @@ func claims(volumes []spec.MountedVolume, namespace string, existing map[string]
 		claim.Spec.AccessModes = []string{"ReadWriteOncePod"}
 		if shared[v.Claim] {
 			claim.Spec.AccessModes = []string{"ReadWriteOnce"}
+		}
+		if slices.ContainsFunc(volumes, func(other spec.MountedVolume) bool { return other.Claim == v.Claim && other.Shared && !other.ReadOnly }) {
+			claim.Metadata.Annotations = map[string]string{sharedAnnotation: "true"}
 		}
 		if slices.ContainsFunc(volumes, func(other spec.MountedVolume) bool { return other.Claim == v.Claim && other.Mirrored }) {
 			claim.Spec.Class = "mirrored"

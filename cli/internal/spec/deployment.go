@@ -6,6 +6,8 @@ type (
 		Name      string            `json:"name,omitempty"`
 		Namespace string            `json:"namespace,omitempty"`
 		Labels    map[string]string `json:"labels,omitempty"`
+
+		Annotations map[string]string `json:"annotations,omitempty"`
 	}
 	Deployment struct {
 		APIVersion string         `json:"apiVersion"`
