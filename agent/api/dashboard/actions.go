@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -76,12 +77,19 @@ func (s *server) nodeActions(ctx context.Context, obj object.Object) (out []acti
 	return out
 }
 
-// progress is one line of the response to an action. The last line has Done or Failure set.
+// progress is one line of the response to an action. The last line has Done, Confirm or Failure set.
 type progress struct {
 	Line    string   `json:"line,omitempty"`
 	Done    string   `json:"done,omitempty"`
 	Failure *failure `json:"failure,omitempty"`
+	// Confirm holds the warnings about a change that was not made. The user may request it again.
+	Confirm string `json:"confirm,omitempty"`
 }
+
+// unconfirmedError holds the warnings about a change that the user has not confirmed.
+type unconfirmedError []string
+
+func (e unconfirmedError) Error() string { return "Warning: " + strings.Join(e, "\nWarning: ") }
 
 // serveAction performs an action and streams its progress as lines of JSON.
 func (s *server) serveAction(w http.ResponseWriter, r *http.Request) {
@@ -91,6 +99,10 @@ func (s *server) serveAction(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush()
 	}
 	done, err := s.perform(r.Context(), r.Form, func(line string) { send(progress{Line: line}) })
+	if warnings := (unconfirmedError{}); errors.As(err, &warnings) {
+		send(progress{Confirm: warnings.Error()})
+		return
+	}
 	if err != nil {
 		done = ""
 	}
@@ -115,16 +127,31 @@ func (s *server) perform(ctx context.Context, form url.Values, report func(line 
 		patch := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{%q:%q}}}}}`, object.AnnotationRestarted, s.now().UTC().Format(time.RFC3339Nano))
 		return "Restarting " + name + ".", s.patch(ctx, refOf(key), patch)
 	case do == "scale":
-		replicas, err := strconv.ParseUint(form.Get("replicas"), 10, 31)
-		if err != nil {
-			return "", backend.BadRequest("the number of replicas must be a whole number, 0 or greater")
-		}
-		return fmt.Sprintf("Scaling %s to %d.", name, replicas), s.patch(ctx, refOf(key), fmt.Sprintf(`{"spec":{"replicas":%d}}`, replicas))
+		return s.scale(ctx, refOf(key), form)
 	case do == "undo":
 		resp, err := s.rollouts.ChangeRollout(ctx, &skeinv1.ChangeRolloutRequest{Object: refOf(key), Change: skeinv1.RolloutChange_ROLLOUT_CHANGE_UNDO})
 		return name + ": " + resp.GetMessage() + ".", err
 	}
 	return "", backend.BadRequest("a %s has no action %q", key.Kind, do)
+}
+
+// scale sets a workload's replicas. If that causes warnings, the form must confirm the number.
+func (s *server) scale(ctx context.Context, ref *skeinv1.ObjectRef, form url.Values) (string, error) {
+	replicas, err := strconv.ParseUint(form.Get("replicas"), 10, 31)
+	if err != nil {
+		return "", backend.BadRequest("the number of replicas must be a whole number, 0 or greater")
+	}
+	patch := fmt.Sprintf(`{"spec":{"replicas":%d}}`, replicas)
+	if form.Get("confirmed") != form.Get("replicas") {
+		resp, err := s.cluster.Patch(ctx, &skeinv1.PatchRequest{Object: ref, DryRun: &skeinv1.PatchRequest{Object: ref, MergePatch: []byte(patch)}})
+		if err != nil {
+			return "", err
+		}
+		if warnings := resp.GetWarnings(); len(warnings) > 0 {
+			return "", unconfirmedError(warnings)
+		}
+	}
+	return fmt.Sprintf("Scaling %s to %d.", ref.GetName(), replicas), s.patch(ctx, ref, patch)
 }
 
 func (s *server) patch(ctx context.Context, ref *skeinv1.ObjectRef, mergePatch string) error {

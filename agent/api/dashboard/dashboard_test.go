@@ -141,6 +141,27 @@ func TestViewerCannotChangeAnything(t *testing.T) {
 	}
 }
 
+func TestScaleAsksAboutSharedVolume(t *testing.T) {
+	f := populated(t)
+	u := f.user("admin", "")
+	f.MustApply(`
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: files}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
+---
+{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: single}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {
+  volumes: [{name: v, persistentVolumeClaim: {claimName: files}}], containers: [{name: c, image: i, volumeMounts: [{name: v, mountPath: /v}]}]}}}}
+`)
+	for _, step := range []struct {
+		confirmed, want string
+		replicas        int32
+	}{{"", "2 replicas write to the claim files", 1}, {"3", `"confirm"`, 1}, {"2", `"done"`, 2}} {
+		_, body := u.post("action", url.Values{"do": {"scale"}, "kind": {"sts"}, "name": {"single"}, "replicas": {"2"}, "confirmed": {step.confirmed}})
+		wantText(t, body, step.want)
+		if got := *f.statefulSet("default", "single").Spec.Replicas; got != step.replicas {
+			t.Errorf("confirmed = %q: got %d replicas, want %d", step.confirmed, got, step.replicas)
+		}
+	}
+}
+
 func TestActions(t *testing.T) {
 	f := populated(t)
 	u := f.user("admin", "")

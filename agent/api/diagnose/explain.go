@@ -48,6 +48,8 @@ func (dg *Diagnoser) ExplainObject(ctx context.Context, ref *skeinv1.ObjectRef) 
 	if explanation := f.Explain(obj); explanation != nil {
 		dg.explainLostData(explanation, obj)
 		dg.explainMirror(explanation, obj)
+		dg.explainFailovers(explanation, obj)
+		dg.explainSharedWrites(explanation, obj)
 		f.explainDeletedClaims(explanation, obj)
 		f.explainThrottling(explanation, obj)
 		f.explainClosedPorts(explanation, obj)

@@ -14,6 +14,7 @@ import (
 // instead.
 func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 	var all []*storage.ReplicaStatus
+	assignments := map[string]*storage.VolumeAssignment{} // by node
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolumeClaim, "", "") {
 		claim, err := object.Decode[corev1.PersistentVolumeClaim](row)
 		if err != nil {
@@ -31,6 +32,16 @@ func (dg *Diagnoser) replicaProblems(others int) (string, error) {
 			return "", err
 		}
 		if copyState := storage.ReplicaStatusOf(claim, volume, recorded); copyState != nil && !recorded.Missing() {
+			// The assignment has the interval of the volume's consistency group.
+			node := storage.VolumeNode(volume)
+			if assignments[node] == nil {
+				if assignments[node], err = object.VolumeAssignmentOf(dg.Cfg.Consensus.Store(), node); err != nil {
+					return "", err
+				}
+			}
+			if assigned, ok := assignments[node].Volumes[volume.Spec.CSI.VolumeHandle]; ok {
+				copyState.Interval = assigned.Interval
+			}
 			all = append(all, copyState)
 		}
 	}

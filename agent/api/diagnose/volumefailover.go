@@ -3,6 +3,7 @@ package diagnose
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -10,7 +11,9 @@ import (
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/core"
+	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/object/storage"
+	"github.com/skein-dev/skein/consensus/state"
 )
 
 // automaticFailover reports whether a volume fails over automatically, and how long after the loss
@@ -43,42 +46,155 @@ func (dg *Diagnoser) automaticFailover(v *corev1.PersistentVolume) (after time.D
 	return after, true
 }
 
-// failoverNotes returns a note for each available volume that would not fail over as a user would
-// expect from its replica or its annotations.
-func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
-	var noted []string // volumes whose group has a note
+// ineffectiveFailover explains why a directory does not fail over automatically although its claim
+// requests that, or returns "". The text follows the name of the claim.
+func (dg *Diagnoser) ineffectiveFailover(v *corev1.PersistentVolume) string {
+	own := storage.OwnershipOf(v)
+	if _, requested := dg.copyAfter(v); !requested || own.New || own.Mirrored {
+		return ""
+	}
+	if _, automatic := dg.automaticFailover(v); automatic {
+		return ""
+	}
+	node, exists := dg.Node(storage.VolumeNode(v))
+	switch {
+	case own.Leased:
+		return "does not fail over automatically: set " + storage.AnnotationOnNodeLoss + " on the other claims that its Pods use"
+	case !exists || core.NodeStatus(node) != "Ready":
+		return "does not fail over automatically, because its Pods had no lease when the node went down and may still be running on " +
+			storage.VolumeNode(v) + "; " + storage.AnnotationOnNodeLoss + " takes effect when that node is back"
+	case dg.Cfg.Format != nil && dg.Cfg.Format() < core.FormatLateLease:
+		return "does not fail over automatically until its Pods are restarted, because they started before " + storage.AnnotationOnNodeLoss + " was set"
+	}
+	return "does not fail over automatically yet: node " + node.Name + " has not confirmed that the Pods run under a lease; if this lasts, restart the Pods"
+}
+
+// directories returns the managed volumes that are not mirrored and whose claims exist.
+func (dg *Diagnoser) directories() (out []*corev1.PersistentVolume, err error) {
 	for _, row := range dg.Cfg.Consensus.Store().List(object.KindPersistentVolume, "", "") {
 		v, err := object.Decode[corev1.PersistentVolume](row)
 		if err != nil {
 			return nil, err
 		}
-		_, released := storage.KeptUntil(v)
-		if released || !storage.IsManaged(v) || v.Spec.ClaimRef == nil || slices.Contains(noted, v.Name) || dg.lostData(v) != "" {
+		if _, released := storage.KeptUntil(v); !released && storage.IsManaged(v) && v.Spec.ClaimRef != nil && !storage.OwnershipOf(v).Mirrored {
+			out = append(out, v)
+		}
+	}
+	return out, nil
+}
+
+// failoverNotes returns a note for each directory that would not fail over as a user would expect
+// from its replica or its annotations.
+func (dg *Diagnoser) failoverNotes() (notes []string, err error) {
+	volumes, err := dg.directories()
+	var noted []string // volumes whose group has a note
+	for _, v := range volumes {
+		if slices.Contains(noted, v.Name) {
 			continue
 		}
-		if storage.OwnershipOf(v).Mirrored {
-			continue // see addMirrors
-		}
-		claim, recorded := backend.ClaimOf(v), dg.VolumeState(v)
-		_, requested := dg.copyAfter(v)
-		_, automatic := dg.automaticFailover(v)
-		var note string
-		switch {
-		case recorded.FailoverProblem != "":
+		claim, recorded, note := backend.ClaimOf(v), dg.VolumeState(v), dg.ineffectiveFailover(v)
+		if recorded.FailoverProblem != "" && dg.lostData(v) == "" { // otherwise lostData reports it
 			note = "cannot fail over: " + recorded.FailoverProblem
-		case !requested || automatic || storage.OwnershipOf(v).New:
-			continue
-		case storage.OwnershipOf(v).Leased:
-			note = "does not fail over automatically: set " + storage.AnnotationOnNodeLoss + " on the other claims that its Pods use"
-		default:
-			note = "does not fail over automatically until its Pods are restarted, because they started before " + storage.AnnotationOnNodeLoss + " was set"
 		}
-		notes = append(notes, fmt.Sprintf("persistentvolumeclaim %s/%s %s", claim.Namespace, claim.Name, note))
-		noted = append(noted, recorded.Group...)
+		if note != "" {
+			notes = append(notes, fmt.Sprintf("persistentvolumeclaim %s/%s %s", claim.Namespace, claim.Name, note))
+			noted = append(noted, recorded.Group...)
+		}
 	}
 	const limit = 5
 	if more := len(notes) - limit; more > 1 {
 		notes = append(notes[:limit], fmt.Sprintf("%d more claims have failover problems; for details, run \"skein explain pvc NAME\"", more))
 	}
-	return notes, nil
+	return notes, err
+}
+
+// addDirectoryFailovers adds a note and a notice for each recent failover of directories.
+func (dg *Diagnoser) addDirectoryFailovers(o *Overview) error {
+	volumes, err := dg.directories()
+	var past directoryFailovers
+	for _, v := range volumes {
+		if f := dg.VolumeState(v).Failover; f != nil && dg.Cfg.Now().Sub(f.At) <= failoverNoteAge {
+			past.add(backend.ClaimOf(v), f)
+		}
+	}
+	for _, f := range past {
+		text := f.String()
+		if o.Notes = append(o.Notes, text); dg.Cfg.Now().Sub(f.At) < noticeAge {
+			p := objectProblem(f.claims[0], fmt.Sprintf("failover:%d", f.At.UnixMilli()), text)
+			p.Since = f.At
+			o.Notices = append(o.Notices, p)
+		}
+	}
+	return err
+}
+
+// A directoryFailover is the failover of claims in one namespace that lost the same writes.
+type directoryFailover struct {
+	*storage.VolumeFailover
+	claims []state.Key
+}
+
+type directoryFailovers []*directoryFailover
+
+func (all *directoryFailovers) add(claim state.Key, f *storage.VolumeFailover) {
+	for _, other := range *all {
+		if other.claims[0].Namespace == claim.Namespace && other.From == f.From && other.To == f.To && other.At.Equal(f.At) && other.LostAfter.Equal(f.LostAfter) {
+			other.claims = append(other.claims, claim)
+			return
+		}
+	}
+	*all = append(*all, &directoryFailover{f, []state.Key{claim}})
+}
+
+// String describes the failover. The loss precedes the details, because a notification may be
+// truncated.
+func (f *directoryFailover) String() string {
+	const maxListed = 3
+	var names []string
+	for _, claim := range f.claims[:min(len(f.claims), maxListed)] {
+		names = append(names, claim.Namespace+"/"+claim.Name)
+	}
+	listed := strings.Join(names, ", ")
+	if more := len(f.claims) - maxListed; more > 0 {
+		listed += fmt.Sprintf(" and %d more", more)
+	}
+	loss := "an unknown number of writes were lost"
+	if !f.LostAfter.IsZero() {
+		loss = "any writes after " + formatTime(f.LostAfter) + " were lost"
+	}
+	return fmt.Sprintf("persistentvolumeclaim %s failed over from %s to %s, and %s; this happened at %s because %s", listed, f.From, f.To, loss, formatTime(f.At), f.Cause)
+}
+
+// explainFailovers describes the last failover of the directories that an object is or uses, and
+// any automatic failover that is requested but not in effect.
+func (dg *Diagnoser) explainFailovers(explanation *printer.Explanation, obj object.Object) {
+	var claims []string
+	switch o := obj.(type) {
+	case *corev1.PersistentVolumeClaim:
+		claims = []string{o.Name}
+	case *corev1.Pod:
+		claims = core.Claims(o)
+	default:
+		pods, _ := dg.PodsOwnedBy(obj.GetNamespace(), string(obj.GetUID())) // the rest of the explanation reports the error
+		for _, pod := range pods {
+			claims = append(claims, core.Claims(pod)...)
+		}
+	}
+	slices.Sort(claims)
+	var past directoryFailovers
+	for _, claim := range slices.Compact(claims) {
+		v := dg.VolumeOf(obj.GetNamespace(), claim)
+		if v == nil || !storage.IsManaged(v) || v.Spec.ClaimRef == nil {
+			continue
+		}
+		if why := dg.ineffectiveFailover(v); why != "" {
+			explanation.Add("failover", explanation.Now, "Automatic failover is not in effect", "persistentvolumeclaim/"+claim+" "+why)
+		}
+		if f := dg.VolumeState(v).Failover; f != nil && explanation.Now.Sub(f.At) <= failoverNoteAge {
+			past.add(backend.ClaimOf(v), f)
+		}
+	}
+	for _, f := range past {
+		explanation.Add("failover", f.At, "The volume failed over to a replica", f.String())
+	}
 }

@@ -258,7 +258,14 @@ function confirmAction(button) {
   $("#confirm-effect").textContent = effect;
   $("#confirm-replicas").hidden = input.disabled = replicas === undefined;
   input.value = replicas ?? "";
-  input.oninput = () => { $("code", dialog).textContent = command + input.value; };
+  let confirmed = ""; // the number of replicas whose warnings the user has seen
+  input.oninput = () => {
+    $("code", dialog).textContent = command + input.value;
+    if (!confirmed) return;
+    confirmed = "";
+    submit.textContent = button.textContent;
+    failure.hidden = true;
+  };
   input.oninput();
   Object.assign(submit, { textContent: button.textContent, className: disruptive === undefined ? "primary" : "primary bad", ariaDisabled: null });
   progress.hidden = failure.hidden = true;
@@ -272,8 +279,13 @@ function confirmAction(button) {
     submit.ariaDisabled = "true";
     failure.hidden = true;
     try {
-      for await (const step of jsonLines(await post(action, { replicas: input.value }, request.signal))) {
+      for await (const step of jsonLines(await post(action, { replicas: input.value, confirmed }, request.signal))) {
         if (step.failure) throw new Error(failureText(step.failure));
+        if (step.confirm) {
+          confirmed = input.value;
+          submit.textContent = `${button.textContent} anyway`;
+          throw new Error(step.confirm);
+        }
         if (step.done) {
           dialog.close();
           toast(step.done);
