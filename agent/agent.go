@@ -228,6 +228,7 @@ func (a *Agent) assemble() error {
 		Name: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Replica: a.replica, Driver: a.driver, Images: nodeImages{a.images, a.load},
 		Holdings: nodeImages{a.images, a.load}, ImageGC: a.cfg.ImageGC, Reporter: reporter{a}, Lessor: a.cluster, Volumes: a.volumes, Mirrors: a.openMirrors(), VolumeSizes: a.volumes, Machine: hostInfo, Logger: a.log,
 		Pressure: a.pressures, PressureChanged: a.disk.Changed, DiskHangs: a.disk.Hung, Now: a.cfg.Host.Now,
+		MakeRoom: func(urgency disk.Urgency) error { return disk.MakeRoom(a.cfg.DataDir, urgency) },
 		Records:  filepath.Join(a.cfg.DataDir, "records"),
 		LogFiles: logfiles.New(logfiles.Config{Root: logfiles.Root, Records: logfiles.Records(a.cfg.DataDir), Logs: a.driver.Logs, Logger: a.log}),
 		Resolv:   a.cfg.Host.Resolv, Network: podNetwork{a.dataplane, a.cluster}, NetworkStatus: a.selfTest.nodeStatus(), RouterStatus: a.routing, LogArchive: a.history,

@@ -28,6 +28,7 @@ import (
 	"github.com/skein-dev/skein/consensus"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/preflight"
 )
 
@@ -182,6 +183,9 @@ func (a *Agent) openConsensus() error {
 func (a *Agent) openGossip() error {
 	var incarnation uint64
 	err := a.disk.Do(func() (err error) {
+		if err := disk.MakeRoom(a.cfg.DataDir, disk.Urgent); err != nil {
+			a.log.Warn("cannot make room on the full disk", "err", err)
+		}
 		incarnation, err = bootstrap.NextIncarnation(a.cfg.DataDir, a.cfg.Host.Now())
 		return err
 	})

@@ -27,6 +27,7 @@ import (
 	"github.com/skein-dev/skein/internal/keylock"
 	"github.com/skein-dev/skein/internal/notify"
 	"github.com/skein-dev/skein/runtime/container"
+	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/image"
 )
 
@@ -112,12 +113,13 @@ type Config struct {
 	// Pressure returns the host's current resource shortages and problems, as messages by condition
 	// type.
 	Pressure        func() map[string]string
-	DiskHangs       func() bool            // whether a slow disk does not respond at all; may be nil
-	PressureChanged func() <-chan struct{} // closed when Pressure changes; if nil, Pressure is polled
-	Now             func() time.Time       // wall clock for reported times; defaults to time.Now
-	LogFiles        LogFiles               // if nil, no log files are written
-	LogArchive      LogArchive             // if nil, logs are deleted with their containers
-	Records         string                 // directory for Pod records; if empty, they are kept in memory
+	DiskHangs       func() bool              // whether a slow disk does not respond at all; may be nil
+	PressureChanged func() <-chan struct{}   // closed when Pressure changes; if nil, Pressure is polled
+	MakeRoom        func(disk.Urgency) error // see disk.MakeRoom; may be nil
+	Now             func() time.Time         // wall clock for reported times; defaults to time.Now
+	LogFiles        LogFiles                 // if nil, no log files are written
+	LogArchive      LogArchive               // if nil, logs are deleted with their containers
+	Records         string                   // directory for Pod records; if empty, they are kept in memory
 	Logger          *slog.Logger
 }
 
@@ -138,7 +140,8 @@ type Node struct {
 	started           time.Time     // when Run was called
 	meter             *usage.Meter
 
-	volumeMeter *usage.VolumeMeter
+	volumeMeter  *usage.VolumeMeter
+	volumeImages volumeImages
 
 	records       *records
 	interruptions *interruptions // wraps the configured driver
@@ -188,7 +191,7 @@ func New(cfg Config) *Node {
 	}
 	n.meter, n.volumeMeter = usage.NewMeter(cfg.Driver.Usage), usage.NewVolumeMeter(cfg.VolumeSizes, n.log)
 	n.imageGC = imagegc.New(imagegc.Config{
-		Policy: cfg.ImageGC, ImageStore: cfg.Holdings, Collect: cfg.Images.Collect, InUse: n.imagesInUse,
+		Policy: cfg.ImageGC, ImageStore: cfg.Holdings, Collect: cfg.Images.Collect, InUse: n.imagesToKeep,
 		Synced: cfg.Replica.SyncedC, Now: cfg.Now, Logger: n.log,
 		Event: func(kind, reason, message string) { n.reports.NodeEvent(cfg.Name, kind, reason, message) },
 	})

@@ -51,6 +51,7 @@ type podWorker struct {
 
 	released     bool              // the Pod receives no new connections
 	hasSandbox   bool              // the sandbox existed at the last sync
+	sandboxTried bool              // this worker has tried to create the sandbox
 	sandbox      container.Sandbox // as last prepared
 	preparedAt   time.Time         // when sandbox was prepared
 	sandboxStale atomic.Bool       // the sandbox may have changed; see [Node.Wake]
@@ -192,6 +193,7 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 	}
 	delete(w.waitingReasons, "")
 	w.terminal = false
+	w.node.volumeImages.record(pod)
 	statuses := w.relist(ctx, w.node.statuses(w.uid)) // the cached list may predate this worker's last start
 	if w.hasSandbox = w.hasSandbox || slices.ContainsFunc(statuses, func(s container.Status) bool { return s.State == container.Running }); w.hasSandbox {
 		if err := w.ensureSandbox(ctx, pod, addr); err != nil {
@@ -232,6 +234,8 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 	}
 	if len(actions) > 0 && !w.hasSandbox {
 		defer time.AfterFunc(startSlotTimeout, func() { w.node.startQueue.Release(w.uid) }).Stop()
+		w.makeRoom(pod, w.sandboxTried)
+		w.sandboxTried = true
 		if err := w.ensureSandbox(ctx, pod, addr); err != nil {
 			w.needsSlot = false // release the start slot to other Pods
 			return time.Time{}, false, err

@@ -208,6 +208,7 @@ func (w *podWorker) start(ctx context.Context, pod *corev1.Pod, c *corev1.Contai
 	// The driver does not list a container that never ran, so the Pod's cleanup would not find the
 	// root file system and mounts of a failed start. They are removed here.
 	id := container.ID{Pod: string(w.uid), Name: c.Name, Attempt: s.attempt}
+	w.makeRoom(pod, s.attempt > 0 || w.failed[c.Name].tries > 0)
 	reason, err := w.startOnce(ctx, pod, c, s, digest)
 	switch {
 	case err == nil:

@@ -26,6 +26,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/skeind/payload"
 	"github.com/skein-dev/skein/internal/atomicfile"
+	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/overlay"
 	"github.com/skein-dev/skein/runtime/runc"
 	"github.com/skein-dev/skein/runtime/runc/server"
@@ -136,6 +137,9 @@ func run(c *cli.Context) error {
 	}
 	if err := os.MkdirAll(cfg.ShimDir, 0o700); err != nil {
 		return err
+	}
+	if err := disk.MakeRoom(cfg.DataDir, disk.Urgent); err != nil {
+		cfg.Logger.Warn("cannot make room on the full disk", "err", err)
 	}
 	file, err := runc.Seal("skeeper", program)
 	if err != nil {

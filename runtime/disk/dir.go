@@ -28,24 +28,37 @@ type dirMedium struct {
 	size, want atomic.Uint64
 }
 
-// ForDir returns the Medium that holds dir, which must exist. An in-memory file system gets no
-// reserve, because it would consume RAM.
+// ForDir returns the Medium that holds dir, which must exist.
 func ForDir(dir string) (Medium, error) {
 	f := &dirMedium{dir: dir}
 	var stat unix.Statfs_t
 	if err := unix.Statfs(dir, &stat); err != nil {
 		return nil, fmt.Errorf("stat file system of %s: %w", dir, err)
 	}
-	if kind := int64(stat.Type); kind != unix.TMPFS_MAGIC && kind != unix.RAMFS_MAGIC { //nolint:unconvert // int32 on some platforms
-		f.want.Store(min(DefaultReserve, stat.Blocks*uint64(stat.Bsize)/reserveShare)) //nolint:gosec // block sizes are positive
-	}
-	if info, err := os.Stat(f.path(reserveFile)); err == nil {
-		f.size.Store(min(uint64(info.Size()), f.want.Load())) //nolint:gosec // file sizes are not negative
-	}
+	f.want.Store(reserveSize(&stat))
+	f.measureReserve()
 	if err := os.Remove(f.path(probeFile)); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.EROFS) {
 		return nil, fmt.Errorf("remove old probe file: %w", err)
 	}
 	return f, nil
+}
+
+// reserveSize returns the desired size of the reserve. An in-memory file system gets no reserve,
+// because it would consume RAM.
+func reserveSize(stat *unix.Statfs_t) uint64 {
+	if kind := int64(stat.Type); kind == unix.TMPFS_MAGIC || kind == unix.RAMFS_MAGIC { //nolint:unconvert // int32 on some platforms
+		return 0
+	}
+	return min(DefaultReserve, stat.Blocks*uint64(stat.Bsize)/reserveShare) //nolint:gosec // block sizes are positive
+}
+
+// measureReserve reads the size of the reserve, which MakeRoom may have changed.
+func (f *dirMedium) measureReserve() {
+	var size uint64
+	if info, err := os.Stat(f.path(reserveFile)); err == nil {
+		size = min(uint64(info.Size()), f.want.Load()) //nolint:gosec // file sizes are not negative
+	}
+	f.size.Store(size)
 }
 
 func (f *dirMedium) path(name string) string { return filepath.Join(f.dir, name) }
@@ -61,6 +74,7 @@ func (f *dirMedium) Space() (free uint64, readOnly bool, err error) {
 
 // Probe exercises a complete write: it creates, writes, syncs and removes a file.
 func (f *dirMedium) Probe() (err error) {
+	f.measureReserve()
 	file, err := os.OpenFile(f.path(probeFile), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
 		return fmt.Errorf("probe disk: %w", err)
@@ -73,7 +87,10 @@ func (f *dirMedium) Probe() (err error) {
 }
 
 // Touch overwrites a dedicated file in place, so that no block is allocated or freed.
-func (f *dirMedium) Touch() error { return touch(f.path(touchFile)) }
+func (f *dirMedium) Touch() error {
+	f.measureReserve()
+	return touch(f.path(touchFile))
+}
 
 func touch(path string) error {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
@@ -87,7 +104,12 @@ func touch(path string) error {
 	return nil
 }
 
-func (f *dirMedium) Reserve() (size, want uint64) { return f.size.Load(), f.want.Load() }
+// Reserve omits the part of the reserve that only MakeRoom releases.
+func (f *dirMedium) Reserve() (size, want uint64) {
+	want = f.want.Load()
+	kept := want / rescueShare
+	return max(f.size.Load(), kept) - kept, want - kept
+}
 
 // CreateReserve allocates blocks without writing to them. If the file system does not support
 // fallocate, the reserve is disabled.
@@ -102,26 +124,14 @@ func (f *dirMedium) CreateReserve() error {
 		f.want.Store(0)
 	}
 	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
-		f.size.Store(0)
-		return errors.Join(fmt.Errorf("create disk reserve: %w", err), os.Remove(file.Name()))
+		return errors.Join(fmt.Errorf("create disk reserve: %w", err), f.FreeReserve())
 	}
 	f.size.Store(want)
 	return nil
 }
 
-// FreeReserve deletes the reserve and waits until the space is usable. A journaling file system
-// releases the space only at the next journal commit.
+// FreeReserve releases the reserve, except for the part that it keeps for MakeRoom.
 func (f *dirMedium) FreeReserve() error {
-	if err := os.Remove(f.path(reserveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("free disk reserve: %w", err)
-	}
-	f.size.Store(0)
-	dir, err := os.Open(f.dir)
-	if err != nil {
-		return fmt.Errorf("free disk reserve: %w", err)
-	}
-	if err := errors.Join(dir.Sync(), dir.Close()); err != nil {
-		return fmt.Errorf("free disk reserve: %w", err)
-	}
-	return nil
+	defer f.measureReserve()
+	return shrinkReserve(f.dir, func(int64) int64 { return int64(f.want.Load() / rescueShare) }) //nolint:gosec // at most DefaultReserve
 }
