@@ -53,6 +53,11 @@ func (b *Bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
 	return b.client.Get(ctx, b.prefix+name)
 }
 
+// OpenRange implements Store.
+func (b *Bucket) OpenRange(ctx context.Context, name string, offset, length int64) (io.ReadCloser, error) {
+	return b.client.GetRange(ctx, b.prefix+name, offset, length)
+}
+
 // List implements Store.
 func (b *Bucket) List(ctx context.Context) ([]Entry, error) {
 	objects, err := b.client.List(ctx, b.prefix)

@@ -21,39 +21,58 @@ import (
 // A Source passes the messages of ClusterBackupService.ExportCluster to send, in order.
 type Source func(ctx context.Context, send func(*skeinv1.ExportClusterResponse) error) error
 
-// Options configure Create.
+// Options configure Create and Begin.
 type Options struct {
 	Key       Key
 	Time      time.Time
 	Namespace string // the namespace that the Source exports; empty for the whole cluster
 	Schedule  string // see Record
-	// Stored is called after each part. It may be nil.
+	Cluster   string // see Record; an export sets it
+	// Labels describe the backup. They are not encrypted.
+	Labels map[string]string
+	// Stored is called after each part, with the number of bytes that it added. It may be nil.
 	Stored func(p Part, size int64)
+
+	packSize int64 // replaces defaultPackSize in tests
 }
 
 // cleanupTimeout bounds the removal of a failed backup's files.
 const cleanupTimeout = 15 * time.Second
 
-// Create writes a backup, reads it back, and then marks it as complete. If it fails, it tries to
-// remove the files that it wrote.
+var (
+	errOrder     = errors.New("the export's messages are out of order")
+	errTruncated = errors.New("the export ended before all data was sent")
+)
+
+// Create writes a self-contained backup, reads it back, and then marks it as complete. If it fails,
+// it tries to remove the files that it wrote.
 func Create(ctx context.Context, store Store, source Source, opt Options) (*Record, *Contents, error) {
-	recipient, err := age.ParseX25519Recipient(opt.Key.Recipient)
+	w, err := newWriter(store, opt)
 	if err != nil {
-		return nil, nil, fmt.Errorf("parse the backup key: %w", err)
-	}
-	id := newID(opt)
-	w := &writer{
-		store: store, opt: opt, recipient: recipient,
-		record:   Record{Format: format, ID: id, Time: opt.Time.UTC(), Namespace: opt.Namespace, Schedule: opt.Schedule},
-		contents: Contents{ID: id, Namespace: opt.Namespace},
+		return nil, nil, err
 	}
 	if err := w.run(ctx, source); err != nil {
-		w.abort(ctx, err)
+		w.abort(ctx)
 		return nil, nil, err
 	}
 	return &w.record, &w.contents, nil
 }
 
+func newWriter(store Store, opt Options) (*writer, error) {
+	recipient, err := age.ParseX25519Recipient(opt.Key.Recipient)
+	if err != nil {
+		return nil, fmt.Errorf("parse the backup key: %w", err)
+	}
+	id := newID(opt)
+	return &writer{
+		store: store, opt: opt, recipient: recipient, contents: Contents{ID: id, Namespace: opt.Namespace},
+		record: Record{
+			Format: format, ID: id, Time: opt.Time.UTC(), Cluster: opt.Cluster, Namespace: opt.Namespace, Schedule: opt.Schedule, Labels: opt.Labels,
+		},
+	}, nil
+}
+
+// A writer writes the directory of a backup.
 type writer struct {
 	store     Store
 	opt       Options
@@ -71,17 +90,30 @@ func (w *writer) run(ctx context.Context, source Source) error {
 	if err := source(ctx, func(m *skeinv1.ExportClusterResponse) error { return w.receive(ctx, m) }); err != nil {
 		return err
 	}
-	if !w.done || w.upload != nil || len(w.contents.Of(Objects)) != 1 {
-		return errors.New("the export ended before all data was sent")
+	if !w.exported() {
+		return errTruncated
 	}
-	if err := w.putContents(ctx); err != nil {
+	return w.finish(ctx)
+}
+
+// exported reports whether a whole export was received.
+func (w *writer) exported() bool {
+	return w.done && w.upload == nil && len(w.contents.Of(Objects)) == 1
+}
+
+// finish writes the contents, reads the directory back, and writes the record.
+func (w *writer) finish(ctx context.Context) error {
+	data, err := json.MarshalIndent(w.contents, "", "  ")
+	if err != nil {
 		return err
 	}
-	if err := Check(ctx, w.store, &w.record); err != nil {
+	if err := w.addEncrypted(ctx, contentsFile, data); err != nil {
+		return err
+	}
+	if err := checkFiles(ctx, w.store, &w.record); err != nil {
 		return fmt.Errorf("read back the backup: %w", err)
 	}
-	data, err := json.MarshalIndent(w.record, "", "  ")
-	if err != nil {
+	if data, err = json.MarshalIndent(w.record, "", "  "); err != nil {
 		return err
 	}
 	f, err := w.put(ctx, recordFile, bytes.NewReader(append(data, '\n')), int64(len(data)))
@@ -92,15 +124,10 @@ func (w *writer) run(ctx context.Context, source Source) error {
 }
 
 func (w *writer) receive(ctx context.Context, m *skeinv1.ExportClusterResponse) error {
-	errOrder := errors.New("the export's messages are out of order")
 	switch m := m.GetMessage().(type) {
 	case *skeinv1.ExportClusterResponse_Start:
 		w.record.Cluster, w.contents.Version = m.Start.GetClusterId(), m.Start.GetVersion()
-		// Write the key first, so that an unwritable store fails the backup before any Pod is
-		// frozen.
-		f, err := w.put(ctx, keyFile, bytes.NewReader(w.opt.Key.Encrypted), int64(len(w.opt.Key.Encrypted)))
-		w.record.Files = append(w.record.Files, f)
-		return err
+		return w.putKey(ctx)
 	case *skeinv1.ExportClusterResponse_Part:
 		if w.upload != nil || len(w.record.Files) == 0 {
 			return errOrder
@@ -124,15 +151,21 @@ func (w *writer) receive(ctx context.Context, m *skeinv1.ExportClusterResponse) 
 	return nil
 }
 
+var partKinds = map[skeinv1.ExportPartKind]PartKind{
+	skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS: Objects,
+	skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE:   Image,
+	skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES: Volumes,
+}
+
 func (w *writer) beginPart(ctx context.Context, p *skeinv1.ExportPart) (err error) {
-	w.part = Part{Image: p.GetImage()}
-	switch p.GetKind() {
-	case skeinv1.ExportPartKind_EXPORT_PART_KIND_OBJECTS:
-		w.part.Kind, w.part.File = Objects, "objects.json.age"
-	case skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE:
-		w.part.Kind, w.part.File = Image, fmt.Sprintf("image-%d.tar.age", len(w.contents.Of(Image))+1)
-	case skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES:
-		w.part.Kind, w.part.File = Volumes, fmt.Sprintf("volumes-%d.tar.zst.age", len(w.contents.Of(Volumes))+1)
+	w.part = Part{Kind: partKinds[p.GetKind()], Image: p.GetImage()}
+	switch w.part.Kind {
+	case Objects:
+		w.part.File = "objects.json.age"
+	case Image:
+		w.part.File = fmt.Sprintf("image-%d.tar.age", len(w.contents.Of(Image))+1)
+	case Volumes:
+		w.part.File = fmt.Sprintf("volumes-%d.tar.zst.age", len(w.contents.Of(Volumes))+1)
 	default:
 		return errors.New("the cluster exported an unknown kind of data; upgrade skein")
 	}
@@ -157,16 +190,26 @@ func (w *writer) endPart(end *skeinv1.ExportPartEnd) error {
 	return nil
 }
 
-func (w *writer) putContents(ctx context.Context) error {
-	data, err := json.MarshalIndent(w.contents, "", "  ")
-	if err != nil {
-		return err
+// putKey writes the key, unless it has been written. It is the first file, so that an unwritable
+// store fails the backup before any Pod is frozen.
+func (w *writer) putKey(ctx context.Context) error {
+	if _, ok := w.record.file(keyFile); ok {
+		return nil
 	}
+	return w.add(ctx, keyFile, bytes.NewReader(w.opt.Key.Encrypted), int64(len(w.opt.Key.Encrypted)))
+}
+
+func (w *writer) addEncrypted(ctx context.Context, name string, data []byte) error {
 	encrypted, err := age.EncryptReader(bytes.NewReader(data), w.recipient)
 	if err != nil {
 		return err
 	}
-	f, err := w.put(ctx, contentsFile, encrypted, int64(len(data)))
+	return w.add(ctx, name, encrypted, int64(len(data)))
+}
+
+// add stores a file and lists it in the record.
+func (w *writer) add(ctx context.Context, name string, r io.Reader, sizeHint int64) error {
+	f, err := w.put(ctx, name, r, sizeHint)
 	w.record.Files = append(w.record.Files, f)
 	return err
 }
@@ -183,14 +226,17 @@ func (w *writer) put(ctx context.Context, name string, r io.Reader, sizeHint int
 }
 
 // abort removes the files of a failed backup, starting with the record.
-func (w *writer) abort(ctx context.Context, cause error) {
+func (w *writer) abort(ctx context.Context) {
 	if w.upload != nil {
-		w.upload.cancel(cause)
+		w.upload.end(errors.New("backup aborted")) // the store could mistake a wrapped EOF for the end of the data
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	for _, name := range slices.Backward(w.started) {
-		_ = w.store.Remove(ctx, name) // leftovers are reported as incomplete
+		// Leftovers are reported as incomplete, but a record that remains must keep its files.
+		if err := w.store.Remove(ctx, name); err != nil && name == w.record.ID+"/"+recordFile {
+			return
+		}
 	}
 }
 
@@ -226,15 +272,12 @@ func (u *upload) write(b []byte) error {
 }
 
 func (u *upload) finish() (File, error) {
-	u.cancel(nil)
+	u.end(nil)
 	return u.file, u.err
 }
 
-// cancel ends the data with an error, or with EOF if cause is nil, and waits for the store.
-func (u *upload) cancel(cause error) {
-	if cause != nil {
-		cause = errors.New("backup aborted") // the store could mistake a wrapped EOF for the end of the data
-	}
+// end ends the data with an error, or with EOF if cause is nil, and waits for the store.
+func (u *upload) end(cause error) {
 	u.pipe.CloseWithError(cause)
 	<-u.finished
 }

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
+	"io/fs"
 	"maps"
 	"slices"
 	"strings"
@@ -22,38 +22,127 @@ type Listed struct {
 	// Err is nil if the backup is complete and all of its files exist with the right size.
 	Err error
 
+	// Marked means that the only problem is a pack that failed an earlier Check. The parts that do
+	// not need the pack can be read, and the pack may have been repaired.
+	Marked bool
+
 	files    map[string]int64 // sizes by file name
 	modified time.Time        // modification time of the newest file
+	removed  bool
 }
 
-// List returns the backups in a store, newest first, including incomplete and damaged ones.
-func List(ctx context.Context, store Store) ([]*Listed, error) {
+// Running reports whether an incremental backup appears to be in progress.
+func (b *Listed) Running(now time.Time) bool {
+	_, complete := b.files[recordFile]
+	_, leased := b.files[runningFile]
+	return leased && !complete && now.Sub(b.modified) < leaseDuration
+}
+
+// A listing has the files of a store.
+type listing struct {
+	backups map[string]*Listed
+	sets    map[string]map[string]Entry // by set and file name
+}
+
+// scan lists a store. It reads no file.
+func scan(ctx context.Context, store Store) (*listing, error) {
 	entries, err := store.List(ctx)
 	if err != nil {
 		return nil, err
 	}
-	byID := map[string]*Listed{}
+	l := &listing{backups: map[string]*Listed{}, sets: map[string]map[string]Entry{}}
 	for _, e := range entries {
-		id, name, ok := strings.Cut(e.Name, "/")
-		if !ok || !IsID(id) || name == "" || strings.Contains(name, "/") {
-			continue
-		}
-		b := byID[id]
-		if b == nil {
-			b = &Listed{ID: id, files: map[string]int64{}}
-			byID[id] = b
-		}
-		b.files[name] = e.Size
-		if e.Modified.After(b.modified) {
-			b.modified = e.Modified
+		rest, inSet := strings.CutPrefix(e.Name, packsDir+"/")
+		dir, name, _ := strings.Cut(rest, "/")
+		switch {
+		case name == "" || strings.Contains(name, "/"):
+		case inSet && setPattern.MatchString(dir):
+			if l.sets[dir] == nil {
+				l.sets[dir] = map[string]Entry{}
+			}
+			l.sets[dir][name] = e
+		case !inSet && IsID(dir):
+			if l.backups[dir] == nil {
+				l.backups[dir] = &Listed{ID: dir, files: map[string]int64{}}
+			}
+			b := l.backups[dir]
+			if b.files[name] = e.Size; e.Modified.After(b.modified) {
+				b.modified = e.Modified
+			}
 		}
 	}
-	for _, b := range byID {
-		if err := b.load(ctx, store); err != nil {
-			return nil, err
+	return l, nil
+}
+
+// scanRecords lists a store and reads the records.
+func scanRecords(ctx context.Context, store Store) (*listing, error) {
+	l, err := scan(ctx, store)
+	if err != nil {
+		return nil, err
+	}
+	return l, forEach(ctx, l.sorted(), func(ctx context.Context, b *Listed) error { return b.load(ctx, store) })
+}
+
+func (l *listing) sorted() []*Listed { return slices.SortedFunc(maps.Values(l.backups), newestFirst) }
+
+// List returns the backups in a store, newest first, including incomplete and damaged ones.
+func List(ctx context.Context, store Store) ([]*Listed, error) {
+	l, err := scanRecords(ctx, store)
+	if err != nil {
+		return nil, err
+	}
+	all := l.sorted()
+	if err := forEach(ctx, all, func(ctx context.Context, b *Listed) error { return l.checkPacks(ctx, store, b) }); err != nil {
+		return nil, err
+	}
+	return all, nil
+}
+
+// checkPacks sets b.Err if a pack is missing, has the wrong size or is marked as damaged.
+func (l *listing) checkPacks(ctx context.Context, store Store, b *Listed) error {
+	if b.Err != nil {
+		return nil //nolint:nilerr // b.Err is a result
+	}
+	packs, err := readPackList(ctx, store, b.Record)
+	if isUnreadable(err) {
+		b.Err = err
+		return nil
+	}
+	var problems []string
+	marked := true
+	for _, p := range packs {
+		if problem := l.packProblem(b.Record.Packs.Set, p); problem != "" {
+			problems = append(problems, problem)
+			marked = marked && l.sets[b.Record.Packs.Set][p.name+packSuffix].Size == p.size
 		}
 	}
-	return slices.SortedFunc(maps.Values(byID), newestFirst), nil
+	if len(problems) > 0 {
+		b.Err, b.Marked = damagedPacks(b.ID, problems), marked
+	}
+	return err
+}
+
+// packProblem describes what is wrong with a pack, or returns "".
+func (l *listing) packProblem(set string, p packUse) string {
+	path := packPath(set, p.name+packSuffix)
+	e, ok := l.sets[set][p.name+packSuffix]
+	switch _, marked := l.sets[set][p.name+damagedSuffix]; {
+	case !ok:
+		return path + " is missing"
+	case e.Size != p.size:
+		return fmt.Sprintf("%s has %d bytes instead of %d", path, e.Size, p.size)
+	case marked:
+		return path + " did not match its checksum when it was last verified"
+	}
+	return ""
+}
+
+func damagedPacks(id string, problems []string) error {
+	const named = 3
+	if len(problems) > named {
+		problems = append(problems[:named:named], fmt.Sprintf("%d more packs are missing or damaged", len(problems)-named))
+	}
+	return damaged(id, "%s", strings.Join(problems, "; "))
 }
 
 func newestFirst(a, b *Listed) int {
@@ -70,16 +159,14 @@ func newestFirst(a, b *Listed) int {
 // load sets b.Record and b.Err. It returns an error only if the store fails; problems with the
 // backup itself go in b.Err.
 func (b *Listed) load(ctx context.Context, store Store) error {
-	if _, ok := b.files[recordFile]; !ok {
+	data, err := []byte(nil), fs.ErrNotExist
+	if _, ok := b.files[recordFile]; ok {
+		data, err = readMetadata(ctx, store, b.ID+"/"+recordFile)
+	}
+	if errors.Is(err, fs.ErrNotExist) { // possibly removed since the listing
 		b.Err = fmt.Errorf("backup %s is incomplete: %w", b.ID, ErrIncomplete)
 		return nil
 	}
-	r, err := store.Open(ctx, b.ID+"/"+recordFile)
-	if err != nil {
-		return err
-	}
-	defer r.Close()
-	data, err := io.ReadAll(io.LimitReader(r, maxMetadata))
 	if err != nil {
 		return err
 	}
@@ -96,64 +183,6 @@ func (b *Listed) checkSizes() error {
 			return damaged(b.ID, "%s is missing", f.Name)
 		case size != f.Size:
 			return damaged(b.ID, "%s has %d bytes instead of %d", f.Name, size, f.Size)
-		}
-	}
-	return nil
-}
-
-// abandonedAfter is how long an incomplete backup must be unchanged before it is removed.
-const abandonedAfter = 7 * 24 * time.Hour
-
-// Prune removes old backups and returns their IDs. latest is the ID of the newest backup. Prune
-// removes backups of the same cluster and schedule that are older than that backup by more than
-// keep. It also removes incomplete backups that were abandoned. It removes nothing unless the
-// newest backup is intact.
-//
-// Ages come from the store's clock, so a node with a wrong clock cannot expire backups early.
-func Prune(ctx context.Context, store Store, latest string, keep time.Duration) (removed []string, err error) {
-	all, err := List(ctx, store)
-	if err != nil {
-		return nil, err
-	}
-	i := slices.IndexFunc(all, func(b *Listed) bool { return b.ID == latest })
-	if i < 0 {
-		return nil, fmt.Errorf("backup %s is not listed", latest)
-	}
-	newest := all[i]
-	if newest.Err != nil {
-		return nil, newest.Err
-	}
-	var errs []error
-	for _, b := range all {
-		age := newest.modified.Sub(b.modified)
-		expired := b.Record != nil && b.Record.Schedule != "" && b.Record.Schedule == newest.Record.Schedule &&
-			b.Record.Cluster == newest.Record.Cluster && age > keep
-		abandoned := errors.Is(b.Err, ErrIncomplete) && age > abandonedAfter
-		if b == newest || !expired && !abandoned {
-			continue
-		}
-		if err := b.remove(ctx, store); err != nil {
-			errs = append(errs, fmt.Errorf("remove backup %s: %w", b.ID, err))
-			continue
-		}
-		removed = append(removed, b.ID)
-	}
-	return removed, cmp.Or(errs...)
-}
-
-// remove deletes the record first, so that a partly removed backup counts as incomplete.
-func (b *Listed) remove(ctx context.Context, store Store) error {
-	if b.Record != nil {
-		if err := store.Remove(ctx, b.ID+"/"+recordFile); err != nil {
-			return err
-		}
-	}
-	for name := range b.files {
-		if name == recordFile {
-			continue
-		}
-		if err := store.Remove(ctx, b.ID+"/"+name); err != nil {
-			return err
 		}
 	}
 	return nil

@@ -9,10 +9,12 @@ import (
 	"io"
 
 	"filippo.io/age"
+
+	"github.com/skein-dev/skein/internal/blocks"
 )
 
-// Check reads every file of a backup and compares it with its checksum. It needs no key.
-func Check(ctx context.Context, store Store, r *Record) error {
+// checkFiles compares the files in a backup's directory with their checksums.
+func checkFiles(ctx context.Context, store Store, r *Record) error {
 	for _, f := range r.Files {
 		if err := copyFile(ctx, io.Discard, store, r.ID, f); err != nil {
 			return err
@@ -75,8 +77,10 @@ type Backup struct {
 	Record   *Record
 	Contents Contents
 
-	store Store
-	key   []age.Identity
+	store  Store
+	key    []age.Identity
+	packs  []packUse
+	window int64 // replaces defaultWindow in tests
 }
 
 // Open decrypts the key and the contents of a backup. It returns ErrWrongKey if none of the
@@ -97,10 +101,24 @@ func Open(ctx context.Context, store Store, r *Record, identities []age.Identity
 		return nil, err
 	}
 	c := &b.Contents
-	if json.Unmarshal(data, c) != nil || c.ID != r.ID || c.Namespace != r.Namespace || len(c.Of(Objects)) != 1 {
+	if json.Unmarshal(data, c) != nil || !c.matches(r) {
 		return nil, damaged(r.ID, "%s does not match %s", contentsFile, recordFile)
 	}
+	if b.packs, err = readPackList(ctx, store, r); err != nil {
+		return nil, err
+	}
 	return b, nil
+}
+
+func (c *Contents) matches(r *Record) bool {
+	objects, keySize := 1, 0
+	if r.DataOnly {
+		objects = 0
+	}
+	if r.Packs != nil {
+		keySize = len(blocks.Key{})
+	}
+	return c.ID == r.ID && c.Namespace == r.Namespace && len(c.Of(Objects)) == objects && len(c.BlockKey) == keySize
 }
 
 // ReadAll decrypts a part into memory.
@@ -113,8 +131,21 @@ func (b *Backup) ReadAll(ctx context.Context, p Part) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// Read decrypts a part. The reader returns EOF only after all checksums have matched.
+// Read decrypts a part. The reader returns EOF only after all checksums have matched. The data
+// has the same form whether or not the backup is incremental.
 func (b *Backup) Read(ctx context.Context, p Part) (io.ReadCloser, error) {
+	r, err := b.read(ctx, p)
+	if err != nil || p.Blocks == "" || p.Kind != Volumes {
+		return r, err
+	}
+	return newCompressor(r)
+}
+
+// read is like Read, but does not compress the volumes of an incremental backup.
+func (b *Backup) read(ctx context.Context, p Part) (io.ReadCloser, error) {
+	if p.Blocks != "" {
+		return b.ReadTar(ctx, p)
+	}
 	f, ok := b.Record.file(p.File)
 	if !ok {
 		return nil, damaged(b.Record.ID, "%s does not list %s", recordFile, p.File)

@@ -13,12 +13,21 @@
 //
 // The backup key is an age identity, and all other files ending in .age are encrypted for it. A
 // passphrase therefore costs one scrypt run, however many files there are.
+//
+// An incremental backup stores its images and volumes as blocks, in packs that it shares with other
+// backups (see pack.go). Its directory has these files instead of the archives:
+//
+//	packs.txt               the packs that the backup needs
+//	image-N.list.zst.age    the ranges of packs that make up the tar file
+//	volumes-N.list.zst.age
+//	running                 exists while the backup is being written
 package clusterbackup
 
 import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -30,11 +39,14 @@ const (
 	recordFile   = "backup.json"
 	keyFile      = "key.txt.age"
 	contentsFile = "contents.json.age"
+	packsFile    = "packs.txt"
+	runningFile  = "running"
 
 	idTime = "2006-01-02T150405Z" // the layout of the time in an ID
 
-	// format is the version of the layout. Readers refuse a newer one.
-	format = 1
+	// format is the version of the layout. Readers refuse a newer one than formatIncremental.
+	format            = 1
+	formatIncremental = 2
 
 	// maxMetadata bounds the record, the key and the contents, which are read into memory.
 	maxMetadata = 32 << 20
@@ -73,6 +85,18 @@ type Record struct {
 	Namespace string    `json:"namespace,omitempty"` // empty: the whole cluster
 	Schedule  string    `json:"schedule,omitempty"`  // name of the schedule; empty: created by a user
 	Files     []File    `json:"files"`
+	Packs     *Packs    `json:"packs,omitempty"` // nil unless the backup is incremental
+	// DataOnly means that the backup has no objects, so it is not a cluster backup.
+	DataOnly bool              `json:"dataOnly,omitempty"`
+	Labels   map[string]string `json:"labels,omitempty"` // see Options
+}
+
+// Packs summarizes the packs that an incremental backup needs.
+type Packs struct {
+	Set   string `json:"set"`
+	Count int    `json:"count"`
+	Size  int64  `json:"size"`  // in bytes
+	Added int64  `json:"added"` // the bytes that the backup wrote to the set
 }
 
 // A File is an encrypted file of a backup, as stored.
@@ -82,8 +106,23 @@ type File struct {
 	SHA256 string `json:"sha256"`
 }
 
-// Size returns the size of all files in bytes.
-func (r *Record) Size() (total int64) {
+// Size returns the size in bytes of all files that the backup needs, including shared ones.
+func (r *Record) Size() int64 {
+	if r.Packs == nil {
+		return r.ownSize()
+	}
+	return r.ownSize() + r.Packs.Size
+}
+
+// Added returns the number of bytes that the backup added to the store.
+func (r *Record) Added() int64 {
+	if r.Packs == nil {
+		return r.ownSize()
+	}
+	return r.ownSize() + r.Packs.Added
+}
+
+func (r *Record) ownSize() (total int64) {
 	for _, f := range r.Files {
 		total += f.Size
 	}
@@ -98,13 +137,22 @@ func (r *Record) file(name string) (File, bool) {
 	return r.Files[i], true
 }
 
+var errNewerFormat = errors.New("upgrade skein")
+
 func parseRecord(id string, data []byte) (*Record, error) {
 	var r Record
 	if err := json.Unmarshal(data, &r); err != nil {
 		return nil, damaged(id, "%s is not valid JSON", recordFile)
 	}
-	if r.Format > format {
-		return nil, fmt.Errorf("backup %s has format %d, but this build supports only formats up to %d; upgrade skein", id, r.Format, format)
+	if r.Format > formatIncremental {
+		return nil, fmt.Errorf("backup %s has format %d, but this build supports only formats up to %d; %w", id, r.Format, formatIncremental, errNewerFormat)
+	}
+	required := []string{keyFile, contentsFile}
+	if r.Format == formatIncremental {
+		required = append(required, packsFile)
+	}
+	if (r.Packs != nil) != (r.Format == formatIncremental) || r.Packs != nil && !setPattern.MatchString(r.Packs.Set) {
+		return nil, damaged(id, "%s names no valid set of packs", recordFile)
 	}
 	if r.ID != id {
 		return nil, damaged(id, "%s belongs to backup %.40q", recordFile, r.ID)
@@ -114,7 +162,7 @@ func parseRecord(id string, data []byte) (*Record, error) {
 			return nil, damaged(id, "%s has an invalid entry for %.40q", recordFile, f.Name)
 		}
 	}
-	for _, name := range []string{keyFile, contentsFile} {
+	for _, name := range required {
 		if f, ok := r.file(name); !ok || f.Size > maxMetadata {
 			return nil, damaged(id, "%s has no valid entry for %s", recordFile, name)
 		}
@@ -130,6 +178,7 @@ type Contents struct {
 	Version   string   `json:"version"` // version of the agent that exported the data
 	Parts     []Part   `json:"parts"`
 	Warnings  []string `json:"warnings,omitempty"` // descriptions of data missing from the backup
+	BlockKey  []byte   `json:"blockKey,omitempty"` // the blocks.Key of an incremental backup
 }
 
 // A PartKind is the type of a part's data.
@@ -150,6 +199,10 @@ type Part struct {
 	Claims    []string `json:"claims,omitempty"`
 	Image     string   `json:"image,omitempty"`
 	SHA256    string   `json:"sha256"` // checksum of the decrypted file
+
+	// These fields are set if the file is a list of ranges of packs.
+	Blocks string `json:"blocks,omitempty"` // SHA-256 of the encoded blocks.Refs
+	Size   int64  `json:"size,omitempty"`   // of the tar file
 }
 
 // String describes the part's data.

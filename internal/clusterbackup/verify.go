@@ -7,27 +7,90 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/klauspost/compress/zstd"
 )
 
+// Check reads every file that a backup needs and compares it with its checksum. It needs no key.
+//
+// It marks damaged packs in the store, so that List reports them and later backups do not use them.
+// It removes the mark of a pack that has been repaired.
+func Check(ctx context.Context, store Store, r *Record) error {
+	if err := checkFiles(ctx, store, r); err != nil || r.Packs == nil {
+		return err
+	}
+	packs, err := readPackList(ctx, store, r)
+	if err != nil {
+		return err
+	}
+	l, err := scan(ctx, store)
+	if err != nil {
+		return err
+	}
+	var (
+		mu       sync.Mutex
+		problems []string
+	)
+	err = forEach(ctx, packs, func(ctx context.Context, p packUse) error {
+		problem, err := l.checkPack(ctx, store, r.Packs.Set, p)
+		if problem != "" {
+			mu.Lock()
+			defer mu.Unlock()
+			problems = append(problems, problem)
+		}
+		return err
+	})
+	if slices.Sort(problems); len(problems) > 0 {
+		return damagedPacks(r.ID, problems)
+	}
+	return err
+}
+
+// checkPack reads a pack, updates its mark, and describes what is wrong with it.
+func (l *listing) checkPack(ctx context.Context, store Store, set string, p packUse) (problem string, err error) {
+	if l.sets[set][p.name+packSuffix].Size != p.size {
+		return l.packProblem(set, p), nil
+	}
+	intact, err := matchesName(ctx, store, set, p.name)
+	if err != nil {
+		return "", err
+	}
+	mark := packPath(set, p.name+damagedSuffix)
+	_, marked := l.sets[set][p.name+damagedSuffix]
+	if intact {
+		if marked {
+			err = store.Remove(ctx, mark)
+		}
+		return "", err
+	}
+	problem = packPath(set, p.name+packSuffix) + " does not match its checksum"
+	if !marked && store.Put(ctx, mark, strings.NewReader(""), 0) != nil {
+		problem += " and cannot be marked as damaged, so later backups depend on it until you delete it"
+	}
+	return problem, nil
+}
+
 // Verify decrypts a part, checks it against the checksum that the exporting node computed, and
 // parses it.
 func (b *Backup) Verify(ctx context.Context, p Part) error {
-	r, err := b.Read(ctx, p)
+	r, err := b.read(ctx, p)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
 	var invalid error
-	switch p.Kind {
-	case Objects:
+	switch {
+	case p.Kind == Objects:
 		var list struct{ Items []json.RawMessage }
 		invalid = json.NewDecoder(r).Decode(&list)
-	case Image:
+	case p.Kind == Image:
 		invalid = walkTar(r, checkBlob)
-	case Volumes:
+	case p.Kind == Volumes && p.Blocks != "":
+		invalid = walkTar(r, func(string, io.Reader) error { return nil })
+	case p.Kind == Volumes:
 		invalid = checkVolumeArchive(r)
 	default:
 		return fmt.Errorf("backup %s has a part of unknown kind %q; upgrade skein", b.Record.ID, p.Kind)

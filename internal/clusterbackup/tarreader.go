@@ -1,0 +1,218 @@
+package clusterbackup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"hash"
+	"io"
+	"maps"
+	"slices"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/skein-dev/skein/internal/blocks"
+)
+
+const (
+	// defaultWindow is the amount of a part that is assembled at once.
+	defaultWindow = 32 << 20
+	// maxOpenPacks limits the packs that stay open between windows. Each costs up to 200 KiB and its
+	// table.
+	maxOpenPacks = 256
+)
+
+// A tarReader joins the extents of a part.
+//
+// After many backups, consecutive extents are in different packs. The reader therefore fills a
+// window at a time, and reads everything that the window needs from a pack in one pass. A backup
+// stores blocks roughly in the order of the part, so each range of a pack is downloaded about once.
+type tarReader struct {
+	ctx     context.Context // io.Reader has no parameter for it
+	backup  *Backup
+	part    Part
+	decoder *zstd.Decoder
+	refs    hash.Hash
+
+	extents []extent       // not read yet
+	uses    map[uint32]int // the number of those extents in each pack
+	open    map[uint32]*packReader
+	window  []byte
+	unread  []byte
+	err     error
+}
+
+// ReadTar returns a part of an incremental backup as an uncompressed tar file. The reader returns
+// EOF only after all checksums have matched.
+func (b *Backup) ReadTar(ctx context.Context, p Part) (io.ReadCloser, error) {
+	list, err := b.ReadAll(ctx, Part{File: p.File, SHA256: p.SHA256})
+	if err != nil {
+		return nil, err
+	}
+	r := &tarReader{ctx: ctx, backup: b, part: p, refs: sha256.New(), uses: map[uint32]int{}, open: map[uint32]*packReader{}}
+	lines, err := zstd.NewReader(bytes.NewReader(list), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(8<<20))
+	if err != nil {
+		return nil, err
+	}
+	defer lines.Close()
+	if r.extents, err = parseExtents(lines, b.packs); err != nil {
+		return nil, damaged(b.Record.ID, "%s: %v", p.File, err)
+	}
+	var size int64
+	for _, e := range r.extents {
+		r.uses[e.pack]++
+		size += int64(e.length)
+	}
+	r.window = make([]byte, min(size, cmp.Or(b.window, defaultWindow)))
+	if r.decoder, err = zstd.NewReader(nil, zstd.WithDecoderMaxMemory(4*maxFrameData)); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+func (r *tarReader) Read(b []byte) (int, error) {
+	if len(r.unread) == 0 && r.err == nil {
+		r.err = r.fill()
+	}
+	if r.err != nil {
+		return 0, r.err
+	}
+	n := copy(b, r.unread)
+	r.unread = r.unread[n:]
+	return n, nil
+}
+
+func (r *tarReader) Close() error {
+	r.decoder.Close()
+	return nil
+}
+
+// fill reads the next window.
+func (r *tarReader) fill() error {
+	if len(r.extents) == 0 {
+		if hex.EncodeToString(r.refs.Sum(nil)) != r.part.Blocks {
+			return damaged(r.backup.Record.ID, "the packs of %s contain other blocks than were stored", r.part.File)
+		}
+		return io.EOF
+	}
+	if err := r.openPacks(); err != nil {
+		return err
+	}
+	pieces, size, err := r.plan()
+	if err != nil {
+		return err
+	}
+	key := blocks.Key(r.backup.Contents.BlockKey)
+	err = forEach(r.ctx, slices.Collect(maps.Keys(pieces)), func(_ context.Context, pack uint32) error {
+		slices.SortFunc(pieces[pack], func(a, b piece) int { return a.frame - b.frame })
+		return r.open[pack].fill(pieces[pack], r.decoder, &key)
+	})
+	maps.DeleteFunc(r.open, func(pack uint32, _ *packReader) bool { return r.uses[pack] == 0 })
+	maps.DeleteFunc(r.open, func(uint32, *packReader) bool { return len(r.open) > maxOpenPacks })
+	r.unread = r.window[:size]
+	return err
+}
+
+// openPacks opens the packs of the next window.
+func (r *tarReader) openPacks() error {
+	var closed []uint32
+	for i, size := 0, 0; i < len(r.extents) && size < len(r.window); i++ {
+		e := r.extents[i]
+		if size += int(e.length); r.open[e.pack] == nil {
+			r.open[e.pack], closed = new(packReader), append(closed, e.pack)
+		}
+	}
+	return forEach(r.ctx, closed, func(_ context.Context, pack uint32) error {
+		opened, err := r.backup.openPack(r.ctx, r.backup.packs[pack])
+		if err == nil {
+			*r.open[pack] = *opened
+		}
+		return err
+	})
+}
+
+// plan consumes the blocks that fit in the window, and returns the pieces to read from each pack.
+func (r *tarReader) plan() (pieces map[uint32][]piece, size int, err error) {
+	pieces = map[uint32][]piece{}
+	for len(r.extents) > 0 && size < len(r.window) {
+		e := &r.extents[0]
+		pack := r.open[e.pack]
+		p := piece{frame: pack.frameAt(int64(e.offset))}
+		if p.frame == len(pack.frames) {
+			return nil, 0, pack.explain(errExtent)
+		}
+		f := pack.frames[p.frame]
+		length := int(min(int64(e.length), f.dataEnd-int64(e.offset)))
+		if size+length > len(r.window) && size > 0 {
+			break
+		}
+		if length > len(r.window) {
+			r.window = make([]byte, length)
+		}
+		p.offset, p.to = int(int64(e.offset)-f.data), r.window[size:size+length]
+		if !r.hashRefs(f, p.offset, length) {
+			return nil, 0, pack.explain(errExtent)
+		}
+		pieces[e.pack], size = append(pieces[e.pack], p), size+length
+		if e.offset, e.length = e.offset+uint32(length), e.length-uint32(length); e.length == 0 {
+			r.uses[e.pack]--
+			r.extents = r.extents[1:]
+		}
+	}
+	return pieces, size, nil
+}
+
+var errExtent = errors.New("it does not contain the blocks that were stored")
+
+// hashRefs adds the blocks in a range of a frame to r.refs. It reports whether the range consists
+// of whole blocks.
+func (r *tarReader) hashRefs(f frame, offset, length int) bool {
+	var encoded [blocks.RefSize]byte
+	for _, ref := range f.blocks {
+		if offset > 0 {
+			offset -= ref.Size
+			continue
+		}
+		r.refs.Write(ref.AppendTo(encoded[:0]))
+		if length -= ref.Size; length <= 0 {
+			break
+		}
+	}
+	return offset == 0 && length == 0
+}
+
+// A compressor compresses the data of a reader with zstd.
+type compressor struct {
+	io.ReadCloser
+	encoder *zstd.Encoder
+	out     bytes.Buffer
+	chunk   []byte
+	err     error
+}
+
+func newCompressor(r io.ReadCloser) (_ io.ReadCloser, err error) {
+	c := &compressor{ReadCloser: r, chunk: make([]byte, 128<<10)}
+	if c.encoder, err = newEncoder(&c.out); err != nil {
+		return nil, errors.Join(err, r.Close())
+	}
+	return c, nil
+}
+
+func (c *compressor) Read(b []byte) (int, error) {
+	for c.out.Len() == 0 && c.err == nil {
+		var n int
+		n, c.err = c.ReadCloser.Read(c.chunk)
+		_, err := c.encoder.Write(c.chunk[:n])
+		if err == nil && c.err == io.EOF { // after a failure, the output must stay incomplete
+			err = c.encoder.Close()
+		}
+		c.err = cmp.Or(err, c.err)
+	}
+	if c.out.Len() == 0 {
+		return 0, c.err
+	}
+	return c.out.Read(b)
+}
