@@ -245,12 +245,15 @@ var procedures = map[string]procedure{
 	rpc.ClusterBackupServiceGetBackupSecretProcedure:      cluster("get", authz.APIGroup, authz.ResourceClusterBackups),
 	rpc.ClusterBackupServiceRestoreClusterProcedure:       cluster("create", authz.APIGroup, authz.ResourceClusterBackups),
 	rpc.ClusterBackupServicePutBackupScheduleProcedure:    cluster("update", authz.APIGroup, authz.ResourceBackupSchedules),
+	rpc.ClusterBackupServiceRecordClusterBackupProcedure:  cluster("get", authz.APIGroup, authz.ResourceClusterBackups), // the end of an export
+	rpc.ClusterBackupServiceResumeBackupScheduleProcedure: cluster("update", authz.APIGroup, authz.ResourceBackupSchedules),
 	rpc.ClusterBackupServiceListBackupSchedulesProcedure:  cluster("list", authz.APIGroup, authz.ResourceBackupSchedules),
 	rpc.ClusterBackupServiceDeleteBackupScheduleProcedure: cluster("delete", authz.APIGroup, authz.ResourceBackupSchedules),
 
 	rpc.NotificationServiceAddNotificationTargetProcedure:    cluster("create", authz.APIGroup, authz.ResourceNotifications),
 	rpc.NotificationServiceListNotificationsProcedure:        cluster("list", authz.APIGroup, authz.ResourceNotifications),
 	rpc.NotificationServiceTestNotificationTargetProcedure:   cluster("update", authz.APIGroup, authz.ResourceNotifications),
+	rpc.NotificationServiceResumeNotificationTargetProcedure: cluster("update", authz.APIGroup, authz.ResourceNotifications),
 	rpc.NotificationServiceSilenceNotificationsProcedure:     cluster("update", authz.APIGroup, authz.ResourceNotifications),
 	rpc.NotificationServiceRemoveNotificationTargetProcedure: cluster("delete", authz.APIGroup, authz.ResourceNotifications),
 }

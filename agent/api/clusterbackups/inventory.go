@@ -11,7 +11,6 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/manifest"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -61,10 +60,6 @@ func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventor
 		}
 	}
 	s.addClaims(inv, scope, all[*corev1.PersistentVolume](everything))
-	inv.warnDeletedClaims(all[*corev1.PersistentVolume](everything), namespace)
-	if namespace == "" {
-		s.warnNotificationTargets(inv)
-	}
 	s.addImages(ctx, inv, all[*corev1.Pod](scope))
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -82,7 +77,7 @@ func (s *Server) currentObjects(namespace string) (objects, error) {
 	s.Cfg.Consensus.Store().Read(func(v state.View) {
 		for _, kind := range object.Kinds() {
 			switch {
-			case !kind.Manifest && kind.Name != object.KindRevision && kind.Name != object.KindImage:
+			case !Includes(&kind):
 			case kind.Namespaced:
 				rows = append(rows, v.List(kind.Name, namespace, "")...)
 			default:
@@ -91,8 +86,10 @@ func (s *Server) currentObjects(namespace string) (objects, error) {
 		}
 		rows = append(rows, customRows(v, namespace)...)
 	})
-	var list objects
-	terminating := map[state.Key]bool{}
+	list, err := s.currentSettings()
+	if err != nil {
+		return nil, err
+	}
 	for _, row := range rows {
 		unsealed, err := s.Store.Unsealed(row)
 		if err != nil {
@@ -102,15 +99,9 @@ func (s *Server) currentObjects(namespace string) (objects, error) {
 		if err != nil {
 			return nil, err
 		}
-		if (row.Key.Kind == object.KindNamespace || row.Key.Kind == object.KindCustomResourceDefinition) && obj.GetDeletionTimestamp() != nil {
-			terminating[row.Key] = true
-			continue
-		}
 		list = append(list, obj)
 	}
-	return slices.DeleteFunc(list, func(obj object.Object) bool {
-		return terminating[state.Key{Kind: object.KindNamespace, Name: obj.GetNamespace()}] || terminating[definitionKey(object.KeyOf(obj).Kind)]
-	}), nil
+	return list.withoutTerminating(), nil
 }
 
 // isRestorable reports whether a restore uses an object. Controllers recreate the others.
@@ -129,6 +120,8 @@ func (inv *inventory) warnHostVolumes(obj object.Object) {
 	}
 	for _, v := range template.Spec.Volumes {
 		switch {
+		case v.HostPath != nil && (isMountedReadOnly(template.Spec, v.Name) || v.HostPath.Type != nil && *v.HostPath.Type == corev1.HostPathSocket):
+			// The workload keeps no data there.
 		case v.HostPath != nil:
 			inv.warn("the hostPath volume %s of %s is not in the backup", v.HostPath.Path, describe(obj))
 		case v.NFS != nil:
@@ -137,17 +130,10 @@ func (inv *inventory) warnHostVolumes(obj object.Object) {
 	}
 }
 
-// warnNotificationTargets names the targets. A restore prints the warnings of its backup again. The
-// targets are omitted because a rehearsed restore would otherwise send the original cluster's
-// heartbeats, and thereby hide its loss.
-func (s *Server) warnNotificationTargets(inv *inventory) {
-	var names []string
-	for _, row := range s.Cfg.Consensus.Store().List(cluster.KindNotificationTarget, "", "") {
-		names = append(names, row.Key.Name)
-	}
-	if slices.Sort(names); len(names) > 0 {
-		inv.warn(`notification targets are not in the backup (%s); a new cluster reports no problems until you add them with "skein notify add"`, strings.Join(names, ", "))
-	}
+func isMountedReadOnly(spec *corev1.PodSpec, volume string) bool {
+	return !isWritten(spec, volume) && slices.ContainsFunc(spec.Containers, func(c corev1.Container) bool {
+		return slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == volume })
+	})
 }
 
 func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.PersistentVolume) {
@@ -166,10 +152,7 @@ func (s *Server) addClaims(inv *inventory, scope objects, volumes []*corev1.Pers
 		volume, flag := byName[claim.Spec.VolumeName], backend.NamespaceFlag(claim.Namespace)
 		switch {
 		case claim.Spec.VolumeName == "":
-		case claim.DeletionTimestamp != nil:
-			inv.warn("%s is being deleted and is not in the backup", describe(claim))
-		case manifest.SkipRestore(claim):
-			inv.warn("%s is deleted together with its Pod and is not in the backup", describe(claim))
+		case manifest.SkipRestore(claim): // it is being deleted, or is deleted together with its Pod
 		case volume == nil && storage.Provisioned(claim.Spec.VolumeName):
 			inv.fail(fmt.Sprintf("restore its data, or delete it with \"skein delete pvc %s%s\"", claim.Name, flag), "the volume of %s is missing", describe(claim))
 		case volume == nil:
@@ -200,20 +183,6 @@ func sourceOf(v *corev1.PersistentVolume) string {
 		return "local"
 	}
 	return "external"
-}
-
-func (inv *inventory) warnDeletedClaims(volumes []*corev1.PersistentVolume, namespace string) {
-	var names []string
-	for _, v := range volumes {
-		ref := v.Spec.ClaimRef
-		if _, released := storage.KeptUntil(v); released && storage.IsManaged(v) && v.DeletionTimestamp == nil &&
-			ref != nil && (namespace == "" || ref.Namespace == namespace) {
-			names = append(names, ref.Namespace+"/"+ref.Name)
-		}
-	}
-	if slices.Sort(names); len(names) > 0 {
-		inv.warn("data kept from deleted or restored claims is not in the backup: %s", summarize(slices.Compact(names), ", "))
-	}
 }
 
 // addImages locates the pushed images. If a tag was pushed again, the earlier image is included

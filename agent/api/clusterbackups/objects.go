@@ -19,6 +19,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/cluster"
 	"github.com/skein-dev/skein/agent/object/crd"
 	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/agent/object/podspec"
@@ -39,9 +40,29 @@ func all[T object.Object](list objects) (out []T) {
 	return out
 }
 
-// write encodes the objects as a Kubernetes List, one per line.
+// isSetting reports whether an object is a backup schedule or a notification target.
+func isSetting(obj object.Object) bool {
+	name := object.KindOf(obj).Name
+	return name == cluster.KindBackupSchedule || name == cluster.KindNotificationTarget
+}
+
+// write encodes the objects as a Kubernetes List, one per line. The settings are in a field of their
+// own, because earlier releases reject items of internal kinds.
 func (list objects) write(w io.Writer) error {
-	if _, err := io.WriteString(w, `{"apiVersion":"v1","kind":"List","items":[`); err != nil {
+	if err := slices.DeleteFunc(slices.Clone(list), isSetting).writeArray(w, `{"apiVersion":"v1","kind":"List","items":`); err != nil {
+		return err
+	}
+	if settings := slices.DeleteFunc(slices.Clone(list), func(obj object.Object) bool { return !isSetting(obj) }); len(settings) > 0 {
+		if err := settings.writeArray(w, `,"settings":`); err != nil {
+			return err
+		}
+	}
+	_, err := io.WriteString(w, "}\n")
+	return err
+}
+
+func (list objects) writeArray(w io.Writer, prefix string) error {
+	if _, err := io.WriteString(w, prefix+"["); err != nil {
 		return err
 	}
 	separator := "\n"
@@ -55,14 +76,14 @@ func (list objects) write(w io.Writer) error {
 		}
 		separator = ",\n"
 	}
-	_, err := io.WriteString(w, "\n]}\n")
+	_, err := io.WriteString(w, "\n]")
 	return err
 }
 
 // readObjects decodes what write encoded. A custom object must be of a kind that the backup or the
 // cluster defines.
 func readObjects(r io.Reader, installed *crd.Set) (objects, error) {
-	var list struct{ Items []json.RawMessage }
+	var list struct{ Items, Settings []json.RawMessage }
 	if err := json.NewDecoder(r).Decode(&list); err != nil {
 		return nil, backend.BadRequest("read objects from the backup: %v", err)
 	}
@@ -70,8 +91,8 @@ func readObjects(r io.Reader, installed *crd.Set) (objects, error) {
 	for _, def := range installed.All() {
 		definitions[def.GroupKind()] = def.Name
 	}
-	out := make(objects, len(list.Items))
-	for i, item := range list.Items {
+	out := make(objects, len(list.Items)+len(list.Settings))
+	for i, item := range slices.Concat(list.Items, list.Settings) {
 		var meta metav1.TypeMeta
 		if err := json.Unmarshal(item, &meta); err != nil {
 			return nil, backend.BadRequest("read objects from the backup: %v", err)
@@ -79,7 +100,7 @@ func readObjects(r io.Reader, installed *crd.Set) (objects, error) {
 		kind := object.KindsByName[meta.Kind]
 		if name := definitions[meta.GroupVersionKind().GroupKind()]; name != "" {
 			kind = object.CustomKind(name, meta)
-		} else if kind == nil || kind.Internal || object.IsExtension(meta.APIVersion) && meta.APIVersion != kind.APIVersion {
+		} else if kind == nil || kind.Internal && !isSetting(kind.New()) || object.IsExtension(meta.APIVersion) && meta.APIVersion != kind.APIVersion {
 			return nil, refuse("upgrade the cluster to the version that created the backup", "the backup contains objects of unknown kind %.60q", meta.Kind)
 		}
 		out[i] = kind.New()
@@ -189,6 +210,8 @@ func (n *dependencies) has(obj object.Object) bool {
 		return n.defaultStorage && storage.IsDefault(obj)
 	case *schedulingv1.PriorityClass:
 		return n.defaultPriority && obj.GlobalDefault
+	case *cluster.BackupSchedule:
+		return n.keys[state.Key{Kind: object.KindNamespace, Name: obj.Spec.Namespace}]
 	case *object.AddressPool:
 		return n.addressPools
 	case *object.Image:

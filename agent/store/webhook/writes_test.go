@@ -342,7 +342,7 @@ var withoutRow = map[string]string{
 		ListNotifications TestNotificationTarget RemoveRemains`,
 	"TestWebhooksGuardStreams covers them": "Exec CopyIn CopyOut Attach PortForward",
 	"they write internal kinds, like the rows for tokens": `PullImage PushImage ImportImage RemoveImage PruneImages ExpireImages InspectImage PutBackupSchedule
-		DeleteBackupSchedule RemoveNotificationTarget RunBackup`,
+		DeleteBackupSchedule ResumeBackupSchedule RecordClusterBackup ResumeNotificationTarget RemoveNotificationTarget RunBackup`,
 	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume",
 	"the leader's controllers carry them out":       "ConvertVolume CopyVolume MoveVolume FailoverVolume",
 }
