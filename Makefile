@@ -183,9 +183,13 @@ SEAWEEDFS := $(CACHE)/seaweedfs
 $(SEAWEEDFS)/bin/weed:
 	$(CONDA) $(SEAWEEDFS) seaweedfs
 
+MINIO := $(CACHE)/minio
+$(MINIO)/bin/minio:
+	$(CONDA) $(MINIO) minio-server
+
 .PHONY: test-long
-test-long: test-deps $(SEAWEEDFS)/bin/weed ## Run the unit, kernel and long tests in random order
-	PATH=$$PATH:$(SEAWEEDFS)/bin $(TEST) -timeout 2h -shuffle=on -tags kernel,long ./...
+test-long: test-deps $(SEAWEEDFS)/bin/weed $(MINIO)/bin/minio ## Run the unit, kernel and long tests in random order
+	PATH=$$PATH:$(SEAWEEDFS)/bin:$(MINIO)/bin $(TEST) -timeout 2h -shuffle=on -tags kernel,long ./...
 
 .PHONY: test-race
 test-race: test-deps ## Run the unit and kernel tests under the race detector, in random order
