@@ -89,6 +89,7 @@ var validations = []step{
 	{kinds(object.KindPod, object.KindPersistentVolumeClaim), policy(func(s *Store, w *write) error { return s.checkLimits(w.next, w.before, w.batch.given) })},
 	{kinds(object.KindConfigMap, object.KindSecret), func(s *Store, w *write) error { return s.CheckNotRevisionCopy(w.before) }},
 	{kinds(object.KindPersistentVolumeClaim), func(s *Store, w *write) error { return s.checkGrowth(w.next, w.before) }},
+	{kinds(object.KindPersistentVolumeClaim), (*Store).checkSoleUser},
 	{kinds(object.KindPersistentVolumeClaim, object.KindStatefulSet, object.KindStorageClass), policy((*Store).checkMirrored)},
 }
 

@@ -216,8 +216,10 @@ func (s *Store) workloadsAffectedBy(set *changeSet, i int) (out []object.Object,
 
 // checkSoleUser rejects the change of a claim to ReadWriteOncePod while several Pods use it, because
 // only the scheduler enforces that mode.
-func (s *Store) checkSoleUser(next, old *corev1.PersistentVolumeClaim) error {
-	if slices.Equal(old.Spec.AccessModes, next.Spec.AccessModes) || !slices.Contains(next.Spec.AccessModes, corev1.ReadWriteOncePod) {
+func (s *Store) checkSoleUser(w *write) error {
+	next, _ := w.next.(*corev1.PersistentVolumeClaim)
+	old, _ := w.old.(*corev1.PersistentVolumeClaim)
+	if old == nil || slices.Equal(old.Spec.AccessModes, next.Spec.AccessModes) || !slices.Contains(next.Spec.AccessModes, corev1.ReadWriteOncePod) {
 		return nil
 	}
 	var users []string

@@ -215,7 +215,7 @@ func warnStorageClass(c *storagev1.StorageClass) (out []string) {
 }
 
 // checkGrowth rejects expanding a claim if its class forbids expansion, or if the new size exceeds
-// the capacity of the user-created volume or of the node's disk. It also calls checkSoleUser.
+// the capacity of the user-created volume or of the node's disk.
 func (s *Store) checkGrowth(obj object.Object, before *state.Row) error {
 	c, ok := obj.(*corev1.PersistentVolumeClaim)
 	if !ok || before == nil {
@@ -223,9 +223,6 @@ func (s *Store) checkGrowth(obj object.Object, before *state.Row) error {
 	}
 	old, err := object.Decode[corev1.PersistentVolumeClaim](before)
 	if err != nil {
-		return err
-	}
-	if err := s.checkSoleUser(c, old); err != nil {
 		return err
 	}
 	size, oldSize := c.Spec.Resources.Requests[corev1.ResourceStorage], old.Spec.Resources.Requests[corev1.ResourceStorage]

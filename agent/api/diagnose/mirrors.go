@@ -69,7 +69,7 @@ func (dg *Diagnoser) addMirrors(o *Overview) error {
 		}
 	}
 	dg.addMirrorFailovers(o, all)
-	return dg.addDirectoryFailovers(o)
+	return nil
 }
 
 func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {

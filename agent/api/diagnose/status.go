@@ -161,6 +161,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addMirrors(o); err != nil {
 		return nil, err
 	}
+	if err := dg.addDirectoryFailovers(o); err != nil {
+		return nil, err
+	}
 	problems, notes, err := dg.images.ImageStatus()
 	if err != nil {
 		return nil, err
