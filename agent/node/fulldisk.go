@@ -25,12 +25,23 @@ func (w *podWorker) makeRoom(pod *corev1.Pod, repeated bool) { //nolint:revive /
 		return
 	}
 	urgency := disk.Urgent
-	if owner := metav1.GetControllerOfNoCopy(pod); repeated || owner != nil && owner.Kind == object.KindJob {
+	if repeated || inBatchWorkload(pod) {
 		urgency = disk.Routine
 	}
 	if err := w.node.cfg.MakeRoom(urgency); err != nil {
 		w.log.Warn("cannot make room on the full disk", "err", err)
 	}
+}
+
+// inBatchWorkload reports whether a Pod belongs to a workload that runs to completion. A schedule
+// may create any number of those.
+func inBatchWorkload(pod *corev1.Pod) bool {
+	owner := metav1.GetControllerOfNoCopy(pod)
+	if owner == nil {
+		return false
+	}
+	kind, known := object.KindNamed(owner.Kind)
+	return known && kind.Ended != nil
 }
 
 // volumeImages records the images of the Pods that have used each volume since the agent started.
