@@ -106,7 +106,7 @@ func TestFailedImportChangesNothing(t *testing.T) {
 	cut.send(64)
 	cut.wantFailure(l, "nothing was imported")
 	l.lab("heal")
-	l.awaitNode(time.Minute, node, "Ready")
+	l.awaitNode(time.Minute, node, "True AgentReady")
 	l.awaitPartialVolumes(node, 0)
 
 	l.skein("run", "reader", "--image", "skein/demo:v1", "--volume", "data:/data")
