@@ -8,9 +8,11 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/output"
@@ -107,7 +109,28 @@ func importVolume(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	target.printResult(s, out)
-	return nil
+	if !target.mirrored || waiter.Disabled {
+		return nil
+	}
+	return target.awaitMirror(c.Context, s, waiter.Timeout)
+}
+
+// awaitMirror waits until the cluster has copied the imported files into a mirrored volume.
+func (t *importTarget) awaitMirror(ctx context.Context, s *cmdutil.Session, timeout time.Duration) error {
+	const interval = 500 * time.Millisecond
+	for started := s.Now(); s.Now().Sub(started) < timeout; {
+		if mirrored, _ := t.isMirrored(ctx); mirrored { // an error, as during an election, is retried
+			fmt.Fprintf(s.Text(), "persistentvolumeclaim/%s is mirrored\n", textutil.Sanitize(t.claim))
+			return nil
+		}
+		if !client.Sleep(ctx, interval) {
+			return ctx.Err()
+		}
+	}
+	return &clierr.Failure{
+		Message: fmt.Sprintf("the files were imported, but persistentvolumeclaim/%s is not mirrored after %s", t.claim, timeout),
+		Hint:    `run "skein explain pvc/` + t.claim + `" to see the progress`, Code: clierr.ExitNotConverged,
+	}
 }
 
 // pack writes the source as an archive. The archive is complete only if pack returns nil.

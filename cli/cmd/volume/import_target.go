@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect/v2"
@@ -28,6 +29,7 @@ type importTarget struct {
 	about       volumearchive.About
 	growHint    string // how to make the claim larger
 	replace     bool
+	mirrored    bool   // the claim's new volume will be mirrored
 	emptyVolume string // the claim's volume, if it was found to be empty
 	files       int    // number of files sent, excluding directories
 }
@@ -83,7 +85,8 @@ func (t *importTarget) describeClaim(c *cli.Context) error {
 		}
 		t.about.Size, _ = output.Field(claim, "spec", "resources", "requests", "storage").(string)
 		t.growHint = fmt.Sprintf(`grow it with "skein patch pvc/%s -p 'spec: {resources: {requests: {storage: SIZE}}}'"`, t.claim)
-		return nil
+		t.mirrored, err = t.isMirrored(c.Context)
+		return err
 	}
 	if connect.CodeOf(err) != connect.CodeNotFound {
 		return err
@@ -91,7 +94,7 @@ func (t *importTarget) describeClaim(c *cli.Context) error {
 	t.about.Size, t.growHint = cmp.Or(c.String("size"), spec.DefaultClaimSize), "choose a larger size with --size"
 	// The access mode is immutable. This one suits Compose files and most manifests.
 	want := map[string]any{"accessModes": []string{"ReadWriteOnce"}, "resources": map[string]any{"requests": map[string]string{"storage": t.about.Size}}}
-	if c.Bool("mirrored") {
+	if t.mirrored = c.Bool("mirrored"); t.mirrored {
 		want["storageClassName"] = "mirrored"
 	}
 	t.about.Manifest, err = json.Marshal(map[string]any{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": map[string]string{"name": t.claim}, "spec": want})
@@ -101,6 +104,14 @@ func (t *importTarget) describeClaim(c *cli.Context) error {
 	// Find an invalid name or an exceeded quota before the transfer.
 	_, err = t.cluster.Apply(c.Context, &skeinv1.ApplyRequest{Manifest: t.about.Manifest, Filename: "the new claim", Namespace: t.cluster.Namespace, DryRun: true})
 	return err
+}
+
+// isMirrored reports whether the claim has a mirrored volume, or has none yet and will get one.
+func (t *importTarget) isMirrored(ctx context.Context) (bool, error) {
+	list, err := t.cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: t.cluster.Namespace, Claims: []string{t.claim}})
+	return slices.ContainsFunc(list.GetVolumes(), func(v *skeinv1.VolumeInfo) bool {
+		return v.GetMirror() != nil && v.GetKeptUntil() == 0 && !v.GetReplaced() && !v.GetRemoving()
+	}), err
 }
 
 // volumeOf returns the volume that the claim has, or would get back if it were recreated.
