@@ -66,6 +66,11 @@ func (v *backupVolumes) Snapshot(ctx context.Context, members []replication.Memb
 	})
 }
 
+// Replicas fails. It is not needed, because the model's disks always have room for a snapshot.
+func (*backupVolumes) Replicas(context.Context, []replication.Member, func(context.Context, []backup.Snapshot) error) error {
+	return errors.ErrUnsupported
+}
+
 // Quarantined fails, because the model keeps no data on a volume's earlier owners.
 func (*backupVolumes) Quarantined(context.Context, string, string, func(context.Context, backup.Snapshot) error) error {
 	return errors.ErrUnsupported

@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/backupsource"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -42,6 +43,9 @@ func backupError(err error) error {
 	var connectErr *connect.Error
 	if err == nil || errors.As(err, &connectErr) || errors.Is(err, context.Canceled) {
 		return err
+	}
+	if errors.Is(err, backupsource.ErrNoRoom) {
+		return backend.Errorf(connect.CodeResourceExhausted, backend.ExitFailed, "", "%v", err)
 	}
 	hint := ""
 	if h := hintedError(nil); errors.As(err, &h) {

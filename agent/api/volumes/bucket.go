@@ -97,14 +97,24 @@ func (s *Server) emit(claim *corev1.PersistentVolumeClaim, events ...backup.Even
 // StoreVolume makes a node back up its volumes to their buckets. The response has one entry in
 // Others for each entry in the request's Others.
 func (s *Server) StoreVolume(ctx context.Context, node string, req *skeinv1.StoreVolumeRequest) (*skeinv1.StoreVolumeResponse, error) {
+	var sources []*skeinv1.BackupSource
 	for _, part := range append([]*skeinv1.StoreVolumeRequest{req}, req.GetOthers()...) {
+		sources = append(sources, part.GetSource())
 		if t := part.GetTarget(); t != nil {
 			t.Identity = "" // encrypting for recipients needs no secret key
 		}
 	}
-	out, err := s.storeOn(ctx, node, req)
-	if err != nil || len(out.GetOthers()) == len(req.GetOthers()) {
-		return out, err
+	var out *skeinv1.StoreVolumeResponse
+	notices, err := s.backUpWithRoom(ctx, node, sources, func(node string) (_ bool, err error) {
+		out, err = s.storeOn(ctx, node, req)
+		return false, err // a failed backup is never committed
+	})
+	if err != nil {
+		return nil, err
+	}
+	out.Notices = append(out.Notices, notices...)
+	if len(out.GetOthers()) == len(req.GetOthers()) {
+		return out, nil
 	}
 	// An older build backed up only the first volume.
 	out.Others = nil

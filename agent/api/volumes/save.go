@@ -137,13 +137,22 @@ func (s *Server) groupClaims(volume *corev1.PersistentVolume, pods []*corev1.Pod
 func (s *Server) archiveLive(ctx context.Context, volume *corev1.PersistentVolume, req *skeinv1.ArchiveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error) {
 	result := make(chan *skeinv1.SavedVolume, 1)
 	err := s.whileDiskHealthy(ctx, volume, backupTolerates, func(ctx context.Context, g *gate) error {
-		saved, err := s.archiveOn(ctx, storage.VolumeNode(volume), req, writerFunc(func(b []byte) (n int, err error) {
-			err = g.pass(func() (err error) {
-				n, err = w.Write(b)
-				return err
-			})
-			return n, err
-		}))
+		var saved *skeinv1.SavedVolume
+		sources := append([]*skeinv1.BackupSource{req.GetSource()}, req.GetOthers()...)
+		notices, err := s.backUpWithRoom(ctx, storage.VolumeNode(volume), sources, func(node string) (wrote bool, err error) {
+			saved, err = s.archiveOn(ctx, node, req, writerFunc(func(b []byte) (n int, err error) {
+				wrote = true
+				err = g.pass(func() (err error) {
+					n, err = w.Write(b)
+					return err
+				})
+				return n, err
+			}))
+			return wrote, err
+		})
+		if err == nil {
+			saved.Notices = append(saved.Notices, notices...)
+		}
 		result <- saved
 		return err
 	})

@@ -25,6 +25,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/skein-dev/skein/internal/backupsource"
 	"github.com/skein-dev/skein/internal/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
@@ -43,6 +44,8 @@ type Volumes interface {
 	// Snapshot takes snapshots of a group of volumes at a single point in time, while their Pods
 	// keep running. It calls use with the snapshots in the order of volumes.
 	Snapshot(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) error
+	// Replicas is like Snapshot for this node's replicas of another node's volumes.
+	Replicas(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) error
 	// Quarantined calls use with the named quarantined data of a volume.
 	Quarantined(ctx context.Context, id, name string, use func(context.Context, Snapshot) error) error
 	// Fill atomically creates a volume from the files that fill writes to an empty directory. room
@@ -56,6 +59,22 @@ func members(sources ...*skeinv1.BackupSource) []replication.Member {
 		out[i] = replication.Member{ID: src.GetVolume(), Generation: src.GetGeneration()}
 	}
 	return out
+}
+
+// snapshot calls use with the data that the first source selects for the whole group.
+func (b *Backups) snapshot(ctx context.Context, sources []*skeinv1.BackupSource, use func(context.Context, []Snapshot) error) error {
+	if sources[0].GetAside() == backupsource.Replica {
+		return b.cfg.Volumes.Replicas(ctx, members(sources...), use)
+	}
+	return b.cfg.Volumes.Snapshot(ctx, members(sources...), use)
+}
+
+// quarantineName returns the name of the quarantined data that src selects, or "".
+func quarantineName(src *skeinv1.BackupSource) string {
+	if src.GetAside() == backupsource.Replica {
+		return ""
+	}
+	return src.GetAside()
 }
 
 // Config configures Backups.
@@ -102,7 +121,7 @@ var ErrBusy = errors.New("a backup of the volume is already in progress")
 
 func (b *Backups) metadata(src *skeinv1.BackupSource, id string, at time.Time) archive.About {
 	about := archive.About{
-		ID: id, Volume: src.GetVolume(), Claim: src.GetClaim(), Moment: at.UTC(), Remains: src.GetAside(),
+		ID: id, Volume: src.GetVolume(), Claim: src.GetClaim(), Moment: at.UTC(), Remains: quarantineName(src),
 		Size: src.GetSize(), Class: src.GetStorageClass(), Manifest: src.GetManifest(),
 	}
 	if b.cfg.Compatible != nil && b.cfg.Compatible() {

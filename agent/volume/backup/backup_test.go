@@ -46,6 +46,10 @@ func (m *fakeVolumes) Snapshot(ctx context.Context, volumes []replication.Member
 	return use(ctx, moments)
 }
 
+func (m *fakeVolumes) Replicas(context.Context, []replication.Member, func(context.Context, []Snapshot) error) error {
+	return errors.ErrUnsupported
+}
+
 func (m *fakeVolumes) Quarantined(ctx context.Context, id, name string, use func(context.Context, Snapshot) error) error {
 	return use(ctx, Snapshot{Dir: filepath.Join(m.dir, id+"."+name), At: m.at})
 }

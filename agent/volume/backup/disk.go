@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/skein-dev/skein/agent/volume/freeze"
-	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/internal/backupsource"
 	"github.com/skein-dev/skein/runtime/volume"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
@@ -54,27 +54,16 @@ func (v *diskVolumes) Snapshot(ctx context.Context, volumes []replication.Member
 	if hooks.AfterErr != nil {
 		v.log.Warn("hook failed after a backup", "volumes", ids, "err", hooks.AfterErr)
 	}
+	if errors.Is(err, replication.ErrFull) {
+		return backupsource.ErrNoRoom
+	}
 	if errors.Is(err, replication.ErrNoVolume) {
 		return errors.New("the volume has no data yet, because no Pod has used it")
 	}
 	if err != nil {
 		return err
 	}
-	return v.read(ctx, ids, nil, use)
-}
-
-// read calls use while holding the local replicas of all the volumes open for reading.
-func (v *diskVolumes) read(ctx context.Context, ids []string, held []Snapshot, use func(context.Context, []Snapshot) error) error {
-	if len(ids) == 0 {
-		return use(ctx, held)
-	}
-	return v.local.Read(ctx, ids[0], func(ctx context.Context, dir string, c replication.Replica) error {
-		var allocated int64 // c.Bytes includes holes
-		if err := disk.Walk(dir, func(e *disk.Entry) error { allocated += e.Stat.Blocks * 512; return nil }); err != nil {
-			return err
-		}
-		return v.read(ctx, ids[1:], append(held, Snapshot{Dir: dir, At: c.At, Bytes: min(c.Bytes, allocated)}), use)
-	})
+	return readReplicas(ctx, v.local, volumes, nil, use)
 }
 
 // reserve waits until no other backup uses any of the volumes. A volume has only one local replica,

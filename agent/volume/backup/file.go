@@ -22,11 +22,11 @@ func (b *Backups) Archive(ctx context.Context, src *skeinv1.BackupSource, w io.W
 		return err
 	}
 	var err error
-	if src.GetAside() != "" {
+	if quarantineName(src) != "" {
 		sources = sources[:1]
 		err = b.cfg.Volumes.Quarantined(ctx, src.GetVolume(), src.GetAside(), func(ctx context.Context, m Snapshot) error { return write(ctx, []Snapshot{m}) })
 	} else {
-		err = b.cfg.Volumes.Snapshot(ctx, members(sources...), write)
+		err = b.snapshot(ctx, sources, write)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("save volume %s: %w", src.GetVolume(), err)

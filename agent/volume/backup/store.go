@@ -12,7 +12,6 @@ import (
 
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/runtime/volume/archive"
-	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
 const (
@@ -191,11 +190,11 @@ func (b *Backups) create(ctx context.Context, members []*member, req *skeinv1.St
 
 // uploadAll takes one snapshot of all members, and stores everything but the checksums.
 func (b *Backups) uploadAll(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequest) error {
-	var volumes []replication.Member
+	var sources []*skeinv1.BackupSource
 	for _, m := range members {
-		volumes = append(volumes, replication.Member{ID: m.src.GetVolume(), Generation: m.src.GetGeneration()})
+		sources = append(sources, m.src)
 	}
-	return b.cfg.Volumes.Snapshot(ctx, volumes, func(ctx context.Context, moments []Snapshot) error {
+	return b.snapshot(ctx, sources, func(ctx context.Context, moments []Snapshot) error {
 		at := moments[0].At
 		for idTaken(members, formatID(at)) { // the clock was set back
 			at = at.Add(time.Second)

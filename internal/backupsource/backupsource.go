@@ -1,0 +1,13 @@
+// Package backupsource defines how the node that coordinates a volume backup and the node that
+// reads the data agree on where to read it.
+package backupsource
+
+import "errors"
+
+// Replica, as the name of the data in a BackupSource, selects the callee's replica of the volume.
+// Quarantined data never has this name, so older agents refuse the request.
+const Replica = ".replica"
+
+// ErrNoRoom means that the volume's node cannot take a snapshot. Nothing has been written, so the
+// backup can be repeated from a replica.
+var ErrNoRoom = errors.New("the volume's disk is too full for a temporary copy")
