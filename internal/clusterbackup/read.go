@@ -138,7 +138,7 @@ func (b *Backup) Read(ctx context.Context, p Part) (io.ReadCloser, error) {
 	if err != nil || p.Blocks == "" || p.Kind != Volumes {
 		return r, err
 	}
-	return newCompressor(r)
+	return newCompressor(r), nil
 }
 
 // read is like Read, but does not compress the volumes of an incremental backup.

@@ -15,6 +15,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/grouparchive"
 )
 
 const (
@@ -184,35 +185,21 @@ func (r *tarReader) hashRefs(f frame, offset, length int) bool {
 	return offset == 0 && length == 0
 }
 
-// A compressor compresses the data of a reader with zstd.
+// A compressor turns a tar file into a volume archive.
 type compressor struct {
-	io.ReadCloser
-	encoder *zstd.Encoder
-	out     bytes.Buffer
-	chunk   []byte
-	err     error
+	*io.PipeReader
+	closed chan error // receives the result of closing the tar file
 }
 
-func newCompressor(r io.ReadCloser) (_ io.ReadCloser, err error) {
-	c := &compressor{ReadCloser: r, chunk: make([]byte, 128<<10)}
-	if c.encoder, err = newEncoder(&c.out); err != nil {
-		return nil, errors.Join(err, r.Close())
-	}
-	return c, nil
+func newCompressor(tar io.ReadCloser) io.ReadCloser {
+	r, w := io.Pipe()
+	c := &compressor{PipeReader: r, closed: make(chan error, 1)}
+	go func() {
+		defer close(c.closed)
+		w.CloseWithError(grouparchive.Compress(w, tar))
+		c.closed <- tar.Close()
+	}()
+	return c
 }
 
-func (c *compressor) Read(b []byte) (int, error) {
-	for c.out.Len() == 0 && c.err == nil {
-		var n int
-		n, c.err = c.ReadCloser.Read(c.chunk)
-		_, err := c.encoder.Write(c.chunk[:n])
-		if err == nil && c.err == io.EOF { // after a failure, the output must stay incomplete
-			err = c.encoder.Close()
-		}
-		c.err = cmp.Or(err, c.err)
-	}
-	if c.out.Len() == 0 {
-		return 0, c.err
-	}
-	return c.out.Read(b)
-}
+func (c *compressor) Close() error { return errors.Join(c.PipeReader.Close(), <-c.closed) }
