@@ -44,7 +44,7 @@ build: deps payload ## Build bin/skeind and bin/skein (default)
 
 .PHONY: deps
 deps: ## Install the Debian packages that the build and the tests need
-	@$(INSTALL) gcc libc6-dev libseccomp-dev pkg-config iproute2 nftables iptables e2fsprogs xfsprogs btrfs-progs jq procps zstd curl openssl git util-linux
+	@$(INSTALL) gcc libc6-dev libseccomp-dev pkg-config iproute2 nftables iptables e2fsprogs xfsprogs btrfs-progs age jq procps zstd curl openssl git util-linux
 
 PACKAGE_ARCHES ?= amd64 arm64
 CROSS_amd64 := gcc-x86-64-linux-gnu libc6-dev-amd64-cross

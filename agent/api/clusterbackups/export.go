@@ -23,11 +23,14 @@ type exportMessage = skeinv1.ExportClusterResponse
 
 // ExportCluster implements ClusterBackupService.
 func (h *handler) ExportCluster(ctx context.Context, req *skeinv1.ExportClusterRequest, stream skeinv1connect.ClusterBackupServiceExportClusterServerStream) error {
-	return h.export(ctx, req.GetNamespace(), stream.Send)
+	return h.export(ctx, req.GetNamespace(), sendPart, stream.Send)
 }
 
+// A partSender sends an image or a volume archive. See sendPart.
+type partSender func(send func(*exportMessage) error, part *skeinv1.ExportPart, write func(io.Writer, *skeinv1.ExportPartEnd) error) error
+
 // export sends the parts of a backup. send must not retain a message's chunk.
-func (s *Server) export(ctx context.Context, namespace string, send func(*exportMessage) error) error {
+func (s *Server) export(ctx context.Context, namespace string, sendData partSender, send func(*exportMessage) error) error {
 	if !s.IsVoter() {
 		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, so it stores only some of the cluster's objects", s.Cfg.Name)
 	}
@@ -50,12 +53,12 @@ func (s *Server) export(ctx context.Context, namespace string, send func(*export
 	}
 	// Export volumes before images, so that the volume data is saved as soon as possible after the
 	// objects.
-	if err := s.exportVolumes(ctx, inv, send); err != nil {
+	if err := s.exportVolumes(ctx, inv, sendData, send); err != nil {
 		return err
 	}
 	for _, img := range inv.images {
 		part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE, Image: img.spec.Reference, SizeHint: img.spec.Size}
-		if err := sendPart(send, part, func(w io.Writer, _ *skeinv1.ExportPartEnd) error { return s.writeImage(ctx, w, img) }); err != nil {
+		if err := sendData(send, part, func(w io.Writer, _ *skeinv1.ExportPartEnd) error { return s.writeImage(ctx, w, img) }); err != nil {
 			return refuse("", "back up image %s: %v", img.spec.Reference, err)
 		}
 	}
@@ -68,14 +71,14 @@ func (s *Server) export(ctx context.Context, namespace string, send func(*export
 }
 
 // exportVolumes sends one archive for each consistency group.
-func (s *Server) exportVolumes(ctx context.Context, inv *inventory, send func(*exportMessage) error) error {
+func (s *Server) exportVolumes(ctx context.Context, inv *inventory, sendData partSender, send func(*exportMessage) error) error {
 	saved := map[string]bool{}
 	for _, claim := range inv.claims {
 		if saved[claim.Namespace+"/"+claim.Name] {
 			continue
 		}
 		part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES, SizeHint: claim.Spec.Resources.Requests.Storage().Value()}
-		err := sendPart(send, part, func(w io.Writer, end *skeinv1.ExportPartEnd) error {
+		err := sendData(send, part, func(w io.Writer, end *skeinv1.ExportPartEnd) error {
 			result, err := s.saveGroup(ctx, w, claim)
 			if err != nil {
 				return err

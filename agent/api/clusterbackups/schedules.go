@@ -1,11 +1,13 @@
 package clusterbackups
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"time"
 
 	"connectrpc.com/connect/v2"
@@ -18,6 +20,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/schedule"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/blocks"
 	"github.com/skein-dev/skein/internal/clusterbackup"
 	"github.com/skein-dev/skein/internal/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -35,6 +38,7 @@ type scheduleKeys struct {
 	SessionToken string            `json:"sessionToken,omitempty"`
 	CABundle     []byte            `json:"caBundle,omitempty"`
 	Backup       clusterbackup.Key `json:"backup"`
+	Fingerprint  []byte            `json:"fingerprint,omitempty"` // see clusterbackup.Incremental
 }
 
 func sealPurpose(name string) string { return "backupschedule\x00" + name }
@@ -66,6 +70,9 @@ func (h *handler) PutBackupSchedule(ctx context.Context, req *skeinv1.PutBackupS
 		return nil, err
 	}
 	out := &skeinv1.PutBackupScheduleResponse{}
+	if next.Spec.Incremental && h.startsFreshSet(ctx, next) {
+		out.Notices = append(out.Notices, clusterbackup.FreshSetNotice)
+	}
 	_, err = h.Store.Change(ctx, h.Writer(ctx), store.Options{}, store.Change{Key: object.KeyOf(next), Edit: func(live object.Object) (object.Object, error) {
 		out.Replaced = live != nil
 		return next, nil
@@ -86,6 +93,9 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	}
 	if len(req.GetCaBundle()) > 0 && !s.supports(cluster.FormatBucketCA) {
 		return nil, refuse("upgrade every node, or unset AWS_CA_BUNDLE", "a schedule with its own certificate authority requires a newer cluster version; nothing was changed")
+	}
+	if len(req.GetKeyFingerprint()) > 0 && !s.supports(cluster.FormatIncrementalBackups) {
+		return nil, refuse("upgrade every node, or omit --incremental", "an incremental schedule requires a newer cluster version; nothing was changed")
 	}
 	if s.Cfg.Sealer == nil {
 		return nil, store.ErrNoSealer
@@ -112,7 +122,7 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	}
 	keys := &scheduleKeys{
 		AccessKey: req.GetAccessKey(), SecretKey: req.GetSecretKey(), SessionToken: req.GetSessionToken(), CABundle: req.GetCaBundle(),
-		Backup: clusterbackup.Key{Recipient: req.GetRecipient(), Encrypted: req.GetEncryptedKey()},
+		Backup: clusterbackup.Key{Recipient: req.GetRecipient(), Encrypted: req.GetEncryptedKey()}, Fingerprint: req.GetKeyFingerprint(),
 	}
 	if err := keys.Backup.Validate(); err != nil {
 		return nil, backend.BadRequest("%v", err)
@@ -120,6 +130,7 @@ func (s *Server) newSchedule(ctx context.Context, req *skeinv1.PutBackupSchedule
 	spec := cluster.BackupScheduleSpec{
 		Destination: req.GetDestination(), Namespace: req.GetNamespace(), Schedule: req.GetSchedule(),
 		Keep: metav1.Duration{Duration: time.Duration(req.GetKeepSeconds()) * time.Second}, Endpoint: req.GetEndpoint(), Region: req.GetRegion(),
+		Incremental: len(keys.Fingerprint) > 0,
 	}
 	bucket, err := s.openBucket(&spec, keys)
 	if err != nil {
@@ -154,6 +165,7 @@ func scheduleInfo(b *cluster.BackupSchedule, now time.Time) *skeinv1.BackupSched
 	info := &skeinv1.BackupScheduleInfo{
 		Name: b.Name, Destination: b.Spec.Destination, Namespace: b.Spec.Namespace, Schedule: b.Spec.Schedule,
 		KeepSeconds: int64(b.Spec.Keep.Seconds()), LastBackup: b.Status.LastBackup, Error: b.Status.Error, Overdue: b.Overdue(now), Paused: b.Spec.Paused,
+		Incremental: b.Spec.Incremental,
 	}
 	if !b.Status.LastSuccess.IsZero() {
 		info.LastSuccessUnix = b.Status.LastSuccess.Unix()
@@ -189,40 +201,83 @@ func (h *handler) DeleteBackupSchedule(ctx context.Context, req *skeinv1.DeleteB
 	return &skeinv1.DeleteBackupScheduleResponse{}, nil
 }
 
-func (s *Server) openSchedule(b *cluster.BackupSchedule) (*clusterbackup.Bucket, clusterbackup.Key, error) {
+func (s *Server) openSchedule(b *cluster.BackupSchedule) (*clusterbackup.Bucket, *scheduleKeys, error) {
 	var keys scheduleKeys
 	plain, err := s.Cfg.Sealer.Unseal(b.Spec.SealedKeys, sealPurpose(b.Name))
 	if err == nil {
 		err = json.Unmarshal(plain, &keys)
 	}
 	if err != nil {
-		return nil, keys.Backup, fmt.Errorf("decrypt the schedule's keys: %w", err)
+		return nil, nil, fmt.Errorf("decrypt the schedule's keys: %w", err)
 	}
 	bucket, err := s.openBucket(&b.Spec, &keys)
-	return bucket, keys.Backup, err
+	return bucket, &keys, err
+}
+
+func (s *Server) incremental(keys *scheduleKeys) (*clusterbackup.Incremental, error) {
+	secret, err := s.backupSecret()
+	newKey := func() (clusterbackup.Key, error) { return keys.Backup, nil }
+	return &clusterbackup.Incremental{Secret: secret, Fingerprint: keys.Fingerprint, NewKey: newKey}, err
+}
+
+// startsFreshSet reports whether a schedule cannot use the packs in its bucket. It ignores errors,
+// because the first backup reports them.
+func (s *Server) startsFreshSet(ctx context.Context, b *cluster.BackupSchedule) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	bucket, keys, err := s.openSchedule(b)
+	if err != nil {
+		return false
+	}
+	inc, err := s.incremental(keys)
+	if err != nil {
+		return false
+	}
+	fresh, _ := clusterbackup.StartsFreshSet(ctx, bucket, inc)
+	return fresh
+}
+
+func (s *Server) writeBackup(ctx context.Context, b *cluster.BackupSchedule, bucket clusterbackup.Store, keys *scheduleKeys) (*clusterbackup.Record, *clusterbackup.Contents, error) {
+	export := func(ctx context.Context, sendData partSender, send func(*exportMessage) error) error {
+		var storeErr error // kept separately: export would attribute it to the current part
+		err := s.export(ctx, b.Spec.Namespace, sendData, func(m *exportMessage) error {
+			storeErr = send(m)
+			return storeErr
+		})
+		return cmp.Or(storeErr, err)
+	}
+	opt := clusterbackup.Options{Key: keys.Backup, Time: s.Cfg.Now(), Namespace: b.Spec.Namespace, Schedule: b.Name}
+	if !b.Spec.Incremental {
+		return clusterbackup.Create(ctx, bucket, func(ctx context.Context, send func(*exportMessage) error) error { return export(ctx, sendPart, send) }, opt)
+	}
+	inc, err := s.incremental(keys)
+	if err != nil {
+		return nil, nil, err
+	}
+	w, err := clusterbackup.Begin(ctx, bucket, inc, opt)
+	if err != nil {
+		return nil, nil, err
+	}
+	if w.Fresh() {
+		s.Log.Info("starting a fresh set of backup packs", "schedule", b.Name)
+	}
+	return w.Export(func(ctx context.Context, key *blocks.Key, known iter.Seq[blocks.ID], send func(*exportMessage) error) error {
+		e := &blockExport{key: key, known: map[blocks.ID]struct{}{}}
+		for id := range known {
+			e.known[id] = struct{}{}
+		}
+		return export(ctx, e.sendPart, send)
+	})
 }
 
 // CreateBackup writes one backup for a schedule. It returns the backup's ID, and warnings about
 // data that the backup omits.
 func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (id string, warnings []string, err error) {
-	bucket, key, err := s.openSchedule(b)
+	bucket, keys, err := s.openSchedule(b)
 	if err != nil {
 		return "", nil, err
 	}
-	source := func(ctx context.Context, send func(*exportMessage) error) error {
-		var storeErr error // kept separately: export would attribute it to the current part
-		err := s.export(ctx, b.Spec.Namespace, func(m *exportMessage) error {
-			storeErr = send(m)
-			return storeErr
-		})
-		if storeErr != nil {
-			return storeErr
-		}
-		return err
-	}
-	record, contents, err := clusterbackup.Create(ctx, bucket, source, clusterbackup.Options{
-		Key: key, Time: s.Cfg.Now(), Namespace: b.Spec.Namespace, Schedule: b.Name,
-	})
+	record, contents, err := s.writeBackup(ctx, b, bucket, keys)
 	if err == nil {
 		if err := s.recordBackup(ctx, record.ID, record.Time, contents.Groups()); err != nil {
 			s.Log.Warn("cannot record a cluster backup on its volumes", "backup", record.ID, "err", err)

@@ -15,7 +15,7 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		Category: cmdutil.GroupCluster,
 		Usage:    "create, verify and restore cluster backups",
 		Subcommands: []*cli.Command{
-			backupCreateCommand(s), backupListCommand(s), backupRestoreCommand(s), backupVerifyCommand(s),
+			backupCreateCommand(s), backupListCommand(s), backupRestoreCommand(s), backupVerifyCommand(s), backupRemoveCommand(s),
 			backupSchedulesCommand(s), backupResumeCommand(s), backupUnscheduleCommand(s),
 		},
 	}

@@ -26,6 +26,9 @@ func backupCreateCommand(s *cmdutil.Session) *cli.Command {
 		Name: "create", ArgsUsage: "DIRECTORY|s3://BUCKET/PREFIX", Usage: "back up objects, Secrets, volumes and pushed images",
 		UsageText: `skein backup create backups/ --passphrase-file backup.pass
 
+# Store only what has changed since the last incremental backup
+skein backup create backups/ --passphrase-file backup.pass --incremental
+
 # Back up one namespace instead of the whole cluster
 skein backup create backups/ --passphrase-file backup.pass -n shop
 
@@ -42,6 +45,7 @@ skein backup create s3://bucket/skein --passphrase-file backup.pass \
 		Flags: []cli.Flag{
 			encryption.PassphraseFlag("to encrypt the backup with; keep a copy outside the cluster"),
 			&cli.StringSliceFlag{Name: "recipient", Usage: "encrypt the backup to the age public `KEY`; may be repeated"},
+			&cli.BoolFlag{Name: "incremental", Usage: "share unchanged data with the other incremental backups in the destination"},
 			&cli.StringFlag{Name: "schedule", Usage: "back up to the bucket on a `CRON` schedule, in UTC unless it starts with TZ=ZONE"},
 			&cli.StringFlag{Name: "keep", Value: "30d", Usage: "with --schedule, delete scheduled backups after `DURATION`, except the newest successful backup"},
 			&cli.BoolFlag{Name: "quiet", Aliases: []string{"q"}, Usage: "print only the backup's ID"},
@@ -50,24 +54,33 @@ skein backup create s3://bucket/skein --passphrase-file backup.pass \
 	}
 }
 
-// newBackupKey generates a backup key and encrypts it as the flags specify.
-func newBackupKey(c *cli.Context) (key clusterbackup.Key, err error) {
+// backupKeys holds the user's passphrase or recipients.
+type backupKeys struct {
+	passphrase string
+	recipients []string
+	encrypt    encryption.Encrypter
+}
+
+// newKey generates a backup key and encrypts it.
+func (k *backupKeys) newKey() (clusterbackup.Key, error) { return clusterbackup.NewKey(k.encrypt) }
+
+func readBackupKeys(c *cli.Context) (*backupKeys, error) {
 	const hint = "create a passphrase with \"openssl rand -base64 24 >backup.pass\", and keep a copy outside the cluster"
 	secret, err := encryption.ReadPassphrase(c)
 	if err != nil {
-		return key, err
+		return nil, err
 	}
 	if secret != "" && len(secret) < minBackupPassphrase {
-		return key, clierr.Usage(hint, "the passphrase has %d characters; use at least %d", len(secret), minBackupPassphrase)
+		return nil, clierr.Usage(hint, "the passphrase has %d characters; use at least %d", len(secret), minBackupPassphrase)
 	}
 	encrypt, err := encryption.New(secret, c.StringSlice("recipient"))
 	if err != nil {
-		return key, err
+		return nil, err
 	}
 	if encrypt == nil {
-		return key, clierr.Usage(hint, "backups contain Secrets and must be encrypted: use --passphrase-file FILE or --recipient KEY")
+		return nil, clierr.Usage(hint, "backups contain Secrets and must be encrypted: use --passphrase-file FILE or --recipient KEY")
 	}
-	return clusterbackup.NewKey(encrypt)
+	return &backupKeys{passphrase: secret, recipients: c.StringSlice("recipient"), encrypt: encrypt}, nil
 }
 
 func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
@@ -82,7 +95,7 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	case c.IsSet("keep"):
 		return clierr.Usage("", "--keep requires --schedule; manual backups are never deleted automatically")
 	}
-	key, err := newBackupKey(c)
+	keys, err := readBackupKeys(c)
 	if err != nil {
 		return err
 	}
@@ -90,13 +103,17 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	opt := clusterbackup.Options{Key: key, Time: s.Now(), Namespace: backupNamespace(s, c)}
+	opt := clusterbackup.Options{Time: s.Now(), Namespace: backupNamespace(s, c)}
 	if !c.Bool("quiet") {
 		opt.Stored = func(p clusterbackup.Part, size int64) {
-			fmt.Fprintf(s.Stderr, "saved %s (%s)\n", textutil.Sanitize(p.String()), bytesize.BinaryWithUnit(size))
+			text := bytesize.BinaryWithUnit(size)
+			if p.Blocks != "" {
+				text = fmt.Sprintf("%s, %s added", bytesize.BinaryWithUnit(p.Size), text)
+			}
+			fmt.Fprintf(s.Stderr, "saved %s (%s)\n", textutil.Sanitize(p.String()), text)
 		}
 	}
-	record, contents, err := clusterbackup.Create(c.Context, location, export(cluster, opt.Namespace), opt)
+	record, contents, err := writeBackup(s, c, cluster, location, keys, opt)
 	if damaged := (*clusterbackup.DamagedError)(nil); errors.As(err, &damaged) {
 		return clierr.Failed("check the storage and try again", "%s did not store the data correctly: %s; no backup was created", location.name, damaged.Reason)
 	}
@@ -112,8 +129,25 @@ func createClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		fmt.Fprintln(s.Stdout, record.ID)
 		return nil
 	}
-	fmt.Fprintf(s.Text(), "backup %s of %s created in %s: %s, %s\n", record.ID, backupScope(record.Namespace), location.name, backupSummary(contents), bytesize.BinaryWithUnit(record.Size()))
+	fmt.Fprintf(s.Text(), "backup %s of %s created in %s: %s, %s\n", record.ID, backupScope(record.Namespace), location.name, backupSummary(contents), backupSize(record))
 	return nil
+}
+
+func writeBackup(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, store clusterbackup.Store, keys *backupKeys, opt clusterbackup.Options) (_ *clusterbackup.Record, _ *clusterbackup.Contents, err error) {
+	if c.Bool("incremental") {
+		return createIncremental(s, c, cluster, store, keys, opt)
+	}
+	if opt.Key, err = keys.newKey(); err != nil {
+		return nil, nil, err
+	}
+	return clusterbackup.Create(c.Context, store, export(cluster, opt.Namespace), opt)
+}
+
+func backupSize(r *clusterbackup.Record) string {
+	if r.Packs == nil {
+		return bytesize.BinaryWithUnit(r.Size())
+	}
+	return fmt.Sprintf("%s (%s added)", bytesize.BinaryWithUnit(r.Size()), bytesize.BinaryWithUnit(r.Added()))
 }
 
 func export(cluster *client.Cluster, namespace string) clusterbackup.Source {
@@ -123,17 +157,21 @@ func export(cluster *client.Cluster, namespace string) clusterbackup.Source {
 			return err
 		}
 		defer func() { _ = stream.Close() }() // the outcome is already known
-		for {
-			msg, err := stream.Receive()
-			if errors.Is(err, io.EOF) {
-				return nil // Create detects a truncated export
-			}
-			if err == nil {
-				err = send(msg)
-			}
-			if err != nil {
-				return err
-			}
+		return forward(stream.Receive, send)
+	}
+}
+
+func forward(receive func() (*skeinv1.ExportClusterResponse, error), send func(*skeinv1.ExportClusterResponse) error) error {
+	for {
+		msg, err := receive()
+		if errors.Is(err, io.EOF) {
+			return nil // the writer detects a truncated export
+		}
+		if err == nil {
+			err = send(msg)
+		}
+		if err != nil {
+			return err
 		}
 	}
 }

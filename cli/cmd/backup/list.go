@@ -41,6 +41,7 @@ type listedBackup struct {
 	Schedule  string    `json:"schedule,omitempty"`
 	Cluster   string    `json:"cluster"`
 	Size      int64     `json:"size"`
+	Added     int64     `json:"added,omitempty"` // by an incremental backup
 }
 
 func listClusterBackups(s *cmdutil.Session, c *cli.Context) error {
@@ -65,6 +66,9 @@ func listClusterBackups(s *cmdutil.Session, c *cli.Context) error {
 			s.Warn([]string{b.Err.Error()})
 		case namespace == "" || r.Namespace == "" || r.Namespace == namespace:
 			items = append(items, listedBackup{ID: r.ID, Time: r.Time, Namespace: r.Namespace, Schedule: r.Schedule, Cluster: r.Cluster, Size: r.Size()})
+			if r.Packs != nil {
+				items[len(items)-1].Added = r.Added()
+			}
 			rows = append(rows, []string{r.ID, textutil.Age(s.Now().Sub(r.Time)), namespaceCell(r.Namespace), bytesize.BinaryWithUnit(r.Size()), textutil.OrNone(textutil.Sanitize(r.Schedule))})
 		}
 	}

@@ -47,7 +47,7 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 	if err != nil {
 		return err
 	}
-	key, err := newBackupKey(c)
+	keys, err := readBackupKeys(c)
 	if err != nil {
 		return err
 	}
@@ -55,14 +55,30 @@ func scheduleClusterBackup(s *cmdutil.Session, c *cli.Context, location *backupL
 	if err != nil {
 		return err
 	}
+	var fingerprint []byte
+	if c.Bool("incremental") {
+		inc, err := keys.incremental(c.Context, cluster)
+		if err != nil {
+			return err
+		}
+		fingerprint = inc.Fingerprint
+	}
+	key, err := keys.newKey()
+	if err != nil {
+		return err
+	}
 	out, err := cluster.PutBackupSchedule(c.Context, &skeinv1.PutBackupScheduleRequest{
 		Destination: location.name, Namespace: backupNamespace(s, c), Schedule: c.String("schedule"), KeepSeconds: int64(keep / time.Second),
 		Endpoint: bucket.Endpoint, Region: bucket.Region, AccessKey: bucket.AccessKey, SecretKey: bucket.SecretKey, SessionToken: bucket.SessionToken,
 		CaBundle:  bucket.CABundle,
-		Recipient: key.Recipient, EncryptedKey: key.Encrypted,
+		Recipient: key.Recipient, EncryptedKey: key.Encrypted, KeyFingerprint: fingerprint,
 	})
 	if err != nil {
 		return needsUpgrade(err)
+	}
+	s.Warn(out.GetNotices())
+	if c.Bool("incremental") && !out.GetSchedule().GetIncremental() {
+		s.Warn([]string{"the leader runs an earlier version, so this schedule writes full backups; run this command again after the upgrade"})
 	}
 	if bucket.SessionToken != "" {
 		s.Warn([]string{"AWS_SESSION_TOKEN is set; the backups will fail when these credentials expire"})
@@ -82,6 +98,7 @@ type listedSchedule struct {
 	Namespace   string    `json:"namespace,omitempty"`
 	Schedule    string    `json:"schedule"`
 	KeepSeconds int64     `json:"keepSeconds"`
+	Incremental bool      `json:"incremental,omitempty"`
 	Status      string    `json:"status"`
 	LastBackup  string    `json:"lastBackup,omitempty"`
 	LastSuccess time.Time `json:"lastSuccess,omitzero"`
@@ -121,6 +138,7 @@ func listBackupSchedules(s *cmdutil.Session, c *cli.Context) error {
 		items = append(items, listedSchedule{
 			Name: b.GetName(), Destination: b.GetDestination(), Namespace: b.GetNamespace(), Schedule: b.GetSchedule(), KeepSeconds: b.GetKeepSeconds(),
 			Status: scheduleStatus(b), LastBackup: b.GetLastBackup(), LastSuccess: unix(b.GetLastSuccessUnix()), Next: unix(b.GetNextUnix()), Error: b.GetError(),
+			Incremental: b.GetIncremental(),
 		})
 		rows = append(rows, []string{
 			textutil.Sanitize(b.GetName()), textutil.Sanitize(b.GetDestination()), namespaceCell(b.GetNamespace()), textutil.Sanitize(b.GetSchedule()),

@@ -147,6 +147,19 @@ func (location *backupLocation) list(ctx context.Context) ([]*clusterbackup.List
 	return all, location.explain(err)
 }
 
+// use returns the record of a backup that can be read. A pack that is only marked as damaged may
+// have been repaired, or may not be needed, so reading the backup decides.
+func (location *backupLocation) use(s *cmdutil.Session, b *clusterbackup.Listed) (*clusterbackup.Record, error) {
+	switch {
+	case b.Record != nil && b.Record.DataOnly:
+		return nil, clierr.Failed("", "backup %s has no objects, so it is not a cluster backup", b.ID)
+	case b.Marked:
+		s.Warn([]string{b.Err.Error()})
+		return b.Record, nil
+	}
+	return b.Record, location.explain(b.Err)
+}
+
 // checkBackupNamespace rejects an empty -n and more than one namespace. Other commands use the last
 // -n and ignore an empty one, but a backup would then cover less or more than the user expects.
 func checkBackupNamespace(s *cmdutil.Session) error {
@@ -186,7 +199,7 @@ func chooseBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation) 
 		case 0:
 			return nil, clierr.Failed(listHint, "%s has no backup %q", location.name, id)
 		case 1:
-			return all[0].Record, location.explain(all[0].Err)
+			return location.use(s, all[0])
 		}
 		return nil, clierr.Usage(listHint, "%d backups have an ID that starts with %q", len(all), id)
 	}
@@ -200,7 +213,7 @@ func chooseBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation) 
 			if namespace == "" && len(others) > 0 {
 				s.Warn([]string{"using the newest backup of the whole cluster; there are newer backups of single namespaces"})
 			}
-			return b.Record, location.explain(b.Err)
+			return location.use(s, b)
 		case others[b.Record.Namespace] == nil:
 			others[b.Record.Namespace] = b
 		}
@@ -212,7 +225,7 @@ func chooseBackup(s *cmdutil.Session, c *cli.Context, location *backupLocation) 
 		return nil, clierr.Failed(listHint, "%s has no backup of namespace %q", location.name, namespace)
 	case len(others) == 1:
 		for _, b := range others {
-			return b.Record, location.explain(b.Err)
+			return location.use(s, b)
 		}
 	}
 	return nil, clierr.Usage("choose a backup with -n NAMESPACE or --from ID", "%s has backups of %d namespaces but none of the whole cluster", location.name, len(others))

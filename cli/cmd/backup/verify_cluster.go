@@ -41,11 +41,18 @@ func verifyClusterBackup(s *cmdutil.Session, c *cli.Context) error {
 		return err
 	}
 	size := bytesize.BinaryWithUnit(record.Size())
-	if len(keys.Parsed) == 0 {
+	files := len(record.Files)
+	if record.Packs != nil {
+		files += record.Packs.Count
+	}
+	// Only Check finds and marks every damaged pack.
+	if len(keys.Parsed) == 0 || record.Packs != nil {
 		if err := clusterbackup.Check(c.Context, location, record); err != nil {
 			return location.explain(err)
 		}
-		fmt.Fprintf(s.Text(), "backup %s: the checksums of %d files (%s) match; no restore was tested, and nothing was decrypted because no key was given\n", record.ID, len(record.Files), size)
+	}
+	if len(keys.Parsed) == 0 {
+		fmt.Fprintf(s.Text(), "backup %s: the checksums of %d files (%s) match; no restore was tested, and nothing was decrypted because no key was given\n", record.ID, files, size)
 		fmt.Fprintln(s.Stderr, "hint: add --passphrase-file FILE or --identity-file FILE to decrypt and check every part")
 		return nil
 	}

@@ -1,0 +1,109 @@
+package clusterbackups_test
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/internal/blocks"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// tableArchiver is a fake whose volumes contain a growing log and a table.
+type tableArchiver struct {
+	backend.Backups
+	log, table []byte
+	err        error
+}
+
+func (a *tableArchiver) tar() []byte {
+	var out bytes.Buffer
+	w := tar.NewWriter(&out)
+	for _, data := range [][]byte{a.log, a.table} {
+		w.WriteHeader(&tar.Header{Name: "data/file", Size: int64(len(data))})
+		w.Write(data)
+	}
+	w.Close()
+	return out.Bytes()
+}
+
+func (a *tableArchiver) Archive(_ context.Context, _ *skeinv1.BackupSource, w io.Writer, _ ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
+	z, _ := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
+	data := z.EncodeAll(a.tar(), nil)
+	sum := sha256.Sum256(data)
+	_, err := w.Write(data)
+	return &skeinv1.SavedVolume{Sha256: sum[:]}, errors.Join(err, a.err)
+}
+
+// exportBlocks adds the received blocks to stored. It returns the parts and the size of those blocks.
+func (w *world) exportBlocks(stored map[blocks.ID][]byte) (parts [][]byte, received int, err error) {
+	stream, err := w.client.ExportClusterBlocks(w.T.Context())
+	if err != nil {
+		return nil, 0, err
+	}
+	defer stream.Close()
+	stream.Send(&skeinv1.ExportClusterBlocksRequest{BlockKey: make([]byte, len(blocks.Key{}))})
+	for id := range stored {
+		stream.Send(&skeinv1.ExportClusterBlocksRequest{Known: id[:]})
+	}
+	stream.CloseSend()
+	for {
+		m, err := stream.Receive()
+		if err != nil || m.GetDone() {
+			return parts, received, err
+		}
+		if m.GetPart() != nil {
+			parts = append(parts, nil)
+		}
+		put, _ := blocks.ParseRefs(m.GetBlocks().GetPut())
+		data := m.GetBlocks().GetData()
+		for _, ref := range put {
+			stored[ref.ID], data, received = data[:ref.Size], data[ref.Size:], received+ref.Size
+		}
+		appended, _ := blocks.ParseRefs(m.GetBlocks().GetAppend())
+		for _, ref := range appended {
+			parts[len(parts)-1] = append(parts[len(parts)-1], stored[ref.ID]...)
+		}
+	}
+}
+
+func TestExportOmitsKnownBlocks(t *testing.T) {
+	w := startShop(t)
+	volume := &tableArchiver{table: make([]byte, 1<<20)}
+	rand.Read(volume.table)
+	w.Backend.Cfg.Backups = volume
+	stored := map[blocks.ID][]byte{}
+	for _, limit := range []int{1<<20 + 32<<10, 20 << 10} {
+		parts, received, err := w.exportBlocks(stored)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !bytes.Equal(parts[1], volume.tar()) || !bytes.Equal(parts[len(parts)-1], w.mustExport("").image) || received > limit {
+			t.Errorf("the blocks differ from the volume or the image, or have %d bytes, want at most %d", received, limit)
+		}
+		volume.log = append(volume.log, "shifts the table in the archive"...)
+		volume.table[500_000]++
+	}
+	volume.err = errors.New("the disk failed")
+	if _, _, err := w.exportBlocks(stored); err == nil || !strings.Contains(err.Error(), "back up") {
+		t.Errorf("export of a failing volume: %v", err)
+	}
+}
+
+func TestIncrementalScheduleRequiresFormat(t *testing.T) {
+	w := startShop(t)
+	w.Backend.Cfg.Format = func() uint32 { return 12 }
+	_, err := w.client.PutBackupSchedule(t.Context(), &skeinv1.PutBackupScheduleRequest{KeyFingerprint: []byte("key")})
+	if err == nil || !strings.Contains(err.Error(), "incremental schedule requires a newer cluster") {
+		t.Errorf("PutBackupSchedule() at format 12 = %v", err)
+	}
+}

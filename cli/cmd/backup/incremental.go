@@ -1,0 +1,95 @@
+package backup
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"iter"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/crypto/scrypt"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/clusterbackup"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+func incrementalUnsupported() error {
+	return clierr.Failed("upgrade every node, or omit --incremental", "the cluster runs a version that does not support incremental backups")
+}
+
+// incremental identifies the packs that the cluster writes with these keys.
+func (k *backupKeys) incremental(ctx context.Context, cluster *client.Cluster) (*clusterbackup.Incremental, error) {
+	out, err := cluster.GetBackupSecret(ctx, &skeinv1.GetBackupSecretRequest{})
+	if client.IsUnimplemented(err) {
+		return nil, incrementalUnsupported()
+	}
+	if err != nil {
+		return nil, err
+	}
+	inc := &clusterbackup.Incremental{Secret: out.GetSecret(), NewKey: k.newKey}
+	if k.passphrase == "" {
+		sum := sha256.Sum256([]byte(strings.Join(slices.Compact(slices.Sorted(slices.Values(k.recipients))), "\n")))
+		inc.Fingerprint = sum[:]
+		return inc, nil
+	}
+	// A schedule stores the fingerprint, so a guess must cost as much as it does against age.
+	inc.Fingerprint, err = scrypt.Key([]byte(k.passphrase), inc.Secret, 1<<18, 8, 1, sha256.Size)
+	runtime.GC() // free scrypt's 256 MiB before newKey needs them again
+	return inc, err
+}
+
+func createIncremental(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, store clusterbackup.Store, keys *backupKeys, opt clusterbackup.Options) (*clusterbackup.Record, *clusterbackup.Contents, error) {
+	inc, err := keys.incremental(c.Context, cluster)
+	if err != nil {
+		return nil, nil, err
+	}
+	w, err := clusterbackup.Begin(c.Context, store, inc, opt)
+	if err != nil {
+		return nil, nil, err
+	}
+	if w.Fresh() {
+		s.Warn([]string{clusterbackup.FreshSetNotice})
+	}
+	record, contents, err := w.Export(exportBlocks(cluster, opt.Namespace))
+	if err != nil {
+		return nil, nil, err
+	}
+	// Free the packs of backups whose directories were deleted by hand.
+	if _, err := clusterbackup.Remove(c.Context, store, nil, s.Now(), nil); err != nil {
+		s.Warn([]string{fmt.Sprintf("unused packs were not deleted: %v", err)})
+	}
+	return record, contents, nil
+}
+
+func exportBlocks(cluster *client.Cluster, namespace string) clusterbackup.BlockSource {
+	const batch = 256 << 10 // bytes
+	return func(ctx context.Context, key *blocks.Key, known iter.Seq[blocks.ID], send func(*skeinv1.ExportClusterResponse) error) error {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		stream, err := cluster.ExportClusterBlocks(ctx)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = stream.Close() }() // the outcome is already known
+		// If a send fails, Receive returns the cause.
+		req := &skeinv1.ExportClusterBlocksRequest{Namespace: namespace, BlockKey: key[:]}
+		for id := range known {
+			if req.Known = append(req.Known, id[:]...); len(req.GetKnown()) >= batch {
+				if stream.Send(req) != nil {
+					break
+				}
+				req = &skeinv1.ExportClusterBlocksRequest{}
+			}
+		}
+		_ = stream.Send(req)
+		_ = stream.CloseSend()
+		return forward(stream.Receive, send)
+	}
+}
