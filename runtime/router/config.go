@@ -43,6 +43,10 @@ type Settings struct {
 	// ProxyProtocol lists the peers whose connections start with a PROXY protocol header.
 	ProxyProtocol []netip.Prefix `json:"proxyProtocol,omitempty"`
 	AccessLog     bool           `json:"accessLog,omitempty"`
+	// UnderscoresInHeaders forwards request headers whose names contain an underscore.
+	UnderscoresInHeaders bool `json:"underscoresInHeaders,omitempty"`
+	// HSTS is the Strict-Transport-Security header for HTTPS responses that have none.
+	HSTS string `json:"hsts,omitempty"`
 	// Source is the local address for connections to backends. If it is unset, the kernel chooses.
 	Source netip.Addr `json:"source,omitzero"`
 	// DefaultCertificate is the key of the Secret to use when a host has no certificate.

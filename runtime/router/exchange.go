@@ -79,6 +79,9 @@ func (x *exchange) beginResponse(code int) {
 	if x.rule == nil {
 		return
 	}
+	if h := x.w.Header(); x.secure && x.settings.HSTS != "" && h["Strict-Transport-Security"] == nil {
+		h.Set("Strict-Transport-Security", x.settings.HSTS)
+	}
 	if x.rule.Options.CORS != nil {
 		addCORSHeaders(x.w.Header(), x.in, x.rule.Options.CORS)
 	}

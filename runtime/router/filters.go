@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -36,6 +37,16 @@ func changeHeaders(h http.Header, c *route.HeaderChanges) {
 			h[http.CanonicalHeaderKey(name)] = nil // unlike deletion, this suppresses net/http's defaults
 		}
 	}
+}
+
+// changesHeader reports whether c, which may be nil, changes the header with the given name.
+func changesHeader(c *route.HeaderChanges, name string) bool {
+	if c == nil {
+		return false
+	}
+	same := func(other string) bool { return strings.EqualFold(other, name) }
+	return slices.ContainsFunc(c.Remove, same) ||
+		slices.ContainsFunc(slices.Concat(c.Set, c.Add), func(h route.Header) bool { return same(h.Name) })
 }
 
 // isFraming reports whether a header describes the connection or where a message ends. Filters must

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+
+	"github.com/skein-dev/skein/internal/route"
 )
 
 // identifyClient determines the client's address and protocol.
@@ -57,9 +59,8 @@ func proxyOnly(name string) bool {
 func (x *exchange) prepareRequest(out *http.Request) {
 	h, o := out.Header, &x.rule.Options
 	for name := range h {
-		// CGI and WSGI servers cannot distinguish X_Real_IP from X-Real-IP, and turn Proxy into the
-		// variable HTTP_PROXY.
-		if strings.Contains(name, "_") || name == "Proxy" || !x.trusted && proxyOnly(name) {
+		// CGI and WSGI servers turn Proxy into the variable HTTP_PROXY.
+		if name == "Proxy" || !x.trusted && proxyOnly(name) || strings.Contains(name, "_") && !x.mayForward(name) {
 			delete(h, name)
 		}
 	}
@@ -90,6 +91,21 @@ func (x *exchange) prepareRequest(out *http.Request) {
 		moveHeader(h, "x-idempotency-key", h, "X-Idempotency-Key")
 	}
 	x.selectMirrors(out)
+}
+
+// mayForward reports whether a client's header with an underscore in its name may reach the
+// backend. CGI and WSGI servers cannot distinguish X_Real_IP from X-Real-IP, so the header must not
+// resemble one that the router or a proxy in front of it controls.
+func (x *exchange) mayForward(name string) bool {
+	if !x.settings.UnderscoresInHeaders {
+		return false
+	}
+	twin := http.CanonicalHeaderKey(strings.ReplaceAll(name, "_", "-"))
+	if proxyOnly(twin) || isFraming(twin) || x.in.Header[twin] != nil {
+		return false
+	}
+	filters := x.filters()
+	return !slices.ContainsFunc(filters[:], func(f *route.Filters) bool { return changesHeader(f.RequestHeaders, twin) })
 }
 
 func (x *exchange) setForwardedHeaders(h http.Header) {

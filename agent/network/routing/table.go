@@ -201,6 +201,7 @@ func (t *table) resolve(plan Plan, endpoints func(add, drop []string) map[string
 
 	settings := &router.Settings{
 		TrustedProxies: prefixes(t.spec.TrustedProxies), ProxyProtocol: plan.ProxyProtocol, AccessLog: t.spec.AccessLog,
+		UnderscoresInHeaders: t.spec.UnderscoresInHeaders, HSTS: t.spec.HSTS,
 		Source: plan.Source, DefaultCertificate: t.serving[defaultCertificate].key(),
 	}
 	if !reflect.DeepEqual(settings, t.settings) {

@@ -6,6 +6,7 @@ import (
 	"net/mail"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 
@@ -24,10 +25,20 @@ func RouterKind() *kind.Kind {
 		Restore: kind.RestoreEarly, Deletion: kind.DeleteAtOnce, Writer: kind.RoleAdmin, Awaits: kind.No, OnDrain: kind.DrainNothing,
 		Without: "Selectable Default Immutable Status PodTemplate Scale Index Health RestoreStatus Explain",
 		Fields: []schema.Rule{schema.Accept(
-			"spec.address", "spec.trustedProxies", "spec.proxyProtocol", "spec.accessLog",
+			"spec.address", "spec.trustedProxies", "spec.proxyProtocol", "spec.accessLog", "spec.underscoresInHeaders", "spec.hsts",
 			"spec.sharedHosts.host", "spec.sharedHosts.namespaces", "spec.acme.directory", "spec.acme.email", "spec.acme.caBundle",
 		)},
-	}, kind.Parts[Router]{Columns: routerColumns, Validate: validateRouter, Spec: func(r *Router) any { return &r.Spec }})
+	}, kind.Parts[Router]{Columns: routerColumns, Validate: validateRouter, NewIn: routerFormat, Spec: func(r *Router) any { return &r.Spec }})
+}
+
+func routerFormat(r *Router) (format uint32, cause string) {
+	switch {
+	case r.Spec.UnderscoresInHeaders:
+		return FormatHeaders, "spec.underscoresInHeaders"
+	case r.Spec.HSTS != "":
+		return FormatHeaders, "spec.hsts"
+	}
+	return 0, ""
 }
 
 // DeepCopyObject implements runtime.Object.
@@ -95,8 +106,14 @@ func validateRouter(p *schema.Problems, r *Router) {
 			p.Each(schema.Indexed(path+".namespaces", j), namespace, validation.IsDNS1123Label(namespace))
 		}
 	}
+	if text := r.Spec.HSTS; text != "" && !hstsPattern.MatchString(text) {
+		p.Hint("spec.hsts", `use a value such as "max-age=31536000; includeSubDomains"`,
+			"%q: must be max-age=SECONDS, optionally followed by includeSubDomains and preload", schema.Clip(text))
+	}
 	validateACME(p, &r.Spec.ACME)
 }
+
+var hstsPattern = regexp.MustCompile(`(?i)^max-age=\d{1,10}(; *(includeSubDomains|preload)){0,2};?$`)
 
 func validateSources(p *schema.Problems, path string, list []string) {
 	if len(list) > maxSources {

@@ -19,6 +19,9 @@ import (
 // Format is the stored format that introduced the kinds in this package.
 const Format = 12
 
+// FormatHeaders is the stored format that introduced the Router's settings for headers.
+const FormatHeaders = 13
+
 // The router's identity. SystemNamespace also holds the Secrets with the keys of TLSCertificates.
 const (
 	SystemNamespace = "skein-system"
@@ -50,6 +53,10 @@ type RouterSpec struct {
 	AccessLog     bool         `json:"accessLog,omitempty"`
 	SharedHosts   []SharedHost `json:"sharedHosts,omitempty"`
 	ACME          ACME         `json:"acme,omitzero"`
+	// UnderscoresInHeaders forwards request headers whose names contain an underscore.
+	UnderscoresInHeaders bool `json:"underscoresInHeaders,omitempty"`
+	// HSTS is the Strict-Transport-Security header for HTTPS responses that have none.
+	HSTS string `json:"hsts,omitempty"`
 }
 
 // A SharedHost lets several namespaces define rules for one host.

@@ -63,6 +63,12 @@ func (d *description) router(r *ingress.Router) {
 	d.putList("Trusted proxies", s.TrustedProxies)
 	d.putList("PROXY protocol from", s.ProxyProtocol)
 	d.put("Access log", strconv.FormatBool(s.AccessLog))
+	if s.UnderscoresInHeaders {
+		d.put("Underscores in headers", "true")
+	}
+	if s.HSTS != "" {
+		d.put("HSTS", s.HSTS)
+	}
 	var shared []string
 	for _, h := range s.SharedHosts {
 		shared = append(shared, route.HostText(h.Host)+": "+strings.Join(h.Namespaces, ", "))

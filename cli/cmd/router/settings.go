@@ -30,6 +30,9 @@ skein router set --trusted-proxies 203.0.113.0/24,198.51.100.7
 skein router set --address 192.0.2.50
 skein router set --address ""
 
+# Have browsers use only HTTPS for a year
+skein router set --hsts max-age=31536000
+
 skein router set --access-log
 skein router set --access-log=false`,
 		Description: "Changes the object router/default, and requires the admin role. Settings that you omit " +
@@ -41,6 +44,8 @@ skein router set --access-log=false`,
 			&cli.StringSliceFlag{Name: "trusted-proxies", Usage: "trust the X-Forwarded headers sent by clients in `CIDR,…`"},
 			&cli.StringSliceFlag{Name: "proxy-protocol", Usage: "require the PROXY protocol on connections from `CIDR,…`"},
 			&cli.BoolFlag{Name: "access-log", Usage: "log every request"},
+			&cli.StringFlag{Name: "hsts", Usage: "add a Strict-Transport-Security header with `VALUE` to HTTPS responses"},
+			&cli.BoolFlag{Name: "underscores-in-headers", Usage: "forward request headers whose names contain an underscore"},
 			&cli.StringFlag{Name: "acme-directory", Usage: "`URL` of an ACME directory, or local for the cluster's own CA (default: Let's Encrypt)"},
 			&cli.StringFlag{Name: "acme-email", Usage: "contact `ADDRESS` for the ACME account"},
 			&cli.StringFlag{Name: "acme-ca-bundle", Usage: "PEM `FILE` with the CA certificates of a private ACME server"},
@@ -60,11 +65,15 @@ func runSet(s *cmdutil.Session, c *cli.Context) error {
 			spec[field] = cmdutil.SplitList(c.StringSlice(flag))
 		}
 	}
-	if c.IsSet("address") {
-		spec["address"] = c.String("address")
+	for _, flag := range []string{"address", "hsts"} {
+		if c.IsSet(flag) {
+			spec[flag] = c.String(flag)
+		}
 	}
-	if c.IsSet("access-log") {
-		spec["accessLog"] = c.Bool("access-log")
+	for flag, field := range map[string]string{"access-log": "accessLog", "underscores-in-headers": "underscoresInHeaders"} {
+		if c.IsSet(flag) {
+			spec[field] = c.Bool(flag)
+		}
 	}
 	for flag, field := range map[string]string{"acme-directory": "directory", "acme-email": "email", "acme-ca-bundle": "caBundle"} {
 		if c.IsSet(flag) {
