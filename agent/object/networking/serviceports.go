@@ -78,6 +78,8 @@ func NoEndpointsReason(s *corev1.Service, slices []*discoveryv1.EndpointSlice) s
 		}
 	}
 	switch {
+	case !defined && Headless(s) && len(s.Spec.Ports) == 0:
+		return "" // it cannot receive traffic; some programs create one to keep data in its Endpoints
 	case !defined:
 		return "the Service has no selector and no endpoints; create an EndpointSlice to add endpoints"
 	case !ready:
