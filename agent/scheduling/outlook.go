@@ -17,9 +17,6 @@ type Outlook struct {
 	// Without explains why the Pod would not fit even if all lower-priority Pods were removed. It
 	// is nil if there are no such Pods.
 	Without *Refusal
-	// Nodes is the number of nodes considered. Victimless is the number of those nodes that lack
-	// capacity and have no lower-priority Pod.
-	Nodes, Victimless int
 }
 
 // Victim is a Pod that is preempted for another.
@@ -40,20 +37,9 @@ func (v *View) Victims(keys []string) []Victim {
 // ExplainNoPreemption fills in out with the reasons why preemption cannot make room for p.
 func (v *View) ExplainNoPreemption(p Pod, out *Outlook) {
 	var lower []string
-	hasLower := make([]bool, len(v.slots)) // by slot: has a lower-priority Pod
 	for key, at := range v.pods {
 		if at.priority < out.Priority && !at.terminating {
 			lower = append(lower, key)
-			hasLower[at.slot] = true
-		}
-	}
-	shape := v.withNewVolumes(p.Shape)
-	for i := range v.nodes {
-		if n := &v.nodes[i]; n.known {
-			out.Nodes++
-			if !hasLower[i] && v.staticFilters(n, shape) == 0 {
-				out.Victimless++
-			}
 		}
 	}
 	if len(lower) > 0 {

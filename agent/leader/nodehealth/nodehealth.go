@@ -262,7 +262,7 @@ func (c *Monitor) act(ctx context.Context, a verdict.Action) {
 		c.markAgentGone(a)
 	case verdict.Declare:
 		text := describeEvidence(a.Evidence)
-		c.Log.Warn("node lost", "node", a.Node, "why", text)
+		c.Log.Warn("node lost", "node", a.Node, "why", text, "suspectSince", a.Evidence.Since, "verifications", a.Evidence.Rounds)
 		c.Cache.MarkSuspect(a.Node, true)
 		c.writer.write(a.Node, readyCondition{status: corev1.ConditionUnknown, reason: object.ReasonNodeLost, message: text})
 	case verdict.Return:
@@ -353,15 +353,6 @@ func describeEvidence(e verdict.Evidence) string {
 	}
 	if e.StreamClosed {
 		parts = append(parts, "its connection to the leader closed")
-	}
-	if !e.Since.IsZero() {
-		parts = append(parts, fmt.Sprintf("suspect since %s UTC, for %s", e.Since.UTC().Format("15:04:05.000"), time.Since(e.Since).Round(time.Millisecond)))
-	}
-	switch {
-	case e.Rounds == 1:
-		parts = append(parts, "verified once")
-	case e.Rounds > 1:
-		parts = append(parts, fmt.Sprintf("verified %d times", e.Rounds))
 	}
 	return strings.Join(parts, "; ")
 }

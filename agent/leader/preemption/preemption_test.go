@@ -45,11 +45,11 @@ func TestRefusalPredictsPreemption(t *testing.T) {
 		class  string
 		want   string
 	}{
-		"class never preempts":   {0, "3", "patient", "never preempts, 3 nodes, 0 without victims"},
-		"no lower-priority Pods": {0, "3", "", "no lower-priority Pods, 3 nodes, 3 without victims"},
+		"class never preempts":   {0, "3", "patient", "never preempts"},
+		"no lower-priority Pods": {0, "3", "", "no lower-priority Pods"},
 		"victim is terminating":  {0, "3", "high", "nominated n1, stopping busy"},
 		"blocked by a budget":    {3, "3", "high", "would preempt on n1, budgets [default/busy]"},
-		"fits nowhere":           {0, "5", "high", "0/3 nodes fit: 3 with insufficient cpu (needs 5, most free 4 on n1), 3 nodes, 0 without victims"},
+		"fits nowhere":           {0, "5", "high", "0/3 nodes fit: 3 with insufficient cpu (needs 5, most free 4 on n1)"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -77,19 +77,18 @@ func TestRefusalPredictsPreemption(t *testing.T) {
 }
 
 func outlookText(o *scheduling.Outlook) string {
-	counts := fmt.Sprintf(", %d nodes, %d without victims", o.Nodes, o.Victimless)
 	switch {
 	case o.Kept && len(o.Victims) == 1:
 		owner, _, _ := strings.Cut(strings.TrimPrefix(o.Victims[0].Pod, "default/"), "-")
 		return "nominated " + o.Node + ", stopping " + owner
 	case o.Never:
-		return "never preempts" + counts
+		return "never preempts"
 	case o.Node != "":
 		return fmt.Sprintf("would preempt on %s, budgets %v", o.Node, o.Budgets)
 	case o.Without != nil:
-		return o.Without.String() + counts
+		return o.Without.String()
 	}
-	return "no lower-priority Pods" + counts
+	return "no lower-priority Pods"
 }
 
 // Two Pods are preempted. The one that exits first is recreated immediately, and must not use the

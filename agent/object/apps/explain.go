@@ -142,7 +142,8 @@ func explainMovedPods(e *kind.Explanation, pods []*corev1.Pod) {
 			if lost[key] == nil {
 				lost[key] = &loss{ReplacedPod: i}
 			}
-			lost[key].pods = append(lost[key].pods, fmt.Sprintf("pod/%s on %s replaces pod/%s", p.Name, kind.OrNone(p.Spec.NodeName), i.Pod))
+			where := cmp.Or(core.OnNode(p), ", which is waiting for a node,")
+			lost[key].pods = append(lost[key].pods, fmt.Sprintf("pod/%s%s replaces pod/%s", p.Name, where, i.Pod))
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(lost)) {

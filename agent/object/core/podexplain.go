@@ -62,13 +62,21 @@ func explainLeaderless(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 	}
 }
 
+// OnNode returns " on NODE", or "" if the Pod is not scheduled.
+func OnNode(p *corev1.Pod) string {
+	if p.Spec.NodeName == "" {
+		return ""
+	}
+	return " on " + p.Spec.NodeName
+}
+
 func podStateText(e *kind.Explanation, p *corev1.Pod) string {
 	ready := PodCondition(p, corev1.PodReady)
 	switch {
 	case PodFinished(p):
-		return fmt.Sprintf("%s has finished on %s: %s", e.Object, kind.OrNone(p.Spec.NodeName), PodStatus(p))
+		return fmt.Sprintf("%s has finished%s: %s", e.Object, OnNode(p), PodStatus(p))
 	case p.DeletionTimestamp != nil:
-		return fmt.Sprintf("%s is stopping on %s", e.Object, kind.OrNone(p.Spec.NodeName))
+		return e.Object + " is stopping" + OnNode(p)
 	case p.Spec.NodeName == "":
 		return fmt.Sprintf("%s has been waiting for a node since %s", e.Object, e.When(p.CreationTimestamp.Time))
 	case ready.Status == corev1.ConditionTrue:
@@ -142,7 +150,7 @@ func explainPending(e *kind.Explanation, p *corev1.Pod, facts kind.Facts) {
 }
 
 // explainPreemption explains which Pods will be preempted for an unschedulable Pod, or why none
-// will. The finding ends with Kubernetes' wording, because users search for that text.
+// will.
 func explainPreemption(e *kind.Explanation, p *corev1.Pod, o *placement.Outlook) {
 	victims := make([][]string, len(o.Victims))
 	for i, v := range o.Victims {
@@ -150,14 +158,6 @@ func explainPreemption(e *kind.Explanation, p *corev1.Pod, o *placement.Outlook)
 	}
 	lines := kind.Rows(victims)
 	add := func(title string, more ...string) { e.Add("preemption", e.Now, title, append(lines, more...)...) }
-	none := fmt.Sprintf("preemption: 0/%d nodes are available: ", o.Nodes)
-	if o.Victimless > 0 {
-		none += fmt.Sprintf("%d No preemption victims found for incoming pod", o.Victimless)
-	}
-	if unhelpful := o.Nodes - o.Victimless; unhelpful > 0 {
-		none += strings.Repeat(", ", min(o.Victimless, 1)) + fmt.Sprintf("%d Preemption is not helpful for scheduling", unhelpful)
-	}
-	none += "."
 	const noPreemption = "The Pod cannot preempt others: "
 	switch {
 	case o.Kept && len(victims) == 0:
@@ -168,15 +168,15 @@ func explainPreemption(e *kind.Explanation, p *corev1.Pod, o *placement.Outlook)
 	case o.Ending:
 		add(fmt.Sprintf("The Pod will fit on %s once these terminating Pods have stopped:", o.Node))
 	case o.Never:
-		add(noPreemption+"its priority class "+p.Spec.PriorityClassName+" only affects the scheduling order", "preemption: not eligible due to preemptionPolicy=Never.")
+		add(noPreemption + "its priority class " + p.Spec.PriorityClassName + " has preemptionPolicy Never")
 	case len(o.Budgets) > 0:
 		add(fmt.Sprintf("%spreempting these Pods would make room on %s, but PodDisruptionBudget %s prevents it", noPreemption, o.Node, strings.Join(o.Budgets, ", ")))
 	case o.Node != "":
 		add(fmt.Sprintf("The Pod will preempt these Pods on %s, because its priority is %d:", o.Node, o.Priority))
 	case o.Without == nil:
-		add(fmt.Sprintf("%sno Pod has a priority below %d", noPreemption, o.Priority), none)
+		add(fmt.Sprintf("%sno Pod has a priority below %d", noPreemption, o.Priority))
 	default:
-		add(fmt.Sprintf("%sit would not fit even if all Pods with a priority below %d were evicted", noPreemption, o.Priority), append(refusals(o.Without), none)...)
+		add(fmt.Sprintf("%sit would not fit even if all Pods with a priority below %d were evicted", noPreemption, o.Priority), refusals(o.Without)...)
 	}
 }
 

@@ -229,7 +229,7 @@ Resources are reserved for the Pod on n1 (nominatedNodeName)
 		"preemption would not help": {
 			pod: explainedPod(func(p *corev1.Pod) { p.Spec.NodeName = "" }),
 			facts: PodFacts{Live: true, Refusal: &placement.Refusal{Nodes: 3, Reasons: []placement.Reason{{Filter: placement.CPU, Nodes: 2, Detail: "needs 5"}, {Filter: placement.Cordoned, Nodes: 1}}, Outlook: &placement.Outlook{
-				Priority: 9, Nodes: 3, Victimless: 1, Without: &placement.Refusal{Nodes: 3, Reasons: []placement.Reason{{Filter: placement.CPU, Nodes: 3, Detail: "needs 5, most free 4 on n1"}}},
+				Priority: 9, Without: &placement.Refusal{Nodes: 3, Reasons: []placement.Reason{{Filter: placement.CPU, Nodes: 3, Detail: "needs 5, most free 4 on n1"}}},
 			}}},
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
@@ -241,15 +241,11 @@ The Pod is pending: 0 of 3 nodes can run it
 The Pod cannot preempt others: it would not fit even if all Pods with a priority
   below 9 were evicted
   3 nodes  with insufficient cpu: needs 5, most free 4 on n1
-  preemption: 0/3 nodes are available: 1 No preemption victims found for
-    incoming pod, 2 Preemption is not helpful for scheduling.
 `,
 		},
 		"no lower-priority Pods": {
-			pod: explainedPod(func(p *corev1.Pod) { p.Spec.NodeName = "" }),
-			facts: PodFacts{Live: true, Refusal: &placement.Refusal{Nodes: 3, Reasons: []placement.Reason{{Filter: placement.PodCount, Nodes: 3}}, Outlook: &placement.Outlook{
-				Nodes: 3, Victimless: 3,
-			}}},
+			pod:   explainedPod(func(p *corev1.Pod) { p.Spec.NodeName = "" }),
+			facts: PodFacts{Live: true, Refusal: &placement.Refusal{Nodes: 3, Reasons: []placement.Reason{{Filter: placement.PodCount, Nodes: 3}}, Outlook: &placement.Outlook{}}},
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
 
@@ -257,14 +253,12 @@ The Pod is pending: 0 of 3 nodes can run it
   3 nodes  at the Pod limit
 
 The Pod cannot preempt others: no Pod has a priority below 0
-  preemption: 0/3 nodes are available: 3 No preemption victims found for
-    incoming pod.
 `,
 		},
 		"non-preempting class": {
 			pod: explainedPod(func(p *corev1.Pod) { p.Spec.NodeName, p.Spec.PriorityClassName = "", "patient" }),
 			facts: PodFacts{Live: true, Refusal: &placement.Refusal{Nodes: 3, Reasons: []placement.Reason{{Filter: placement.PodCount, Nodes: 3}}, Outlook: &placement.Outlook{
-				Priority: 9, Never: true, Nodes: 3,
+				Priority: 9, Never: true,
 			}}},
 			want: `
 pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
@@ -272,9 +266,8 @@ pod/web-1 has been waiting for a node since 11:00:00 UTC (60m ago)
 The Pod is pending: 0 of 3 nodes can run it
   3 nodes  at the Pod limit
 
-The Pod cannot preempt others: its priority class patient only affects the
-  scheduling order
-  preemption: not eligible due to preemptionPolicy=Never.
+The Pod cannot preempt others: its priority class patient has preemptionPolicy
+  Never
 `,
 		},
 		"preemption blocked by a budget": {

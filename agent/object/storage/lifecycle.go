@@ -100,7 +100,7 @@ func RecoveryAdvice(v *corev1.PersistentVolume, nodes []string) string {
 	if len(nodes) == 0 {
 		return `run "` + command + `" to restore a backup`
 	}
-	return "bring back node " + strings.Join(nodes, " or ") + `, or run "` + command + `" to restore a backup (add --replace --node-is-off if the host is permanently off)`
+	return "bring back node " + strings.Join(nodes, " or ") + `, or run "` + command + `" to restore a backup (switch the host off first, and add --replace --node-is-off)`
 }
 
 // A ProvisionedVolume is a volume to create for a claim.
