@@ -471,8 +471,19 @@ func TestOnlyAdministratorsUseClusterBackups(t *testing.T) {
 	}
 	conn := w.Dial(w.Server.ClientHandler(), token.GetToken())
 	w.client = skeinv1connect.NewClusterBackupServiceClient(conn)
+	exportBlocks := func() error {
+		stream, err := w.client.ExportClusterBlocks(t.Context())
+		if err != nil {
+			return err
+		}
+		defer stream.Close()
+		_ = stream.Send(&skeinv1.ExportClusterBlocksRequest{}) // Receive returns the error
+		return apitest.ErrorOf(stream.Receive())
+	}
 	errs := []error{
 		apitest.ErrorOf(w.export("shop")),
+		apitest.ErrorOf(w.client.GetBackupSecret(t.Context(), &skeinv1.GetBackupSecretRequest{})),
+		exportBlocks(),
 		apitest.ErrorOf(w.restore(&backup{}, &request{Phase: plan})),
 		apitest.ErrorOf(w.client.PutBackupSchedule(t.Context(), &skeinv1.PutBackupScheduleRequest{})),
 		apitest.ErrorOf(w.client.ListBackupSchedules(t.Context(), &skeinv1.ListBackupSchedulesRequest{})),

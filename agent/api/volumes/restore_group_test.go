@@ -43,7 +43,7 @@ func (n *fakeNode) Fill(_ context.Context, start *skeinv1.FillVolumeStart, archi
 		return nil, errors.Join(err, grouparchive.ErrDamaged)
 	}
 	n.content[start.GetVolume()] = string(body) + start.GetTarget().GetPrefix() + start.GetTarget().GetPassphrase()
-	return &skeinv1.FilledVolume{Size: "1Gi"}, nil
+	return &skeinv1.FilledVolume{Size: "1Gi", Claim: "default/data"}, nil
 }
 
 func (n *fakeNode) Archive(_ context.Context, _ *skeinv1.BackupSource, _ io.Writer, others ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {

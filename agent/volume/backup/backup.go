@@ -85,6 +85,8 @@ type Config struct {
 	// Transport is used to reach buckets. If it is nil, a default transport is used that refuses to
 	// connect to this host.
 	Transport http.RoundTripper
+	// RetryFor is passed to [s3bucket.Config].
+	RetryFor time.Duration
 	// Compatible reports whether some node runs a build that can read only
 	// archive.CompatibleFormat. Compatible may be nil.
 	Compatible func() bool

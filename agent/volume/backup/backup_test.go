@@ -115,7 +115,7 @@ func newFixture(t *testing.T) *fixture {
 		store.ServeHTTP(rw, r)
 	}))
 	t.Cleanup(server.Close)
-	w.backups = New(Config{Volumes: w, Now: w.Now, Transport: http.DefaultTransport, Dir: filepath.Join(t.TempDir(), "state"), Logger: slog.New(slog.DiscardHandler)})
+	w.backups = New(Config{Volumes: w, Now: w.Now, Transport: http.DefaultTransport, RetryFor: -1, Dir: filepath.Join(t.TempDir(), "state"), Logger: slog.New(slog.DiscardHandler)})
 	w.target = &skeinv1.BackupTarget{Bucket: "kept", Prefix: "p/default/data/", Endpoint: server.URL, Region: "us-east-1", AccessKey: "key", SecretKey: "secret"}
 	w.write(t, "v1/f", "one")
 	w.write(t, "v1/large", strings.Repeat("0123456789abcdef", 1<<12))

@@ -24,7 +24,7 @@ type bucket struct {
 
 func (b *Backups) open(t *skeinv1.BackupTarget) (*bucket, error) {
 	client, err := s3bucket.Open(s3bucket.Config{
-		Endpoint: t.GetEndpoint(), Region: t.GetRegion(), Bucket: t.GetBucket(), Transport: b.transport,
+		Endpoint: t.GetEndpoint(), Region: t.GetRegion(), Bucket: t.GetBucket(), Transport: b.transport, RetryFor: b.cfg.RetryFor,
 		AccessKey: t.GetAccessKey(), SecretKey: t.GetSecretKey(), SessionToken: t.GetSessionToken(), CABundle: t.GetCaBundle(),
 		Retrying: func(err error, wait time.Duration) {
 			b.log.Warn("retrying a request to a backup bucket", "wait", wait, "err", err)
