@@ -207,7 +207,7 @@ var errInterrupted = &clierr.Failure{Message: "the import was interrupted", Code
 // notImported adds to an error that the claim's data is as before.
 func notImported(err error) error {
 	f := *clierr.From(err)
-	f.Message = "nothing was imported: " + f.Message
+	f.Message = strings.TrimSuffix(f.Message, "; nothing was changed") + "; nothing was imported"
 	return &f
 }
 
