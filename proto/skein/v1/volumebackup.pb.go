@@ -1336,6 +1336,144 @@ func (x *ArchiveVolumeRequest) GetOthers() []*BackupSource {
 	return nil
 }
 
+// The first request starts the backup. Each later one answers an offer.
+type ArchiveVolumeBlocksRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volumes       *ArchiveVolumeRequest  `protobuf:"bytes,1,opt,name=volumes,proto3" json:"volumes,omitempty"`                   // set in the first message
+	BlockKey      []byte                 `protobuf:"bytes,2,opt,name=block_key,json=blockKey,proto3" json:"block_key,omitempty"` // set in the first message; the key of the block IDs
+	Missing       []bool                 `protobuf:"varint,3,rep,packed,name=missing,proto3" json:"missing,omitempty"`           // for each offered block, whether the caller needs its data
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchiveVolumeBlocksRequest) Reset() {
+	*x = ArchiveVolumeBlocksRequest{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveVolumeBlocksRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveVolumeBlocksRequest) ProtoMessage() {}
+
+func (x *ArchiveVolumeBlocksRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArchiveVolumeBlocksRequest.ProtoReflect.Descriptor instead.
+func (*ArchiveVolumeBlocksRequest) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ArchiveVolumeBlocksRequest) GetVolumes() *ArchiveVolumeRequest {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *ArchiveVolumeBlocksRequest) GetBlockKey() []byte {
+	if x != nil {
+		return x.BlockKey
+	}
+	return nil
+}
+
+func (x *ArchiveVolumeBlocksRequest) GetMissing() []bool {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+// A response is an offer, a batch of blocks as in ExportBlocks, or the result.
+type ArchiveVolumeBlocksResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Offer         []byte                 `protobuf:"bytes,1,opt,name=offer,proto3" json:"offer,omitempty"` // a list of blocks; the callee waits for the answer
+	Put           []byte                 `protobuf:"bytes,2,opt,name=put,proto3" json:"put,omitempty"`
+	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`
+	Append        []byte                 `protobuf:"bytes,4,opt,name=append,proto3" json:"append,omitempty"`
+	Saved         *SavedVolume           `protobuf:"bytes,5,opt,name=saved,proto3" json:"saved,omitempty"` // set in the last message; sha256 covers the lists of appended blocks
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchiveVolumeBlocksResponse) Reset() {
+	*x = ArchiveVolumeBlocksResponse{}
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveVolumeBlocksResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveVolumeBlocksResponse) ProtoMessage() {}
+
+func (x *ArchiveVolumeBlocksResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArchiveVolumeBlocksResponse.ProtoReflect.Descriptor instead.
+func (*ArchiveVolumeBlocksResponse) Descriptor() ([]byte, []int) {
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ArchiveVolumeBlocksResponse) GetOffer() []byte {
+	if x != nil {
+		return x.Offer
+	}
+	return nil
+}
+
+func (x *ArchiveVolumeBlocksResponse) GetPut() []byte {
+	if x != nil {
+		return x.Put
+	}
+	return nil
+}
+
+func (x *ArchiveVolumeBlocksResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *ArchiveVolumeBlocksResponse) GetAppend() []byte {
+	if x != nil {
+		return x.Append
+	}
+	return nil
+}
+
+func (x *ArchiveVolumeBlocksResponse) GetSaved() *SavedVolume {
+	if x != nil {
+		return x.Saved
+	}
+	return nil
+}
+
 // BackupSource is a volume on the callee to back up.
 type BackupSource struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1352,7 +1490,7 @@ type BackupSource struct {
 
 func (x *BackupSource) Reset() {
 	*x = BackupSource{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1364,7 +1502,7 @@ func (x *BackupSource) String() string {
 func (*BackupSource) ProtoMessage() {}
 
 func (x *BackupSource) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[18]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1377,7 +1515,7 @@ func (x *BackupSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupSource.ProtoReflect.Descriptor instead.
 func (*BackupSource) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{18}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BackupSource) GetVolume() string {
@@ -1440,7 +1578,7 @@ type FillVolumeRequest struct {
 
 func (x *FillVolumeRequest) Reset() {
 	*x = FillVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1452,7 +1590,7 @@ func (x *FillVolumeRequest) String() string {
 func (*FillVolumeRequest) ProtoMessage() {}
 
 func (x *FillVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[19]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1465,7 +1603,7 @@ func (x *FillVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FillVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{19}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FillVolumeRequest) GetStart() *FillVolumeStart {
@@ -1501,7 +1639,7 @@ type FillVolumeStart struct {
 
 func (x *FillVolumeStart) Reset() {
 	*x = FillVolumeStart{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1513,7 +1651,7 @@ func (x *FillVolumeStart) String() string {
 func (*FillVolumeStart) ProtoMessage() {}
 
 func (x *FillVolumeStart) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[20]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1526,7 +1664,7 @@ func (x *FillVolumeStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeStart.ProtoReflect.Descriptor instead.
 func (*FillVolumeStart) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{20}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FillVolumeStart) GetVolume() string {
@@ -1566,7 +1704,7 @@ type FillVolumeResponse struct {
 
 func (x *FillVolumeResponse) Reset() {
 	*x = FillVolumeResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1578,7 +1716,7 @@ func (x *FillVolumeResponse) String() string {
 func (*FillVolumeResponse) ProtoMessage() {}
 
 func (x *FillVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[21]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1591,7 +1729,7 @@ func (x *FillVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FillVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{21}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FillVolumeResponse) GetFilled() *FilledVolume {
@@ -1618,7 +1756,7 @@ type FilledVolume struct {
 
 func (x *FilledVolume) Reset() {
 	*x = FilledVolume{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1630,7 +1768,7 @@ func (x *FilledVolume) String() string {
 func (*FilledVolume) ProtoMessage() {}
 
 func (x *FilledVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[22]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1643,7 +1781,7 @@ func (x *FilledVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FilledVolume.ProtoReflect.Descriptor instead.
 func (*FilledVolume) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{22}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *FilledVolume) GetMomentUnixMs() int64 {
@@ -1722,7 +1860,7 @@ type StoreVolumeRequest struct {
 
 func (x *StoreVolumeRequest) Reset() {
 	*x = StoreVolumeRequest{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1734,7 +1872,7 @@ func (x *StoreVolumeRequest) String() string {
 func (*StoreVolumeRequest) ProtoMessage() {}
 
 func (x *StoreVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[23]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1747,7 +1885,7 @@ func (x *StoreVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreVolumeRequest.ProtoReflect.Descriptor instead.
 func (*StoreVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{23}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StoreVolumeRequest) GetSource() *BackupSource {
@@ -1811,7 +1949,7 @@ type StoreVolumeResponse struct {
 
 func (x *StoreVolumeResponse) Reset() {
 	*x = StoreVolumeResponse{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1823,7 +1961,7 @@ func (x *StoreVolumeResponse) String() string {
 func (*StoreVolumeResponse) ProtoMessage() {}
 
 func (x *StoreVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[24]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1836,7 +1974,7 @@ func (x *StoreVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreVolumeResponse.ProtoReflect.Descriptor instead.
 func (*StoreVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{24}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StoreVolumeResponse) GetBackup() *StoredBackup {
@@ -1887,7 +2025,7 @@ type BackupTarget struct {
 
 func (x *BackupTarget) Reset() {
 	*x = BackupTarget{}
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1899,7 +2037,7 @@ func (x *BackupTarget) String() string {
 func (*BackupTarget) ProtoMessage() {}
 
 func (x *BackupTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_skein_v1_volumebackup_proto_msgTypes[25]
+	mi := &file_skein_v1_volumebackup_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1912,7 +2050,7 @@ func (x *BackupTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupTarget.ProtoReflect.Descriptor instead.
 func (*BackupTarget) Descriptor() ([]byte, []int) {
-	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{25}
+	return file_skein_v1_volumebackup_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *BackupTarget) GetBucket() string {
@@ -2106,7 +2244,17 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\anotices\x18\b \x03(\tR\anotices\"v\n" +
 	"\x14ArchiveVolumeRequest\x12.\n" +
 	"\x06source\x18\x01 \x01(\v2\x16.skein.v1.BackupSourceR\x06source\x12.\n" +
-	"\x06others\x18\x02 \x03(\v2\x16.skein.v1.BackupSourceR\x06others\"\xc7\x01\n" +
+	"\x06others\x18\x02 \x03(\v2\x16.skein.v1.BackupSourceR\x06others\"\x8d\x01\n" +
+	"\x1aArchiveVolumeBlocksRequest\x128\n" +
+	"\avolumes\x18\x01 \x01(\v2\x1e.skein.v1.ArchiveVolumeRequestR\avolumes\x12\x1b\n" +
+	"\tblock_key\x18\x02 \x01(\fR\bblockKey\x12\x18\n" +
+	"\amissing\x18\x03 \x03(\bR\amissing\"\x9e\x01\n" +
+	"\x1bArchiveVolumeBlocksResponse\x12\x14\n" +
+	"\x05offer\x18\x01 \x01(\fR\x05offer\x12\x10\n" +
+	"\x03put\x18\x02 \x01(\fR\x03put\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\x12\x16\n" +
+	"\x06append\x18\x04 \x01(\fR\x06append\x12+\n" +
+	"\x05saved\x18\x05 \x01(\v2\x15.skein.v1.SavedVolumeR\x05saved\"\xc7\x01\n" +
 	"\fBackupSource\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x1e\n" +
 	"\n" +
@@ -2175,9 +2323,10 @@ const file_skein_v1_volumebackup_proto_rawDesc = "" +
 	"\rRestoreVolume\x12\x1e.skein.v1.RestoreVolumeRequest\x1a\x1f.skein.v1.RestoreVolumeResponse(\x01\x12D\n" +
 	"\tRunBackup\x12\x1a.skein.v1.RunBackupRequest\x1a\x1b.skein.v1.RunBackupResponse\x12J\n" +
 	"\vListBackups\x12\x1c.skein.v1.ListBackupsRequest\x1a\x1d.skein.v1.ListBackupsResponse\x12O\n" +
-	"\fVerifyBackup\x12\x1d.skein.v1.VerifyBackupRequest\x1a\x1e.skein.v1.VerifyBackupResponse(\x012\xd0\x02\n" +
+	"\fVerifyBackup\x12\x1d.skein.v1.VerifyBackupRequest\x1a\x1e.skein.v1.VerifyBackupResponse(\x012\xb8\x03\n" +
 	"\x17VolumeBackupPeerService\x12O\n" +
-	"\rArchiveVolume\x12\x1e.skein.v1.ArchiveVolumeRequest\x1a\x1c.skein.v1.SaveVolumeResponse0\x01\x12I\n" +
+	"\rArchiveVolume\x12\x1e.skein.v1.ArchiveVolumeRequest\x1a\x1c.skein.v1.SaveVolumeResponse0\x01\x12f\n" +
+	"\x13ArchiveVolumeBlocks\x12$.skein.v1.ArchiveVolumeBlocksRequest\x1a%.skein.v1.ArchiveVolumeBlocksResponse(\x010\x01\x12I\n" +
 	"\n" +
 	"FillVolume\x12\x1b.skein.v1.FillVolumeRequest\x1a\x1c.skein.v1.FillVolumeResponse(\x01\x12J\n" +
 	"\vStoreVolume\x12\x1c.skein.v1.StoreVolumeRequest\x1a\x1d.skein.v1.StoreVolumeResponse\x12M\n" +
@@ -2196,83 +2345,89 @@ func file_skein_v1_volumebackup_proto_rawDescGZIP() []byte {
 	return file_skein_v1_volumebackup_proto_rawDescData
 }
 
-var file_skein_v1_volumebackup_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_skein_v1_volumebackup_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_skein_v1_volumebackup_proto_goTypes = []any{
-	(*SaveVolumeRequest)(nil),     // 0: skein.v1.SaveVolumeRequest
-	(*SaveVolumeResponse)(nil),    // 1: skein.v1.SaveVolumeResponse
-	(*SavedVolume)(nil),           // 2: skein.v1.SavedVolume
-	(*SavedClaim)(nil),            // 3: skein.v1.SavedClaim
-	(*RestoreVolumeRequest)(nil),  // 4: skein.v1.RestoreVolumeRequest
-	(*RestoreVolumeStart)(nil),    // 5: skein.v1.RestoreVolumeStart
-	(*RestoreVolumeResponse)(nil), // 6: skein.v1.RestoreVolumeResponse
-	(*RestoredClaim)(nil),         // 7: skein.v1.RestoredClaim
-	(*RunBackupRequest)(nil),      // 8: skein.v1.RunBackupRequest
-	(*RunBackupResponse)(nil),     // 9: skein.v1.RunBackupResponse
-	(*ListBackupsRequest)(nil),    // 10: skein.v1.ListBackupsRequest
-	(*ListBackupsResponse)(nil),   // 11: skein.v1.ListBackupsResponse
-	(*StoredBackup)(nil),          // 12: skein.v1.StoredBackup
-	(*VerifyBackupRequest)(nil),   // 13: skein.v1.VerifyBackupRequest
-	(*VerifyBackupStart)(nil),     // 14: skein.v1.VerifyBackupStart
-	(*VerifyStoredRequest)(nil),   // 15: skein.v1.VerifyStoredRequest
-	(*VerifyBackupResponse)(nil),  // 16: skein.v1.VerifyBackupResponse
-	(*ArchiveVolumeRequest)(nil),  // 17: skein.v1.ArchiveVolumeRequest
-	(*BackupSource)(nil),          // 18: skein.v1.BackupSource
-	(*FillVolumeRequest)(nil),     // 19: skein.v1.FillVolumeRequest
-	(*FillVolumeStart)(nil),       // 20: skein.v1.FillVolumeStart
-	(*FillVolumeResponse)(nil),    // 21: skein.v1.FillVolumeResponse
-	(*FilledVolume)(nil),          // 22: skein.v1.FilledVolume
-	(*StoreVolumeRequest)(nil),    // 23: skein.v1.StoreVolumeRequest
-	(*StoreVolumeResponse)(nil),   // 24: skein.v1.StoreVolumeResponse
-	(*BackupTarget)(nil),          // 25: skein.v1.BackupTarget
-	nil,                           // 26: skein.v1.RunBackupResponse.OthersEntry
+	(*SaveVolumeRequest)(nil),           // 0: skein.v1.SaveVolumeRequest
+	(*SaveVolumeResponse)(nil),          // 1: skein.v1.SaveVolumeResponse
+	(*SavedVolume)(nil),                 // 2: skein.v1.SavedVolume
+	(*SavedClaim)(nil),                  // 3: skein.v1.SavedClaim
+	(*RestoreVolumeRequest)(nil),        // 4: skein.v1.RestoreVolumeRequest
+	(*RestoreVolumeStart)(nil),          // 5: skein.v1.RestoreVolumeStart
+	(*RestoreVolumeResponse)(nil),       // 6: skein.v1.RestoreVolumeResponse
+	(*RestoredClaim)(nil),               // 7: skein.v1.RestoredClaim
+	(*RunBackupRequest)(nil),            // 8: skein.v1.RunBackupRequest
+	(*RunBackupResponse)(nil),           // 9: skein.v1.RunBackupResponse
+	(*ListBackupsRequest)(nil),          // 10: skein.v1.ListBackupsRequest
+	(*ListBackupsResponse)(nil),         // 11: skein.v1.ListBackupsResponse
+	(*StoredBackup)(nil),                // 12: skein.v1.StoredBackup
+	(*VerifyBackupRequest)(nil),         // 13: skein.v1.VerifyBackupRequest
+	(*VerifyBackupStart)(nil),           // 14: skein.v1.VerifyBackupStart
+	(*VerifyStoredRequest)(nil),         // 15: skein.v1.VerifyStoredRequest
+	(*VerifyBackupResponse)(nil),        // 16: skein.v1.VerifyBackupResponse
+	(*ArchiveVolumeRequest)(nil),        // 17: skein.v1.ArchiveVolumeRequest
+	(*ArchiveVolumeBlocksRequest)(nil),  // 18: skein.v1.ArchiveVolumeBlocksRequest
+	(*ArchiveVolumeBlocksResponse)(nil), // 19: skein.v1.ArchiveVolumeBlocksResponse
+	(*BackupSource)(nil),                // 20: skein.v1.BackupSource
+	(*FillVolumeRequest)(nil),           // 21: skein.v1.FillVolumeRequest
+	(*FillVolumeStart)(nil),             // 22: skein.v1.FillVolumeStart
+	(*FillVolumeResponse)(nil),          // 23: skein.v1.FillVolumeResponse
+	(*FilledVolume)(nil),                // 24: skein.v1.FilledVolume
+	(*StoreVolumeRequest)(nil),          // 25: skein.v1.StoreVolumeRequest
+	(*StoreVolumeResponse)(nil),         // 26: skein.v1.StoreVolumeResponse
+	(*BackupTarget)(nil),                // 27: skein.v1.BackupTarget
+	nil,                                 // 28: skein.v1.RunBackupResponse.OthersEntry
 }
 var file_skein_v1_volumebackup_proto_depIdxs = []int32{
 	2,  // 0: skein.v1.SaveVolumeResponse.saved:type_name -> skein.v1.SavedVolume
 	3,  // 1: skein.v1.SavedVolume.others:type_name -> skein.v1.SavedClaim
 	5,  // 2: skein.v1.RestoreVolumeRequest.start:type_name -> skein.v1.RestoreVolumeStart
-	22, // 3: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	24, // 3: skein.v1.RestoreVolumeResponse.filled:type_name -> skein.v1.FilledVolume
 	7,  // 4: skein.v1.RestoreVolumeResponse.others:type_name -> skein.v1.RestoredClaim
-	22, // 5: skein.v1.RestoredClaim.filled:type_name -> skein.v1.FilledVolume
+	24, // 5: skein.v1.RestoredClaim.filled:type_name -> skein.v1.FilledVolume
 	12, // 6: skein.v1.RunBackupResponse.backup:type_name -> skein.v1.StoredBackup
-	26, // 7: skein.v1.RunBackupResponse.others:type_name -> skein.v1.RunBackupResponse.OthersEntry
+	28, // 7: skein.v1.RunBackupResponse.others:type_name -> skein.v1.RunBackupResponse.OthersEntry
 	12, // 8: skein.v1.ListBackupsResponse.backups:type_name -> skein.v1.StoredBackup
 	14, // 9: skein.v1.VerifyBackupRequest.start:type_name -> skein.v1.VerifyBackupStart
-	25, // 10: skein.v1.VerifyStoredRequest.target:type_name -> skein.v1.BackupTarget
+	27, // 10: skein.v1.VerifyStoredRequest.target:type_name -> skein.v1.BackupTarget
 	12, // 11: skein.v1.VerifyBackupResponse.backup:type_name -> skein.v1.StoredBackup
-	18, // 12: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
-	18, // 13: skein.v1.ArchiveVolumeRequest.others:type_name -> skein.v1.BackupSource
-	20, // 14: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
-	25, // 15: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
-	22, // 16: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
-	18, // 17: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
-	25, // 18: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
-	23, // 19: skein.v1.StoreVolumeRequest.others:type_name -> skein.v1.StoreVolumeRequest
-	12, // 20: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
-	24, // 21: skein.v1.StoreVolumeResponse.others:type_name -> skein.v1.StoreVolumeResponse
-	12, // 22: skein.v1.RunBackupResponse.OthersEntry.value:type_name -> skein.v1.StoredBackup
-	0,  // 23: skein.v1.VolumeBackupService.SaveVolume:input_type -> skein.v1.SaveVolumeRequest
-	4,  // 24: skein.v1.VolumeBackupService.RestoreVolume:input_type -> skein.v1.RestoreVolumeRequest
-	8,  // 25: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
-	10, // 26: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
-	13, // 27: skein.v1.VolumeBackupService.VerifyBackup:input_type -> skein.v1.VerifyBackupRequest
-	17, // 28: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
-	19, // 29: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
-	23, // 30: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
-	15, // 31: skein.v1.VolumeBackupPeerService.VerifyStored:input_type -> skein.v1.VerifyStoredRequest
-	1,  // 32: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
-	6,  // 33: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
-	9,  // 34: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
-	11, // 35: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
-	16, // 36: skein.v1.VolumeBackupService.VerifyBackup:output_type -> skein.v1.VerifyBackupResponse
-	1,  // 37: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
-	21, // 38: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
-	24, // 39: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
-	16, // 40: skein.v1.VolumeBackupPeerService.VerifyStored:output_type -> skein.v1.VerifyBackupResponse
-	32, // [32:41] is the sub-list for method output_type
-	23, // [23:32] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	20, // 12: skein.v1.ArchiveVolumeRequest.source:type_name -> skein.v1.BackupSource
+	20, // 13: skein.v1.ArchiveVolumeRequest.others:type_name -> skein.v1.BackupSource
+	17, // 14: skein.v1.ArchiveVolumeBlocksRequest.volumes:type_name -> skein.v1.ArchiveVolumeRequest
+	2,  // 15: skein.v1.ArchiveVolumeBlocksResponse.saved:type_name -> skein.v1.SavedVolume
+	22, // 16: skein.v1.FillVolumeRequest.start:type_name -> skein.v1.FillVolumeStart
+	27, // 17: skein.v1.FillVolumeStart.target:type_name -> skein.v1.BackupTarget
+	24, // 18: skein.v1.FillVolumeResponse.filled:type_name -> skein.v1.FilledVolume
+	20, // 19: skein.v1.StoreVolumeRequest.source:type_name -> skein.v1.BackupSource
+	27, // 20: skein.v1.StoreVolumeRequest.target:type_name -> skein.v1.BackupTarget
+	25, // 21: skein.v1.StoreVolumeRequest.others:type_name -> skein.v1.StoreVolumeRequest
+	12, // 22: skein.v1.StoreVolumeResponse.backup:type_name -> skein.v1.StoredBackup
+	26, // 23: skein.v1.StoreVolumeResponse.others:type_name -> skein.v1.StoreVolumeResponse
+	12, // 24: skein.v1.RunBackupResponse.OthersEntry.value:type_name -> skein.v1.StoredBackup
+	0,  // 25: skein.v1.VolumeBackupService.SaveVolume:input_type -> skein.v1.SaveVolumeRequest
+	4,  // 26: skein.v1.VolumeBackupService.RestoreVolume:input_type -> skein.v1.RestoreVolumeRequest
+	8,  // 27: skein.v1.VolumeBackupService.RunBackup:input_type -> skein.v1.RunBackupRequest
+	10, // 28: skein.v1.VolumeBackupService.ListBackups:input_type -> skein.v1.ListBackupsRequest
+	13, // 29: skein.v1.VolumeBackupService.VerifyBackup:input_type -> skein.v1.VerifyBackupRequest
+	17, // 30: skein.v1.VolumeBackupPeerService.ArchiveVolume:input_type -> skein.v1.ArchiveVolumeRequest
+	18, // 31: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:input_type -> skein.v1.ArchiveVolumeBlocksRequest
+	21, // 32: skein.v1.VolumeBackupPeerService.FillVolume:input_type -> skein.v1.FillVolumeRequest
+	25, // 33: skein.v1.VolumeBackupPeerService.StoreVolume:input_type -> skein.v1.StoreVolumeRequest
+	15, // 34: skein.v1.VolumeBackupPeerService.VerifyStored:input_type -> skein.v1.VerifyStoredRequest
+	1,  // 35: skein.v1.VolumeBackupService.SaveVolume:output_type -> skein.v1.SaveVolumeResponse
+	6,  // 36: skein.v1.VolumeBackupService.RestoreVolume:output_type -> skein.v1.RestoreVolumeResponse
+	9,  // 37: skein.v1.VolumeBackupService.RunBackup:output_type -> skein.v1.RunBackupResponse
+	11, // 38: skein.v1.VolumeBackupService.ListBackups:output_type -> skein.v1.ListBackupsResponse
+	16, // 39: skein.v1.VolumeBackupService.VerifyBackup:output_type -> skein.v1.VerifyBackupResponse
+	1,  // 40: skein.v1.VolumeBackupPeerService.ArchiveVolume:output_type -> skein.v1.SaveVolumeResponse
+	19, // 41: skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks:output_type -> skein.v1.ArchiveVolumeBlocksResponse
+	23, // 42: skein.v1.VolumeBackupPeerService.FillVolume:output_type -> skein.v1.FillVolumeResponse
+	26, // 43: skein.v1.VolumeBackupPeerService.StoreVolume:output_type -> skein.v1.StoreVolumeResponse
+	16, // 44: skein.v1.VolumeBackupPeerService.VerifyStored:output_type -> skein.v1.VerifyBackupResponse
+	35, // [35:45] is the sub-list for method output_type
+	25, // [25:35] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_skein_v1_volumebackup_proto_init() }
@@ -2287,7 +2442,7 @@ func file_skein_v1_volumebackup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_skein_v1_volumebackup_proto_rawDesc), len(file_skein_v1_volumebackup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

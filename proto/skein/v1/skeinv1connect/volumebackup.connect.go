@@ -44,6 +44,9 @@ const (
 	// VolumeBackupPeerServiceArchiveVolumeProcedure is the procedure name of the
 	// VolumeBackupPeerService's ArchiveVolume RPC.
 	VolumeBackupPeerServiceArchiveVolumeProcedure = "/skein.v1.VolumeBackupPeerService/ArchiveVolume"
+	// VolumeBackupPeerServiceArchiveVolumeBlocksProcedure is the procedure name of the
+	// VolumeBackupPeerService's ArchiveVolumeBlocks RPC.
+	VolumeBackupPeerServiceArchiveVolumeBlocksProcedure = "/skein.v1.VolumeBackupPeerService/ArchiveVolumeBlocks"
 	// VolumeBackupPeerServiceFillVolumeProcedure is the procedure name of the VolumeBackupPeerService's
 	// FillVolume RPC.
 	VolumeBackupPeerServiceFillVolumeProcedure = "/skein.v1.VolumeBackupPeerService/FillVolume"
@@ -396,6 +399,13 @@ var (
 			Procedure:  VolumeBackupPeerServiceArchiveVolumeProcedure,
 		}
 	})
+	volumeBackupPeerServiceArchiveVolumeBlocksSpec = sync.OnceValue(func() connect.Spec {
+		return connect.Spec{
+			StreamType: connect.StreamTypeBidi,
+			Schema:     v1.File_skein_v1_volumebackup_proto.Services().ByName("VolumeBackupPeerService").Methods().ByName("ArchiveVolumeBlocks"),
+			Procedure:  VolumeBackupPeerServiceArchiveVolumeBlocksProcedure,
+		}
+	})
 	volumeBackupPeerServiceFillVolumeSpec = sync.OnceValue(func() connect.Spec {
 		return connect.Spec{
 			StreamType: connect.StreamTypeClient,
@@ -422,6 +432,9 @@ var (
 // VolumeBackupPeerServiceClient is a client for the skein.v1.VolumeBackupPeerService service.
 type VolumeBackupPeerServiceClient interface {
 	ArchiveVolume(context.Context, *v1.ArchiveVolumeRequest) (VolumeBackupPeerServiceArchiveVolumeClientStream, error)
+	// ArchiveVolumeBlocks is like ArchiveVolume, but needs no copy of the volumes. It sends the
+	// uncompressed archive as blocks, and omits the data of the blocks that the caller has.
+	ArchiveVolumeBlocks(context.Context) (VolumeBackupPeerServiceArchiveVolumeBlocksClientStream, error)
 	// FillVolume atomically creates a volume from a backup.
 	FillVolume(context.Context) (VolumeBackupPeerServiceFillVolumeClientStream, error)
 	StoreVolume(context.Context, *v1.StoreVolumeRequest) (*v1.StoreVolumeResponse, error)
@@ -453,6 +466,43 @@ func (s VolumeBackupPeerServiceArchiveVolumeClientStream) Receive() (*v1.SaveVol
 // Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
 // stream abandoned before io.EOF.
 func (s VolumeBackupPeerServiceArchiveVolumeClientStream) Close() error {
+	return s.stream.Close()
+}
+
+// VolumeBackupPeerServiceArchiveVolumeBlocksClientStream is the client stream for the
+// VolumeBackupPeerService's ArchiveVolumeBlocks RPC.
+type VolumeBackupPeerServiceArchiveVolumeBlocksClientStream struct {
+	stream connect.ClientStream
+}
+
+// SendHeaders opens the stream and flushes the request headers without a message. The first Send or
+// Receive does this implicitly.
+func (s VolumeBackupPeerServiceArchiveVolumeBlocksClientStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a request message to the server.
+func (s VolumeBackupPeerServiceArchiveVolumeBlocksClientStream) Send(req *v1.ArchiveVolumeBlocksRequest) error {
+	return s.stream.Send(req)
+}
+
+// CloseSend closes the request side of the stream.
+func (s VolumeBackupPeerServiceArchiveVolumeBlocksClientStream) CloseSend() error {
+	return s.stream.CloseSend()
+}
+
+// Receive returns the next response message from the server.
+func (s VolumeBackupPeerServiceArchiveVolumeBlocksClientStream) Receive() (*v1.ArchiveVolumeBlocksResponse, error) {
+	var res v1.ArchiveVolumeBlocksResponse
+	if err := s.stream.Receive(&res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+// Close releases the stream's resources. It is idempotent and is typically deferred to clean up a
+// stream abandoned before io.EOF.
+func (s VolumeBackupPeerServiceArchiveVolumeBlocksClientStream) Close() error {
 	return s.stream.Close()
 }
 
@@ -490,6 +540,9 @@ func (s VolumeBackupPeerServiceFillVolumeClientStream) CloseAndReceive() (*v1.Fi
 // service.
 type VolumeBackupPeerServiceHandler interface {
 	ArchiveVolume(context.Context, *v1.ArchiveVolumeRequest, VolumeBackupPeerServiceArchiveVolumeServerStream) error
+	// ArchiveVolumeBlocks is like ArchiveVolume, but needs no copy of the volumes. It sends the
+	// uncompressed archive as blocks, and omits the data of the blocks that the caller has.
+	ArchiveVolumeBlocks(context.Context, VolumeBackupPeerServiceArchiveVolumeBlocksServerStream) error
 	// FillVolume atomically creates a volume from a backup.
 	FillVolume(context.Context, VolumeBackupPeerServiceFillVolumeServerStream) (*v1.FillVolumeResponse, error)
 	StoreVolume(context.Context, *v1.StoreVolumeRequest) (*v1.StoreVolumeResponse, error)
@@ -503,6 +556,7 @@ func RegisterVolumeBackupPeerServiceHandler(server *connect.Server, svc VolumeBa
 	adapter := volumeBackupPeerServiceHandler{svc: svc}
 	server.Register(
 		connect.Method{Spec: volumeBackupPeerServiceArchiveVolumeSpec(), Handler: adapter.archiveVolume},
+		connect.Method{Spec: volumeBackupPeerServiceArchiveVolumeBlocksSpec(), Handler: adapter.archiveVolumeBlocks},
 		connect.Method{Spec: volumeBackupPeerServiceFillVolumeSpec(), Handler: adapter.fillVolume},
 		connect.Method{Spec: volumeBackupPeerServiceStoreVolumeSpec(), Handler: adapter.storeVolume},
 		connect.Method{Spec: volumeBackupPeerServiceVerifyStoredSpec(), Handler: adapter.verifyStored},
@@ -522,6 +576,31 @@ func (s VolumeBackupPeerServiceArchiveVolumeServerStream) SendHeaders() error {
 
 // Send sends a response message to the client.
 func (s VolumeBackupPeerServiceArchiveVolumeServerStream) Send(res *v1.SaveVolumeResponse) error {
+	return s.stream.Send(res)
+}
+
+// VolumeBackupPeerServiceArchiveVolumeBlocksServerStream is the server stream for the
+// VolumeBackupPeerService's ArchiveVolumeBlocks RPC.
+type VolumeBackupPeerServiceArchiveVolumeBlocksServerStream struct {
+	stream connect.ServerStream
+}
+
+// Receive returns the next request message from the client.
+func (s VolumeBackupPeerServiceArchiveVolumeBlocksServerStream) Receive() (*v1.ArchiveVolumeBlocksRequest, error) {
+	var req v1.ArchiveVolumeBlocksRequest
+	if err := s.stream.Receive(&req); err != nil {
+		return nil, err
+	}
+	return &req, nil
+}
+
+// SendHeaders flushes the response headers without a message. The first Send does this implicitly.
+func (s VolumeBackupPeerServiceArchiveVolumeBlocksServerStream) SendHeaders() error {
+	return s.stream.SendHeaders()
+}
+
+// Send sends a response message to the client.
+func (s VolumeBackupPeerServiceArchiveVolumeBlocksServerStream) Send(res *v1.ArchiveVolumeBlocksResponse) error {
 	return s.stream.Send(res)
 }
 
@@ -547,6 +626,10 @@ func (UnimplementedVolumeBackupPeerServiceHandler) ArchiveVolume(context.Context
 	return connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupPeerService.ArchiveVolume is not implemented")
 }
 
+func (UnimplementedVolumeBackupPeerServiceHandler) ArchiveVolumeBlocks(context.Context, VolumeBackupPeerServiceArchiveVolumeBlocksServerStream) error {
+	return connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupPeerService.ArchiveVolumeBlocks is not implemented")
+}
+
 func (UnimplementedVolumeBackupPeerServiceHandler) FillVolume(context.Context, VolumeBackupPeerServiceFillVolumeServerStream) (*v1.FillVolumeResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, "skein.v1.VolumeBackupPeerService.FillVolume is not implemented")
 }
@@ -569,6 +652,14 @@ func (c *volumeBackupPeerServiceClient) ArchiveVolume(ctx context.Context, req *
 		return VolumeBackupPeerServiceArchiveVolumeClientStream{}, err
 	}
 	return VolumeBackupPeerServiceArchiveVolumeClientStream{stream: stream}, nil
+}
+
+func (c *volumeBackupPeerServiceClient) ArchiveVolumeBlocks(ctx context.Context) (VolumeBackupPeerServiceArchiveVolumeBlocksClientStream, error) {
+	stream, err := c.client.CallClientStream(ctx, volumeBackupPeerServiceArchiveVolumeBlocksSpec())
+	if err != nil {
+		return VolumeBackupPeerServiceArchiveVolumeBlocksClientStream{}, err
+	}
+	return VolumeBackupPeerServiceArchiveVolumeBlocksClientStream{stream: stream}, nil
 }
 
 func (c *volumeBackupPeerServiceClient) FillVolume(ctx context.Context) (VolumeBackupPeerServiceFillVolumeClientStream, error) {
@@ -605,6 +696,10 @@ func (h volumeBackupPeerServiceHandler) archiveVolume(ctx context.Context, _ con
 		return err
 	}
 	return h.svc.ArchiveVolume(ctx, &req, VolumeBackupPeerServiceArchiveVolumeServerStream{stream: stream})
+}
+
+func (h volumeBackupPeerServiceHandler) archiveVolumeBlocks(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
+	return h.svc.ArchiveVolumeBlocks(ctx, VolumeBackupPeerServiceArchiveVolumeBlocksServerStream{stream: stream})
 }
 
 func (h volumeBackupPeerServiceHandler) fillVolume(ctx context.Context, _ connect.Spec, stream connect.ServerStream) error {
