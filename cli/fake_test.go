@@ -299,7 +299,9 @@ func (f *fake) Get(_ context.Context, req *skeinv1.GetRequest) (*skeinv1.GetResp
 		return nil, apiError(connect.CodeInvalidArgument, clierr.ExitUsage, "did you mean pods?", "unknown kind %q", req.GetKind())
 	case req.GetName() == "checkout" && (req.GetNamespace() != "shop" || kind != "deployment" && kind != "persistentvolumeclaim"):
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, "add -n shop to use the one in that namespace", "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
-	case req.GetName() == "ghost", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.currentMode() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "exclusive" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod":
+	case kind == "job" && strings.HasSuffix(req.GetLabelSelector(), ",app=reindex"): // a service that runs to completion
+		return &skeinv1.GetResponse{Table: &skeinv1.Table{Rows: []*skeinv1.TableRow{{Key: "default/reindex-1a2b"}}}}, nil
+	case req.GetName() == "ghost", req.GetName() == "reindex", req.GetName() == "ledger" && kind != "statefulset", kind == "namespace" && req.GetName() == "shpo", req.GetName() == "sidecar", f.currentMode() == "elsewhere" && kind == "namespace" && req.GetName() != "", req.GetName() == "exclusive" && req.GetNamespace() != "default", strings.HasPrefix(req.GetName(), "wbe"), req.GetName() == "shop" && kind == "pod":
 		return nil, apiError(connect.CodeNotFound, clierr.ExitFailed, `list them with "skein get `+kind+`"`, "%s %q not found in namespace %s", kind, req.GetName(), req.GetNamespace())
 	}
 	if document := f.projectObjects(kind); document != "" && req.GetFormat() == skeinv1.Format_FORMAT_JSON {

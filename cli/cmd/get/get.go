@@ -2,6 +2,7 @@
 package get
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -74,7 +75,20 @@ func runGet(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if manifest == nil && listsForReader(c, requests) {
+		target.NoteProject(s, c, cluster)
+	}
 	return listing.Run(s, c, cluster, requests)
+}
+
+// listsForReader reports whether the command prints a table of all objects of a namespaced kind.
+func listsForReader(c *cli.Context, requests []*skeinv1.GetRequest) bool {
+	if format := c.String("output"); format != "" && format != "wide" || c.Bool("all-namespaces") || c.Bool("quiet") || c.Bool("no-headers") {
+		return false
+	}
+	return slices.ContainsFunc(requests, func(r *skeinv1.GetRequest) bool {
+		return r.GetName() == "" && !resource.LookupKind(r.GetKind()).ClusterScoped
+	})
 }
 
 func getRequests(s *cmdutil.Session, c *cli.Context, manifest *manifest.Manifest, cluster *client.Cluster) ([]*skeinv1.GetRequest, error) {

@@ -3,6 +3,7 @@ package logs
 
 import (
 	"bufio"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -97,6 +98,10 @@ func runLogs(s *cmdutil.Session, c *cli.Context) error {
 		ref, serviceContainer := project.ContainerRef(c.Context, cluster, cluster.Namespace, arg)
 		if request.Objects = append(request.Objects, ref); len(names) == 1 && container == "" {
 			request.Container = serviceContainer
+		}
+		// A service that runs to completion has a new Job for each run.
+		if app := compose.Namespace(arg); request.GetHistory() && len(names) == 1 && !strings.Contains(arg, "/") && ref.GetKind() == "job" && ref.GetName() != app {
+			request.Objects, request.LabelSelector = nil, "app="+app
 		}
 	}
 	out := s.Stdout

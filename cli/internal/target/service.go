@@ -40,6 +40,19 @@ func EnterProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, n
 	}
 }
 
+// NoteProject prints how to select the Compose project in the working directory, if it is deployed
+// and the user has not chosen a namespace.
+func NoteProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) {
+	name, err := project.Name(s, c) // commands that need the Compose file report its errors
+	if err != nil || name == "" || name == cluster.Namespace {
+		return
+	}
+	scoped := *cluster
+	if scoped.Namespace = name; project.Exists(c.Context, &scoped) {
+		fmt.Fprintf(s.Stderr, "note: showing namespace %s; for the project in this directory, add -n %s\n", textutil.Sanitize(cluster.Namespace), textutil.Sanitize(name))
+	}
+}
+
 // ConnectFor connects to the cluster for a command whose arguments name objects. It switches to the
 // project in the working directory if all of the objects exist in the project's namespace and none
 // exists in the default namespace.
