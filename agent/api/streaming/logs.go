@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"time"
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -30,10 +32,35 @@ func (s *Server) Logs(ctx context.Context, req *skeinv1.LogsRequest, stream skei
 	if err != nil {
 		return err
 	}
+	if age := s.emptyJobAge(req); age > 0 && !req.GetHistory() && !req.GetPrevious() {
+		req.History, req.SinceMs = true, min(age.Milliseconds(), cmp.Or(req.GetSinceMs(), math.MaxInt64))
+	}
 	if usesArchive(req) || req.GetGrep() != "" || req.GetUntilMs() > 0 {
 		return s.searchLogs(ctx, req, listPods, stream.Send)
 	}
 	return s.streamLogs(ctx, req, listPods, stream.Send)
+}
+
+// emptyJobAge returns the age of the Job that a request names, if the Job has ended and has no Pods
+// left, so that its output is only in the archive. Otherwise it returns 0. The age excludes the
+// output of an earlier Job with the same name.
+func (s *Server) emptyJobAge(req *skeinv1.LogsRequest) time.Duration {
+	if len(req.GetObjects()) != 1 || req.GetObjects()[0].GetKind() == "" {
+		return 0
+	}
+	ref := req.GetObjects()[0]
+	row, kind, err := s.Row(ref)
+	if err != nil || kind.Name != object.KindJob {
+		return 0
+	}
+	job, err := object.Decode[batchv1.Job](row)
+	if err != nil || !kind.Ended(job) {
+		return 0
+	}
+	if pods, err := s.PodsOf(ref); err != nil || len(pods) > 0 {
+		return 0
+	}
+	return s.Cfg.Now().Sub(job.CreationTimestamp.Time) + time.Second
 }
 
 // checkLogPods returns an error unless the logs of the Pods can be read from their shims.

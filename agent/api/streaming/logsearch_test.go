@@ -13,6 +13,7 @@ import (
 	"connectrpc.com/connect/v2"
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/proto"
+	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -117,6 +118,27 @@ func TestLogSearch(t *testing.T) {
 		_, err := readLogs(t, w.Root, req)
 		apitest.WantError(t, err, connect.CodeInvalidArgument, backend.ExitUsage)
 	}
+}
+
+func TestLogsOfJobWithoutPods(t *testing.T) {
+	w := apitest.New(t)
+	created := metav1.NewTime(w.Server.Cfg.Now().Add(-time.Hour))
+	failed := batchv1.JobStatus{Conditions: []batchv1.JobCondition{{Type: batchv1.JobFailed, Status: corev1.ConditionTrue}}}
+	w.Put(&batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "failed", Namespace: "default", UID: "a", CreationTimestamp: created}, Status: failed})
+	w.Put(&batchv1.Job{ObjectMeta: metav1.ObjectMeta{Name: "new", Namespace: "default", UID: "b", CreationTimestamp: created}})
+	stored := &storedLines{archived: []*skeinv1.LogsResponse{line("failed-x", 10, "no such table")}}
+	w.Server.Cfg.Pods, w.Server.Cfg.History = stored, stored
+	logs := func(job string) ([]string, error) {
+		return readLogs(t, w.Root, &skeinv1.LogsRequest{Objects: []*skeinv1.ObjectRef{{Kind: "job", Name: job}}, TailLines: -1})
+	}
+	if got, err := logs("failed"); err != nil || !slices.Equal(got, []string{"no such table"}) {
+		t.Fatalf("logs of a failed Job = %q, %v; want the archived line", got, err)
+	}
+	if since := time.Unix(0, stored.query.GetSinceUnixNano()); since.Sub(created.Time).Abs() > time.Minute {
+		t.Errorf("the archive was read since %v, want since the Job's creation at %v", since, created)
+	}
+	_, err := logs("new")
+	apitest.WantError(t, err, connect.CodeNotFound, backend.ExitFailed)
 }
 
 func TestHistoryOfRecreatedNamespace(t *testing.T) {
