@@ -156,7 +156,7 @@ func TestExplainPodWithDataOnUnschedulableNode(t *testing.T) {
 	w := apitest.New(t)
 	putNode(w, "n3", corev1.ConditionTrue, "")
 	n := nodeNamed(w, "n3")
-	n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue})
+	n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: corev1.NodeMemoryPressure, Status: corev1.ConditionTrue})
 	w.Put(n)
 	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data-db-0", Namespace: "default", UID: "c"}}
 	v := storage.ProvisionedVolume{Claim: claim, Node: "n3", UID: "v"}.Object()
@@ -171,8 +171,15 @@ func TestExplainPodWithDataOnUnschedulableNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantText(w, text, "is not accepting Pods: its")
+	wantText(w, text, "is not accepting Pods: ")
 	wantText(w, text, "skein volume move data-db-0")
+
+	n = nodeNamed(w, "n3")
+	n.Status.Conditions[len(n.Status.Conditions)-1].Type = corev1.NodeDiskPressure
+	w.Put(n)
+	if text, err := w.Explain("pod", "db-0"); err != nil || strings.Contains(text, "is not accepting Pods") {
+		t.Errorf("got %q, %v; a full disk does not keep a Pod from its data", text, err)
+	}
 }
 
 func TestStatusReportsFailedCleanup(t *testing.T) {

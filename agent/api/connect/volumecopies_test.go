@@ -59,7 +59,7 @@ func TestRemoveNodeConsidersReplicas(t *testing.T) {
 	putNode(w, "n2", corev1.ConditionUnknown, object.ReasonNodeLost)
 	_, err = remove("n3")
 	if info := apitest.WantError(t, err, connect.CodeFailedPrecondition, backend.ExitUnsafe); !strings.Contains(err.Error(), "only copy of the data in persistentvolumeclaim default/data") ||
-		!strings.Contains(info.GetHint(), "if node n2 is permanently off, fail over to this replica with \"skein volume failover data "+
+		!strings.Contains(info.GetHint(), "if node n2 is powered off, fail over to this replica with \"skein volume failover data "+
 			"-n default --node-is-off\"") {
 		t.Errorf("removing the node with the last replica: got %v with hint %q; want a hint to fail over", err, info.GetHint())
 	}

@@ -36,6 +36,9 @@ type Problem struct {
 	Final bool `json:"final,omitempty"`
 
 	causes []string // IDs of the problems that would explain this one, best first
+	// waitsForUser is set if an application stays down until the user runs Remedy. The root cause
+	// then has the same Remedy, because notifications show only that one.
+	waitsForUser bool
 }
 
 // startupGrace is how long a Pod may take to start or stop before its workload's problem is no
@@ -102,6 +105,9 @@ func (o *Overview) finish() {
 		o.Summaries[i] = p.Summary
 		for cause := direct(p); cause != nil; cause = direct(cause) { // causes lead toward nodes, so they have no cycles
 			p.Cause = cause.ID
+		}
+		if i, ok := index[p.Cause]; ok && p.waitsForUser && !o.Problems[i].waitsForUser {
+			o.Problems[i].Remedy, o.Problems[i].waitsForUser = p.Remedy, true
 		}
 	}
 }

@@ -36,6 +36,19 @@ func TestProblemsPointToRootCause(t *testing.T) {
 	}
 }
 
+func TestRootCauseHasRemedyThatEndsOutage(t *testing.T) {
+	t.Parallel()
+	o := &Overview{Problems: []Problem{
+		nodeProblem("n3", "down", "a"),
+		{ID: "web", Remedy: "explain web", causes: []string{nodeDownID("n3")}},
+		{ID: "db", Remedy: "fail over db", causes: []string{nodeDownID("n3")}, waitsForUser: true},
+		{ID: "wiki", Remedy: "fail over wiki", causes: []string{nodeDownID("n3")}, waitsForUser: true},
+	}}
+	if o.finish(); o.Problems[0].Remedy != "fail over db" {
+		t.Errorf("remedy of the node = %q, want that of the first claim", o.Problems[0].Remedy)
+	}
+}
+
 func TestHasRun(t *testing.T) {
 	t.Parallel()
 	failed := batchv1.JobStatus{Conditions: []batchv1.JobCondition{{Type: batchv1.JobFailed, Status: corev1.ConditionTrue}}}

@@ -64,7 +64,12 @@ func (dg *Diagnoser) lostData(v *corev1.PersistentVolume) string {
 
 // failoverHint explains how to fail a volume over to its replica.
 func failoverHint(v *corev1.PersistentVolume) string {
-	return fmt.Sprintf(`; if the node is permanently off, fail over with "skein volume failover %s -n %s --node-is-off"`, v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
+	return `; start the node, or make sure that it is powered off and fail over with "` + failoverCommand(v) + ` --node-is-off"`
+}
+
+// failoverCommand returns the command that shows what a failover would lose, and how to confirm it.
+func failoverCommand(v *corev1.PersistentVolume) string {
+	return "skein volume failover " + v.Spec.ClaimRef.Name + " -n " + v.Spec.ClaimRef.Namespace
 }
 
 // usedWith returns the first of others that a Pod uses together with claim, or "".
@@ -195,16 +200,18 @@ func (dg *Diagnoser) lostVolumes() ([]Problem, error) {
 		if text == "" {
 			continue
 		}
+		problem := objectProblem(backend.ClaimOf(v), "data", text).causedBy(nodeDownID(storage.VolumeNode(v)))
 		if before, named := strings.CutSuffix(text, failoverHint(v)); named {
+			problem.Remedy, problem.waitsForUser = failoverCommand(v), true
 			partner, err := dg.usedWith(backend.ClaimOf(v), lost)
 			if err != nil {
 				return nil, err
 			}
 			if lost = append(lost, backend.ClaimOf(v)); partner != "" {
-				text = before + "; it fails over together with persistentvolumeclaim/" + partner
+				problem.Summary = before + "; it fails over together with persistentvolumeclaim/" + partner
 			}
 		}
-		out = append(out, objectProblem(backend.ClaimOf(v), "data", text).causedBy(nodeDownID(storage.VolumeNode(v))))
+		out = append(out, problem)
 	}
 	var missing []string
 	first := ""
@@ -285,7 +292,8 @@ func (dg *Diagnoser) heldData(pod *corev1.Pod, v *corev1.PersistentVolume) strin
 		return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, whose disk %s: %s", v.Spec.ClaimRef.Name, node.Name, disk, storage.StuckDiskAdvice(v, dg.VolumeState(v), disk))
 	}
 	for _, c := range node.Status.Conditions {
-		if c.Status == corev1.ConditionTrue && core.BlocksNewPods(c.Type) {
+		// A full node still accepts the Pods whose data it holds.
+		if c.Status == corev1.ConditionTrue && core.BlocksNewPods(c.Type) && c.Type != corev1.NodeDiskPressure {
 			return fmt.Sprintf("persistentvolumeclaim/%s is on node %s, which is not accepting Pods: %s; move the volume "+
 				"to another node with \"skein volume move %s -n %s\"",
 				v.Spec.ClaimRef.Name, node.Name, core.ConditionText(c.Type), v.Spec.ClaimRef.Name, v.Spec.ClaimRef.Namespace)
