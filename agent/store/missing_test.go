@@ -37,4 +37,14 @@ func TestMissingConfigWarnings(t *testing.T) {
 			t.Errorf("warnings (-want +got):\n%s", diff)
 		}
 	}
+
+	oneByOne := admin
+	oneByOne.SeparateRequests = true
+	done, err := newStore().Apply(t.Context(), oneByOne, manifests(t, db), ApplyOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := done.Results[0].Warnings; len(got) > 0 {
+		t.Errorf("warnings = %q, want none about a Secret that may follow", got)
+	}
 }

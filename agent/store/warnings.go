@@ -92,7 +92,7 @@ func (s *Store) warn(set *changeSet) error {
 			set.out.Results[i].Warnings = append(set.out.Results[i].Warnings, warnings...)
 		}
 	}
-	if onDeclare(set) {
+	if onDeclare(set) && !set.by.SeparateRequests {
 		s.warnMissingConfig(set)
 	}
 	if onSpec(set) {

@@ -82,11 +82,12 @@ type Conventions struct {
 	LimitSize          bool // built-in kinds are subject to maxRow
 	ProtectNamespaces  bool // default, kube-system and kube-public cannot be deleted
 	WarnOnUpdate       bool // a change to the spec repeats the warnings about the whole object
+	SeparateRequests   bool // each object of a file has its own request, so a missing one may follow
 	KubectlHints       bool
 }
 
 // KubernetesConventions are those of the Kubernetes API.
 var KubernetesConventions = Conventions{
 	MountAPIToken: true, KubernetesRollouts: true, DetectOperators: true, AllowMissingOwners: true,
-	LimitSize: true, ProtectNamespaces: true, WarnOnUpdate: true, KubectlHints: true,
+	LimitSize: true, ProtectNamespaces: true, WarnOnUpdate: true, SeparateRequests: true, KubectlHints: true,
 }
