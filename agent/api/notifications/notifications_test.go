@@ -52,8 +52,21 @@ func TestTargets(t *testing.T) {
 	if out, err := client.AddNotificationTarget(ctx, add); err != nil || !out.GetReplaced() {
 		t.Fatalf("replacing: %v, %v", out, err)
 	}
+	storedTarget := func() *cluster.NotificationTarget {
+		target, err := object.Decode[cluster.NotificationTarget](w.Consensus.Store().List(cluster.KindNotificationTarget, "", "")[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		return target
+	}
+	failing := storedTarget()
+	failing.Status.Error = "status 500"
+	w.Put(failing)
 	if _, err := client.TestNotificationTarget(ctx, &skeinv1.TestNotificationTargetRequest{Name: "ops"}); err != nil {
 		t.Fatal(err)
+	}
+	if got := storedTarget().Status.Error; got != "" {
+		t.Errorf("after a test message, the target has the error %q", got)
 	}
 	if got := <-paths; got != "/hunter2" {
 		t.Errorf("the test message went to %s, want /hunter2", got)

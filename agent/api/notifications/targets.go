@@ -159,7 +159,7 @@ func (s *Server) target(name string) (*cluster.NotificationTarget, error) {
 	return object.Decode[cluster.NotificationTarget](row)
 }
 
-// TestNotificationTarget sends a test message.
+// TestNotificationTarget sends a test message. If it arrives, the target no longer counts as failing.
 func (s *Server) TestNotificationTarget(ctx context.Context, req *skeinv1.TestNotificationTargetRequest) (*skeinv1.TestNotificationTargetResponse, error) {
 	t, err := s.target(req.GetName())
 	if err != nil {
@@ -170,7 +170,29 @@ func (s *Server) TestNotificationTarget(ctx context.Context, req *skeinv1.TestNo
 		return nil, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `correct the settings with "skein notify add --replace"`,
 			"node %s cannot deliver to target %s: %s", s.Cfg.Name, t.Name, delivery.Line(err.Error(), 500))
 	}
+	if err := s.clearError(ctx, t); err != nil {
+		s.Cfg.Logger.Debug("cannot record the test message", "target", t.Name, "err", err) // the next delivery records its outcome
+	}
 	return &skeinv1.TestNotificationTargetResponse{}, nil
+}
+
+// clearError removes the error from the status of a target, unless the target has been replaced.
+func (s *Server) clearError(ctx context.Context, tested *cluster.NotificationTarget) error {
+	row, ok := s.Cfg.Consensus.Store().Get(object.KeyOf(tested))
+	if !ok || row.UID != string(tested.UID) {
+		return nil
+	}
+	t, err := object.Decode[cluster.NotificationTarget](row)
+	if err != nil || t.Status.Error == "" {
+		return err
+	}
+	t.Status.Error = ""
+	op, err := object.Put(t, row.Version)
+	if err != nil {
+		return err
+	}
+	_, err = s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op}})
+	return err
 }
 
 // ResumeNotificationTarget starts the deliveries to a paused target.

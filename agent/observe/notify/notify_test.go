@@ -282,6 +282,22 @@ func TestRejectedRecipient(t *testing.T) {
 		w.pass(time.Hour, nodeDown)
 		wantError(true)
 
+		row := w.store.List(cluster.KindNotificationTarget, "", "")[0]
+		tested, err := object.Decode[cluster.NotificationTarget](row)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tested.Status.Error = "" // as after a test message
+		op, err := object.Put(tested, row.Version)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := w.Commit(t.Context(), &logv1.Txn{Ops: []*logv1.Op{op}}); err != nil {
+			t.Fatal(err)
+		}
+		w.pass(time.Hour, nodeDown)
+		wantError(false)
+
 		w.with(func() { w.partial = &delivery.PartialError{Rejected: []string{"busy@b.test"}, Temporary: true} })
 		w.pass(10 * time.Minute)
 		w.want("resolved n3")

@@ -25,6 +25,9 @@ type sender struct {
 	stop   context.CancelFunc
 	// deferred is used only by the sender's goroutine. It is sorted by next.
 	deferred []deferral
+	// newOutcome is set while the error in the target's status is newer than the stored one, which a
+	// successful test message clears. It is used only by the sender's goroutine.
+	newOutcome bool
 
 	mu      sync.Mutex
 	tracker tracker
@@ -65,7 +68,7 @@ func (s *sender) sendMessages(ctx context.Context) {
 		s.mu.Unlock()
 		due := dueMessages(status.Incidents, s.target.Spec.Label)
 		if len(due) == 0 && failures > 0 { // the messages that failed have expired
-			status.Error, failures = "", 0
+			status.Error, s.newOutcome, failures = "", true, 0
 		}
 		if !s.save(ctx) {
 			sleep(ctx, minBackoff)
@@ -124,6 +127,7 @@ func (s *sender) send(ctx context.Context, m *delivery.Message) bool {
 // attempt sends a message to t, and records the outcome in the status of the sender's target.
 func (s *sender) attempt(ctx context.Context, t *cluster.NotificationTarget, m *delivery.Message) error {
 	err := s.cfg.Send(ctx, t, m)
+	s.newOutcome = true
 	switch status := &s.target.Status; {
 	case err == nil:
 		status.Error = ""
@@ -141,7 +145,9 @@ var errReplaced = errors.New("the target was removed or replaced")
 // save commits the target's status if it has changed, and reports whether it is stored.
 func (s *sender) save(ctx context.Context) bool {
 	err := s.commit(ctx)
-	if err != nil && ctx.Err() == nil {
+	if err == nil {
+		s.newOutcome = false
+	} else if ctx.Err() == nil {
 		s.log.Debug("cannot record notifications", "target", s.target.Name, "err", err)
 	}
 	return err == nil
@@ -151,6 +157,13 @@ func (s *sender) commit(ctx context.Context) error {
 	row, ok := s.cfg.Consensus.Store().Get(object.KeyOf(s.target))
 	if !ok || row.UID != string(s.target.UID) {
 		return errReplaced
+	}
+	if !s.newOutcome {
+		stored, err := object.Decode[cluster.NotificationTarget](row)
+		if err != nil {
+			return err
+		}
+		s.target.Status.Error = stored.Status.Error
 	}
 	op, err := object.Put(s.target, row.Version)
 	if err != nil || bytes.Equal(op.GetPut().GetBody(), row.Body) {
