@@ -11,11 +11,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/apitest"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/auth/audit"
 	"github.com/skein-dev/skein/agent/auth/authz"
+	"github.com/skein-dev/skein/agent/object/ingress"
+	"github.com/skein-dev/skein/internal/route"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -117,6 +120,26 @@ func TestNamespaceTokenIsConfined(t *testing.T) {
 	} {
 		if connect.CodeOf(err) != connect.CodePermissionDenied {
 			t.Errorf("%s: got %v, want a denial", name, err)
+		}
+	}
+}
+
+func TestNamespaceUserChecksOwnURL(t *testing.T) {
+	w := apitest.New(t)
+	u := newShopUser(w, "view")
+	for host, namespaces := range map[string][]string{"shop.test": {"shop"}, "bank.test": {"bank"}, "shared.test": {"shop", "bank"}} {
+		site := &ingress.Site{ObjectMeta: metav1.ObjectMeta{Name: ingress.SiteName(host), UID: types.UID(host)}, Spec: ingress.SiteSpec{Host: host, Owner: namespaces[0]}}
+		for _, namespace := range namespaces {
+			site.Spec.Rules = append(site.Spec.Rules, route.Rule{Type: route.Prefix, Path: "/" + namespace, Namespace: namespace, Ingress: "web"})
+		}
+		w.Put(site)
+	}
+	for address, allowed := range map[string]bool{
+		"https://shop.test/cart": true, "https://shop.test:8443": false, "https://bank.test": false, "https://shared.test": false, "https://other.test": false,
+	} {
+		_, err := u.CheckSites(t.Context(), &skeinv1.CheckSitesRequest{Url: address})
+		if allowed && err != nil || !allowed && (connect.CodeOf(err) != connect.CodePermissionDenied || strings.Contains(err.Error(), "bank")) {
+			t.Errorf("checking %s: %v; want success: %t, and otherwise a denial that names no namespace", address, err, allowed)
 		}
 	}
 }

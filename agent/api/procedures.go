@@ -3,12 +3,16 @@ package api
 import (
 	"cmp"
 	"context"
+	"net/url"
+	"slices"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/auth/authz"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/ingress"
 	"github.com/skein-dev/skein/consensus/state"
+	"github.com/skein-dev/skein/internal/route"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	rpc "github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -126,8 +130,8 @@ var procedures = map[string]procedure{
 	rpc.ClusterServiceDoctorProcedure:      readStatus,
 	rpc.ExplainServiceListRoutersProcedure: readStatus,
 	rpc.ExplainServiceCheckSitesProcedure: byKind("get", func(p *planner, req *skeinv1.CheckSitesRequest) {
-		if req.GetUrl() != "" { // the host may belong to any namespace
-			p.add(readStatus.action)
+		if req.GetUrl() != "" {
+			p.site(req.GetUrl())
 		}
 		for _, ref := range req.GetIngresses() {
 			p.summary("get", p.key(object.KindIngress, ref.GetNamespace(), ref.GetName()))
@@ -298,6 +302,44 @@ func (p *planner) pod(ref *skeinv1.ObjectRef) authz.Attributes {
 	}
 	p.subject = ref.GetKind() + "/" + ref.GetName()
 	return p.in(ref.GetNamespace(), "")
+}
+
+// site adds the action of checking a URL. A host that one namespace has to itself needs only the
+// right to list that namespace's Ingresses. A denial never names the namespace.
+func (p *planner) site(address string) {
+	if owner := p.soleOwner(address); owner != "" && !p.server.Allowed(p.ctx, readStatus.action) {
+		if a := authz.Action("list", "networking.k8s.io", "ingresses").In(owner, ""); p.server.Allowed(p.ctx, a) {
+			p.add(a)
+			return
+		}
+	}
+	p.add(readStatus.action)
+}
+
+// soleOwner returns the namespace that defines all rules for the host of a URL, or "".
+func (p *planner) soleOwner(address string) string {
+	u, err := url.Parse(address)
+	if err != nil || u.Port() != "" { // another port may belong to any Gateway
+		return ""
+	}
+	for host, deep := range route.Hosts(route.HostName(u.Host)) {
+		row, exists := p.server.Cfg.Consensus.Store().Get(state.Key{Kind: object.KindSite, Name: ingress.SiteName(host)})
+		if !exists {
+			continue
+		}
+		site, err := object.Decode[ingress.Site](row)
+		if err != nil {
+			return ""
+		}
+		if deep && !site.Spec.AnyDepth {
+			continue
+		}
+		if slices.ContainsFunc(site.Spec.Rules, func(r route.Rule) bool { return r.Namespace != site.Spec.Owner }) {
+			return ""
+		}
+		return site.Spec.Owner
+	}
+	return ""
 }
 
 // namespaceless reports whether the caller is not limited to some namespaces.
