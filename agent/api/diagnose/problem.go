@@ -145,7 +145,7 @@ func (dg *Diagnoser) healthProblems(obj object.Object, health *kind.Health, pods
 		}
 		out = append(out, p)
 	}
-	return append(out, dg.sharedWriteProblems(obj, health)...)
+	return out
 }
 
 // hasRun reports whether an object has run to completion, or is between two scheduled runs.

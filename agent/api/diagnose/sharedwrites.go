@@ -4,25 +4,24 @@ import (
 	"fmt"
 
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/object/printer"
 	"github.com/skein-dev/skein/agent/store"
 )
 
-// sharedWriteProblems returns a problem for each claim that several replicas of a workload write to.
-// If only an autoscaler could cause that, it adds a note to health instead.
-func (dg *Diagnoser) sharedWriteProblems(obj object.Object, health *kind.Health) (out []Problem) {
+// addSharedWrites adds a warning for each claim that several replicas of a workload write to. That is
+// not a problem, because only the user knows whether the application supports it. If only an
+// autoscaler could cause it, addSharedWrites adds a note instead.
+func (dg *Diagnoser) addSharedWrites(o *Overview, obj object.Object) {
 	writes, _ := store.SharedWrites(dg.Cfg.Consensus.Store(), obj, nil) // summarize reports rows that cannot be decoded
 	for _, w := range writes {
 		text := fmt.Sprintf("%s %s/%s: %s", object.KindOf(obj).Singular, obj.GetNamespace(), obj.GetName(), w)
 		switch {
 		case w.Autoscaler != "":
-			health.Notes = append(health.Notes, text)
+			o.Notes = append(o.Notes, text)
 		case !w.Blocked(): // otherwise the workload's health reports the Pending Pods
-			out = append(out, objectProblem(object.KeyOf(obj), "writers:"+w.Claim.Name, text))
+			o.Warnings = append(o.Warnings, text)
 		}
 	}
-	return out
 }
 
 // explainSharedWrites describes the claims that several replicas of a workload write to.

@@ -36,6 +36,9 @@ type Overview struct {
 	Partial   string             `json:"partial,omitempty"` // why this overview is incomplete
 	// Namespaces is set if the overview covers only these namespaces, and therefore no nodes.
 	Namespaces []string `json:"namespaces,omitempty"`
+	// Warnings describe risks that may be intended. They are not problems, so they neither fail
+	// "skein status --check" nor reach notification targets.
+	Warnings []string `json:"warnings,omitempty"`
 	// Notices are the recent events among the Notes that notification targets receive once.
 	Notices []Problem `json:"-"`
 
@@ -379,6 +382,7 @@ func (dg *Diagnoser) summarize(o *Overview, silent map[string]bool, list func(ki
 			o.add(restoreProblems(&k, obj)...)
 			health := k.Health(obj, pods)
 			o.add(dg.healthProblems(obj, &health, pods)...)
+			dg.addSharedWrites(o, obj)
 			if health.Desired > 0 && o.Partial == "" { // one workload's surplus does not offset another's shortfall
 				o.Pods.Ready += min(health.Desired, countReady(silent, pods()...))
 			}
@@ -458,13 +462,16 @@ func (o *Overview) Text() string {
 	return b.String() + o.findings()
 }
 
-// findings formats the problems and the notes.
+// findings formats the problems, the warnings and the notes.
 func (o *Overview) findings() string {
 	var b strings.Builder
 	if len(o.Problems) == 0 {
 		b.WriteString("\nNo problems found.\n")
 	} else {
 		b.WriteString("\nProblems:\n  " + strings.Join(o.Summaries, "\n  ") + "\n")
+	}
+	if len(o.Warnings) > 0 {
+		b.WriteString("\nWarnings:\n  " + strings.Join(o.Warnings, "\n  ") + "\n")
 	}
 	if len(o.Notes) > 0 {
 		b.WriteString("\nNotes:\n  " + strings.Join(o.Notes, "\n  ") + "\n")

@@ -89,7 +89,7 @@ func TestStaleReplicaFollowsAssignedInterval(t *testing.T) {
 	}
 }
 
-func TestSharedWritesAreAProblem(t *testing.T) {
+func TestSharedWritesAreAWarning(t *testing.T) {
 	t.Parallel()
 	for shared, want := range map[string]bool{"": true, "true": false} {
 		w := apitest.Start(t)
@@ -102,8 +102,13 @@ func TestSharedWritesAreAProblem(t *testing.T) {
 		}
 		object.Default(d)
 		w.Put(d)
-		if problems := strings.Join(overviewOf(t, w).Summaries, "\n"); strings.Contains(problems, "deployment default/db: 2 replicas write to the claim data") != want {
-			t.Errorf("shared = %q: got problems %q, want one about the claim: %t", shared, problems, want)
+		const text = "deployment default/db: 2 replicas write to the claim data"
+		o := overviewOf(t, w)
+		if strings.Contains(strings.Join(o.Warnings, "\n"), text) != want {
+			t.Errorf("shared = %q: got warnings %q, want one about the claim: %t", shared, o.Warnings, want)
+		}
+		if strings.Contains(strings.Join(o.Summaries, "\n"), text) {
+			t.Errorf("shared = %q: got problems %q, which would fail status --check", shared, o.Summaries)
 		}
 	}
 }
