@@ -32,7 +32,6 @@ type plan struct {
 	isDir   map[string]bool // contains every name
 	sparse  map[inode]bool  // files that get a sparseChecksum
 	deleted map[string]bool // names to remove before unpacking; those that still exist are written again
-	sockets []string        // skipped
 }
 
 // newPlan lists the volume in dir and chooses the oldest format that can hold it. If compatible is
@@ -45,8 +44,7 @@ func newPlan(ctx context.Context, dir string, base *Index, compatible bool) (*pl
 	err := disk.Walk(dir, func(e *disk.Entry) error {
 		name := e.Path()
 		if e.Type() == unix.S_IFSOCK {
-			p.sockets = append(p.sockets, name)
-			return nil
+			return nil // a socket has no data, and the process that owns it recreates it
 		}
 		p.names, p.isDir[name] = append(p.names, name), e.Type() == unix.S_IFDIR
 		longPaths = longPaths || len(name) >= unix.PathMax

@@ -231,3 +231,17 @@ func TestIncrementalRoundTrip(t *testing.T) {
 		t.Error("Unpack accepted an incremental archive on the wrong base")
 	}
 }
+
+func TestSocketIsOmittedWithoutNotice(t *testing.T) {
+	dir, restored := t.TempDir(), t.TempDir()
+	noError(t, unix.Mknod(filepath.Join(dir, "db.sock"), unix.S_IFSOCK|0o777, 0))
+	body, _, res := save(t, dir, "one", nil)
+	if len(res.Notices) > 0 {
+		t.Errorf("got the notices %q, want none", res.Notices)
+	}
+	_, err := Unpack(t.Context(), restored, noLimit, bytes.NewReader(body))
+	noError(t, err)
+	if entries, err := os.ReadDir(restored); err != nil || len(entries) > 0 {
+		t.Errorf("restored %v (%v), want an empty directory", entries, err)
+	}
+}

@@ -95,9 +95,6 @@ func (a *writer) writeAll() error {
 			return err
 		}
 	}
-	for _, name := range a.plan.sockets {
-		a.result.notice("skipped %s because it is a socket", disk.QuotePath(name))
-	}
 	for _, name := range a.plan.names {
 		if err := a.ctx.Err(); err != nil {
 			return err
