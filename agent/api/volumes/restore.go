@@ -168,7 +168,7 @@ func restoreResponse(named string, restore store.Restore, filled []*skeinv1.Fill
 				"one Pod, as a database requires, first create the claim as ReadWriteOncePod and then restore into it")
 		}
 		if c.Mirrored {
-			filled[i].Notices = append(filled[i].Notices, "the data of "+v.Claim+" is now copied into a mirrored volume; its Pods start after that")
+			filled[i].Notices = append(filled[i].Notices, "the files of claim "+v.Claim+" are being copied into a mirrored volume; its Pods start after that")
 		}
 		if v.Claim == named {
 			out.Filled, out.Volume, out.Replaced, out.Made = filled[i], v.ID, c.Old, c.Created
