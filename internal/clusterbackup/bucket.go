@@ -83,7 +83,7 @@ func (b *Bucket) Remove(ctx context.Context, name string) error {
 func (b *Bucket) Reclaim(ctx context.Context, latest string, now time.Time, keep time.Duration) error {
 	olderThan := func(key string, age time.Duration) bool {
 		id := path.Dir(strings.TrimPrefix(key, b.prefix))
-		started, err := time.Parse(idTime, id[:min(len(id), len(idTime))])
+		started, err := TimeOf(id)
 		return IsID(id) && err == nil && now.Sub(started) > age
 	}
 	err := b.client.AbortUploads(ctx, b.prefix, func(key string, _ time.Time) bool { return olderThan(key, abandonedAfter) })

@@ -61,6 +61,11 @@ var (
 // IsID reports whether a name has the form of a backup ID.
 func IsID(name string) bool { return idPattern.MatchString(name) }
 
+// TimeOf returns the time at which the backup with an ID started, to the second.
+func TimeOf(id string) (time.Time, error) {
+	return time.Parse(idTime, id[:min(len(id), len(idTime))])
+}
+
 // newID returns a backup ID. A suffix keeps backups that start in the same second from colliding.
 // The suffix is random for manual backups. All backups of one schedule have the same suffix, so
 // that Reclaim can recognize them.

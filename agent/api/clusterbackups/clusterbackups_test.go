@@ -220,7 +220,9 @@ func (w *world) restore(b *backup, req *request) (*skeinv1.RestoreClusterRespons
 	if err != nil {
 		return nil, err
 	}
-	req.BackupId, req.Groups = "b1", b.groups
+	if req.Groups = b.groups; req.GetBackupId() == "" {
+		req.BackupId = "b1"
+	}
 	stream.Send(&skeinv1.RestoreClusterRequest{Start: req, Chunk: b.objects})
 	return stream.CloseAndReceive()
 }

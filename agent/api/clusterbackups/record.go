@@ -39,6 +39,33 @@ func (s *Server) recordBackup(ctx context.Context, id string, started time.Time,
 			}
 		}
 	}
+	return s.setLastBackup(ctx, id, started, members)
+}
+
+// recordOrigin makes the backup the last one of the claims that got its data. The claims of a copy
+// are not in any backup.
+func (r *restore) recordOrigin(ctx context.Context) error {
+	id := r.req.GetBackupId()
+	started, err := clusterbackup.TimeOf(id)
+	if err != nil || r.isCopy() {
+		return nil //nolint:nilerr // a restore does not need the time
+	}
+	var members []*object.BackupMember
+	for _, g := range r.groups {
+		for _, name := range g.GetClaims() {
+			m, err := object.BackupMemberOf(r.Cfg.Consensus.Store(), g.GetNamespace(), name)
+			if err != nil {
+				return err
+			}
+			if m != nil && (r.req.GetReplace() || m.Claim.Annotations[annotationRestoredFrom] == id) {
+				members = append(members, m)
+			}
+		}
+	}
+	return r.setLastBackup(ctx, id, started, members)
+}
+
+func (s *Server) setLastBackup(ctx context.Context, id string, started time.Time, members []*object.BackupMember) error {
 	at := started.UTC().Truncate(time.Second)
 	for batch := range slices.Chunk(members, batchObjects) {
 		_, err := s.Store.RecordBackup(ctx, batch, func(_ int, status *backup.Status) []backup.Event {

@@ -80,6 +80,7 @@ func (r *restore) run(ctx context.Context) error {
 	if err := check(); err != nil {
 		return err
 	}
+	r.images.PauseExpiry(r.name())
 	r.prepareClaims()
 	saved, err := r.objects.restorable()
 	if err != nil {
@@ -120,6 +121,9 @@ func claimKey(namespace, name string) state.Key {
 
 // scope returns the namespace that the restore writes to, or "" for all.
 func (r *restore) scope() string { return cmp.Or(r.req.GetInto(), r.req.GetNamespace()) }
+
+// name identifies the restore across its phases.
+func (r *restore) name() string { return r.req.GetBackupId() + "/" + r.scope() }
 
 func (s *Server) supports(format uint32) bool { return s.Cfg.Format == nil || s.Cfg.Format() >= format }
 
@@ -357,6 +361,25 @@ func (r *restore) nameImages(ctx context.Context) error {
 			return err
 		}
 	}
+	return nil
+}
+
+// restoreExpiry restores the push times and expiry rules of the images. The workloads must exist,
+// because they keep their images from expiring.
+func (r *restore) restoreExpiry(ctx context.Context) error {
+	saved := all[*object.Image](r.objects)
+	for _, img := range saved {
+		img.Spec.Reference = archiveName(img.Spec.Reference)
+	}
+	if err := r.images.RestorePushTimes(ctx, saved); err != nil {
+		return err
+	}
+	if !r.isCopy() {
+		if err := r.images.RestoreExpiryRules(ctx, saved); err != nil {
+			return err
+		}
+	}
+	r.images.ResumeExpiry(r.name())
 	return nil
 }
 

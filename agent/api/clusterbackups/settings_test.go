@@ -109,3 +109,40 @@ func TestClusterBackupIsTheLastBackupOfItsVolumes(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoredVolumesShowTheirBackup(t *testing.T) {
+	const id = "2020-12-20T030000Z-000001"
+	for want, req := range map[string]*request{id: {Replace: true}, "": {SkipExisting: true}} {
+		t.Run(want, func(t *testing.T) {
+			w := startShop(t)
+			req.Phase, req.BackupId = workloads, id
+			w.mustRestore(w.mustExport(""), req)
+			list, err := volumes.List(w.Consensus.Store())
+			if err != nil || len(list) != 2 {
+				t.Fatal(list, err)
+			}
+			for _, v := range list {
+				if got := v.GetBackup(); got.GetClusterBackup() != want || want != "" && got.GetAt() != time.Date(2020, 12, 20, 3, 0, 0, 0, time.UTC).Unix() {
+					t.Errorf("claim %s has the backup %v, want %q", v.GetClaim(), got, want)
+				}
+			}
+		})
+	}
+}
+
+func TestExpiryRulesAreRestoredWithTheWorkloads(t *testing.T) {
+	const key, rule = "image.skein.dev/expiry", `{"keep":3,"olderThan":0}`
+	w := startShop(t)
+	img := object.ImageOf(w.Consensus.Store(), "db:1")
+	img.Annotations = map[string]string{key: rule}
+	w.Put(img)
+	b := w.mustExport("")
+	img.Annotations = nil
+	w.Put(img)
+	for i, want := range []string{"", rule} {
+		w.mustRestore(b, &request{Phase: []skeinv1.RestorePhase{prepare, workloads}[i], SkipExisting: true})
+		if got := object.ImageOf(w.Consensus.Store(), "db:1").Annotations[key]; got != want {
+			t.Errorf("after phase %d, the rule is %q, want %q", i+1, got, want)
+		}
+	}
+}

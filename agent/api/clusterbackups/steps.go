@@ -107,5 +107,11 @@ func (r *restore) start(ctx context.Context, steps []step, everything []*manifes
 	if err := r.Store.RestoreOwners(ctx, everything); err != nil {
 		return err
 	}
+	if err := r.recordOrigin(ctx); err != nil {
+		return err
+	}
+	if err := r.restoreExpiry(ctx); err != nil {
+		return err
+	}
 	return r.restoreSettings(ctx)
 }

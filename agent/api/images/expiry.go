@@ -174,8 +174,9 @@ func (s *Server) annotate(ctx context.Context, ref string, change func(object.Ob
 // expiryGuard orders removals, changes to rules and pushes. A push tags the image on a node before
 // it is recorded, so the removal of the same tag in between would delete the new image.
 type expiryGuard struct {
-	mu      sync.Mutex     // held for the removal of one image, and while annotations are written
-	pushing map[string]int // uploads in progress by reference; "" if the archive names the images
+	mu      sync.Mutex           // held for the removal of one image, and while annotations are written
+	pushing map[string]int       // uploads in progress by reference; "" if the archive names the images
+	paused  map[string]time.Time // when each pause ends, by restore
 }
 
 // protect keeps ref from expiring until release is called.
@@ -254,7 +255,7 @@ func (s *Server) expire(ctx context.Context, img *object.Image) error {
 	s.expiry.mu.Lock()
 	defer s.expiry.mu.Unlock()
 	ref := img.Spec.Reference
-	if s.expiry.pushing[ref]+s.expiry.pushing[""] > 0 {
+	if s.expiry.pushing[ref]+s.expiry.pushing[""] > 0 || s.expiry.isPaused(s.Cfg.Now()) {
 		return nil
 	}
 	all, err := repositories(s.Cfg.Consensus.Store())

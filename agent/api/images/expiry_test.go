@@ -155,3 +155,45 @@ func TestInvalidExpiryRules(t *testing.T) {
 	_, err = tokenClient(e.World, "view", "shop").ExpireImages(t.Context(), &skeinv1.ExpireImagesRequest{Repository: "web", Set: rule})
 	apitest.WantError(t, err, connect.CodePermissionDenied, backend.ExitDenied)
 }
+
+// saved returns the images that a backup would hold.
+func (e *expiring) saved(tags ...int) (out []*object.Image) {
+	for _, n := range tags {
+		out = append(out, object.ImageOf(e.Consensus.Store(), object.NamespaceImage("shop", fmt.Sprint("web:", n))))
+	}
+	return out
+}
+
+func TestRestoredTagsDoNotDisplaceNewerOnes(t *testing.T) {
+	e := newExpiring(t, 4)
+	saved := e.saved(1, 2)
+	e.set(&skeinv1.ExpireImagesRequest{Set: &skeinv1.ImageExpiry{Keep: 2}})
+	e.want("34")
+	e.Server.PauseExpiry("restore")
+	e.push(2)
+	e.push(1)
+	e.want("1234")
+	if err := e.Server.RestorePushTimes(e.T.Context(), saved); err != nil {
+		t.Fatal(err)
+	}
+	e.Server.ResumeExpiry("restore")
+	e.want("34")
+
+	e.Server.PauseExpiry("abandoned")
+	e.push(5)
+	e.advance(24 * time.Hour)
+	e.want("45")
+}
+
+func TestRestoredRuleRemovesOnlySavedImages(t *testing.T) {
+	e := newExpiring(t, 3)
+	e.set(&skeinv1.ExpireImagesRequest{Set: &skeinv1.ImageExpiry{Keep: 1}})
+	saved := e.saved(1, 2, 3)
+	e.set(&skeinv1.ExpireImagesRequest{Clear: true})
+	for i, want := range []string{"123", "3"} {
+		if err := e.Server.RestoreExpiryRules(e.T.Context(), saved[1-i:]); err != nil {
+			t.Fatal(err)
+		}
+		e.want(want)
+	}
+}
