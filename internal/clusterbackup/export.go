@@ -3,7 +3,6 @@ package clusterbackup
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 
@@ -45,7 +44,8 @@ func (r *blockReceiver) receive(m *skeinv1.ExportClusterResponse) error {
 	case r.part == nil && m.GetBlocks() == nil:
 		return r.files.receive(r.ctx, m)
 	case r.part != nil && m.GetBlocks() != nil:
-		return deliver(m.GetBlocks(), r.part)
+		b := m.GetBlocks()
+		return blocks.Batch{Put: b.GetPut(), Data: b.GetData(), Append: b.GetAppend()}.Deliver(r.part)
 	case r.part != nil && m.GetPartEnd() != nil:
 		end := m.GetPartEnd()
 		r.description.Namespace, r.description.Claims = end.GetNamespace(), end.GetClaims()
@@ -57,28 +57,4 @@ func (r *blockReceiver) receive(m *skeinv1.ExportClusterResponse) error {
 		return nil
 	}
 	return errOrder
-}
-
-func deliver(m *skeinv1.ExportBlocks, sink blocks.Sink) error {
-	put, errPut := blocks.ParseRefs(m.GetPut())
-	appended, errAppend := blocks.ParseRefs(m.GetAppend())
-	if err := errors.Join(errPut, errAppend); err != nil {
-		return fmt.Errorf("read the export: %w", err)
-	}
-	data := m.GetData()
-	for _, ref := range put {
-		if ref.Size > len(data) {
-			return errors.New("read the export: truncated block")
-		}
-		if err := sink.Put(ref.ID, data[:ref.Size]); err != nil {
-			return err
-		}
-		data = data[ref.Size:]
-	}
-	for _, ref := range appended {
-		if err := sink.Append(ref.ID, ref.Size); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -8,7 +8,6 @@ import (
 	"filippo.io/age"
 
 	"github.com/skein-dev/skein/internal/blocks"
-	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 func FuzzParseIndex(f *testing.F) {
@@ -69,6 +68,6 @@ func FuzzDeliver(f *testing.F) {
 	ref := blocks.Ref{Size: 5}.AppendTo(nil)
 	f.Add(ref, []byte("block"), ref)
 	f.Fuzz(func(t *testing.T, put, data, appended []byte) {
-		deliver(&skeinv1.ExportBlocks{Put: put, Data: data, Append: appended}, checkedSink{t})
+		blocks.Batch{Put: put, Data: data, Append: appended}.Deliver(checkedSink{t})
 	})
 }

@@ -20,16 +20,7 @@ func Write(w io.Writer, index Index, archive func(Member, io.Writer) error) erro
 	if len(index.Others) == 0 {
 		return archive(index.Main, w)
 	}
-	index.Format = format
-	if err := index.validate(); err != nil {
-		return err
-	}
-	body, err := json.MarshalIndent(index, "", "  ")
-	if err != nil {
-		return err
-	}
-	at := index.Main.Moment
-	if err := writeFrame(w, func(t *tar.Writer) error { return writeEntry(t, indexFile, append(body, '\n'), at) }); err != nil {
+	if err := writeFrame(w, index.write); err != nil {
 		return err
 	}
 	for _, m := range index.Others {
@@ -47,6 +38,19 @@ func Write(w io.Writer, index Index, archive func(Member, io.Writer) error) erro
 	return archive(index.Main, w)
 }
 
+// write writes the index as the first entry of a file.
+func (x *Index) write(t *tar.Writer) error {
+	x.Format = format
+	if err := x.validate(); err != nil {
+		return err
+	}
+	body, err := json.MarshalIndent(x, "", "  ")
+	if err != nil {
+		return err
+	}
+	return writeEntry(t, indexFile, append(body, '\n'), x.Main.Moment)
+}
+
 // writeFrame writes tar entries as one zstd frame. It omits the end-of-archive marker: the main
 // archive supplies it.
 func writeFrame(w io.Writer, entries func(*tar.Writer) error) error {
@@ -58,9 +62,12 @@ func writeFrame(w io.Writer, entries func(*tar.Writer) error) error {
 	return errors.Join(entries(tar.NewWriter(frame)), frame.Close())
 }
 
+func entryHeader(name string, size int, at time.Time) *tar.Header {
+	return &tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o600, Size: int64(size), ModTime: at.Truncate(time.Second), Format: tar.FormatPAX}
+}
+
 func writeEntry(t *tar.Writer, name string, body []byte, at time.Time) error {
-	h := &tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o600, Size: int64(len(body)), ModTime: at.Truncate(time.Second), Format: tar.FormatPAX}
-	if err := t.WriteHeader(h); err != nil {
+	if err := t.WriteHeader(entryHeader(name, len(body), at)); err != nil {
 		return err
 	}
 	if _, err := t.Write(body); err != nil {
