@@ -5,6 +5,7 @@
 //	deleted       in an incremental archive: what to remove first, one name per line
 //	data/         the files, with owners, modes, extended attributes and holes
 //	SPARSESUMS    checksums of files with very large holes, if there are any
+//	BLOCKSUMS     checksums of files that changed while a Builder received them, if there are any
 //	SHA256SUMS    checksums of all other files of the volume, for "sha256sum -c"
 //
 // An incremental archive is based on one full archive. To restore both by hand:
@@ -33,6 +34,7 @@ const (
 	dataDir        = "data"
 	sumsFile       = "SHA256SUMS"
 	sparseSumsFile = "SPARSESUMS"
+	blockSumsFile  = "BLOCKSUMS"
 )
 
 // Format versions. A reader rejects a newer one, so Write uses the oldest that suffices.
@@ -41,6 +43,8 @@ const (
 	CompatibleFormat = 1
 	// format adds SPARSESUMS, paths beyond PATH_MAX, and "data" itself in the deleted list.
 	format = 2
+	// blockFormat adds BLOCKSUMS. Only a Builder writes it.
+	blockFormat = 3
 )
 
 // About is the metadata of an archive.

@@ -21,11 +21,15 @@ var (
 // attributes returns the extended attributes of a file as PAX records.
 func attributes(path string) (map[string]string, error) {
 	attrs, err := xattr.List(path)
+	return attributeRecords(attrs), err
+}
+
+func attributeRecords(attrs []xattr.Attr) map[string]string {
 	records := make(map[string]string, len(attrs))
 	for _, a := range attrs {
 		records[attributePrefix+escapeAttribute.Replace(a.Name)] = a.Value
 	}
-	return records, err
+	return records
 }
 
 // headerAttributes returns the extended attributes in a header, in the order in which to set them.

@@ -21,6 +21,10 @@ func newChecksum(ctx context.Context, sparse bool) checksum {
 		c.hash.Write([]byte(sparseSumsFile))
 		return c
 	}
+	return newPlainChecksum(ctx)
+}
+
+func newPlainChecksum(ctx context.Context) *plainChecksum {
 	return &plainChecksum{ctx: ctx, hash: sha256.New()}
 }
 
@@ -92,9 +96,10 @@ func (c *sparseChecksum) finish(size int64) (sum, error) {
 
 // content is the data of a regular file, without its holes.
 type content struct {
-	size   int64
-	parts  []part
-	sparse bool // use a sparseChecksum
+	size     int64
+	parts    []part
+	sparse   bool // use a sparseChecksum
+	sumBlock int  // if not 0, use a blockChecksum with this block size
 	// read fills b with the data at offset. It is called in ascending order.
 	read func(b []byte, offset int64) (int, error)
 }
@@ -103,6 +108,9 @@ type content struct {
 // io.ErrUnexpectedEOF if data is missing.
 func (c *content) copy(ctx context.Context, buf []byte, write func(b []byte, offset int64) error) (sum, error) {
 	check := newChecksum(ctx, c.sparse)
+	if c.sumBlock > 0 {
+		check = &blockChecksum{digest: newBlockDigest(), block: make([]byte, c.sumBlock)}
+	}
 	for _, p := range c.parts {
 		for offset, end := p.offset, p.offset+p.length; offset < end; {
 			if err := ctx.Err(); err != nil {

@@ -95,7 +95,7 @@ func readSums(r io.Reader, each func(name string, s sum) error) error {
 		if escaped {
 			name = unescapes.Replace(name)
 		}
-		if name == sparseSumsFile {
+		if name == sparseSumsFile || name == blockSumsFile {
 			return nil // listed only for sha256sum; its lines are verified individually
 		}
 		name, err := dataPath(name)

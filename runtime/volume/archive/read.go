@@ -111,7 +111,7 @@ func (r *reader) archive(from io.Reader) error {
 				return damaged("%d files have no checksum", len(r.sums)-r.listed)
 			}
 			return r.checkTrailer(in.Reader, zr)
-		case h.Name == sparseSumsFile:
+		case h.Name == sparseSumsFile, h.Name == blockSumsFile:
 			err = r.compare(in)
 		case h.Name == deletedFile && about.Base != "":
 			err = r.delete(in)
@@ -142,8 +142,8 @@ func readAbout(in *tar.Reader) (a About, err error) {
 	switch {
 	case err != nil:
 		return a, damaged("read %s: %w", aboutFile, err)
-	case a.Format > format:
-		return a, fmt.Errorf("the backup was written by a newer build: its format is %d, but this build supports up to %d", a.Format, format)
+	case a.Format > blockFormat:
+		return a, fmt.Errorf("the backup was written by a newer build: its format is %d, but this build supports up to %d", a.Format, blockFormat)
 	}
 	return a, nil
 }

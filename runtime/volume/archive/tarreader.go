@@ -45,7 +45,8 @@ func (r *tarReader) Next() (*tar.Header, error) {
 
 // regular calls use with the content of the current entry. use must read all of it.
 func (r *tarReader) regular(h *tar.Header, use func(*content) error) error {
-	c := &content{size: h.Size, sparse: h.PAXRecords[commentRecord] == sparseComment}
+	comment := h.PAXRecords[commentRecord]
+	c := &content{size: h.Size, sparse: comment == sparseComment, sumBlock: commentBlockSize(comment)}
 	if h.PAXRecords["GNU.sparse.major"] != "1" || h.PAXRecords["GNU.sparse.minor"] != "0" {
 		c.parts, c.read = []part{{0, h.Size}}, func(b []byte, _ int64) (int, error) { return io.ReadFull(r.Reader, b) }
 		return use(c)

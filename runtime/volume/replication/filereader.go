@@ -37,15 +37,18 @@ func (s *scan) file(fd int, name string, e *entry) error {
 		return fmt.Errorf("the file is %d GiB, but only files up to %d GiB can be replicated: shrink or remove it", e.size>>30, int64(maxFileSize)>>30)
 	}
 	e.blocks = make([]sum, numBlocks(e.size))
+	s.reading = e
 	r := &fileReader{scan: s, fd: fileFD, entry: e}
 	if s.dst != nil {
 		if r.remote = s.remote.get(e.path); !r.remote.regular() || blockSize(r.remote.size) != blockSize(e.size) {
 			r.remote = nil
 		}
 		if r.remote == nil || r.remote.size != e.size {
+			start := time.Now()
 			if err := s.dst.file(e.path, e.size, r.remote == nil); err != nil {
 				return err
 			}
+			s.waited += time.Since(start)
 			r.started = true
 		}
 	}
@@ -124,7 +127,7 @@ func (r *fileReader) hole(from, to int64) error {
 
 // readRange reads a range of the file, in parallel if it is large.
 func (r *fileReader) readRange(from, to int64) error {
-	if to-from < minParallelBytes {
+	if to-from < minParallelBytes || r.ordered && r.remote == nil {
 		if r.buf == nil {
 			r.buf = make([]byte, chunkSize)
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"io"
 	"sync"
 	"time"
@@ -97,7 +96,7 @@ func (s *Store) Send(ctx context.Context, conns []io.ReadWriteCloser, g Group) (
 		}
 		t.members = append(t.members, w)
 	}
-	err := t.run(ctx)
+	err := t.run(ctx, s.dir)
 	for i, w := range t.members {
 		w.saveIndex()
 		reports[i] = w.report
@@ -133,7 +132,7 @@ func (t *transfer) reportProgress(member int, p Progress) {
 	t.Progress(sum)
 }
 
-func (t *transfer) run(ctx context.Context) error {
+func (t *transfer) run(ctx context.Context, spoolDir string) error {
 	for _, w := range t.members {
 		if err := w.handshake(ctx); err != nil {
 			return err
@@ -144,7 +143,14 @@ func (t *transfer) run(ctx context.Context) error {
 			return err
 		}
 	}
-	at, err := t.passes(ctx)
+	p := &passes{Group: t.Group, spoolDir: spoolDir}
+	for _, w := range t.members {
+		p.members = append(p.members, w)
+	}
+	at, err := p.run(ctx, 1)
+	for _, w := range t.members {
+		w.report.Frozen = p.frozen
+	}
 	if err != nil {
 		return err
 	}
@@ -164,70 +170,4 @@ func (t *transfer) run(ctx context.Context) error {
 		}
 	}
 	return cmp.Or(errs...)
-}
-
-const (
-	maxPasses          = 6       // while the Pods are running
-	finalPassThreshold = 4 << 20 // a pass that reads or sends at most this many bytes triggers the final pass
-)
-
-// passes reads the volumes until everything sent describes one point in time, and returns that
-// time. A pass covers all members before the next begins.
-func (t *transfer) passes(ctx context.Context) (time.Time, error) {
-	for n := 1; ; n++ {
-		start := time.Now()
-		var sum passResult
-		for _, w := range t.members {
-			r, err := w.livePass(ctx)
-			if err != nil {
-				return start, err
-			}
-			sum = passResult{sum.changed || r.changed, sum.read + r.read, sum.sent + r.sent, sum.took + r.took}
-		}
-		if t.Freeze == nil || t.Await != nil || !sum.changed {
-			// No file has changed since an earlier pass read it, so all files had that content
-			// when this pass began.
-			return start, nil
-		}
-		// The first pass picks up all changes since the last transfer, so it says little about the
-		// final pass. Later passes see only files that change constantly.
-		if n > 1 && (n >= maxPasses || sum.read <= finalPassThreshold || sum.sent <= finalPassThreshold) {
-			return t.frozenPass(ctx, sum)
-		}
-	}
-}
-
-// frozenPass reads the last changes while the writers are paused, and sends them afterward.
-func (t *transfer) frozenPass(ctx context.Context, previous passResult) (time.Time, error) {
-	limit := cmp.Or(max(t.MaxFreeze, 0), DefaultMaxFreeze)
-	if previous.took > limit {
-		return time.Time{}, fmt.Errorf("%w: reading %d MiB of constantly changing files takes %v, but the limit is %v",
-			ErrFreeze, previous.read>>20, previous.took.Round(time.Millisecond), limit)
-	}
-	spools := make([]*spool, len(t.members))
-	for i, w := range t.members {
-		spools[i] = &spool{dir: w.store.dir, limit: spoolInMemory / len(t.members)}
-		defer spools[i].close()
-	}
-	var at time.Time
-	start := time.Now()
-	err := t.Freeze(ctx, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("%w: reading the changes took longer than %v", ErrFreeze, limit))
-		defer cancel()
-		at = time.Now()
-		for i, w := range t.members {
-			if err := w.scanInto(ctx, &scan{frozen: true}, spools[i].put); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	frozen := time.Since(start)
-	for i, w := range t.members {
-		w.report.Frozen = frozen
-		if err == nil {
-			err = spools[i].each(func(b []byte) error { return w.content(ctx, frameRecords, b) })
-		}
-	}
-	return at, err
 }

@@ -31,9 +31,12 @@ type scan struct {
 	// frozen means that nothing writes during the scan. A file that disappears is then an error,
 	// and writeback is skipped because it can be slow.
 	frozen bool
+	// ordered means that the sink needs the blocks of a fresh file in ascending order.
+	ordered bool
 
 	ctx     context.Context // set by run
 	entries []*entry
+	reading *entry            // the regular file that is being read
 	links   map[fileID]string // first path of each hard-linked file
 	device  uint64
 	buf     []byte

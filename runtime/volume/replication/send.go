@@ -16,11 +16,9 @@ import (
 
 // sender transfers one member of a group.
 type sender struct {
-	store  *Store
+	origin
 	group  *transfer
 	member int // index in the group
-	at     Location
-	ident  identity
 	conn   io.ReadWriteCloser
 	frames inbox
 	sum    hash.Hash
@@ -35,23 +33,11 @@ type sender struct {
 }
 
 func (s *Store) newSender(t *transfer, member int, conn io.ReadWriteCloser, done <-chan struct{}) (*sender, error) {
-	m := t.Members[member]
-	if err := validateNames(m.ID); err != nil {
+	from, err := s.origin(t.Members[member])
+	if err != nil {
 		return nil, err
 	}
-	w := &sender{store: s, group: t, member: member, conn: conn, sum: sha256.New()}
-	var err error
-	if s.Locate != nil {
-		if w.at, err = s.Locate(m.ID); err != nil {
-			return nil, err
-		}
-	}
-	if w.at.Dir == "" {
-		w.at = Location{Dir: s.volumePath(m.ID), Index: s.volumePath(m.ID, indexFile)}
-	}
-	if w.ident, err = w.owned(); err != nil {
-		return nil, err
-	}
+	w := &sender{origin: from, group: t, member: member, conn: conn, sum: sha256.New()}
 	var saved *index
 	if w.at.Index != "" {
 		if saved, err = load(w.at.Index); err != nil {
@@ -72,19 +58,6 @@ func (w *sender) saveIndex() {
 	if w.local != w.saved && w.local != nil && w.group.Await == nil && w.at.Index != "" {
 		_ = w.local.save(w.at.Index, atomicfile.Unsynced)
 	}
-}
-
-// owned returns the identity of the volume, or an error if it may not be sent.
-func (w *sender) owned() (identity, error) {
-	m := w.group.Members[w.member]
-	ident, err := readIdentity(w.at.Dir, m.ID)
-	if w.at.Dir != w.store.volumePath(m.ID) {
-		ident.Generation = m.Generation
-	}
-	if err == nil && ident.Generation != m.Generation {
-		err = fmt.Errorf("volume %s has generation %d on this node, not %d: %w", m.ID, ident.Generation, m.Generation, ErrGeneration)
-	}
-	return ident, err
 }
 
 // expect waits for the next frame, which must be of the given kind. It returns the receiver's error
@@ -236,14 +209,6 @@ func (w *sender) handshake(ctx context.Context) error {
 	return nil
 }
 
-// passResult describes a pass that ran while the Pods were running.
-type passResult struct {
-	changed    bool          // some file differed from the previous pass
-	read, sent int64         // bytes
-	took       time.Duration // excluding the time spent sending
-}
-
-// livePass scans the volume once, sending changed content as it is read.
 func (w *sender) livePass(ctx context.Context) (r passResult, err error) {
 	w.report.Passes++
 	start := time.Now()
@@ -254,6 +219,14 @@ func (w *sender) livePass(ctx context.Context) (r passResult, err error) {
 	})
 	r.changed, r.read, r.took = s.dirty, s.read.Load(), time.Since(start)-s.waited
 	return r, err
+}
+
+func (w *sender) hold(ctx context.Context, to *spool) error {
+	return w.scanInto(ctx, &scan{frozen: true}, to.put)
+}
+
+func (w *sender) release(ctx context.Context, from *spool) error {
+	return from.each(func(b []byte) error { return w.content(ctx, frameRecords, b) })
 }
 
 // scanInto runs a scan of the volume, and passes the content that the receiver lacks to emit.

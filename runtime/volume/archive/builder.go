@@ -1,0 +1,103 @@
+package archive
+
+import (
+	"context"
+	"slices"
+
+	block "github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/runtime/volume/replication"
+)
+
+// A Builder writes the uncompressed archive of a volume that is in use, as blocks. As a
+// replication.Destination, it stores the files' blocks while they are read. Write then puts the
+// blocks of one point in time in order.
+type Builder struct {
+	ctx   context.Context // a Destination has no parameter for it
+	store block.Writer
+	files map[string]*storedFile
+	holes int64 // what remains of holeBudget
+	buf   []byte
+
+	// The file that is being received.
+	current   *storedFile
+	size      int64
+	blockSize int64
+	fresh     bool
+	check     *plainChecksum // nil if this pass cannot determine the file's SHA-256
+}
+
+// A storedFile is the latest version of a regular file.
+type storedFile struct {
+	ids   []block.ID // meaningless for blocks of zeros
+	sum   sum
+	plain bool // sum is the file's SHA-256; otherwise, Write sets it to a blockDigest
+}
+
+// NewBuilder returns a Builder that stores the blocks of files in store.
+func NewBuilder(ctx context.Context, store block.Writer) *Builder {
+	return &Builder{ctx: ctx, store: store, files: map[string]*storedFile{}, holes: holeBudget}
+}
+
+// Begin implements replication.Destination.
+func (b *Builder) Begin(f replication.File, fresh bool) error {
+	if err := b.endFile(); err != nil {
+		return err
+	}
+	stored, seen := b.files[f.Path]
+	if !seen {
+		stored = &storedFile{}
+		b.files[f.Path] = stored
+	}
+	n := f.Blocks()
+	stored.ids, stored.plain = slices.Grow(stored.ids, max(n-len(stored.ids), 0))[:n], false
+	b.current, b.size, b.blockSize, b.fresh, b.check = stored, f.Size, f.BlockSize(), fresh, newPlainChecksum(b.ctx)
+	if seen {
+		return nil
+	}
+	// Most files keep this header. Storing it next to their data keeps the archive contiguous in
+	// the store.
+	header, err := encodeHeader(fileHeader(&f))
+	if err == nil && len(header) <= int(b.blockSize) {
+		_, err = b.store.Put(header)
+	}
+	return err
+}
+
+// Block implements replication.Destination.
+func (b *Builder) Block(index int, data []byte) (err error) {
+	if offset := int64(index) * b.blockSize; b.canHash(offset) {
+		if err := b.check.add(offset, data); err != nil {
+			return err
+		}
+	}
+	if pad := padding(int64(len(data))); pad > 0 {
+		b.buf = append(append(b.buf[:0], data...), zeros[:pad]...)
+		data = b.buf
+	}
+	b.current.ids[index], err = b.store.Put(data)
+	return err
+}
+
+// canHash reports whether the checksum of the current file can continue at offset. Blocks that were
+// not received are zeros in a fresh file, and unknown in any other.
+func (b *Builder) canHash(offset int64) bool {
+	if b.check == nil {
+		return false
+	}
+	switch gap := offset - b.check.next; {
+	case gap == 0:
+	case b.fresh && gap <= b.holes:
+		b.holes -= gap
+	default:
+		b.check = nil
+	}
+	return b.check != nil
+}
+
+func (b *Builder) endFile() (err error) {
+	if b.canHash(b.size) {
+		b.current.sum, err = b.check.finish(b.size)
+		b.current.plain, b.check = true, nil
+	}
+	return err
+}

@@ -1,0 +1,207 @@
+package archive
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"strconv"
+	"time"
+
+	"github.com/zeebo/xxh3"
+	"golang.org/x/sys/unix"
+
+	block "github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/runtime/disk"
+	"github.com/skein-dev/skein/runtime/volume/replication"
+)
+
+// Write appends the archive to w, which must accept the blocks of the Builder's store. files is the
+// result of the Capture that the Builder has received.
+func (b *Builder) Write(w block.Writer, about About, files iter.Seq[replication.File]) (*Result, error) {
+	if err := b.endFile(); err != nil {
+		return nil, err
+	}
+	about.Format = CompatibleFormat
+	var plainSums, blockSums []byte
+	for f := range files {
+		if len(f.Path) >= unix.PathMax {
+			about.Format = format
+		}
+		if f.Mode&unix.S_IFMT != unix.S_IFREG {
+			continue
+		}
+		stored, list := b.files[cmp.Or(f.Link, f.Path)], &plainSums
+		if !stored.plain {
+			if list = &blockSums; f.Link == "" {
+				stored.sum = digestOf(&f)
+			}
+		}
+		*list = append(*list, nameLine(fmt.Sprintf("%x  ", stored.sum), dataDir+"/"+f.Path)...)
+	}
+	if len(blockSums) > 0 {
+		about.Format = blockFormat
+	}
+	a := &blockArchive{w: w, result: &Result{About: about}}
+	body, err := json.MarshalIndent(about, "", "  ")
+	if err != nil {
+		return nil, err
+	}
+	if err := a.writeMeta(aboutFile, append(body, '\n')); err != nil {
+		return nil, err
+	}
+	for f := range files {
+		if err := cmp.Or(b.ctx.Err(), a.file(&f, b.files[f.Path])); err != nil {
+			return nil, fmt.Errorf("%s: %w", disk.QuotePath(f.Path), err)
+		}
+	}
+	return a.result, a.finish(plainSums, blockSums)
+}
+
+func digestOf(f *replication.File) sum {
+	d := newBlockDigest()
+	for i := range f.Blocks() {
+		if block, ok := f.BlockSum(i); ok {
+			d.add(int64(i)*f.BlockSize(), block)
+		}
+	}
+	return d.finish(f.Size)
+}
+
+// A blockArchive appends the entries of an archive.
+type blockArchive struct {
+	w      block.Writer
+	result *Result
+}
+
+func (a *blockArchive) finish(plainSums, blockSums []byte) error {
+	if len(blockSums) > 0 {
+		if err := a.writeMeta(blockSumsFile, blockSums); err != nil {
+			return err
+		}
+		plainSums = fmt.Appendf(plainSums, "%x  %s\n", sha256.Sum256(blockSums), blockSumsFile)
+	}
+	if err := a.writeMeta(sumsFile, plainSums); err != nil {
+		return err
+	}
+	return block.Write(a.w, zeros[:2*blockSize])
+}
+
+// linesPerBlock is the average number of lines in a block of a list.
+const linesPerBlock = 128
+
+// writeMeta writes one of the archive's own files. The content of a line decides whether it ends a
+// block, so that adding a line to a list changes only one block.
+func (a *blockArchive) writeMeta(name string, body []byte) error {
+	h := &tar.Header{Name: name, Mode: 0o600, Size: int64(len(body)), ModTime: a.result.Moment.Truncate(time.Second), Format: tar.FormatPAX}
+	if err := a.writeHeader(h); err != nil {
+		return err
+	}
+	start, end := 0, 0
+	for line := range bytes.Lines(body) {
+		if end += len(line); xxh3.Hash(line)%linesPerBlock == 0 {
+			if err := block.Write(a.w, body[start:end]); err != nil {
+				return err
+			}
+			start = end
+		}
+	}
+	return block.Write(a.w, append(body[start:end:end], zeros[:padding(int64(end))]...))
+}
+
+func (a *blockArchive) writeHeader(h *tar.Header) error {
+	header, err := encodeHeader(h)
+	if err != nil {
+		return err
+	}
+	return block.Write(a.w, header)
+}
+
+// file writes one entry. stored is used only for a regular file.
+func (a *blockArchive) file(f *replication.File, stored *storedFile) error {
+	a.result.Files++
+	h := fileHeader(f)
+	if h.Typeflag != tar.TypeReg {
+		return a.writeHeader(h)
+	}
+	if !stored.plain {
+		h.PAXRecords[commentRecord] = blockComment + strconv.FormatInt(f.BlockSize(), 10)
+	}
+	parts := joinParts(blockParts(f), maxParts)
+	a.result.Bytes += dataBytes(parts)
+	if err := a.writeFileHeader(h, parts); err != nil {
+		return err
+	}
+	for _, p := range parts {
+		for offset := p.offset; offset < p.offset+p.length; offset += f.BlockSize() {
+			if err := a.appendBlock(f, stored, offset); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (a *blockArchive) writeFileHeader(h *tar.Header, parts []part) error {
+	if dataBytes(parts) == h.Size {
+		return a.writeHeader(h)
+	}
+	var header bytes.Buffer
+	if _, err := writeSparseHeader(&header, h, &content{parts: parts}); err != nil {
+		return err
+	}
+	return block.Write(a.w, header.Bytes())
+}
+
+func (a *blockArchive) appendBlock(f *replication.File, stored *storedFile, offset int64) error {
+	i, size := int(offset/f.BlockSize()), min(f.BlockSize(), f.Size-offset)
+	if _, ok := f.BlockSum(i); !ok { // a hole that joinParts has filled
+		return block.Write(a.w, make([]byte, size))
+	}
+	return a.w.Append(stored.ids[i], int(size+padding(size)))
+}
+
+// blockParts returns the regions of a file that are not blocks of zeros.
+func blockParts(f *replication.File) (parts []part) {
+	for i := range f.Blocks() {
+		if _, ok := f.BlockSum(i); !ok {
+			continue
+		}
+		offset := int64(i) * f.BlockSize()
+		if n := len(parts); n == 0 || parts[n-1].offset+parts[n-1].length != offset {
+			parts = append(parts, part{offset: offset})
+		}
+		parts[len(parts)-1].length += min(f.BlockSize(), f.Size-offset)
+	}
+	return parts
+}
+
+var entryTypes = map[uint32]byte{
+	unix.S_IFREG: tar.TypeReg, unix.S_IFDIR: tar.TypeDir, unix.S_IFLNK: tar.TypeSymlink,
+	unix.S_IFIFO: tar.TypeFifo, unix.S_IFCHR: tar.TypeChar, unix.S_IFBLK: tar.TypeBlock,
+}
+
+func fileHeader(f *replication.File) *tar.Header {
+	h := &tar.Header{
+		Name: dataDir + "/" + f.Path, Typeflag: entryTypes[f.Mode&unix.S_IFMT], Linkname: f.Target, Size: f.Size,
+		Mode: int64(f.Mode & 0o7777), Uid: int(f.UID), Gid: int(f.GID), ModTime: f.ModTime,
+		Devmajor: int64(unix.Major(f.Device)), Devminor: int64(unix.Minor(f.Device)),
+		PAXRecords: attributeRecords(f.Attrs), Format: tar.FormatPAX,
+	}
+	if h.Typeflag == tar.TypeDir && f.Path != "" {
+		h.Name += "/"
+	}
+	if f.Link != "" {
+		h.Typeflag, h.Linkname, h.Size, h.PAXRecords = tar.TypeLink, dataDir+"/"+f.Link, 0, nil
+	}
+	return h
+}
+
+func encodeHeader(h *tar.Header) ([]byte, error) {
+	var out bytes.Buffer
+	err := tar.NewWriter(&out).WriteHeader(h)
+	return out.Bytes(), err
+}

@@ -1,0 +1,232 @@
+package replication
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/skein-dev/skein/runtime/volume/xattr"
+)
+
+// ErrNoScratch means that the changes that a Capture read during a freeze fit neither in memory nor
+// on the disk.
+var ErrNoScratch = errors.New("the disk is too full to buffer the data that changed during the backup")
+
+// A Destination receives the content of one volume from a Capture. A later pass sends only the
+// blocks that have changed. Blocks of zeros are never sent; File.BlockSum identifies them.
+type Destination interface {
+	// Begin starts a version of a regular file, whose attributes and block sums may not be known
+	// yet. If fresh is set, earlier data for the path is obsolete, and all of the file's blocks
+	// follow in ascending order.
+	Begin(f File, fresh bool) error
+	// Block sets a block of the current file. It does not retain data.
+	Block(index int, data []byte) error
+}
+
+// A File is one path of a captured volume.
+type File struct {
+	Path     string // relative to the root, which is ""
+	Link     string // for an additional hard link, the file's first path
+	Mode     uint32 // st_mode, including the file type
+	UID, GID uint32
+	ModTime  time.Time
+	Size     int64
+	Device   uint64
+	Target   string // of a symbolic link
+	Attrs    []xattr.Attr
+
+	sums []sum
+}
+
+// BlockSize returns the size of the file's blocks. The last block may be shorter.
+func (f *File) BlockSize() int64 { return blockSize(f.Size) }
+
+// Blocks returns the number of the file's blocks.
+func (f *File) Blocks() int { return int(numBlocks(f.Size)) }
+
+// BlockSum returns the XXH3-128 of a block. It returns false for a block of zeros.
+func (f *File) BlockSum(i int) ([16]byte, bool) { return f.sums[i], f.sums[i] != sum{} }
+
+func (e *entry) file() File {
+	return File{
+		Path: e.path, Mode: e.mode, UID: e.uid, GID: e.gid, ModTime: time.Unix(e.mtime.sec, int64(e.mtime.nsec)),
+		Size: e.size, Device: e.device, Target: e.target, Attrs: decodeAttributes(e.xattrs), sums: e.blocks,
+	}
+}
+
+// A Capture reads a group of volumes at one point in time, as Send does, but without a replica. It
+// keeps only an index of the files, and leaves their content to a Destination.
+type Capture struct {
+	store   *Store
+	members []*capturer
+}
+
+// Capture makes the first pass over a group of volumes, which reads all of their data. dst[i]
+// receives members[i].
+func (s *Store) Capture(ctx context.Context, members []Member, dst []Destination) (*Capture, error) {
+	c := &Capture{store: s}
+	for i, m := range members {
+		from, err := s.origin(m)
+		if err != nil {
+			return nil, err
+		}
+		c.members = append(c.members, &capturer{origin: from, dst: dst[i]})
+	}
+	for _, w := range c.members {
+		if _, err := w.livePass(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+// Finish sends what has changed since, and returns the point in time of the data. freeze is as in
+// Group; no Destination is called during the freeze. After ErrFreeze, Finish can be called again.
+func (c *Capture) Finish(ctx context.Context, freeze Freezer) (time.Time, error) {
+	p := &passes{Group: Group{Freeze: freeze}, spoolDir: c.store.dir}
+	for _, w := range c.members {
+		p.members = append(p.members, w)
+	}
+	at, err := p.run(ctx, 2)
+	for _, w := range c.members {
+		if err == nil {
+			_, err = w.owned() // a disk that was unmounted meanwhile looks like an empty volume
+		}
+	}
+	return at, err
+}
+
+// Files returns the files of a member after Finish. A directory precedes its contents, and a file
+// its hard links.
+func (c *Capture) Files(member int) iter.Seq[File] {
+	return func(yield func(File) bool) {
+		tree := c.members[member].sent
+		for _, e := range tree.entries {
+			first := tree.get(cmp.Or(e.link, e.path))
+			if e.link != "" && !first.regular() {
+				continue // it was deleted during a last pass that had no freeze
+			}
+			f := first.file()
+			if f.Path, f.Link = e.path, e.link; !yield(f) {
+				return
+			}
+		}
+	}
+}
+
+// A capturer is the passer for one member of a Capture.
+type capturer struct {
+	origin
+	dst  Destination
+	sent *index // the state of dst
+
+	held      *index // the state of dst after release
+	heldCalls []call // one for each item of the spool
+}
+
+// A call describes a call to a Destination, without the data of a block.
+type call struct {
+	begin *File // nil for a block
+	fresh bool
+	index int
+}
+
+func (w *capturer) send(c call, data []byte) error {
+	if c.begin != nil {
+		return w.dst.Begin(*c.begin, c.fresh)
+	}
+	return w.dst.Block(c.index, data)
+}
+
+func (w *capturer) livePass(ctx context.Context) (r passResult, err error) {
+	start, s := time.Now(), &scan{}
+	w.sent, err = w.scan(ctx, s, func(c call, data []byte) error {
+		r.sent += int64(len(data))
+		return w.send(c, data)
+	})
+	r.changed, r.read, r.took = s.dirty, s.read.Load(), time.Since(start)-s.waited
+	return r, err
+}
+
+func (w *capturer) hold(ctx context.Context, to *spool) (err error) {
+	w.heldCalls = nil
+	w.held, err = w.scan(ctx, &scan{frozen: true}, func(c call, data []byte) error {
+		if to.size+len(data) > to.limit {
+			if err := w.store.checkSpace(int64(len(data))); errors.Is(err, ErrFull) {
+				return fmt.Errorf("%w (more than %d MiB)", ErrNoScratch, to.size>>20)
+			} else if err != nil {
+				return err
+			}
+		}
+		w.heldCalls = append(w.heldCalls, c)
+		return to.put(slices.Clone(data))
+	})
+	return err
+}
+
+func (w *capturer) release(ctx context.Context, from *spool) error {
+	calls := w.heldCalls
+	w.sent, w.held, w.heldCalls = w.held, nil, nil
+	return from.each(func(data []byte) error {
+		c := calls[0]
+		calls = calls[1:]
+		return cmp.Or(context.Cause(ctx), w.send(c, data))
+	})
+}
+
+// scan runs a scan of the volume, and passes what differs from w.sent to emit.
+func (w *capturer) scan(ctx context.Context, s *scan, emit func(call, []byte) error) (*index, error) {
+	out := &callSink{scan: s, emit: emit}
+	s.last, s.remote, s.dst, s.ordered = w.sent, w.sent, out, true
+	x, err := s.run(ctx, filepath.Join(w.at.Dir, dataDir))
+	if out.err != nil {
+		return nil, out.err
+	}
+	if err != nil {
+		return nil, fmt.Errorf("volume %s: %w", w.ident.ID, err)
+	}
+	return x, nil
+}
+
+// A callSink turns the output of a scan into calls.
+type callSink struct {
+	scan *scan
+	emit func(call, []byte) error
+	err  error
+}
+
+// errStopped hides an error of the Destination from the scan, which could mistake it for the
+// disappearance of a file.
+var errStopped = errors.New("the destination failed")
+
+func (c *callSink) call(what call, data []byte) error {
+	if c.err == nil {
+		c.err = c.emit(what, data)
+	}
+	if c.err != nil {
+		return errStopped
+	}
+	return nil
+}
+
+func (c *callSink) file(_ string, _ int64, fresh bool) error {
+	return c.call(call{begin: new(c.scan.reading.file()), fresh: fresh}, nil)
+}
+
+func (c *callSink) data(offset int64, b []byte) error {
+	size := blockSize(c.scan.reading.size)
+	for block := range slices.Chunk(b, int(size)) {
+		if err := c.call(call{index: int(offset / size)}, block); err != nil {
+			return err
+		}
+		offset += size
+	}
+	return nil
+}
+
+func (*callSink) zero(_, _ int64) error { return nil }
