@@ -66,6 +66,11 @@ func (v *backupVolumes) Snapshot(ctx context.Context, members []replication.Memb
 	})
 }
 
+// Capture fails, because the simulation creates no incremental cluster backups.
+func (*backupVolumes) Capture(context.Context, []replication.Member, []replication.Destination) (*replication.Capture, time.Time, error) {
+	return nil, time.Time{}, errors.ErrUnsupported
+}
+
 // Replicas fails. It is not needed, because the model's disks always have room for a snapshot.
 func (*backupVolumes) Replicas(context.Context, []replication.Member, func(context.Context, []backup.Snapshot) error) error {
 	return errors.ErrUnsupported

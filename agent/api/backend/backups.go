@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 
+	"github.com/skein-dev/skein/internal/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -12,6 +13,9 @@ type Backups interface {
 	// Archive writes a snapshot of a volume to w. If others is not empty, it writes a group archive
 	// that includes those volumes too.
 	Archive(ctx context.Context, src *skeinv1.BackupSource, w io.Writer, others ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error)
+	// ArchiveBlocks is like Archive, but needs no copy of the volumes, and writes the uncompressed
+	// archive as blocks. The first source is the main one.
+	ArchiveBlocks(ctx context.Context, sources []*skeinv1.BackupSource, w blocks.Writer) (*skeinv1.SavedVolume, error)
 	// Fill creates a volume from a sequence of archives or from a backup in a bucket.
 	Fill(ctx context.Context, start *skeinv1.FillVolumeStart, archives []io.Reader) (*skeinv1.FilledVolume, error)
 	// Store creates a backup in a bucket.

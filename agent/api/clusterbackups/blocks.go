@@ -1,26 +1,17 @@
 package clusterbackups
 
 import (
-	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
-	"hash"
 	"io"
 
-	"github.com/klauspost/compress/zstd"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/store"
 	"github.com/skein-dev/skein/internal/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
-)
-
-const (
-	// A changed byte of a volume costs one block. Image layers never change.
-	volumeBlockSize = 16 << 10
-	imageBlockSize  = blocks.MaxSize
 )
 
 // backupSecret returns the clusterbackup.Incremental.Secret of this cluster.
@@ -46,7 +37,7 @@ func (h *handler) ExportClusterBlocks(ctx context.Context, stream skeinv1connect
 	if len(first.GetBlockKey()) != len(blocks.Key{}) {
 		return backend.BadRequest("the first message must have a block key")
 	}
-	e := &blockExport{key: (*blocks.Key)(first.GetBlockKey()), known: map[blocks.ID]struct{}{}}
+	e := &blockExport{Server: h.Server, key: (*blocks.Key)(first.GetBlockKey()), known: map[blocks.ID]struct{}{}}
 	for m := first; err == nil; m, err = stream.Receive() {
 		for ids := m.GetKnown(); len(ids) > 0; ids = ids[len(blocks.ID{}):] {
 			if len(ids) < len(blocks.ID{}) {
@@ -58,92 +49,63 @@ func (h *handler) ExportClusterBlocks(ctx context.Context, stream skeinv1connect
 	if !errors.Is(err, io.EOF) {
 		return err
 	}
-	return h.export(ctx, first.GetNamespace(), e.sendPart, stream.Send)
+	return h.export(ctx, first.GetNamespace(), e, stream.Send)
 }
 
-// A blockExport sends images and volumes as blocks, without the data that the receiver has.
+// A blockExport is the dataExport of an incremental backup. It sends blocks, without the data
+// that the receiver has.
 type blockExport struct {
+	*Server
 	key   *blocks.Key
 	known map[blocks.ID]struct{}
 }
 
-// sendPart is a partSender.
-func (e *blockExport) sendPart(send func(*exportMessage) error, part *skeinv1.ExportPart, write func(io.Writer, *skeinv1.ExportPartEnd) error) error {
+func (e *blockExport) image(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, img *imageLayout) error {
+	return e.sendPart(send, part, func(sink blocks.Sink, _ *skeinv1.ExportPartEnd) error {
+		return e.writeImageBlocks(ctx, img, e.key, sink)
+	})
+}
+
+func (e *blockExport) group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, claim *corev1.PersistentVolumeClaim) (saved *skeinv1.SavedVolume, err error) {
+	err = e.sendPart(send, part, func(sink blocks.Sink, end *skeinv1.ExportPartEnd) (err error) {
+		saved, err = e.volumes.WriteBlocks(ctx, claim.Namespace, claim.Name, e.key, sink)
+		end.Namespace, end.Claims = claim.Namespace, savedClaims(claim, saved)
+		return err
+	})
+	return saved, err
+}
+
+// sendPart is like the function sendPart, for blocks.
+func (e *blockExport) sendPart(send func(*exportMessage) error, part *skeinv1.ExportPart, write func(blocks.Sink, *skeinv1.ExportPartEnd) error) error {
 	if err := send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Part{Part: part}}); err != nil {
 		return err
 	}
-	sink, end := &messageSink{blockExport: e, send: send, sum: sha256.New()}, &skeinv1.ExportPartEnd{}
-	r, w := io.Pipe()
-	written := make(chan error, 1)
-	go func() {
-		err := write(w, end)
-		written <- err // before the reader can fail because of it
-		w.CloseWithError(err)
-	}()
-	err := e.split(r, part.GetKind(), sink)
-	select {
-	case cause := <-written:
-		err = cmp.Or(cause, err)
-	default: // only after an error
-		r.CloseWithError(err)
-		<-written
-	}
-	if err != nil {
+	batches, end := blocks.NewBatcher(chunkSize, func(b blocks.Batch) error {
+		m := &skeinv1.ExportBlocks{Put: b.Put, Data: b.Data, Append: b.Append}
+		return send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Blocks{Blocks: m}})
+	}), &skeinv1.ExportPartEnd{}
+	if err := write(messageSink{batches, e.known}, end); err != nil {
 		return err
 	}
-	if err := sink.flush(); err != nil {
+	if err := batches.Flush(); err != nil {
 		return err
 	}
-	end.Sha256 = sink.sum.Sum(nil)
+	end.Sha256 = batches.Sum()
 	return send(&exportMessage{Message: &skeinv1.ExportClusterResponse_PartEnd{PartEnd: end}})
-}
-
-func (e *blockExport) split(r io.Reader, kind skeinv1.ExportPartKind, sink blocks.Sink) error {
-	if kind == skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE {
-		return blocks.SplitTar(r, imageBlockSize, e.key, sink)
-	}
-	plain, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(64<<20))
-	if err != nil {
-		return err
-	}
-	defer plain.Close()
-	return blocks.SplitTar(plain, volumeBlockSize, e.key, sink)
 }
 
 // A messageSink is a blocks.Sink that sends batches of blocks.
 type messageSink struct {
-	*blockExport
-	send                func(*exportMessage) error
-	sum                 hash.Hash // of the appended blocks
-	put, data, appended []byte
+	*blocks.Batcher
+	known map[blocks.ID]struct{}
 }
 
-func (s *messageSink) Has(id blocks.ID) bool {
+func (s messageSink) Has(id blocks.ID) bool {
 	_, ok := s.known[id]
 	return ok
 }
 
-func (s *messageSink) Put(id blocks.ID, data []byte) error {
+func (s messageSink) Put(id blocks.ID, data []byte) error {
 	s.known[id] = struct{}{}
-	s.put, s.data = blocks.Ref{ID: id, Size: len(data)}.AppendTo(s.put), append(s.data, data...)
-	return s.flushIfFull()
-}
-
-func (s *messageSink) Append(id blocks.ID, size int) error {
-	s.appended = blocks.Ref{ID: id, Size: size}.AppendTo(s.appended)
-	return s.flushIfFull()
-}
-
-func (s *messageSink) flushIfFull() error {
-	if len(s.data)+len(s.appended) < chunkSize {
-		return nil
-	}
-	return s.flush()
-}
-
-func (s *messageSink) flush() error {
-	s.sum.Write(s.appended)
-	m := &skeinv1.ExportBlocks{Put: s.put, Data: s.data, Append: s.appended}
-	s.put, s.data, s.appended = s.put[:0], s.data[:0], s.appended[:0]
-	return s.send(&exportMessage{Message: &skeinv1.ExportClusterResponse_Blocks{Blocks: m}})
+	return s.Batcher.Put(id, data)
 }

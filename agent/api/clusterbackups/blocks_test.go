@@ -1,47 +1,34 @@
 package clusterbackups_test
 
 import (
-	"archive/tar"
 	"bytes"
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
 	"errors"
-	"io"
+	"slices"
 	"strings"
 	"testing"
 
-	"github.com/klauspost/compress/zstd"
-
-	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/internal/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // tableArchiver is a fake whose volumes contain a growing log and a table.
 type tableArchiver struct {
-	backend.Backups
+	archiver
 	log, table []byte
 	err        error
 }
 
-func (a *tableArchiver) tar() []byte {
-	var out bytes.Buffer
-	w := tar.NewWriter(&out)
-	for _, data := range [][]byte{a.log, a.table} {
-		w.WriteHeader(&tar.Header{Name: "data/file", Size: int64(len(data))})
-		w.Write(data)
+func (a *tableArchiver) ArchiveBlocks(_ context.Context, _ []*skeinv1.BackupSource, w blocks.Writer) (*skeinv1.SavedVolume, error) {
+	for _, file := range [][]byte{a.log, a.table} {
+		for block := range slices.Chunk(file, 16<<10) {
+			if err := blocks.Write(w, block); err != nil {
+				return nil, err
+			}
+		}
 	}
-	w.Close()
-	return out.Bytes()
-}
-
-func (a *tableArchiver) Archive(_ context.Context, _ *skeinv1.BackupSource, w io.Writer, _ ...*skeinv1.BackupSource) (*skeinv1.SavedVolume, error) {
-	z, _ := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
-	data := z.EncodeAll(a.tar(), nil)
-	sum := sha256.Sum256(data)
-	_, err := w.Write(data)
-	return &skeinv1.SavedVolume{Sha256: sum[:]}, errors.Join(err, a.err)
+	return &skeinv1.SavedVolume{}, a.err
 }
 
 // exportBlocks adds the received blocks to stored. It returns the parts and the size of those blocks.
@@ -87,7 +74,7 @@ func TestExportOmitsKnownBlocks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !bytes.Equal(parts[1], volume.tar()) || !bytes.Equal(parts[len(parts)-1], w.mustExport("").image) || received > limit {
+		if !bytes.Equal(parts[1], slices.Concat(volume.log, volume.table)) || !bytes.Equal(parts[len(parts)-1], w.mustExport("").image) || received > limit {
 			t.Errorf("the blocks differ from the volume or the image, or have %d bytes, want at most %d", received, limit)
 		}
 		volume.log = append(volume.log, "shifts the table in the archive"...)
@@ -96,6 +83,27 @@ func TestExportOmitsKnownBlocks(t *testing.T) {
 	volume.err = errors.New("the disk failed")
 	if _, _, err := w.exportBlocks(stored); err == nil || !strings.Contains(err.Error(), "back up") {
 		t.Errorf("export of a failing volume: %v", err)
+	}
+}
+
+func TestExportReadsStoredImageOnce(t *testing.T) {
+	w := startShop(t)
+	w.Backend.Cfg.Backups = &tableArchiver{}
+	stored := map[blocks.ID][]byte{}
+	first, _, err := w.exportBlocks(stored)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for digest, data := range w.blobs.data {
+		if data == "layer" {
+			w.blobs.data[digest] = strings.Repeat("x", len(data))
+		}
+	}
+	if again, _, err := w.exportBlocks(stored); err != nil || !bytes.Equal(again[len(again)-1], first[len(first)-1]) {
+		t.Errorf("the second export failed or has another image: %v", err)
+	}
+	if _, _, err := w.exportBlocks(map[blocks.ID][]byte{}); err == nil || !strings.Contains(err.Error(), "corrupt") {
+		t.Errorf("an export to an empty store did not read the corrupt layer: %v", err)
 	}
 }
 

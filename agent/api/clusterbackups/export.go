@@ -23,14 +23,17 @@ type exportMessage = skeinv1.ExportClusterResponse
 
 // ExportCluster implements ClusterBackupService.
 func (h *handler) ExportCluster(ctx context.Context, req *skeinv1.ExportClusterRequest, stream skeinv1connect.ClusterBackupServiceExportClusterServerStream) error {
-	return h.export(ctx, req.GetNamespace(), sendPart, stream.Send)
+	return h.export(ctx, req.GetNamespace(), archiveExport{h.Server}, stream.Send)
 }
 
-// A partSender sends an image or a volume archive. See sendPart.
-type partSender func(send func(*exportMessage) error, part *skeinv1.ExportPart, write func(io.Writer, *skeinv1.ExportPartEnd) error) error
+// A dataExport sends an image, or the volumes of a claim's consistency group, as one part.
+type dataExport interface {
+	image(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, img *imageLayout) error
+	group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, claim *corev1.PersistentVolumeClaim) (*skeinv1.SavedVolume, error)
+}
 
 // export sends the parts of a backup. send must not retain a message's chunk.
-func (s *Server) export(ctx context.Context, namespace string, sendData partSender, send func(*exportMessage) error) error {
+func (s *Server) export(ctx context.Context, namespace string, data dataExport, send func(*exportMessage) error) error {
 	if !s.IsVoter() {
 		return refuse("try again, or connect to a voter with --server", "node %s is not a voter, so it stores only some of the cluster's objects", s.Cfg.Name)
 	}
@@ -53,12 +56,12 @@ func (s *Server) export(ctx context.Context, namespace string, sendData partSend
 	}
 	// Export volumes before images, so that the volume data is saved as soon as possible after the
 	// objects.
-	if err := s.exportVolumes(ctx, inv, sendData, send); err != nil {
+	if err := s.exportVolumes(ctx, inv, data, send); err != nil {
 		return err
 	}
 	for _, img := range inv.images {
 		part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_IMAGE, Image: img.spec.Reference, SizeHint: img.spec.Size}
-		if err := sendData(send, part, func(w io.Writer, _ *skeinv1.ExportPartEnd) error { return s.writeImage(ctx, w, img) }); err != nil {
+		if err := data.image(ctx, send, part, img); err != nil {
 			return refuse("", "back up image %s: %v", img.spec.Reference, err)
 		}
 	}
@@ -71,35 +74,34 @@ func (s *Server) export(ctx context.Context, namespace string, sendData partSend
 }
 
 // exportVolumes sends one archive for each consistency group.
-func (s *Server) exportVolumes(ctx context.Context, inv *inventory, sendData partSender, send func(*exportMessage) error) error {
+func (s *Server) exportVolumes(ctx context.Context, inv *inventory, data dataExport, send func(*exportMessage) error) error {
 	saved := map[string]bool{}
 	for _, claim := range inv.claims {
 		if saved[claim.Namespace+"/"+claim.Name] {
 			continue
 		}
 		part := &skeinv1.ExportPart{Kind: skeinv1.ExportPartKind_EXPORT_PART_KIND_VOLUMES, SizeHint: claim.Spec.Resources.Requests.Storage().Value()}
-		err := sendData(send, part, func(w io.Writer, end *skeinv1.ExportPartEnd) error {
-			result, err := s.saveGroup(ctx, w, claim)
-			if err != nil {
-				return err
-			}
-			end.Namespace, end.Claims = claim.Namespace, []string{claim.Name}
-			for _, other := range result.GetOthers() {
-				end.Claims = append(end.Claims, strings.TrimPrefix(other.GetClaim(), claim.Namespace+"/"))
-			}
-			for _, name := range end.GetClaims() {
-				saved[claim.Namespace+"/"+name] = true
-			}
-			for _, notice := range result.GetNotices() {
-				inv.warn("%s: %s", describe(claim), notice)
-			}
-			return nil
-		})
+		result, err := data.group(ctx, send, part, claim)
 		if err != nil {
 			return s.withContext(ctx, "back up "+describe(claim), err)
 		}
+		for _, name := range savedClaims(claim, result) {
+			saved[claim.Namespace+"/"+name] = true
+		}
+		for _, notice := range result.GetNotices() {
+			inv.warn("%s: %s", describe(claim), notice)
+		}
 	}
 	return nil
+}
+
+// savedClaims returns the names of the claims in an archive, the main one first.
+func savedClaims(main *corev1.PersistentVolumeClaim, saved *skeinv1.SavedVolume) []string {
+	names := []string{main.Name}
+	for _, other := range saved.GetOthers() {
+		names = append(names, strings.TrimPrefix(other.GetClaim(), main.Namespace+"/"))
+	}
+	return names
 }
 
 // withContext prefixes err with the name of an operation. err may come from another node.
@@ -109,6 +111,22 @@ func (s *Server) withContext(ctx context.Context, operation string, err error) e
 	}
 	_, _, info := s.Explain(ctx, err)
 	return refuse(info.GetHint(), "%s: %s", operation, s.ErrorText(ctx, err))
+}
+
+// An archiveExport is the dataExport of a self-contained backup.
+type archiveExport struct{ *Server }
+
+func (e archiveExport) image(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, img *imageLayout) error {
+	return sendPart(send, part, func(w io.Writer, _ *skeinv1.ExportPartEnd) error { return e.writeImage(ctx, w, img) })
+}
+
+func (e archiveExport) group(ctx context.Context, send func(*exportMessage) error, part *skeinv1.ExportPart, claim *corev1.PersistentVolumeClaim) (saved *skeinv1.SavedVolume, err error) {
+	err = sendPart(send, part, func(w io.Writer, end *skeinv1.ExportPartEnd) (err error) {
+		saved, err = e.saveGroup(ctx, w, claim)
+		end.Namespace, end.Claims = claim.Namespace, savedClaims(claim, saved)
+		return err
+	})
+	return saved, err
 }
 
 func (s *Server) saveGroup(ctx context.Context, w io.Writer, claim *corev1.PersistentVolumeClaim) (*skeinv1.SavedVolume, error) {

@@ -238,9 +238,9 @@ func (s *Server) startsFreshSet(ctx context.Context, b *cluster.BackupSchedule) 
 }
 
 func (s *Server) writeBackup(ctx context.Context, b *cluster.BackupSchedule, bucket clusterbackup.Store, keys *scheduleKeys) (*clusterbackup.Record, *clusterbackup.Contents, error) {
-	export := func(ctx context.Context, sendData partSender, send func(*exportMessage) error) error {
+	export := func(ctx context.Context, data dataExport, send func(*exportMessage) error) error {
 		var storeErr error // kept separately: export would attribute it to the current part
-		err := s.export(ctx, b.Spec.Namespace, sendData, func(m *exportMessage) error {
+		err := s.export(ctx, b.Spec.Namespace, data, func(m *exportMessage) error {
 			storeErr = send(m)
 			return storeErr
 		})
@@ -248,7 +248,9 @@ func (s *Server) writeBackup(ctx context.Context, b *cluster.BackupSchedule, buc
 	}
 	opt := clusterbackup.Options{Key: keys.Backup, Time: s.Cfg.Now(), Namespace: b.Spec.Namespace, Schedule: b.Name}
 	if !b.Spec.Incremental {
-		return clusterbackup.Create(ctx, bucket, func(ctx context.Context, send func(*exportMessage) error) error { return export(ctx, sendPart, send) }, opt)
+		return clusterbackup.Create(ctx, bucket, func(ctx context.Context, send func(*exportMessage) error) error {
+			return export(ctx, archiveExport{s}, send)
+		}, opt)
 	}
 	inc, err := s.incremental(keys)
 	if err != nil {
@@ -262,11 +264,11 @@ func (s *Server) writeBackup(ctx context.Context, b *cluster.BackupSchedule, buc
 		s.Log.Info("starting a fresh set of backup packs", "schedule", b.Name)
 	}
 	return w.Export(func(ctx context.Context, key *blocks.Key, known iter.Seq[blocks.ID], send func(*exportMessage) error) error {
-		e := &blockExport{key: key, known: map[blocks.ID]struct{}{}}
+		e := &blockExport{Server: s, key: key, known: map[blocks.ID]struct{}{}}
 		for id := range known {
 			e.known[id] = struct{}{}
 		}
-		return export(ctx, e.sendPart, send)
+		return export(ctx, e, send)
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/images"
+	"github.com/skein-dev/skein/internal/blocks"
 	"github.com/skein-dev/skein/internal/s3bucket"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
@@ -21,6 +22,8 @@ import (
 type Volumes interface {
 	// WriteArchive does the work of VolumeBackupService.SaveVolume, without authorization.
 	WriteArchive(ctx context.Context, req *skeinv1.SaveVolumeRequest, w io.Writer) (*skeinv1.SavedVolume, error)
+	// WriteBlocks passes the uncompressed archive of a claim's consistency group to sink.
+	WriteBlocks(ctx context.Context, namespace, claim string, key *blocks.Key, sink blocks.Sink) (*skeinv1.SavedVolume, error)
 }
 
 // Server backs up and restores the cluster.
@@ -29,6 +32,8 @@ type Server struct {
 	images    *images.Server
 	volumes   Volumes
 	transport http.RoundTripper // for requests to buckets
+
+	imageBlocks refCache
 }
 
 // New returns a Server.

@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/object/storage/backup"
 	"github.com/skein-dev/skein/consensus/state"
 	"github.com/skein-dev/skein/internal/backupsource"
+	"github.com/skein-dev/skein/internal/blocks"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -29,7 +30,7 @@ type backupHandler struct {
 // nodeBackups returns a client for another node's backup service.
 func (s *Server) nodeBackups(node string) skeinv1connect.VolumeBackupPeerServiceClient {
 	return skeinv1connect.NewVolumeBackupPeerServiceClient(connect.NewClient(
-		connecthttp.NewTransport(&http.Client{Transport: s.Cfg.Peers.Transport()}, "http://"+node, connecthttp.WithReadMaxBytes(1<<20))))
+		connecthttp.NewTransport(&http.Client{Transport: s.Cfg.Peers.Transport()}, "http://"+node, connecthttp.WithReadMaxBytes(2*blocks.MaxSize))))
 }
 
 // hintedError is an error that provides a hint.

@@ -22,6 +22,9 @@ func TestOnlyVotersReadAndFillVolumes(t *testing.T) {
 		"ArchiveVolume": func() error {
 			return p.ArchiveVolume(t.Context(), nil, skeinv1connect.VolumeBackupPeerServiceArchiveVolumeServerStream{})
 		},
+		"ArchiveVolumeBlocks": func() error {
+			return p.ArchiveVolumeBlocks(t.Context(), skeinv1connect.VolumeBackupPeerServiceArchiveVolumeBlocksServerStream{})
+		},
 		"FillVolume": func() error {
 			return apitest.ErrorOf(p.FillVolume(t.Context(), skeinv1connect.VolumeBackupPeerServiceFillVolumeServerStream{}))
 		},

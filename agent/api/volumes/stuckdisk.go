@@ -28,7 +28,7 @@ func (s *Server) checkDisk(v *corev1.PersistentVolume, tolerates func(disk strin
 		"the disk of node %s %s, and persistentvolumeclaim %q is stored on that disk", node.Name, disk, v.Spec.ClaimRef.Name)
 }
 
-// Replication only reads from the disk. A backup also writes to it.
+// Replication and incremental cluster backups only read from the disk. Other backups also write to it.
 func copyTolerates(disk string) bool { return disk != core.DiskHangs }
 func backupTolerates(string) bool    { return false }
 

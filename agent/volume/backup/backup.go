@@ -44,6 +44,9 @@ type Volumes interface {
 	// Snapshot takes snapshots of a group of volumes at a single point in time, while their Pods
 	// keep running. It calls use with the snapshots in the order of volumes.
 	Snapshot(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) error
+	// Capture is like Snapshot, but passes the content of volumes[i] to dst[i] instead of copying it.
+	// It also returns the point in time.
+	Capture(ctx context.Context, volumes []replication.Member, dst []replication.Destination) (*replication.Capture, time.Time, error)
 	// Replicas is like Snapshot for this node's replicas of another node's volumes.
 	Replicas(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) error
 	// Quarantined calls use with the named quarantined data of a volume.

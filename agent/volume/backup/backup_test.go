@@ -46,6 +46,10 @@ func (m *fakeVolumes) Snapshot(ctx context.Context, volumes []replication.Member
 	return use(ctx, moments)
 }
 
+func (m *fakeVolumes) Capture(context.Context, []replication.Member, []replication.Destination) (*replication.Capture, time.Time, error) {
+	return nil, time.Time{}, errors.ErrUnsupported
+}
+
 func (m *fakeVolumes) Replicas(context.Context, []replication.Member, func(context.Context, []Snapshot) error) error {
 	return errors.ErrUnsupported
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/skein-dev/skein/agent/volume/freeze"
 	"github.com/skein-dev/skein/internal/backupsource"
@@ -34,10 +35,7 @@ func DiskVolumes(store *volume.Store, pods func() freeze.Pods, log *slog.Logger)
 // Snapshot replicates a group of volumes to the local disk, calls use with the replicas, and then
 // removes the replicas.
 func (v *diskVolumes) Snapshot(ctx context.Context, volumes []replication.Member, use func(context.Context, []Snapshot) error) (err error) {
-	ids := make([]string, len(volumes))
-	for i, m := range volumes {
-		ids[i] = m.ID
-	}
+	ids := volumeIDs(volumes)
 	if err := v.reserve(ctx, ids); err != nil {
 		return err
 	}
@@ -47,23 +45,63 @@ func (v *diskVolumes) Snapshot(ctx context.Context, volumes []replication.Member
 		}
 		v.release(ids)
 	}()
-	hooks, err := freeze.Run(ctx, v.pods(), ids, func(freezer replication.Freezer) error {
+	err = v.withHooks(ctx, ids, func(freezer replication.Freezer) error {
 		_, err := v.local.ReplicateFrom(ctx, v.store.ReplicaStore, replication.Group{Members: volumes, Freeze: freezer})
 		return err
 	})
-	if hooks.AfterErr != nil {
-		v.log.Warn("hook failed after a backup", "volumes", ids, "err", hooks.AfterErr)
-	}
 	if errors.Is(err, replication.ErrFull) {
 		return backupsource.ErrNoRoom
 	}
-	if errors.Is(err, replication.ErrNoVolume) {
-		return errors.New("the volume has no data yet, because no Pod has used it")
-	}
 	if err != nil {
-		return err
+		return explainRead(err)
 	}
 	return readReplicas(ctx, v.local, volumes, nil, use)
+}
+
+// Capture runs the Pods' hooks only after the first pass, which lasts as long as the upload.
+func (v *diskVolumes) Capture(ctx context.Context, volumes []replication.Member, dst []replication.Destination) (c *replication.Capture, at time.Time, err error) {
+	if c, err = v.store.ReplicaStore.Capture(ctx, volumes, dst); err == nil {
+		err = v.withHooks(ctx, volumeIDs(volumes), func(freezer replication.Freezer) (err error) {
+			at, err = c.Finish(ctx, freezer)
+			return err
+		})
+	}
+	return c, at, explainRead(err)
+}
+
+func (v *diskVolumes) withHooks(ctx context.Context, ids []string, read func(replication.Freezer) error) error {
+	hooks, err := freeze.Run(ctx, v.pods(), ids, read)
+	if hooks.AfterErr != nil {
+		v.log.Warn("hook failed after a backup", "volumes", ids, "err", hooks.AfterErr)
+	}
+	return err
+}
+
+func explainRead(err error) error {
+	switch {
+	case errors.Is(err, replication.ErrNoVolume):
+		return errors.New("the volume has no data yet, because no Pod has used it")
+	case errors.Is(err, replication.ErrNoScratch):
+		return scratchError{err}
+	}
+	return err
+}
+
+// A scratchError adds a hint to replication.ErrNoScratch.
+type scratchError struct{ error }
+
+func (e scratchError) Unwrap() error { return e.error }
+
+func (scratchError) Remedy() string {
+	return "free some space on the volume's node, or back up when the application writes less"
+}
+
+func volumeIDs(volumes []replication.Member) []string {
+	ids := make([]string, len(volumes))
+	for i, m := range volumes {
+		ids[i] = m.ID
+	}
+	return ids
 }
 
 // reserve waits until no other backup uses any of the volumes. A volume has only one local replica,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/skein-dev/skein/internal/grouparchive"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -38,7 +39,7 @@ func (b *Backups) Archive(ctx context.Context, src *skeinv1.BackupSource, w io.W
 func (b *Backups) writeFile(ctx context.Context, w io.Writer, sources []*skeinv1.BackupSource, moments []Snapshot) (*skeinv1.SavedVolume, error) {
 	list := make([]grouparchive.Member, len(sources))
 	for i, src := range sources {
-		list[i] = grouparchive.Member{Claim: src.GetClaim(), Volume: src.GetVolume(), Moment: moments[i].At.UTC(), Size: src.GetSize()}
+		list[i] = groupMember(src, moments[i].At)
 	}
 	out, hash := &skeinv1.SavedVolume{MomentUnixMs: moments[0].At.UnixMilli()}, sha256.New()
 	err := grouparchive.Write(io.MultiWriter(w, hash), grouparchive.Index{Main: list[0], Others: list[1:]}, func(m grouparchive.Member, w io.Writer) error {
@@ -49,18 +50,28 @@ func (b *Backups) writeFile(ctx context.Context, w io.Writer, sources []*skeinv1
 			return fmt.Errorf("claim %s: %w", m.Claim, err)
 		case err != nil:
 			return err
-		case i == 0:
-			out.Files, out.Bytes, out.Notices = res.Files, res.Bytes, append(out.Notices, res.Notices...)
-			return nil
 		}
-		out.Others = append(out.Others, &skeinv1.SavedClaim{Claim: m.Claim, Files: res.Files, Bytes: res.Bytes})
-		for _, notice := range res.Notices {
-			out.Notices = append(out.Notices, m.Name()+": "+notice)
-		}
+		addResult(out, m, i == 0, res)
 		return nil
 	})
 	out.Sha256 = hash.Sum(nil)
 	return out, err
+}
+
+func groupMember(src *skeinv1.BackupSource, at time.Time) grouparchive.Member {
+	return grouparchive.Member{Claim: src.GetClaim(), Volume: src.GetVolume(), Moment: at.UTC(), Size: src.GetSize()}
+}
+
+// addResult adds the result of archiving one member to out.
+func addResult(out *skeinv1.SavedVolume, m grouparchive.Member, main bool, res *archive.Result) {
+	if main {
+		out.Files, out.Bytes, out.Notices = res.Files, res.Bytes, append(out.Notices, res.Notices...)
+		return
+	}
+	out.Others = append(out.Others, &skeinv1.SavedClaim{Claim: m.Claim, Files: res.Files, Bytes: res.Bytes})
+	for _, notice := range res.Notices {
+		out.Notices = append(out.Notices, m.Name()+": "+notice)
+	}
 }
 
 // Fill creates a volume from archives, or from a backup in a bucket.

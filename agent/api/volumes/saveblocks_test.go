@@ -1,0 +1,110 @@
+package volumes
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"io"
+	"slices"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skein-dev/skein/internal/blocks"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// A wire is one end of a stream that breaks when closed is closed.
+type wire[Out, In any] struct {
+	out    chan<- *Out
+	in     <-chan *In
+	closed chan struct{}
+	sent   int
+}
+
+func (w *wire[Out, In]) Send(m *Out) error {
+	clone := proto.Clone(any(m).(proto.Message))
+	w.sent += proto.Size(clone)
+	select {
+	case w.out <- any(clone).(*Out):
+		return nil
+	case <-w.closed:
+		return io.EOF
+	}
+}
+
+func (w *wire[Out, In]) Receive() (*In, error) {
+	select {
+	case m := <-w.in:
+		return m, nil
+	case <-w.closed:
+		return nil, io.EOF
+	}
+}
+
+type memorySink struct {
+	stored map[blocks.ID][]byte
+	file   []byte
+	err    error
+}
+
+func (s *memorySink) Has(id blocks.ID) bool { return s.stored[id] != nil }
+
+func (s *memorySink) Put(id blocks.ID, data []byte) error {
+	s.stored[id] = bytes.Clone(data)
+	return s.err
+}
+
+func (s *memorySink) Append(id blocks.ID, _ int) error {
+	s.file = append(s.file, s.stored[id]...)
+	return nil
+}
+
+// transfer sends file from a node to a voter. Either breaks the stream when it returns.
+func transfer(file []byte, nodeFails error, to *memorySink) (sent int, nodeErr, voterErr error) {
+	requests, responses, closed := make(chan *blocksRequest), make(chan *blocksResponse), make(chan struct{})
+	node := &wire[blocksResponse, blocksRequest]{out: responses, in: requests, closed: closed}
+	done := make(chan struct{})
+	go func() {
+		nodeErr = sendBlocks(node, func(sink blocks.Sink) (*skeinv1.SavedVolume, error) {
+			return &skeinv1.SavedVolume{}, errors.Join(blocks.Write(blocks.NewWriter(&blocks.Key{}, sink), file), nodeFails)
+		})
+		done <- struct{}{}
+	}()
+	go func() {
+		to.file = nil
+		voter := &wire[blocksRequest, blocksResponse]{out: requests, in: responses, closed: closed}
+		_, voterErr = receiveBlocks(voter, nil, to, func(err error) error { return err })
+		done <- struct{}{}
+	}()
+	<-done
+	close(closed)
+	<-done
+	return node.sent, nodeErr, voterErr
+}
+
+func TestOnlyMissingBlocksTravel(t *testing.T) {
+	t.Parallel()
+	half := make([]byte, 3<<20)
+	rand.Read(half)
+	file, store := slices.Concat(half, half), &memorySink{stored: map[blocks.ID][]byte{}}
+	for _, missing := range []int{len(half), 128 << 10} {
+		sent, nodeErr, voterErr := transfer(file, nil, store)
+		if err := errors.Join(nodeErr, voterErr); err != nil || !bytes.Equal(store.file, file) || sent > missing+4<<10 {
+			t.Errorf("sent %d bytes for %d missing ones; error %v; file intact: %v", sent, missing, err, bytes.Equal(store.file, file))
+		}
+		file[5<<20]++
+	}
+}
+
+func TestBlockTransferEndsWhenEitherSideDisappears(t *testing.T) {
+	t.Parallel()
+	file, failure := make([]byte, 2*offerSize), errors.New("failure")
+	rand.Read(file)
+	if _, nodeErr, voterErr := transfer(file, nil, &memorySink{stored: map[blocks.ID][]byte{}, err: failure}); nodeErr == nil || !errors.Is(voterErr, failure) {
+		t.Errorf("after the voter failed: node %v, voter %v", nodeErr, voterErr)
+	}
+	if _, _, voterErr := transfer(file, failure, &memorySink{stored: map[blocks.ID][]byte{}}); !errors.Is(voterErr, io.ErrUnexpectedEOF) {
+		t.Errorf("after the node failed: voter %v", voterErr)
+	}
+}
