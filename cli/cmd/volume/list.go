@@ -99,7 +99,8 @@ func usedText(v *skeinv1.VolumeInfo) string {
 	case v.GetSizeBytes() <= 0:
 		return bytesize.BinaryWithUnit(v.GetUsedBytes())
 	}
-	return fmt.Sprintf("%s (%d%%)", bytesize.BinaryWithUnit(v.GetUsedBytes()), 100*v.GetUsedBytes()/v.GetSizeBytes())
+	usable := min(v.GetSizeBytes(), cmp.Or(v.GetLimitBytes(), v.GetSizeBytes())) // a file system needs a part of the size
+	return fmt.Sprintf("%s (%d%%)", bytesize.BinaryWithUnit(v.GetUsedBytes()), 100*v.GetUsedBytes()/usable)
 }
 
 // nodeStatusSuffix returns a marker for an unavailable node, such as " (lost)".

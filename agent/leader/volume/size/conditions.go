@@ -25,9 +25,18 @@ const hysteresis = 5
 type measurement struct {
 	node       string
 	size, used int64 // requested and used bytes
-	enforced   bool  // the file system enforces the size
+	limit      int64 // usage at which writes fail; 0 if the file system enforces none
 	disk       int64 // usage of the node's disk, in percent
 	largest    bool  // it is the largest volume on that disk
+}
+
+// usable returns the bytes that the volume should hold at most. The file system of a mirrored volume
+// needs a part of the requested size for itself.
+func (m measurement) usable() int64 {
+	if m.limit > 0 {
+		return min(m.size, m.limit)
+	}
+	return m.size
 }
 
 // updateConditions sets a claim's conditions for a nearly full volume, and for a disk that the
@@ -36,7 +45,7 @@ type measurement struct {
 func updateConditions(claim *corev1.PersistentVolumeClaim, m measurement, now time.Time) (changed bool, worse []string) {
 	percent := int64(0)
 	if m.size > 0 {
-		percent = m.used / max(m.size/100, 1)
+		percent = m.used / max(m.usable()/100, 1)
 	}
 	disk := int64(0)
 	if m.largest {
@@ -100,12 +109,12 @@ func parseThreshold(reason string) int64 {
 }
 
 func (m measurement) volumeText(threshold int64) string {
-	size := bytesize.Binary(m.size)
+	size := bytesize.Binary(m.usable())
 	switch {
-	case m.enforced && threshold >= 100:
+	case m.limit > 0 && threshold >= 100:
 		return fmt.Sprintf("the volume is full: it has reached its size of %s and further writes fail; increase "+
 			"spec.resources.requests.storage", size)
-	case m.enforced:
+	case m.limit > 0:
 		return fmt.Sprintf("the volume is more than %d%% full, and writes will fail at %s; increase spec.resources.requests.storage", threshold, size)
 	case threshold >= 100:
 		return fmt.Sprintf("the volume uses more than the requested %s and is limited only by the disk of %s; "+

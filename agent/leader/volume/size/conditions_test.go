@@ -40,7 +40,7 @@ func TestUpdateConditions(t *testing.T) {
 			t.Errorf("at %d%%: got reason %q, changed %v, warnings %q; want %+v", step.used, reason, changed, worse, step)
 		}
 	}
-	if _, worse := updateConditions(claim, measurement{node: "n1", size: 10 * gi, used: 10 * gi, enforced: true, disk: 85, largest: true}, time.Unix(0, 0)); len(worse) != 2 ||
+	if _, worse := updateConditions(claim, measurement{node: "n1", size: 10 * gi, used: 10 * gi, limit: 10 * gi, disk: 85, largest: true}, time.Unix(0, 0)); len(worse) != 2 ||
 		!strings.Contains(worse[0], "further writes fail; increase") || !strings.Contains(worse[1], "the disk of n1 is more than 80% full, and this is its largest volume (10Gi)") {
 		t.Errorf("full volume on a nearly full disk: got %q, want a warning about each", worse)
 	}
@@ -79,5 +79,12 @@ func TestNextEviction(t *testing.T) {
 	}
 	if released = released[4:]; first(1) != "" {
 		t.Error("evicted 8Ki from a full 100Gi disk")
+	}
+}
+
+func TestFullnessCountsOnlyUsableBytes(t *testing.T) {
+	_, worse := updateConditions(&corev1.PersistentVolumeClaim{}, measurement{size: 128 << 20, limit: 104 << 20, used: 100 << 20}, time.Unix(0, 0))
+	if want := "more than 95% full, and writes will fail at 104Mi"; !strings.Contains(strings.Join(worse, "\n"), want) {
+		t.Errorf("got warnings %q, want %q", worse, want)
 	}
 }

@@ -197,7 +197,7 @@ func (c *Controller) sync(ctx context.Context, disks map[string]*disk) error {
 			return err
 		}
 		changed, worse := updateConditions(claim, measurement{
-			node: storage.VolumeNode(v), size: v.Spec.Capacity.Storage().Value(), used: used.GetBytes(), enforced: used.GetLimitBytes() > 0,
+			node: storage.VolumeNode(v), size: v.Spec.Capacity.Storage().Value(), used: used.GetBytes(), limit: used.GetLimitBytes(),
 			disk: d.usedPercent(), largest: d.largest() == used.GetId(),
 		}, now)
 		if !changed {
