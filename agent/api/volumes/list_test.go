@@ -105,3 +105,21 @@ func TestListMirroredVolume(t *testing.T) {
 		t.Errorf("CopyVolume() = %v, want an error that says that the volume is mirrored", err)
 	}
 }
+
+func TestListNamesAStuckConversion(t *testing.T) {
+	w := apitest.New(t)
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Name: "data", Namespace: "default", UID: "c"}}
+	v := storage.ProvisionedVolume{Claim: claim, Node: "n1", UID: "v"}.Object()
+	storage.BindClaim(claim, v)
+	w.Put(v)
+	w.Put(claim)
+	w.Put(&storage.VolumeState{
+		ObjectMeta: metav1.ObjectMeta{Name: v.Name, UID: "s"}, VolumeUID: v.UID, AwaitsMirror: true,
+		Move: &storage.VolumeMove{To: "n1", Convert: storage.ToMirrored, Problem: "the data does not fit"},
+	})
+	w.Server.Cfg.Volumes = fakeUsage{}
+	got, err := skeinv1connect.NewStorageServiceClient(w.Dial(w.Server.SocketHandler(), "")).ListVolumes(t.Context(), &skeinv1.ListVolumesRequest{})
+	if want := "default/data cannot be mirrored yet: the data does not fit"; err != nil || !strings.Contains(strings.Join(got.GetNotices(), "\n"), want) {
+		t.Errorf("got notices %q, %v; want %q", got.GetNotices(), err, want)
+	}
+}

@@ -89,8 +89,27 @@ func (p *storageHandler) ListVolumes(ctx context.Context, req *skeinv1.ListVolum
 	if err := p.addPods(out.GetVolumes()); err != nil {
 		return nil, err
 	}
-	out.Notices = p.addUsage(ctx, out.GetVolumes())
+	out.Notices = append(p.addUsage(ctx, out.GetVolumes()), conversionNotices(store, out.GetVolumes())...)
 	return out, nil
+}
+
+// conversionNotices describes the volumes whose restored or imported files cannot be copied into a
+// mirrored volume. Their Pods wait until the user acts.
+func conversionNotices(store *state.Store, volumes []*skeinv1.VolumeInfo) (notices []string) {
+	for _, v := range volumes {
+		row, ok := store.Get(state.Key{Kind: object.KindPersistentVolume, Name: v.GetVolume()})
+		if !ok || v.GetMirror() != nil {
+			continue
+		}
+		volume, err := object.Decode[corev1.PersistentVolume](row)
+		if err != nil {
+			continue // list reports it
+		}
+		if recorded, err := object.VolumeStateOf(store, volume); err == nil && recorded.Move.Converts() && recorded.Move.Problem != "" {
+			notices = append(notices, "persistentvolumeclaim "+v.GetNamespace()+"/"+v.GetClaim()+" cannot be mirrored yet: "+recorded.Move.Problem)
+		}
+	}
+	return notices
 }
 
 // List returns the volumes in a store. Each entry names the nodes that hold the volume's data and

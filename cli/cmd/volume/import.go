@@ -115,13 +115,22 @@ func importVolume(s *cmdutil.Session, c *cli.Context) error {
 	return target.awaitMirror(c.Context, s, waiter.Timeout)
 }
 
-// awaitMirror waits until the cluster has copied the imported files into a mirrored volume.
+// awaitMirror waits until the cluster has copied the imported files into a mirrored volume. It prints
+// the cluster's notices, which include the reason if that is stuck.
 func (t *importTarget) awaitMirror(ctx context.Context, s *cmdutil.Session, timeout time.Duration) error {
 	const interval = 500 * time.Millisecond
+	printed := map[string]bool{}
 	for started := s.Now(); s.Now().Sub(started) < timeout; {
-		if mirrored, _ := t.isMirrored(ctx); mirrored { // an error, as during an election, is retried
+		list, _ := t.listVolumes(ctx) // an error, as during an election, is retried
+		if hasMirror(list) {
 			fmt.Fprintf(s.Text(), "persistentvolumeclaim/%s is mirrored\n", textutil.Sanitize(t.claim))
 			return nil
+		}
+		for _, notice := range list.GetNotices() {
+			if !printed[notice] {
+				printed[notice] = true
+				s.Warn([]string{notice})
+			}
 		}
 		if !client.Sleep(ctx, interval) {
 			return ctx.Err()
@@ -129,7 +138,7 @@ func (t *importTarget) awaitMirror(ctx context.Context, s *cmdutil.Session, time
 	}
 	return &clierr.Failure{
 		Message: fmt.Sprintf("the files were imported, but persistentvolumeclaim/%s is not mirrored after %s", t.claim, timeout),
-		Hint:    `run "skein explain pvc/` + t.claim + `" to see the progress`, Code: clierr.ExitNotConverged,
+		Hint:    `run "skein explain pvc/` + t.claim + ` -n ` + t.cluster.Namespace + `" to see the progress`, Code: clierr.ExitNotConverged,
 	}
 }
 

@@ -85,7 +85,8 @@ func (t *importTarget) describeClaim(c *cli.Context) error {
 		}
 		t.about.Size, _ = output.Field(claim, "spec", "resources", "requests", "storage").(string)
 		t.growHint = fmt.Sprintf(`grow it with "skein patch pvc/%s -p 'spec: {resources: {requests: {storage: SIZE}}}'"`, t.claim)
-		t.mirrored, err = t.isMirrored(c.Context)
+		list, err := t.listVolumes(c.Context)
+		t.mirrored = hasMirror(list)
 		return err
 	}
 	if connect.CodeOf(err) != connect.CodeNotFound {
@@ -106,12 +107,16 @@ func (t *importTarget) describeClaim(c *cli.Context) error {
 	return err
 }
 
-// isMirrored reports whether the claim has a mirrored volume, or has none yet and will get one.
-func (t *importTarget) isMirrored(ctx context.Context) (bool, error) {
-	list, err := t.cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: t.cluster.Namespace, Claims: []string{t.claim}})
+// listVolumes returns the claim's current and former volumes.
+func (t *importTarget) listVolumes(ctx context.Context) (*skeinv1.ListVolumesResponse, error) {
+	return t.cluster.ListVolumes(ctx, &skeinv1.ListVolumesRequest{Namespace: t.cluster.Namespace, Claims: []string{t.claim}})
+}
+
+// hasMirror reports whether the listed claim has a mirrored volume, or has none yet and will get one.
+func hasMirror(list *skeinv1.ListVolumesResponse) bool {
 	return slices.ContainsFunc(list.GetVolumes(), func(v *skeinv1.VolumeInfo) bool {
 		return v.GetMirror() != nil && v.GetKeptUntil() == 0 && !v.GetReplaced() && !v.GetRemoving()
-	}), err
+	})
 }
 
 // volumeOf returns the volume that the claim has, or would get back if it were recreated.
