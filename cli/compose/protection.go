@@ -150,6 +150,9 @@ func (p *protection) checkValues() {
 	if value := p.options[optionSize]; value != "" && !validSize.MatchString(sizeToQuantity(value)) {
 		p.refuse(optionSize, "for example, size: 5G", "is an invalid size: %q", value)
 	}
+	if bytes, err := strconv.ParseFloat(p.options[optionSize], 64); err == nil && bytes < 1<<20 {
+		p.refuse(optionSize, "add a unit, as in size: 5G", "is only %s bytes", p.options[optionSize])
+	}
 	if value := p.options[optionWriters]; !slices.Contains([]string{"", "one", "many"}, value) {
 		p.refuse(optionWriters, "", "must be one or many, not %q", value)
 	}

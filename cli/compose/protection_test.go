@@ -32,6 +32,7 @@ func TestMirroredVolume(t *testing.T) {
 		{volume: "{x-skein: {mirror: true}}", want: `unknown option "mirror"`},
 		{volume: "{x-skein: {mirrored: 2}}", want: "must be true or false"},
 		{volume: "{x-skein: {size: large}}", want: "invalid size"},
+		{volume: "{x-skein: {size: 20}}", want: "is only 20 bytes"},
 		{volume: "{x-skein: mirrored}", want: "must be a mapping"},
 		{volume: "{driver_opts: {type: tmpfs}, x-skein: {mirrored: true}}", want: "x-skein does not apply"},
 	} {
