@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/manifest"
 	"github.com/skein-dev/skein/cli/internal/output"
+	"github.com/skein-dev/skein/cli/internal/project"
 	"github.com/skein-dev/skein/cli/internal/resource"
 	"github.com/skein-dev/skein/cli/internal/spec"
 	"github.com/skein-dev/skein/cli/internal/textutil"
@@ -149,8 +150,34 @@ func withClaims(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, vol
 			}
 		}
 	}
+	warnProjectClaims(s, c, cluster, volumes, existing)
 	documents, err := claims(volumes, c.String("namespace"), existing)
 	return bytes.Join(append(documents, workload), []byte("\n---\n")), err
+}
+
+// warnProjectClaims warns if a new claim has the name of one in the working directory's Compose
+// project. Other commands find the project's claim without -n, so the user probably means that one.
+func warnProjectClaims(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, volumes []spec.MountedVolume, existing map[string]bool) {
+	for _, name := range slices.Compact(newClaimNames(volumes, existing)) {
+		namespace, err := project.Name(s, c) // commands that need the Compose file report its errors
+		if err != nil || namespace == "" || namespace == cluster.Namespace {
+			return
+		}
+		if resource.Exists(c.Context, cluster, &skeinv1.ObjectRef{Kind: "persistentvolumeclaim", Namespace: namespace, Name: name}) {
+			s.Warn([]string{fmt.Sprintf("--volume %s is a new, empty claim in namespace %s; to mount the project's volume, add -n %s", name, cluster.Namespace, namespace)})
+		}
+	}
+}
+
+// newClaimNames returns the sorted names of the claims that do not exist yet.
+func newClaimNames(volumes []spec.MountedVolume, existing map[string]bool) (names []string) {
+	for _, v := range volumes {
+		if !existing[v.Claim] {
+			names = append(names, v.Claim)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // checkMirrored returns an error unless an existing claim has a mirrored volume, or asks for one.
