@@ -178,20 +178,15 @@ func (s *Server) TestNotificationTarget(ctx context.Context, req *skeinv1.TestNo
 
 // clearError removes the error from the status of a target, unless the target has been replaced.
 func (s *Server) clearError(ctx context.Context, tested *cluster.NotificationTarget) error {
-	row, ok := s.Cfg.Consensus.Store().Get(object.KeyOf(tested))
-	if !ok || row.UID != string(tested.UID) {
+	if tested.Status.Error == "" {
 		return nil
 	}
-	t, err := object.Decode[cluster.NotificationTarget](row)
-	if err != nil || t.Status.Error == "" {
-		return err
-	}
-	t.Status.Error = ""
-	op, err := object.Put(t, row.Version)
-	if err != nil {
-		return err
-	}
-	_, err = s.Cfg.Consensus.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op}})
+	_, err := s.Store.Change(ctx, s.Writer(ctx), store.Options{}, store.Change{Key: object.KeyOf(tested), Edit: func(live object.Object) (object.Object, error) {
+		if t, exists := live.(*cluster.NotificationTarget); exists && t.UID == tested.UID {
+			t.Status.Error = ""
+		}
+		return live, nil
+	}})
 	return err
 }
 
