@@ -10,7 +10,7 @@ import (
 
 	"github.com/zeebo/xxh3"
 
-	block "github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/blocks"
 )
 
 // A file with a blockChecksum has this PAX comment, followed by the size of its blocks.
@@ -20,7 +20,7 @@ const blockComment = "checksum in " + blockSumsFile + ", block size "
 func commentBlockSize(comment string) int {
 	text, ok := strings.CutPrefix(comment, blockComment)
 	size, err := strconv.Atoi(text)
-	if !ok || err != nil || size < sparseBlock || size > block.MaxSize {
+	if !ok || err != nil || size < sparseBlock || size > blocks.MaxSize {
 		return 0
 	}
 	return size

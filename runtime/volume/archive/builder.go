@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	block "github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/blocks"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
@@ -13,7 +13,7 @@ import (
 // blocks of one point in time in order.
 type Builder struct {
 	ctx   context.Context // a Destination has no parameter for it
-	store block.Writer
+	store blocks.Writer
 	files map[string]*storedFile
 	holes int64 // what remains of holeBudget
 	buf   []byte
@@ -28,13 +28,13 @@ type Builder struct {
 
 // A storedFile is the latest version of a regular file.
 type storedFile struct {
-	ids   []block.ID // meaningless for blocks of zeros
+	ids   []blocks.ID // meaningless for blocks of zeros
 	sum   sum
 	plain bool // sum is the file's SHA-256; otherwise, Write sets it to a blockDigest
 }
 
 // NewBuilder returns a Builder that stores the blocks of files in store.
-func NewBuilder(ctx context.Context, store block.Writer) *Builder {
+func NewBuilder(ctx context.Context, store blocks.Writer) *Builder {
 	return &Builder{ctx: ctx, store: store, files: map[string]*storedFile{}, holes: holeBudget}
 }
 

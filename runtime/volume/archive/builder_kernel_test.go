@@ -10,34 +10,34 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	block "github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/blocks"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
 type memoryFile struct {
-	stored map[block.ID][]byte
+	stored map[blocks.ID][]byte
 	data   []byte
 }
 
-func (m *memoryFile) Has(id block.ID) bool { return m.stored[id] != nil }
+func (m *memoryFile) Has(id blocks.ID) bool { return m.stored[id] != nil }
 
-func (m *memoryFile) Put(id block.ID, data []byte) error {
+func (m *memoryFile) Put(id blocks.ID, data []byte) error {
 	m.stored[id] = bytes.Clone(data)
 	return nil
 }
 
-func (m *memoryFile) Append(id block.ID, _ int) error {
+func (m *memoryFile) Append(id blocks.ID, _ int) error {
 	m.data = append(m.data, m.stored[id]...)
 	return nil
 }
 
 func TestBuilderPreservesAllFileTypes(t *testing.T) {
 	t.Parallel()
-	store, file := t.TempDir(), &memoryFile{stored: map[block.ID][]byte{}}
+	store, file := t.TempDir(), &memoryFile{stored: map[blocks.ID][]byte{}}
 	dir := filepath.Join(store, "v", "data")
 	noError(t, os.Mkdir(filepath.Dir(dir), 0o700), os.Rename(newTestVolume(t), dir),
 		os.WriteFile(filepath.Join(store, "v", "volume.json"), []byte(`{"id": "v"}`), 0o600))
-	w := block.NewWriter(&block.Key{}, file)
+	w := blocks.NewWriter(&blocks.Key{}, file)
 	b := NewBuilder(t.Context(), w)
 	capture, err := replication.Open(store).Capture(t.Context(), []replication.Member{{ID: "v"}}, []replication.Destination{b})
 	noError(t, err, os.Truncate(filepath.Join(dir, "holes"), 9<<20+3000))

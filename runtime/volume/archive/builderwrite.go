@@ -9,19 +9,18 @@ import (
 	"fmt"
 	"iter"
 	"strconv"
-	"time"
 
 	"github.com/zeebo/xxh3"
 	"golang.org/x/sys/unix"
 
-	block "github.com/skein-dev/skein/internal/blocks"
+	"github.com/skein-dev/skein/internal/blocks"
 	"github.com/skein-dev/skein/runtime/disk"
 	"github.com/skein-dev/skein/runtime/volume/replication"
 )
 
 // Write appends the archive to w, which must accept the blocks of the Builder's store. files is the
 // result of the Capture that the Builder has received.
-func (b *Builder) Write(w block.Writer, about About, files iter.Seq[replication.File]) (*Result, error) {
+func (b *Builder) Write(w blocks.Writer, about About, files iter.Seq[replication.File]) (*Result, error) {
 	if err := b.endFile(); err != nil {
 		return nil, err
 	}
@@ -73,7 +72,7 @@ func digestOf(f *replication.File) sum {
 
 // A blockArchive appends the entries of an archive.
 type blockArchive struct {
-	w      block.Writer
+	w      blocks.Writer
 	result *Result
 }
 
@@ -87,7 +86,7 @@ func (a *blockArchive) finish(plainSums, blockSums []byte) error {
 	if err := a.writeMeta(sumsFile, plainSums); err != nil {
 		return err
 	}
-	return block.Write(a.w, zeros[:2*blockSize])
+	return blocks.Write(a.w, zeros[:2*blockSize])
 }
 
 // linesPerBlock is the average number of lines in a block of a list.
@@ -96,20 +95,19 @@ const linesPerBlock = 128
 // writeMeta writes one of the archive's own files. The content of a line decides whether it ends a
 // block, so that adding a line to a list changes only one block.
 func (a *blockArchive) writeMeta(name string, body []byte) error {
-	h := &tar.Header{Name: name, Mode: 0o600, Size: int64(len(body)), ModTime: a.result.Moment.Truncate(time.Second), Format: tar.FormatPAX}
-	if err := a.writeHeader(h); err != nil {
+	if err := a.writeHeader(metaHeader(name, len(body), a.result.Moment)); err != nil {
 		return err
 	}
 	start, end := 0, 0
 	for line := range bytes.Lines(body) {
 		if end += len(line); xxh3.Hash(line)%linesPerBlock == 0 {
-			if err := block.Write(a.w, body[start:end]); err != nil {
+			if err := blocks.Write(a.w, body[start:end]); err != nil {
 				return err
 			}
 			start = end
 		}
 	}
-	return block.Write(a.w, append(body[start:end:end], zeros[:padding(int64(end))]...))
+	return blocks.Write(a.w, append(body[start:end:end], zeros[:padding(int64(end))]...))
 }
 
 func (a *blockArchive) writeHeader(h *tar.Header) error {
@@ -117,7 +115,7 @@ func (a *blockArchive) writeHeader(h *tar.Header) error {
 	if err != nil {
 		return err
 	}
-	return block.Write(a.w, header)
+	return blocks.Write(a.w, header)
 }
 
 // file writes one entry. stored is used only for a regular file.
@@ -153,13 +151,13 @@ func (a *blockArchive) writeFileHeader(h *tar.Header, parts []part) error {
 	if _, err := writeSparseHeader(&header, h, &content{parts: parts}); err != nil {
 		return err
 	}
-	return block.Write(a.w, header.Bytes())
+	return blocks.Write(a.w, header.Bytes())
 }
 
 func (a *blockArchive) appendBlock(f *replication.File, stored *storedFile, offset int64) error {
 	i, size := int(offset/f.BlockSize()), min(f.BlockSize(), f.Size-offset)
 	if _, ok := f.BlockSum(i); !ok { // a hole that joinParts has filled
-		return block.Write(a.w, make([]byte, size))
+		return blocks.Write(a.w, make([]byte, size))
 	}
 	return a.w.Append(stored.ids[i], int(size+padding(size)))
 }

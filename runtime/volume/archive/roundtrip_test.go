@@ -105,7 +105,7 @@ func describeTree(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-func blocks(t *testing.T, path string) int64 {
+func diskBlocks(t *testing.T, path string) int64 {
 	t.Helper()
 	var st unix.Stat_t
 	noError(t, unix.Stat(path, &st))
@@ -127,7 +127,7 @@ func TestRoundTripAllFileTypes(t *testing.T) {
 		t.Errorf("Unpack = %+v, want the result of Write (%+v) and no notices", got, res)
 	}
 	for _, name := range []string{"holes", "all-hole", "data-at-end"} {
-		if n := blocks(t, filepath.Join(restored, name)); n > 64<<10 {
+		if n := diskBlocks(t, filepath.Join(restored, name)); n > 64<<10 {
 			t.Errorf("%s uses %d bytes on disk, want its holes preserved", name, n)
 		}
 	}
@@ -141,7 +141,7 @@ func TestRestoreWithTar(t *testing.T) {
 	if diff := cmp.Diff(describeTree(t, dir), describeTree(t, filepath.Join(byHand, "data"))); diff != "" {
 		t.Errorf("tree unpacked by tar (-want +got):\n%s", diff)
 	}
-	if n := blocks(t, filepath.Join(byHand, "data/holes")); n > 64<<10 {
+	if n := diskBlocks(t, filepath.Join(byHand, "data/holes")); n > 64<<10 {
 		t.Errorf("tar filled the holes: %d bytes", n)
 	}
 	mutateTree(t, dir)

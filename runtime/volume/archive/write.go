@@ -117,14 +117,15 @@ func (a *writer) writeAll() error {
 
 // writeMeta writes one of the archive's own metadata files.
 func (a *writer) writeMeta(name string, body []byte) error {
-	err := a.tar.WriteHeader(&tar.Header{
-		Name: name, Typeflag: tar.TypeReg, Mode: 0o600, Size: int64(len(body)), ModTime: a.result.Moment.Truncate(time.Second), Format: tar.FormatPAX,
-	})
-	if err != nil {
+	if err := a.tar.WriteHeader(metaHeader(name, len(body), a.result.Moment)); err != nil {
 		return err
 	}
-	_, err = a.tar.Write(body)
+	_, err := a.tar.Write(body)
 	return err
+}
+
+func metaHeader(name string, size int, at time.Time) *tar.Header {
+	return &tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o600, Size: int64(size), ModTime: at.Truncate(time.Second), Format: tar.FormatPAX}
 }
 
 // sums returns the checksum lists for all regular files of the volume, by kind of checksum.
