@@ -27,6 +27,7 @@ import (
 	"github.com/skein-dev/skein/cli/cmd/apply"
 	"github.com/skein-dev/skein/cli/cmd/auth"
 	"github.com/skein-dev/skein/cli/cmd/backup"
+	"github.com/skein-dev/skein/cli/cmd/cluster"
 	"github.com/skein-dev/skein/cli/cmd/completion"
 	"github.com/skein-dev/skein/cli/cmd/compose"
 	"github.com/skein-dev/skein/cli/cmd/contexts"
@@ -192,6 +193,7 @@ func newApp(s *cmdutil.Session) *cli.App {
 			backup.NewCommand(s),
 			notify.NewCommand(s),
 			snapshot.NewCommand(s),
+			cluster.NewCommand(s),
 			contexts.NewCommand(s),
 			versioncmd.NewCommand(s),
 			completion.NewCommand(s),
