@@ -122,7 +122,7 @@ const (
 //	   CustomResourceDefinition and custom objects;
 //	   Ingress, IngressClass, Router, Site, TLSCertificate and GatewayAddress;
 //	   HorizontalPodAutoscalers with minReplicas 0 or the metric requests_per_second
-//	13 the address ranges of the cluster; enforced Pod Security labels;
+//	13 the address ranges of the cluster; enforced Pod Security labels; Operation and RebootWindow;
 //	   incremental BackupSchedules; paused BackupSchedules and NotificationTargets;
 //	   the certificate authority of a BackupSchedule; the annotation backup.skein.dev/restoring;
 //	   the annotations skein.dev/kubernetes-rollout and skein.dev/next-images
@@ -137,6 +137,7 @@ var kinds = slices.Concat(workloads, []*Kind{
 	admissionregistration.MutatingKind(), admissionregistration.ValidatingKind(), admissionpolicy.PolicyKind(), admissionpolicy.BindingKind(),
 	networking.ResolvedNetworkPolicyKind(), networking.ServiceEndpointsKind(), cluster.TokenKind(), cluster.KeyringKind(), cluster.AuthorityKind(),
 	storage.VolumeStateKind(), storage.VolumeAssignmentKind(), cluster.BackupScheduleKind(), cluster.NotificationTargetKind(), cluster.NotificationSilenceKind(),
+	cluster.OperationKind(), cluster.RebootWindowKind(),
 })
 
 // workloads are the kinds with a PodTemplate.

@@ -44,9 +44,11 @@ const (
 	ResourceHostVolumes     = "hostvolumes"     // create: point a PersistentVolume at a host directory
 	ResourceNotifications   = "notifications"   // notification targets and silences
 	ResourcePodPolicies     = "podpolicies"     // update: change the host access that a namespace allows
+	ResourceReboots         = "reboots"         // create, delete: start or abort a reboot; update: set the maintenance window
 	ResourceStatus          = "status"          // get: see the health of the whole cluster
 	ResourceSystemNamespace = "systemnamespace" // use: change the system namespace and read its Secrets
 	ResourceTokens          = "tokens"          // join tokens and user tokens
+	ResourceUpgrades        = "upgrades"        // create: run a package of one's choice as root on every host; delete: abort
 )
 
 // ResourceNamespaceImages is the namespaced resource of APIGroup that stands for the images that
