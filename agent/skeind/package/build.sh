@@ -2,12 +2,20 @@
 # build.sh VERSION ARCH OUT writes a Debian package and a tar archive for amd64 or arm64 to OUT.
 # Both contain the agent, the CLI, the systemd unit, shell completion and the manual. The script
 # uses the binaries in bin/, so "make package" runs it after "make build".
+#
+# COMPRESS=fast takes seconds instead of minutes, and writes larger files. BIN names another
+# directory with the binaries for this machine's architecture.
 set -euo pipefail
 export LC_ALL=C CGO_ENABLED=0
 cd "$(dirname "$0")/../../.."
 here=agent/skeind/package
 version=$1 arch=$2 out=$3
-host=$(go env GOHOSTARCH)
+host=$(go env GOHOSTARCH) bin=${BIN:-bin}
+case ${COMPRESS:-best} in
+best) gzip_level=-9 deb_flags=(-Zxz) ;;
+fast) gzip_level=-1 deb_flags=(-Zgzip -z1) ;;
+*) echo "COMPRESS must be best or fast" >&2; exit 2 ;;
+esac
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || echo 0)
 export SOURCE_DATE_EPOCH
 work=$(mktemp -d)
@@ -48,7 +56,7 @@ build() { GOARCH=$arch go build -trimpath -buildvcs=false "$@"; }
 # the sources, so that it does not overwrite the embedded programs in this checkout.
 mkdir -p "$work/bin"
 if [[ $arch == "$host" ]]; then
-	cp bin/skeind bin/skein "$work/bin/"
+	cp "$bin/skeind" "$bin/skein" "$work/bin/"
 else
 	mkdir -p "$work/payload"
 	cross_runc "$work/payload"
@@ -71,7 +79,7 @@ install -D -m 0644 cli/completion/skein.zsh "$root/usr/share/zsh/vendor-completi
 install -D -m 0644 cli/completion/skein.fish "$root/usr/share/fish/vendor_completions.d/skein.fish"
 install -d "$root/usr/share/man/man1" "$root/usr/share/man/man8"
 go run -buildvcs=false ./cli/man | gzip -9n >"$root/usr/share/man/man1/skein.1.gz"
-bin/skeind man | gzip -9n >"$root/usr/share/man/man8/skeind.8.gz"
+"$bin/skeind" man | gzip -9n >"$root/usr/share/man/man8/skeind.8.gz"
 install -D -m 0644 $here/default "$root/usr/share/doc/skein/default"
 cp -R docs/. "$root/usr/share/doc/skein"
 cat NOTICE LICENSE >"$root/usr/share/doc/skein/copyright"
@@ -82,7 +90,7 @@ mkdir -p "$out"
 rm -f "$out"/skein_*_"$arch".deb "$out"/skein-*-linux-"$arch".tar.gz # left over from earlier versions
 name=skein-${version#v}-linux-$arch
 tar -C "$root/usr" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" \
-	--transform "s|^\.|$name|" -cf - . | gzip -9n >"$out/$name.tar.gz"
+	--transform "s|^\.|$name|" -cf - . | gzip -n $gzip_level >"$out/$name.tar.gz"
 
 sed -i 's|/usr/local/bin|/usr/bin|' "$root/usr/lib/systemd/system/skein.service"
 install -d "$root/DEBIAN"
@@ -102,5 +110,5 @@ Description: container orchestrator for small clusters
  runs one agent, skeind, and needs no etcd, container daemon or network plugin.
  This package also contains the command-line client, skein.
 END
-dpkg-deb --root-owner-group -Zxz --build "$root" "$out/skein_${debian}_$arch.deb" >/dev/null
+dpkg-deb --root-owner-group "${deb_flags[@]}" --build "$root" "$out/skein_${debian}_$arch.deb" >/dev/null
 ls "$out/$name.tar.gz" "$out/skein_${debian}_$arch.deb"
