@@ -49,12 +49,14 @@ deps: ## Install the Debian packages that the build and the tests need
 PACKAGE_ARCHES ?= amd64 arm64
 CROSS_amd64 := gcc-x86-64-linux-gnu libc6-dev-amd64-cross
 CROSS_arm64 := gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+# "fast" takes seconds instead of minutes, and writes larger packages.
+COMPRESS ?= best
 HOST_ARCH := $(shell $(GO) env GOHOSTARCH)
 
 .PHONY: package
 package: build ## Build a .deb and a tar archive in bin/package for each of PACKAGE_ARCHES
 	@$(INSTALL) git dpkg $(foreach arch,$(filter-out $(HOST_ARCH),$(PACKAGE_ARCHES)),$(CROSS_$(arch)))
-	for arch in $(PACKAGE_ARCHES); do bash agent/skeind/package/build.sh '$(VERSION)' $$arch bin/package; done
+	for arch in $(PACKAGE_ARCHES); do COMPRESS=$(COMPRESS) bash agent/skeind/package/build.sh '$(VERSION)' $$arch bin/package; done
 
 .PHONY: release
 release: package ## Build the packages, the CLI for all platforms and checksums in bin/release
@@ -170,7 +172,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 ##@ Nightly
 
 # Each part takes at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
-NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vagrant-validate vagrant-test
+NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror lab-hosts clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vagrant-validate vagrant-test
 PARTS ?= $(NIGHTLY)
 PART ?= 1/1
 
@@ -256,6 +258,19 @@ lab-mirror: root build images ## Check that databases on mirrored volumes lose n
 	$(LAB_TEST) '^TestMirroredDatabasePostgreSQL$$' -mirror-cuts 50 -mirror-partitions 20
 	$(LAB_TEST) '^TestMirroredDatabase(SQLite|Redis)$$' -mirror-cuts 10 -mirror-partitions 10
 
+.PHONY: hosts-image
+hosts-image: root ## Build the Debian system for "skeind lab hosts" in .cache/hosts
+	@$(INSTALL) mmdebstrap openssh-client
+	bash agent/lab/hosts/image.sh $(CACHE)/hosts
+
+.PHONY: test-packages
+test-packages: build .cache/commit/3c9fb031/skeind ## Package this build, a later one, one that crashes and release 0.3.0 in bin/test-packages
+	bash agent/lab/hosts/packages.sh bin/test-packages current next crashing 3c9fb031
+
+.PHONY: lab-hosts
+lab-hosts: root test-packages hosts-image ## Install, upgrade and reboot clusters on hosts with systemd and OpenSSH; RUN selects tests
+	TAGS=lab,hosts $(LAB_TEST) '^TestHosts$(RUN)'
+
 CLIENTS := $(CACHE)/clients
 $(CLIENTS)/bin/traefik:
 	$(CONDA) $(CLIENTS) kubernetes-client kubernetes-helm k9s stern prometheus \
@@ -282,14 +297,14 @@ fuzz: payload ## Run each fuzz target for FUZZTIME; failing inputs are saved in 
 			"./$${file%/*}" </dev/null || exit 1; \
 	done
 
-# Compressing the package takes minutes, so the parts of a nightly run share it.
 .PHONY: host-package
-host-package: build
-	@[[ $(VERSION) != *-dirty && -f bin/package/skein-$(VERSION:v%=%)-linux-$(HOST_ARCH).tar.gz ]] && \
-		compgen -G 'bin/package/skein_*_$(HOST_ARCH).deb' >/dev/null || $(MAKE) --no-print-directory package PACKAGE_ARCHES=$(HOST_ARCH)
+host-package:
+	@$(MAKE) --no-print-directory package PACKAGE_ARCHES=$(HOST_ARCH) COMPRESS=fast
 
+# This is the only test that compresses the packages as a release does.
 .PHONY: package-test
-package-test: root host-package ## Install skein on bare systems, from the package, from the archive and with "go install"
+package-test: PACKAGE_ARCHES = $(HOST_ARCH)
+package-test: root package ## Install skein on bare systems, from the package, from the archive and with "go install"
 	@$(INSTALL) mmdebstrap
 	bash agent/skeind/package/test.sh
 
@@ -304,7 +319,7 @@ vm-test-%:
 
 .PHONY: arm64-test
 arm64-test: root ## Run a Deployment with the arm64 package in an emulated machine
-	@$(MAKE) --no-print-directory package PACKAGE_ARCHES=arm64
+	@$(MAKE) --no-print-directory package PACKAGE_ARCHES=arm64 COMPRESS=fast
 	@$(INSTALL) mmdebstrap qemu-system-arm kmod cpio
 	bash agent/lab/vm/arm64.sh
 

@@ -25,6 +25,7 @@ skeind lab firewall n1 ufw         turn on a host firewall
 skeind lab heal                    undo all injected failures
 skeind lab disk n2 hang            make a disk hang (needs "up --disk 2G")
 skeind lab exec n1 -- ss -tn       run a command in a node's network
+skeind lab hosts up --image DIR    start empty hosts instead of nodes
 skeind lab down                    delete the lab`,
 		Subcommands: []*cli.Command{
 			upCommand(), downCommand(), statusCommand(),
@@ -32,7 +33,7 @@ skeind lab down                    delete the lab`,
 			nodeCommand("stop", "NODE", "simulate an agent crash; the node's containers keep running", (*Lab).Stop),
 			nodeCommand("start", "NODE", "restart a stopped agent, or rejoin a removed node", (*Lab).Start),
 			partitionCommand(), healCommand(), renumberCommand(), slowCommand(), diskCommand(), execCommand(), forwardCommand(), serveDiskCommand(),
-			filterCommand(), firewallCommand(), mtuCommand(), blackHoleCommand(),
+			filterCommand(), firewallCommand(), mtuCommand(), blackHoleCommand(), hostsCommand(),
 		},
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
@@ -70,16 +71,24 @@ func operands(c *cli.Context, minArgs, maxArgs int, usage string) ([]string, err
 				return nil, usageError("", "flag %s needs a value", arg)
 			}
 			if err := c.Set(name, value); err != nil {
-				return nil, usageError("see \"skeind lab "+c.Command.Name+" --help\"", "%s: %v", arg, err)
+				return nil, usageError("see \"skeind "+commandPath(c)+" --help\"", "%s: %v", arg, err)
 			}
 		default:
 			out = append(out, arg)
 		}
 	}
 	if len(out) < minArgs || maxArgs >= 0 && len(out) > maxArgs {
-		return nil, usageError("skeind lab "+c.Command.Name+" "+usage, "lab %s: wrong number of arguments", c.Command.Name)
+		return nil, usageError("skeind "+commandPath(c)+" "+usage, "%s: wrong number of arguments", commandPath(c))
 	}
 	return out, nil
+}
+
+// commandPath returns the name of the running command, such as "lab up" or "lab hosts up".
+func commandPath(c *cli.Context) string {
+	if parent := c.Lineage()[1].Command; parent != nil && parent.Name == "hosts" {
+		return "lab hosts " + c.Command.Name
+	}
+	return "lab " + c.Command.Name
 }
 
 func isBoolFlag(cmd *cli.Command, name string) bool {

@@ -49,6 +49,10 @@ func (l *Lab) hasResources() bool {
 // destroyNodes kills the nodes' processes and then removes their kernel resources.
 func (l *Lab) destroyNodes(ctx context.Context) error {
 	l.unblockDisks(l.Nodes...)
+	// The supervisors of hosts go first, because they create a namespace at every boot.
+	if err := killAll(ctx, func() ([]process, error) { return netnsProcesses(l.switchName()) }); err != nil {
+		return err
+	}
 	namespaces, err := l.namespaces()
 	if err != nil {
 		return err

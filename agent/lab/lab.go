@@ -6,6 +6,9 @@
 // The package manages the namespaces, links, processes and files of labs. It treats agents as black
 // boxes: it starts them, stops them and calls their API like any other client.
 //
+// A lab can have hosts instead of nodes: containers that boot systemd, on which a user installs
+// skein over SSH. See UpHosts.
+//
 // A lab's state is kept in its directory and in the kernel, not in a process. Every command reads
 // both, so a lab outlives the command that created it.
 package lab
@@ -201,6 +204,9 @@ func (l *Lab) printf(format string, args ...any) {
 
 // node returns the node with the given name.
 func (l *Lab) node(name string) (*node, error) {
+	if l.Hosts != nil {
+		return nil, usageError(`see "skeind lab hosts --help"`, "lab %q has hosts, not nodes", l.Name)
+	}
 	for _, n := range l.Nodes {
 		if n.Name == name {
 			return n, nil

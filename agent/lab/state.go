@@ -30,6 +30,8 @@ type state struct {
 	NAT      bool        `json:"nat,omitempty"`     // every node is behind 1:1 NAT
 	Baseline Environment `json:"baseline,omitzero"` // set by Up, restored by Heal
 
+	Hosts *hostSet `json:"hosts,omitempty"` // set in a lab that has hosts instead of nodes
+
 	// Down uses these fields to restore the user's CLI configuration.
 	ConfigPath string `json:"configPath,omitempty"`
 	Context    string `json:"context,omitempty"`
@@ -78,7 +80,7 @@ func (l *Lab) load() error {
 	if err := json.Unmarshal(text, &loaded); err != nil {
 		return hintError(`delete it with "skeind lab down`+l.nameFlag()+"\"", "read lab %s: %v", l.Name, err)
 	}
-	if loaded.Name != l.Name || !validNodeNames(loaded.Nodes) {
+	if loaded.Name != l.Name || !validNodeNames(loaded.Nodes) || loaded.Hosts != nil && loaded.Hosts.Count > maxHosts {
 		return hintError(`delete it with "skeind lab down`+l.nameFlag()+"\"", "the state file of lab %s is invalid", l.Name)
 	}
 	l.state = loaded

@@ -54,6 +54,9 @@ func (l *Lab) Status() []Row {
 
 // show prints the table of nodes.
 func (l *Lab) show(w io.Writer) error {
+	if l.Hosts != nil {
+		return l.showHosts(w)
+	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	_, _ = fmt.Fprintln(t, "NODE\tSTATE\tPID\tADDRESS\tLINK") // Flush reports any error
 	for _, r := range l.Status() {

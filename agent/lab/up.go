@@ -77,6 +77,9 @@ func Up(ctx context.Context, o Options) error {
 
 // configure validates o and applies it to the lab's state.
 func (l *Lab) configure(o Options) error {
+	if l.Hosts != nil {
+		return usageError(`delete it first with "skeind lab down`+l.nameFlag()+`", or choose another --name`, "lab %q has hosts and cannot also have nodes", l.Name)
+	}
 	nodes, port := o.Nodes, o.Port
 	if nodes == 0 {
 		nodes = max(len(l.Nodes), defaultNodes)

@@ -67,6 +67,7 @@ type lab struct {
 	port   int
 	config string // path of the CLI's configuration file
 	dir    string
+	hosts  bool // the lab has hosts, and skein runs on its workstation
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced on each watch event
@@ -75,6 +76,15 @@ type lab struct {
 // startLab starts a lab, passing flags to "lab up". When the test ends, it deletes the lab and
 // checks for leaks.
 func startLab(t *testing.T, nodes int, flags ...string) *lab {
+	t.Helper()
+	l := newLab(t)
+	l.skeind(append([]string{"lab", "up", "--name", name, "--nodes", fmt.Sprint(nodes), "--port", fmt.Sprint(l.port)}, flags...)...)
+	l.watch()
+	return l
+}
+
+// newLab returns a lab that has not been started.
+func newLab(t *testing.T) *lab {
 	t.Helper()
 	l := &lab{
 		T: t, port: freePort(t), config: filepath.Join(t.TempDir(), "config.json"),
@@ -91,8 +101,6 @@ func startLab(t *testing.T, nodes int, flags ...string) *lab {
 			t.Errorf("the lab leaked resources (-before +after):\n%s", diff)
 		}
 	})
-	l.skeind(append([]string{"lab", "up", "--name", name, "--nodes", fmt.Sprint(nodes), "--port", fmt.Sprint(l.port)}, flags...)...)
-	l.watch()
 	return l
 }
 
@@ -127,6 +135,9 @@ type result struct {
 }
 
 func (l *lab) command(program string, args ...string) *exec.Cmd {
+	if l.hosts && program != "skeind" {
+		program, args = "skeind", append([]string{"lab", "hosts", "exec", "--name", name, "--", program}, args...)
+	}
 	cmd := exec.CommandContext(context.WithoutCancel(l.Context()), filepath.Join(bin, program), args...)
 	cmd.Env = append(os.Environ(), "SKEIN_CONFIG="+l.config)
 	return cmd

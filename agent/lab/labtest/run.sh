@@ -5,7 +5,7 @@
 #
 # JOBS is the number of tests that run at once. PART=K/N selects every Nth test, starting at the
 # Kth. If PASSED names a directory, the script records each test that passes there, and skips the
-# tests that are already recorded.
+# tests that are already recorded. TAGS replaces the build tag "lab".
 set -euo pipefail
 cd "$(dirname "$0")"
 pattern=$1
@@ -17,7 +17,7 @@ trap 'rm -rf "$work"' EXIT
 passed=${PASSED:-$work/passed}
 mkdir -p "$passed"
 go mod download # some tests build programs, and their namespaces have no network
-go test -c -vet=off -ldflags '-s -w' -tags lab -o "$work/test" .
+go test -c -vet=off -ldflags '-s -w' -tags "${TAGS:-lab}" -o "$work/test" .
 
 # run TEST FLAG… runs one test, and prints its output if it fails.
 run() {
