@@ -5,7 +5,8 @@
 // Each controller is a subpackage. Imports go one way, and packages on the same line do not import
 // each other:
 //
-//	leader → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
+//	leader → failover · rebalance
+//	       → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
 //	       → cronjob · scheduler · service · ingress · volume/* · backupschedule · certificate · autopilot · ipam
@@ -43,6 +44,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/namespaces"
 	"github.com/skein-dev/skein/agent/leader/nodehealth"
 	"github.com/skein-dev/skein/agent/leader/preemption"
+	"github.com/skein-dev/skein/agent/leader/rebalance"
 	"github.com/skein-dev/skein/agent/leader/reconcile"
 	"github.com/skein-dev/skein/agent/leader/scheduler"
 	"github.com/skein-dev/skein/agent/leader/service"
@@ -53,11 +55,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/restore"
 	"github.com/skein-dev/skein/agent/leader/volume/size"
 	"github.com/skein-dev/skein/agent/leader/workload"
-	"github.com/skein-dev/skein/agent/leader/workload/daemonset"
-	"github.com/skein-dev/skein/agent/leader/workload/deployment"
-	"github.com/skein-dev/skein/agent/leader/workload/job"
-	"github.com/skein-dev/skein/agent/leader/workload/replicaset"
-	"github.com/skein-dev/skein/agent/leader/workload/statefulset"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/scheduling"
@@ -126,6 +123,8 @@ type Leader struct {
 	log  *slog.Logger
 	acks *service.Acks
 
+	snapshot chan struct{} // held while a snapshot of the cache exists
+
 	mu      sync.Mutex
 	streams map[string]int // open streams by node, also tracked while not the leader
 	current *leadership    // nil unless this node is the leader
@@ -139,7 +138,7 @@ func New(cfg Config) *Leader {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Leader{cfg: cfg, log: cfg.Logger.With("component", "leader"), streams: map[string]int{}, acks: service.NewAcks()}
+	return &Leader{cfg: cfg, log: cfg.Logger.With("component", "leader"), streams: map[string]int{}, acks: service.NewAcks(), snapshot: make(chan struct{}, 1)}
 }
 
 // A leadership holds the components that serve calls during one term.
@@ -153,6 +152,7 @@ type leadership struct {
 	preemption  *preemption.Controller
 	sleep       *sleep.Controller
 	garbage     *gc.Collector
+	rebalancer  *rebalance.Controller
 	owners      workload.Planners
 	controllers []*controller.Controller
 }
@@ -165,23 +165,16 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	owners := workload.Planners{}
 	gc := gc.New(t, owners)
 	disruptions := disruption.New(t, owners)
-	deployments := deployment.New(t, disruptions)
-	sets, jobs := statefulset.New(t, disruptions), job.New(t, disruptions)
-	owners[object.KindRevision], owners[object.KindStatefulSet], owners[object.KindJob] = deployments, sets, jobs
-	daemons := daemonset.New(t, disruptions)
-	owners[object.KindDaemonSet] = daemons
-	replicas := replicaset.New(t, disruptions)
-	owners[object.KindReplicaSet], owners[object.KindReplicationController] = replicas, replicas
+	planners := addPlanners(t, owners, disruptions)
 	health := nodehealth.New(t, nodehealth.Config{
 		Prober: l.cfg.Prober, Leaders: l.cfg.Voting, Answers: l.cfg.Answers, Observers: l.cfg.Observers,
 	}, owners)
 	services, volumes := service.New(t, l.acks), replica.New(t, replica.Config{DiskUsed: l.cfg.DiskUsed, Budgets: disruptions, Generation: l.cfg.Generation})
-	r := &leadership{Term: t, health: health, services: services, volumes: volumes, disruptions: disruptions, preemption: preemption.New(t, disruptions), owners: owners, controllers: []*controller.Controller{
-		daemons.Controller(), replicas.Controller(),
-		deployments.Controller(), sets.Controller(), jobs.Controller(), cronjob.New(t).Controller(), scheduler.New(t).Controller(), health.Controller(), gc.Controller(), t.Events.Controller(),
+	r := &leadership{Term: t, health: health, services: services, volumes: volumes, disruptions: disruptions, preemption: preemption.New(t, disruptions), owners: owners, controllers: append(planners,
+		cronjob.New(t).Controller(), scheduler.New(t).Controller(), health.Controller(), gc.Controller(), t.Events.Controller(),
 		autopilot.New(t, l.cfg.Voting, l.cfg.Preparer).Controller(), ipam.New(t).Controller(), (&keyring{t}).controller(), volumes.Controller(), ephemeral.New(t).Controller(),
-	}}
-	r.restores, r.garbage = restore.New(t), gc
+	)}
+	r.restores, r.garbage, r.rebalancer = restore.New(t), gc, l.newRebalancer(t, owners, disruptions)
 	r.controllers = slices.Concat(r.controllers, services.Controllers(), disruptions.Controllers())
 	r.controllers = append(r.controllers, r.preemption.Controller(), ingress.New(t).Controller(), namespaces.New(t))
 	if l.cfg.Objects != nil {
@@ -212,6 +205,7 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 	l.begin(r)
 	defer l.end()
 	defer r.Close()
+	defer r.rebalancer.End()
 
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return r.Cache.Follow(ctx, r.Store) })

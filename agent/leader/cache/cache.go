@@ -6,6 +6,7 @@ package cache
 import (
 	"context"
 	"errors"
+	"iter"
 	"log/slog"
 	"slices"
 	"sync"
@@ -48,6 +49,7 @@ type Cache struct {
 	suspect          map[string]bool      // nodes suspected to be down; they get no new Pods
 	flapping         map[string]bool      // unstable nodes; they get no new Pods
 	Losses           map[string]Loss      // nodes that this leader has declared lost
+	Moves            map[state.Key]Move   // requested moves, by Pod
 	Images           map[state.Key]string // image references, by Image key
 	Claims           map[state.Key]*Claim
 	Volumes          map[string]*Volume
@@ -89,7 +91,7 @@ type RowWatch struct {
 func New(log *slog.Logger, wall func() time.Time) *Cache {
 	c := &Cache{
 		log: log, wall: wall, Changed: make(chan struct{}), Synced: make(chan struct{}),
-		suspect: map[string]bool{}, flapping: map[string]bool{}, Losses: map[string]Loss{},
+		suspect: map[string]bool{}, flapping: map[string]bool{}, Losses: map[string]Loss{}, Moves: map[state.Key]Move{},
 		rank: map[string]int{}, rows: map[string]func(state.Key, *state.Row) error{},
 	}
 	for i, kind := range cachedKinds {
@@ -130,12 +132,7 @@ func (c *Cache) clear() {
 
 // Follow keeps the cache up to date until ctx is canceled.
 func (c *Cache) Follow(ctx context.Context, store *state.Store) error {
-	c.rank[object.KindPod] = len(c.rank) // apply owners before their Pods
-	selectors := make([]state.Selector, 0, len(c.rank))
-	for kind := range c.rank {
-		selectors = append(selectors, state.Selector{Kind: kind})
-	}
-	for batch, err := range state.Whole(store.Follow(ctx, 0, "", selectors)) {
+	for batch, err := range c.batches(ctx, store) {
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -145,6 +142,16 @@ func (c *Cache) Follow(ctx context.Context, store *state.Store) error {
 		c.apply(batch)
 	}
 	return nil
+}
+
+// batches returns a snapshot of the rows that the cache needs, and then their changes.
+func (c *Cache) batches(ctx context.Context, store *state.Store) iter.Seq2[state.Batch, error] {
+	c.rank[object.KindPod] = len(c.rank) // apply owners before their Pods
+	selectors := make([]state.Selector, 0, len(c.rank))
+	for kind := range c.rank {
+		selectors = append(selectors, state.Selector{Kind: kind})
+	}
+	return state.Whole(store.Follow(ctx, 0, "", selectors))
 }
 
 // Follows reports whether the cache receives changes to a kind.

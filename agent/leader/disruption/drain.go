@@ -89,15 +89,16 @@ func (d *Controller) markEvictions(ctx context.Context) (requeueAfter time.Durat
 	defer release()
 	d.Cache.Lock()
 	marks, requeueAfter := d.drainedNodes()
-	intolerant, taintDelay := d.intolerantPods()
+	byPod, taintDelay := d.intolerantPods()
+	d.addMoves(byPod)
 	if taintDelay > 0 && (requeueAfter == 0 || taintDelay < requeueAfter) {
 		requeueAfter = taintDelay
 	}
-	reasonFor := func(p *cache.Pod) evictionReason { return cmp.Or(marks[p.Node], intolerant[p.Key]) }
-	set, unset := d.evictionChanges(marks, intolerant)
+	reasonFor := func(p *cache.Pod) evictionReason { return cmp.Or(marks[p.Node], byPod[p.Key]) }
+	set, unset := d.evictionChanges(marks, byPod)
 	var unowned []*cache.Pod
 	for _, p := range d.evicted.Sorted() {
-		if !d.owners.Owns(p) && p.Active() && (d.mayEvict(p) && marks[p.Node].reason != "" || intolerant[p.Key].reason != "") && !slices.Contains(unset, p) {
+		if !d.owners.Owns(p) && p.Active() && (d.mayEvict(p) && marks[p.Node].reason != "" || byPod[p.Key].reason != "") && !slices.Contains(unset, p) {
 			unowned = append(unowned, p)
 		}
 	}
@@ -241,8 +242,8 @@ func (d *Controller) mayEvict(p *cache.Pod) bool {
 
 // evictionChanges returns the Pods to mark and to unmark. A Pod with data on its node is not
 // evicted: it either stays or moves with the data (see package volume).
-func (d *Controller) evictionChanges(marks map[string]evictionReason, intolerant map[state.Key]evictionReason) (set, unset []*cache.Pod) {
-	for key := range intolerant {
+func (d *Controller) evictionChanges(marks map[string]evictionReason, byPod map[state.Key]evictionReason) (set, unset []*cache.Pod) {
+	for key := range byPod {
 		if p := d.Cache.Pods[key]; p.Evicted == "" && marks[p.Node].reason == "" {
 			set = append(set, p)
 		}
@@ -256,7 +257,7 @@ func (d *Controller) evictionChanges(marks map[string]evictionReason, intolerant
 		}
 	}
 	for _, p := range d.evicted.Sorted() {
-		if _, draining := marks[p.Node]; !draining && intolerant[p.Key].reason == "" && p.Active() && p.Eviction.Ours {
+		if _, draining := marks[p.Node]; !draining && byPod[p.Key].reason == "" && p.Active() && p.Eviction.Ours {
 			unset = append(unset, p)
 		}
 	}

@@ -146,6 +146,21 @@ func (p *Controller) preemptNext(ctx context.Context) (more bool, err error) {
 	return true, nil
 }
 
+// Victims returns the Pods that would be preempted for a new Pod. It returns none if the Pod fits
+// without preemption or not even with it. The caller must hold the cache's lock.
+func (p *Controller) Victims(request scheduling.Pod) (victims []*cache.Pod) {
+	view := p.Cache.View
+	if priority, _ := view.Priority(request.Shape); !view.HasLowerPriority(priority.Value) || view.Refuse(request) == nil {
+		return nil
+	}
+	if plan := view.Preempt(request, p.guard); plan != nil {
+		for _, key := range plan.Pods {
+			victims = append(victims, p.podByKey(key))
+		}
+	}
+	return victims
+}
+
 func (p *Controller) podByKey(key string) *cache.Pod {
 	namespace, name, _ := strings.Cut(key, "/")
 	return p.Cache.Pods[state.Key{Kind: object.KindPod, Namespace: namespace, Name: name}]

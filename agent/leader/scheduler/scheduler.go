@@ -146,6 +146,7 @@ func (p *Scheduler) choose() (waiting []*cache.Pod, choices []scheduling.Choice,
 		requests[i] = cached.Placed()
 		old := m.Pods[state.Key{Kind: object.KindPod, Namespace: cached.Key.Namespace, Name: cached.Replaces}]
 		requests[i].Replacement = old != nil && old.Node != "" && old.Evicted != ""
+		requests[i] = m.Steer(requests[i], cached.Key.Namespace, cached.Replaces)
 	}
 	choices = scheduling.Choose(m.View, requests)
 	for i, c := range choices {

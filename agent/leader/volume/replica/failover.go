@@ -38,7 +38,7 @@ func (p *pass) failover(v *volume) error {
 	if v.Claim == nil || v.own.Mirrored {
 		return nil
 	}
-	after, automatic := storage.FailoverAfter(v.Claim)
+	_, automatic := storage.FailoverAfter(v.Claim)
 	owner, missing := p.cached(v.owner()), v.group.missing()
 	if !automatic || missing == nil && owner != nil && owner.Place.Ready {
 		p.forget(v)
@@ -52,21 +52,14 @@ func (p *pass) failover(v *volume) error {
 			"automatic failover was enabled and may still be running on "+v.owner())
 		return nil
 	}
-	g := p.failingOver(p.moveGroup(v), v, func(other *volume) bool {
-		_, enabled := storage.FailoverAfter(other.Claim)
-		return (other.own.Mirrored || enabled && other.own.Leased) && other.replicated()
-	})
-	directories := g.filter(func(other *volume) bool { return !other.own.Mirrored }).volumes
-	if len(directories) == 0 || directories[0] != v {
+	g := p.automaticGroup(v)
+	if directories := g.directories(); len(directories) == 0 || directories[0] != v {
 		return nil
 	}
-	for _, other := range directories {
-		delay, enabled := storage.FailoverAfter(other.Claim)
-		if !enabled || !other.own.Leased {
-			p.warnOnce(v, "FailoverImpossible", "cannot fail over automatically: its Pods also use "+other.claimName()+", which does not fail over automatically")
-			return nil
-		}
-		after = max(after, delay)
+	after, manual := g.failoverDelay()
+	if manual != nil {
+		p.warnOnce(v, "FailoverImpossible", "cannot fail over automatically: its Pods also use "+manual.claimName()+", which does not fail over automatically")
+		return nil
 	}
 	localPods, free := g.localPods(), time.Duration(0)
 	if len(localPods) == 0 {
@@ -105,6 +98,31 @@ func (p *pass) failover(v *volume) error {
 	}
 	p.promote(g, plan, "node "+v.owner()+" is lost")
 	return nil
+}
+
+// automaticGroup returns the volumes that an automatic failover of v includes.
+func (p *pass) automaticGroup(v *volume) *group {
+	return p.failingOver(p.moveGroup(v), v, func(other *volume) bool {
+		_, enabled := storage.FailoverAfter(other.Claim)
+		return (other.own.Mirrored || enabled && other.own.Leased) && other.replicated()
+	})
+}
+
+func (g *group) directories() []*volume {
+	return g.filter(func(v *volume) bool { return !v.own.Mirrored }).volumes
+}
+
+// failoverDelay returns how long after the loss of its owner a group fails over, or else a
+// directory that does not fail over automatically.
+func (g *group) failoverDelay() (after time.Duration, manual *volume) {
+	for _, v := range g.directories() {
+		delay, enabled := storage.FailoverAfter(v.Claim)
+		if !enabled || !v.own.Leased {
+			return 0, v
+		}
+		after = max(after, delay)
+	}
+	return after, nil
 }
 
 // needsForce reports whether a plan would combine data from different times and therefore requires

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -52,11 +51,8 @@ func (p *pass) failoverMirrored(v *volume) error {
 		delete(p.lastWarning, v.id())
 		return nil
 	}
-	g := &group{volumes: []*volume{v}}
-	if v.Claim != nil {
-		g = p.failingOver(p.moveGroup(v), v, func(other *volume) bool { return other.own.Mirrored && other.replicated() })
-	}
-	if slices.ContainsFunc(g.volumes, func(other *volume) bool { return !other.own.Mirrored }) {
+	g := p.mirroredGroup(v)
+	if len(g.directories()) > 0 {
 		return nil // the group follows the rules for directories
 	}
 	plan := p.plan(g)
@@ -77,6 +73,17 @@ func (p *pass) failoverMirrored(v *volume) error {
 	p.dropPods(g, localPods)
 	return nil
 }
+
+// mirroredGroup returns the volumes that fail over with the mirrored volume v.
+func (p *pass) mirroredGroup(v *volume) *group {
+	if v.Claim == nil {
+		return &group{volumes: []*volume{v}}
+	}
+	return p.failingOver(p.moveGroup(v), v, func(other *volume) bool { return other.own.Mirrored && other.replicated() })
+}
+
+// intact reports whether a copy has a file system that can be used, although it may lack writes.
+func intact(c storage.MirrorCopy) bool { return !c.Blank && !c.Partial && !c.Failed }
 
 // promoteMirror makes the copy on a node the primary. The copy must be in sync, or have been
 // admitted by admitStale.
@@ -112,7 +119,7 @@ func (p *pass) admitStale(g *group) (admitted bool) {
 		}
 		for _, m := range v.state.Mirror.Members {
 			report, ok := p.mirrorReport(v, m)
-			if !ok || report.Blank || report.Partial || report.Failed || m.Node == v.owner() && p.confirmed(v) {
+			if !ok || !intact(report) || m.Node == v.owner() && p.confirmed(v) {
 				continue
 			}
 			v.addReplica(m.Node)

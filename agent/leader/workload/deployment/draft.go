@@ -45,6 +45,9 @@ func (e *rollout) draft(rev *object.Revision, n int) newPods {
 		}
 		old := object.Replaces(p)
 		request.Replacement = old != nil && old.Reason == string(corev1.DisruptionTarget)
+		if request.Replacement {
+			request = e.Cache.Steer(request, p.Namespace, old.Pod)
+		}
 		out.pods, out.requests = append(out.pods, p), append(out.requests, request)
 	}
 	return out

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/apps"
 	"github.com/skein-dev/skein/agent/scheduling"
@@ -59,7 +60,7 @@ func strategyOf(d *appsv1.Deployment) strategy {
 	}
 	w.recreate = d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType
 	if w.recreate {
-		w.unavailable, w.hostPath = w.replicas, writableHostPath(&d.Spec.Template.Spec)
+		w.unavailable, w.hostPath = w.replicas, workload.WritableHostPath(&d.Spec.Template.Spec)
 		w.noOverlap = d.Spec.Template.Annotations[object.AnnotationImageDigests] != ""
 		return w
 	}
@@ -77,7 +78,7 @@ func strategyOf(d *appsv1.Deployment) strategy {
 	if w.surge == 0 && w.unavailable == 0 {
 		w.unavailable = 1 // otherwise the rollout could never progress
 	}
-	w.stopFirst(writableHostPath(&d.Spec.Template.Spec))
+	w.stopFirst(workload.WritableHostPath(&d.Spec.Template.Spec))
 	w.noOverlap = w.surge == 0 && d.Spec.Template.Annotations[object.AnnotationImageDigests] != ""
 	return w
 }

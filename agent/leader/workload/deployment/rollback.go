@@ -224,7 +224,7 @@ func (e *rollout) detectFailure() error {
 	// The Pods may crash until their tool has done something else, such as a migration. As in
 	// Kubernetes, only the deadline applies to them.
 	deadlineOnly := apps.FollowsKubernetes(e.d) && !apps.RollsBack(e.d)
-	if p := e.strategy.failingPod(e.pods.current, e.current.number, m, time.Now()); p != nil && !deadlineOnly {
+	if p := e.strategy.failingPod(e.podsOnTrial(), e.current.number, m, time.Now()); p != nil && !deadlineOnly {
 		e.failure = &rolloutFailure{pod: p}
 	} else if pull := workload.RejectedPull(e.allPods(), e.targetName()); pull != nil && m.healthy == nil && !deadlineOnly {
 		e.failure = &rolloutFailure{pull: pull}

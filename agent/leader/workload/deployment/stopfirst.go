@@ -3,8 +3,6 @@ package deployment
 import (
 	"slices"
 
-	corev1 "k8s.io/api/core/v1"
-
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/scheduling"
@@ -13,28 +11,6 @@ import (
 // Normally a new Pod starts before an old Pod stops, as far as the strategy allows. The order is
 // reversed if the Pods need a resource that only one Pod can hold, or write to a path that only one
 // Pod should write to.
-
-// writableHostPath returns a host path that the Pod mounts writable, or "" if there is none. If an
-// old and a new Pod overlapped, they would write to such a path concurrently without coordination.
-func writableHostPath(spec *corev1.PodSpec) string {
-	for i := range spec.Volumes {
-		v := &spec.Volumes[i]
-		if v.HostPath == nil {
-			continue
-		}
-		if t := v.HostPath.Type; t != nil && (*t == corev1.HostPathSocket || *t == corev1.HostPathCharDev) {
-			continue // safe to share
-		}
-		for _, list := range [][]corev1.Container{spec.InitContainers, spec.Containers} {
-			for j := range list {
-				if slices.ContainsFunc(list[j].VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == v.Name && !m.ReadOnly }) {
-					return v.HostPath.Path
-				}
-			}
-		}
-	}
-	return ""
-}
 
 // stopFirst makes each new Pod wait until its predecessor has exited, if dir is not empty.
 func (w *strategy) stopFirst(dir string) {

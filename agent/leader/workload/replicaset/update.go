@@ -202,6 +202,9 @@ func (u *update) createPods() error {
 			Key: p.Namespace + "/" + p.Name, Owner: u.row.UID, Shape: shape, Replacement: i < len(evicted),
 			Labels: &scheduling.Labels{Namespace: p.Namespace, Set: p.Labels},
 		})
+		if last := &requests[len(requests)-1]; last.Replacement {
+			*last = u.Cache.Steer(*last, p.Namespace, evicted[i].Key.Name)
+		}
 	}
 	if len(pods) == 0 {
 		return nil

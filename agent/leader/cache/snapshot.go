@@ -1,0 +1,49 @@
+package cache
+
+import (
+	"context"
+	"maps"
+
+	"github.com/skein-dev/skein/consensus/state"
+)
+
+// Load fills a new cache from the store once, instead of following the store. The result is a
+// snapshot that the caller may change to ask what would happen. It has the suspect and flapping
+// nodes of live, whose lock is held only to copy their names. It omits terminating Pods, because
+// their capacity is about to be free.
+func (c *Cache) Load(ctx context.Context, store *state.Store, live *Cache) error {
+	live.Lock()
+	c.suspect, c.flapping = maps.Clone(live.suspect), maps.Clone(live.flapping)
+	live.Unlock()
+	for batch, err := range c.batches(ctx, store) {
+		if err != nil {
+			return err
+		}
+		c.apply(batch)
+		break
+	}
+	for key, p := range c.Pods {
+		if p.Deleting {
+			c.RemovePod(key)
+		}
+	}
+	return nil
+}
+
+// IsSuspect reports whether a node is suspected to be down. The caller holds the cache's lock.
+func (c *Cache) IsSuspect(node string) bool { return c.suspect[node] }
+
+// SupposeVolume changes the node of a claim's volume in a snapshot, until undo is called.
+func (c *Cache) SupposeVolume(claim state.Key, node string) (undo func()) {
+	if c.Claims[claim] == nil || c.Volumes[c.Claims[claim].Volume] == nil {
+		return func() {}
+	}
+	v := c.Volumes[c.Claims[claim].Volume]
+	before := *v
+	v.Node, v.MovesTo, v.Missing = node, "", false
+	c.syncClaim(claim)
+	return func() {
+		*v = before
+		c.syncClaim(claim)
+	}
+}

@@ -1,0 +1,40 @@
+package leadertest
+
+import (
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/skein-dev/skein/agent/leader/failover"
+	"github.com/skein-dev/skein/agent/leader/failover/failovertest"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Predict returns the leader's prediction for the failure of a node.
+func (w *World) Predict(node string) *skeinv1.NodeFailover {
+	w.T.Helper()
+	resp, err := w.Leader().PredictFailover(w.Ctx, failover.Request{Nodes: []string{node}})
+	if err != nil || len(resp.GetNodes()) != 1 {
+		w.T.Fatalf("PredictFailover(%s) = %v, %v; want one node", node, resp, err)
+	}
+	return resp.GetNodes()[0]
+}
+
+// FailAsPredicted cuts a node's power, calls wait to let d pass, and checks that the Pods are as
+// the leader predicted. It returns the prediction.
+func (w *World) FailAsPredicted(node string, wait func(time.Duration), d time.Duration) *skeinv1.NodeFailover {
+	w.T.Helper()
+	pods := func() (out []corev1.Pod) {
+		for _, p := range w.Pods() {
+			out = append(out, *p)
+		}
+		return out
+	}
+	prediction, before := w.Predict(node), pods()
+	w.PowerOff(node)
+	wait(d)
+	for _, diff := range failovertest.Compare(prediction, before, pods(), d) {
+		w.T.Error(diff)
+	}
+	return prediction
+}

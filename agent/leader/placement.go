@@ -1,0 +1,112 @@
+package leader
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+
+	"github.com/skein-dev/skein/agent/leader/controller"
+	"github.com/skein-dev/skein/agent/leader/disruption"
+	"github.com/skein-dev/skein/agent/leader/failover"
+	"github.com/skein-dev/skein/agent/leader/preemption"
+	"github.com/skein-dev/skein/agent/leader/rebalance"
+	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/workload"
+	"github.com/skein-dev/skein/agent/leader/workload/daemonset"
+	"github.com/skein-dev/skein/agent/leader/workload/deployment"
+	"github.com/skein-dev/skein/agent/leader/workload/job"
+	"github.com/skein-dev/skein/agent/leader/workload/replicaset"
+	"github.com/skein-dev/skein/agent/leader/workload/statefulset"
+	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/consensus"
+	logv1 "github.com/skein-dev/skein/proto/log/v1"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// addPlanners adds the planner of each workload kind to owners, and returns their controllers.
+func addPlanners(t *controller.Term, owners workload.Planners, budgets *disruption.Controller) []*controller.Controller {
+	deployments, sets, jobs := deployment.New(t, budgets), statefulset.New(t, budgets), job.New(t, budgets)
+	daemons, replicas := daemonset.New(t, budgets), replicaset.New(t, budgets)
+	owners[object.KindRevision], owners[object.KindStatefulSet], owners[object.KindJob] = deployments, sets, jobs
+	owners[object.KindDaemonSet], owners[object.KindReplicaSet], owners[object.KindReplicationController] = daemons, replicas, replicas
+	return []*controller.Controller{daemons.Controller(), replicas.Controller(), deployments.Controller(), sets.Controller(), jobs.Controller()}
+}
+
+// readOnly keeps the controllers of a snapshot from writing.
+type readOnly struct{ controller.Consensus }
+
+func (readOnly) Commit(context.Context, *logv1.Txn) (uint64, error) {
+	return 0, errors.New("a snapshot of the cache is read-only")
+}
+
+// withSnapshot calls use with planners that are not running, on a new cache that is loaded from the
+// store. However long that takes, it delays no controller. Only one snapshot exists at a time,
+// because each needs as much memory as the cache.
+func (l *Leader) withSnapshot(ctx context.Context, live *controller.Term, use func(*controller.Term, workload.Planners, *disruption.Controller) error) error {
+	select {
+	case l.snapshot <- struct{}{}:
+		defer func() { <-l.snapshot }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	cfg := live.Config
+	cfg.Consensus, cfg.Admitter = readOnly{cfg.Consensus}, nil
+	t, owners := controller.NewTerm(cfg, slog.New(slog.DiscardHandler)), workload.Planners{}
+	defer t.Close()
+	budgets := disruption.New(t, owners)
+	t.Cache.Subscribe(t.Cache.Quotas())
+	subscribe(t.Cache, append(addPlanners(t, owners, budgets), budgets.Controllers()...))
+	if err := t.Cache.Load(ctx, t.Store, live.Cache); err != nil {
+		return err
+	}
+	return use(t, owners, budgets)
+}
+
+func (l *Leader) newRebalancer(live *controller.Term, owners workload.Planners, evictions *disruption.Controller) *rebalance.Controller {
+	return rebalance.New(live, owners, evictions, func(ctx context.Context, use func(*controller.Term, workload.Planners) error) error {
+		return l.withSnapshot(ctx, live, func(t *controller.Term, owners workload.Planners, _ *disruption.Controller) error {
+			return use(t, owners)
+		})
+	})
+}
+
+// PredictFailover reports what would happen if each of the requested nodes failed now. The caller
+// must not hold the cache's lock.
+func (l *Leader) PredictFailover(ctx context.Context, req failover.Request) (out *skeinv1.PredictFailoverResponse, err error) {
+	r := l.active()
+	if r == nil {
+		return nil, consensus.ErrNotLeader
+	}
+	members, _, err := l.cfg.Voting.Members()
+	if err != nil {
+		return nil, err
+	}
+	err = l.withSnapshot(ctx, r.Term, func(t *controller.Term, owners workload.Planners, budgets *disruption.Controller) error {
+		volumes, err := replica.New(t, replica.Config{DiskUsed: l.cfg.DiskUsed, Budgets: budgets, Generation: l.cfg.Generation}).Forecast(r.volumes)
+		if err != nil {
+			return err
+		}
+		out, err = failover.Predict(ctx, failover.Snapshot{Term: t, Owners: owners, Preemption: preemption.New(t, budgets), Volumes: volumes, Members: members}, req)
+		return err
+	})
+	return out, err
+}
+
+// Rebalance spreads Pods across nodes. See [rebalance.Controller.Run]. The caller must hold neither
+// the turn nor the cache's lock.
+func (l *Leader) Rebalance(ctx context.Context, req rebalance.Request, report func(*skeinv1.RebalanceResponse) error) error {
+	r := l.active()
+	if r == nil {
+		return consensus.ErrNotLeader
+	}
+	return r.rebalancer.Run(ctx, req, report)
+}
+
+// SpreadNotes describes the workloads whose replicas share a node without need. It returns nil if
+// this node is not the leader.
+func (l *Leader) SpreadNotes() []string {
+	if r := l.active(); r != nil {
+		return r.rebalancer.Notes()
+	}
+	return nil
+}
