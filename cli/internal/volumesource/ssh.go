@@ -8,12 +8,11 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
-	"regexp"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/sshshell"
 )
 
 const sshScheme = "ssh://"
@@ -24,24 +23,17 @@ type remote struct {
 	path             string // absolute, or relative to the user's home directory if it starts with "./"
 }
 
-// authority matches [USER@]HOST[:PORT]. No part can start with "-" or contain a character that is
-// special to a shell, because ssh passes the parts to ProxyCommand.
-var authority = regexp.MustCompile(`^(?:(\w[\w.@-]*)@)?(?:(\w[\w.-]*)|\[([0-9a-fA-F:][0-9a-fA-F:.]*)\])(?::([0-9]+))?$`)
-
 // parseRemote parses an ssh URL. The path is literal, without percent escapes.
 func parseRemote(text string) (*remote, error) {
 	address, dir, _ := strings.Cut(strings.TrimPrefix(text, sshScheme), "/")
-	m := authority.FindStringSubmatch(address)
+	d, err := sshshell.ParseDestination(address)
 	switch {
-	case m == nil:
+	case err != nil:
 		return nil, errors.New("the user, host or port is invalid")
 	case dir == "" || strings.Contains(dir, "\x00"):
 		return nil, errors.New("it must name a directory")
 	}
-	r := &remote{user: m[1], host: m[2] + m[3], port: m[4], path: "/" + dir}
-	if port, err := strconv.ParseUint(r.port, 10, 16); r.port != "" && (err != nil || port == 0) {
-		return nil, errors.New("the port must be between 1 and 65535")
-	}
+	r := &remote{user: d.User, host: d.Host, port: d.Port, path: "/" + dir}
 	if rest, ok := strings.CutPrefix(dir, "~/"); ok {
 		r.path = "./" + rest
 	}
