@@ -10,9 +10,12 @@ import (
 // NewCommand returns the cluster command.
 func NewCommand(s *cmdutil.Session) *cli.Command {
 	return &cli.Command{
-		Name:        "cluster",
-		Category:    cmdutil.GroupCluster,
-		Usage:       "install and maintain the servers",
-		Subcommands: []*cli.Command{},
+		Name:     "cluster",
+		Category: cmdutil.GroupCluster,
+		Usage:    "install and maintain the servers",
+		Subcommands: []*cli.Command{
+			upCommand(s),
+			rmCommand(s),
+		},
 	}
 }

@@ -86,7 +86,36 @@ func Open(name string) (*File, error) {
 
 // Merge adds or replaces e and makes it the current context. It replaces the file atomically, and
 // only the owner can read the result. If the path is a symbolic link, Merge replaces its target.
-func (f *File) Merge(e Entry) (err error) {
+func (f *File) Merge(e Entry) error {
+	return f.update(func(w io.Writer, doc *yaml.Node) error { return encode(w, doc, e) })
+}
+
+// SetServer changes the address of the cluster with the given name, if a kubeconfig has one.
+func SetServer(name, server, tlsServerName string) error {
+	f, err := Open(name)
+	if err != nil {
+		return err
+	}
+	cluster := func(doc *yaml.Node) *yaml.Node {
+		if list := field(doc.Content[0], "clusters"); list != nil && indexOf(list, name) >= 0 {
+			return field(list.Content[indexOf(list, name)], "cluster")
+		}
+		return nil
+	}
+	if doc, _, err := read(f.Path); err != nil || cluster(doc) == nil {
+		return err
+	}
+	return f.update(func(w io.Writer, doc *yaml.Node) error {
+		if c := cluster(doc); c != nil {
+			ensureField(c, "server").SetString(server)
+			ensureField(c, "tls-server-name").SetString(tlsServerName)
+		}
+		return write(w, doc)
+	})
+}
+
+// update replaces the file with the output of change, while holding the file's lock.
+func (f *File) update(change func(io.Writer, *yaml.Node) error) (err error) {
 	if err := os.MkdirAll(filepath.Dir(f.Path), 0o700); err != nil {
 		return fmt.Errorf("write kubeconfig: %w", err)
 	}
@@ -112,7 +141,7 @@ func (f *File) Merge(e Entry) (err error) {
 			return clierr.Failed("set KUBECONFIG to the path of a file", "%s is not a regular file", f.Path)
 		}
 	}
-	if err := atomicfile.ReplaceShared(path, func(out *os.File) error { return encode(out, doc, e) }); err != nil {
+	if err := atomicfile.ReplaceShared(path, func(out *os.File) error { return change(out, doc) }); err != nil {
 		return fmt.Errorf("write kubeconfig: %w", err)
 	}
 	return nil
@@ -185,7 +214,11 @@ func encode(w io.Writer, doc *yaml.Node, e Entry) error {
 		}
 	}
 	ensureField(root, "current-context").SetString(e.Name)
-	root.Style = 0 // a file that starts with a brace would be read as JSON
+	return write(w, doc)
+}
+
+func write(w io.Writer, doc *yaml.Node) error {
+	doc.Content[0].Style = 0 // a file that starts with a brace would be read as JSON
 	encoder := yaml.NewEncoder(w)
 	encoder.SetIndent(2)
 	return errors.Join(encoder.Encode(doc), encoder.Close())

@@ -1,0 +1,83 @@
+package cluster
+
+import (
+	"net/netip"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/provision"
+	"github.com/skein-dev/skein/cli/internal/release"
+)
+
+func upCommand(s *cmdutil.Session) *cli.Command {
+	flags := append(release.Flags(),
+		&cli.StringFlag{Name: "name", Usage: "save the context as `NAME` (default: the cluster's existing context, or \"default\")"},
+		&cli.StringFlag{Name: "network", Usage: "connect new nodes through their addresses in `RANGE` (default: a private network if there is one)"},
+		&cli.BoolFlag{Name: "encrypt-pods", Usage: "encrypt a new cluster's Pod traffic (default: only on a public network)"},
+		&cli.StringFlag{Name: "pod-cidr", Usage: "address `RANGE` of a new cluster's Pods"},
+		&cli.StringFlag{Name: "service-cidr", Usage: "address `RANGE` of a new cluster's Services"},
+		&cli.StringSliceFlag{Name: "set", Usage: "add `VARIABLE=VALUE` to /etc/default/skein on new nodes; may be repeated"},
+	)
+	return &cli.Command{
+		Name: "up", ArgsUsage: "[USER@]HOST[:PORT]…", Usage: "create, extend, repair or upgrade a cluster over SSH",
+		UsageText: `skein cluster up root@a root@b root@c
+skein cluster up root@a root@d      add d to the cluster of a
+skein cluster up a b c --dry-run    only check and show the plan
+skein cluster up a b c --package skein_0.4.0_amd64.deb`,
+		Description: "The command checks every host, shows its plan and asks for confirmation. It then installs skein, " +
+			"opens the hosts' firewalls, forms the cluster, tests the network, and saves a context and a kubeconfig. " +
+			"It uses your ssh program and configuration, and sudo unless you log in as root. It is safe to run it again.",
+		Flags:  append(flags, hostFlags()...),
+		Action: s.Action(runUp),
+	}
+}
+
+// hostFlags returns the flags of the commands that log in to hosts.
+func hostFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "ssh-config", Aliases: []string{"F"}, Usage: "read the SSH configuration from `FILE`"},
+		&cli.StringSliceFlag{Name: "identity", Aliases: []string{"i"}, Usage: "log in with the private key in `FILE`"},
+		&cli.StringSliceFlag{Name: "ssh-option", Aliases: []string{"o"}, Usage: "pass `OPTION` to ssh, such as ProxyJump=bastion; may be repeated"},
+		&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do not ask for confirmation"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "show the plan without changing anything"},
+	}
+}
+
+func hostOptions(c *cli.Context) provision.Options {
+	opt := provision.Options{Yes: c.Bool("yes"), DryRun: c.Bool("dry-run")}
+	if file := c.String("ssh-config"); file != "" {
+		opt.SSHArgs = append(opt.SSHArgs, "-F", file)
+	}
+	for _, file := range c.StringSlice("identity") {
+		opt.SSHArgs = append(opt.SSHArgs, "-i", file)
+	}
+	for _, option := range c.StringSlice("ssh-option") {
+		opt.SSHArgs = append(opt.SSHArgs, "-o", option)
+	}
+	return opt
+}
+
+func runUp(s *cmdutil.Session, c *cli.Context) error {
+	if !c.Args().Present() {
+		return clierr.MissingArg(c, "a host")
+	}
+	opt := provision.UpOptions{Options: hostOptions(c), Package: release.OptionsFrom(c)}
+	if opt.Context = c.String("name"); opt.Context == "" {
+		opt.Context = c.String("context")
+	}
+	if c.IsSet("encrypt-pods") {
+		opt.Encrypt = new(c.Bool("encrypt-pods"))
+	}
+	for flag, p := range map[string]*netip.Prefix{"network": &opt.Network, "pod-cidr": &opt.Ranges.Pods, "service-cidr": &opt.Ranges.Services} {
+		if err := p.UnmarshalText([]byte(c.String(flag))); err != nil || p.Addr().Is6() {
+			return clierr.Usage("", "invalid --%s %q: expected an IPv4 range, such as 172.28.0.0/16", flag, c.String(flag))
+		}
+	}
+	var err error
+	if opt.Settings, err = provision.ParseSettings(c.StringSlice("set")); err != nil {
+		return err
+	}
+	return provision.Up(c.Context, s, c.Args().Slice(), opt)
+}

@@ -1,0 +1,187 @@
+package provision
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"time"
+
+	"connectrpc.com/connect/v2"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/kubeconfig"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const defaultContext = "default"
+
+func kubeconfigName(context string) string { return "skein-" + context }
+
+func encodeCA(der []byte) []byte {
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+}
+
+// belongsTo reports whether a context is for the cluster with the given CA certificate.
+func belongsTo(c *skeinv1.ClientContext, ca []byte) bool {
+	if block, _ := pem.Decode([]byte(c.GetCaPem())); block != nil {
+		return slices.Equal(block.Bytes, ca)
+	}
+	pin, ok := client.ParseCAPin(c.GetToken())
+	return ok && pin.Matches(&x509.Certificate{Raw: ca})
+}
+
+// contextOf returns a context for a cluster, preferring the current one, or nil.
+func contextOf(config *skeinv1.ClientConfig, ca []byte) *skeinv1.ClientContext {
+	var found *skeinv1.ClientContext
+	for _, c := range config.GetContexts() {
+		if belongsTo(c, ca) && (found == nil || c.GetName() == config.GetCurrent()) {
+			found = c
+		}
+	}
+	return found
+}
+
+// chooseContext returns the name of the context for a cluster. ca is nil for a new cluster. The name
+// is never that of another cluster's context.
+func chooseContext(config *skeinv1.ClientConfig, asked string, ca []byte) (string, error) {
+	if own := contextOf(config, ca); own != nil && asked == "" {
+		return own.GetName(), nil
+	}
+	name := cmp.Or(asked, defaultContext)
+	existing, taken := client.FindContext(config, name)
+	switch {
+	case !taken || belongsTo(existing, ca):
+		return name, nil
+	case ca == nil:
+		// The user may mean to extend that cluster, or the hosts may be nodes that lost their data.
+		return "", clierr.Failed(
+			fmt.Sprintf(`to add hosts to that cluster, also list one of its nodes; to create another, pass --name; if it no longer exists, run "skein ctx rm %s"`, name),
+			"none of the hosts is a node, but the context %s already refers to a cluster at %s; refusing to create a second one", name, existing.GetServer())
+	case asked != "":
+		return "", clierr.Failed("choose another --name", "the hosts belong to another cluster than the context %s", name)
+	}
+	for i := 2; taken; i++ {
+		name = defaultContext + "-" + strconv.Itoa(i)
+		_, taken = client.FindContext(config, name)
+	}
+	return name, nil
+}
+
+// apiTimeout limits a test of whether this computer can reach a node.
+const apiTimeout = 8 * time.Second
+
+// tryAPI sends a request with a context's credentials to a server.
+func tryAPI(ctx context.Context, c *skeinv1.ClientContext, server string) error {
+	c = proto.CloneOf(c)
+	c.Server = server
+	cluster, err := client.Dial(c, "skein cluster", client.RequestTimeout(apiTimeout))
+	if err == nil {
+		_, err = cluster.Get(ctx, &skeinv1.GetRequest{Kind: "nodes", Format: skeinv1.Format_FORMAT_JSON})
+	}
+	return err
+}
+
+// reachableServers returns the servers that accept a context's credentials, in their original order.
+func reachableServers(ctx context.Context, c *skeinv1.ClientContext, servers []string) []string {
+	reached := make([]string, len(servers))
+	parallel(servers, func(i int, server string) error {
+		if tryAPI(ctx, c, server) == nil {
+			reached[i] = server
+		}
+		return nil
+	})
+	return slices.DeleteFunc(reached, func(server string) bool { return server == "" })
+}
+
+// apiAddress returns the host's API port at the address that ssh uses.
+func (st *step) apiAddress() string {
+	return net.JoinHostPort(st.sshName, strconv.Itoa(int(st.address.Port())))
+}
+
+// saveAccess saves and selects the plan's context and a kubeconfig. It reports whether this computer
+// can reach the API.
+func (r *runner) saveAccess(ctx context.Context, p *plan, kube *kubeconfig.File) (bool, error) {
+	config, err := client.LoadConfig()
+	if err != nil {
+		return false, err
+	}
+	c, exists := client.FindContext(config, p.context)
+	if exists && !belongsTo(c, p.ca) {
+		return false, clierr.Failed("", "the context %s was added for another cluster while this command ran", p.context)
+	}
+	var servers []string
+	if exists {
+		c.CaPem, servers = string(encodeCA(p.ca)), []string{c.GetServer()}
+	} else {
+		c = &skeinv1.ClientContext{Name: p.context}
+		config.Contexts = append(config.Contexts, c)
+	}
+	for _, st := range p.steps {
+		servers = append(servers, "https://"+st.apiAddress(), "https://"+st.address.String())
+	}
+	// Reuse the token unless the cluster rejects it.
+	if !exists || rejected(ctx, c, servers) {
+		if err := createAdminToken(ctx, p, c); err != nil {
+			return false, err
+		}
+	}
+	reached := reachableServers(ctx, c, servers)
+	c.Server, config.Current = cmp.Or(slices.Concat(reached, servers)...), p.context
+	if err := client.SaveConfig(config); err != nil {
+		return false, err
+	}
+	recordAPIAddresses(ctx, p, reached)
+	return len(reached) > 0, saveKubeconfig(kube, c)
+}
+
+// rejected reports whether a server refuses a context's token, because it was revoked or has expired.
+func rejected(ctx context.Context, c *skeinv1.ClientContext, servers []string) bool {
+	errs := parallel(servers, func(_ int, server string) error { return tryAPI(ctx, c, server) })
+	return len(errs) == len(servers) && slices.ContainsFunc(errs, func(err error) bool { return connect.CodeOf(err) == connect.CodeUnauthenticated })
+}
+
+func createAdminToken(ctx context.Context, p *plan, c *skeinv1.ClientContext) error {
+	voter, err := findVoter(ctx, p.steps)
+	if err != nil {
+		return err
+	}
+	var token struct{ Token, CAPEM string }
+	if err := voter.cli(ctx, &token, "token", "create", "--role", "admin", "--description", "context "+p.context+" from skein cluster up", "-o", "json"); err != nil {
+		return voter.failure(fmt.Errorf("create an admin token: %w", err))
+	}
+	c.Token, c.CaPem = token.Token, token.CAPEM
+	return nil
+}
+
+// recordAPIAddresses annotates the nodes with the addresses at which this computer reached them, so
+// that Remove can move a context to another node. Remove also works without them.
+func recordAPIAddresses(ctx context.Context, p *plan, reached []string) {
+	voter, err := findVoter(ctx, p.steps)
+	if err != nil {
+		return
+	}
+	for _, st := range p.steps {
+		if address := st.apiAddress(); address != st.address.String() && slices.Contains(reached, "https://"+address) {
+			_ = voter.cli(ctx, nil, "annotate", "--overwrite", "node", st.name, annotationAPIAddress+"="+address)
+		}
+	}
+}
+
+// saveKubeconfig writes the entry for a context, which must have its cluster's CA certificate.
+func saveKubeconfig(kube *kubeconfig.File, c *skeinv1.ClientContext) error {
+	config, err := client.TLSConfig(c.GetServer(), c.GetCaPem(), c.GetToken())
+	if err != nil {
+		return err
+	}
+	return kube.Merge(kubeconfig.Entry{
+		Name: kubeconfigName(c.GetName()), Server: c.GetServer(), CA: []byte(c.GetCaPem()), TLSServerName: config.ServerName,
+		Token: c.GetToken(), Namespace: cmp.Or(c.GetNamespace(), client.DefaultNamespace),
+	})
+}

@@ -1,0 +1,290 @@
+package provision
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/release"
+	"github.com/skein-dev/skein/cli/internal/sshshell"
+	"github.com/skein-dev/skein/internal/hostinfo"
+)
+
+// parallel calls f for all items at once, and returns the errors in the order of the items.
+func parallel[T any](items []T, f func(int, T) error) []error {
+	errs := make([]error, len(items))
+	var wg sync.WaitGroup
+	for i, item := range items {
+		wg.Go(func() { errs[i] = f(i, item) })
+	}
+	wg.Wait()
+	return slices.DeleteFunc(errs, func(err error) bool { return err == nil })
+}
+
+// connect logs in to the hosts and gathers their facts. It returns the hosts for which that worked.
+func (r *runner) connect(ctx context.Context, hosts []*host) ([]*host, []error) {
+	var errs []error
+	login := func(_ int, h *host) error { return h.failure(r.login(ctx, h)) }
+	if r.ssh.Interactive { // one at a time, so that prompts do not mix
+		for i, h := range hosts {
+			if err := login(i, h); err != nil {
+				errs = append(errs, err)
+			}
+		}
+	} else {
+		errs = parallel(hosts, login)
+	}
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h.shell == nil })
+	errs = append(errs, parallel(hosts, func(_ int, h *host) error { return h.failure(r.gatherFacts(ctx, h)) })...)
+	return slices.DeleteFunc(hosts, func(h *host) bool { return h.work == "" }), errs
+}
+
+func (r *runner) login(ctx context.Context, h *host) error {
+	shell, err := sshshell.Open(ctx, h.dest, r.ssh)
+	if err != nil {
+		return err
+	}
+	if err := shell.BecomeRoot(ctx, r.passwordFor(ctx, h)); err != nil {
+		shell.Close()
+		return err
+	}
+	h.shell = shell
+	return nil
+}
+
+func (r *runner) gatherFacts(ctx context.Context, h *host) error {
+	start := r.session.Now()
+	out, err := h.run(ctx, factsScript, nil)
+	if err != nil {
+		return err
+	}
+	h.facts = parseFacts(out, start)
+	settings, err := h.readSettings(ctx)
+	if err != nil {
+		return err
+	}
+	h.settings, h.skeind = parseSettings(settings), h.program
+	h.sshName = sshshell.HostName(ctx, h.dest, r.ssh)
+	h.sshAddresses = lookup(ctx, h.sshName)
+	work := h.tmp + "/skein-" + rand.Text()
+	if err := h.shell.AtExit("rm -rf " + sshshell.Quote(work)); err != nil {
+		return err
+	}
+	h.work = work
+	return nil
+}
+
+// lookup returns the IPv4 addresses of a name. It has none if only a jump host can resolve it.
+func lookup(ctx context.Context, name string) []netip.Addr {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip4", name)
+	for i, a := range addrs {
+		addrs[i] = a.Unmap()
+	}
+	return addrs
+}
+
+// stagedPath returns the path of an uploaded file.
+func (h *host) stagedPath(f *release.File) string { return h.work + "/skein" + string(f.Kind) }
+
+// stage uploads the file that the host will install, if any, and unpacks its skeind.
+func (r *runner) stage(ctx context.Context, h *host, rel *release.Release) error {
+	f, err := selectFile(h, rel)
+	if f == nil || err != nil || h.skeind != h.program {
+		return nil //nolint:nilerr // newPlan reports the error
+	}
+	in, err := os.Open(f.Path)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	variables := map[string]string{"work": h.work, "file": h.stagedPath(f), "sum": f.SHA256}
+	r.status(h, "uploading skein "+f.Version)
+	progress := &uploadProgress{runner: r, host: h, total: f.Size}
+	if _, err := h.shell.Feed(ctx, assignments("", variables)+`mkdir -m 700 "$work"; cat >"$file"`, io.TeeReader(in, progress), f.Size); err != nil {
+		return fmt.Errorf("upload the package: %w", err)
+	}
+	r.status(h, "checking")
+	out, err := h.run(ctx, `
+		cd "$work"
+		[ "$(sha256sum <"$file")" = "$sum  -" ] || { echo "checksum mismatch after the upload" >&2; exit 1; }
+		case $file in
+		*.deb) dpkg-deb --fsys-tarfile "$file" | tar -xO ./usr/bin/skeind ;;
+		*) tar -xzOf "$file" --wildcards '*/bin/skeind' ;;
+		esac >skeind
+		chmod 700 skeind
+		./skeind version`, variables)
+	if err != nil {
+		return fmt.Errorf("run skeind from the package: %w", err)
+	}
+	h.skeind = h.work + "/skeind"
+	_, h.stagedFormat = parseVersionLine(out)
+	return nil
+}
+
+// uploadProgress counts the bytes written to it, and shows the percentage on a terminal.
+type uploadProgress struct {
+	runner      *runner
+	host        *host
+	done, total int64
+}
+
+func (u *uploadProgress) Write(p []byte) (int, error) {
+	before := u.done * 100 / u.total
+	u.done += int64(len(p))
+	if percent := u.done * 100 / u.total; percent != before && u.runner.session.ErrTTY {
+		u.runner.status(u.host, fmt.Sprintf("uploading %d%%", percent))
+	}
+	return len(p), nil
+}
+
+// errTooOld means that a skeind has no inspect command.
+var errTooOld error = clierr.Failed(`run "skein cluster up" with --package and version 0.4.0 or newer`, `this version of skeind does not support "skein cluster"`)
+
+// inspect runs "skeind inspect" with the host's settings, overridden by extra.
+func (h *host) inspect(ctx context.Context, extra map[string]string) error {
+	settings := maps.Clone(h.settings)
+	maps.Copy(settings, extra)
+	const tooOld = 90
+	out, err := h.run(ctx, `
+		for name in $(env | sed -n 's/^\(SKEIN_[A-Z0-9_]*\)=.*/\1/p'); do unset "$name"; done
+		"$skeind" inspect --help >/dev/null 2>&1 || exit `+strconv.Itoa(tooOld)+"\n"+
+		assignments("export ", settings)+`"$skeind" inspect --running="$running"`,
+		map[string]string{"skeind": h.skeind, "running": strconv.FormatBool(h.running())})
+	if exit, ok := errors.AsType[*sshshell.ExitError](err); ok && exit.Code == tooOld {
+		return errTooOld
+	}
+	if err != nil {
+		return fmt.Errorf("check the host and its %s: %w", settingsFile, err)
+	}
+	report := new(hostinfo.Report)
+	if err := json.Unmarshal([]byte(out), report); err != nil {
+		return fmt.Errorf("decode the output of skeind inspect: %w", err)
+	}
+	h.report = report
+	return nil
+}
+
+// runningVersion returns the version of the host's agent, which is not the installed one after a
+// failed reload.
+func (h *host) runningVersion(ctx context.Context) (string, error) {
+	nodes, err := h.nodes(ctx) // "skein version" would report the leader's
+	n, _ := findNode(nodes, h.nodeName())
+	return n.version, err
+}
+
+// examine uploads skeind to a host if necessary, and inspects the host with it.
+func (r *runner) examine(ctx context.Context, s *survey, h *host) error {
+	r.status(h, "checking")
+	if err := r.stage(ctx, h, s.release); err != nil {
+		return err
+	}
+	if _, err := selectFile(h, s.release); err != nil {
+		return nil //nolint:nilerr // newPlan reports the error
+	}
+	if err := h.inspect(ctx, nil); err != nil {
+		return err
+	}
+	if h.member() == nil || !h.running() {
+		return nil
+	}
+	h.agentVersion, _ = h.runningVersion(ctx) // an agent that does not respond is reported later
+	return r.stage(ctx, h, s.release)
+}
+
+// rangeSettings returns the settings that select the ranges.
+func rangeSettings(r hostinfo.Ranges) map[string]string {
+	return map[string]string{settingPods: r.Pods.String(), settingServices: r.Services.String()}
+}
+
+// gather completes a survey of hosts whose facts are known. It returns the failures to do so.
+func (r *runner) gather(ctx context.Context, s *survey) []error {
+	errs := parallel(s.hosts, func(i int, h *host) error {
+		if len(checkSystem(s.hosts, i, s.release)) > 0 {
+			return nil
+		}
+		return h.failure(r.examine(ctx, s, h))
+	})
+	// Check the new hosts again, with the settings that they will have.
+	ranges := s.targetRanges()
+	extra := rangeSettings(ranges)
+	maps.Copy(extra, s.Settings)
+	errs = append(errs, parallel(s.hosts, func(_ int, h *host) error {
+		if h.report == nil || h.member() != nil || h.report.Ranges == ranges && len(s.Settings) == 0 {
+			return nil
+		}
+		return h.failure(h.inspect(ctx, extra))
+	})...)
+
+	hosts := slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h.report == nil })
+	s.nodes = clusterNodes(ctx, hosts)
+	n := network{hosts: hosts, nodes: s.nodes, within: s.Network}
+	if len(hosts) < 2 || !slices.ContainsFunc(hosts, func(h *host) bool { return h.member() == nil }) {
+		return errs
+	}
+	// The second round is for hosts that were too slow for the first.
+	for _, duration := range []time.Duration{1500 * time.Millisecond, 5 * time.Second} {
+		if failed := r.probe(ctx, n, duration); len(failed) > 0 {
+			return append(errs, failed...)
+		}
+		if n.works() {
+			break
+		}
+	}
+	return errs
+}
+
+// clusterNodes returns the nodes of the first member's cluster, or none if no member responds.
+func clusterNodes(ctx context.Context, hosts []*host) []node {
+	var ca string
+	for _, h := range hosts {
+		m := h.member()
+		if m == nil || m.Removed {
+			continue
+		}
+		if ca = cmp.Or(ca, string(m.CA)); ca != string(m.CA) || h.agentVersion == "" {
+			continue
+		}
+		// Without a leader, the list may be incomplete.
+		if nodes, err := h.nodes(ctx); err == nil && slices.ContainsFunc(nodes, func(n node) bool { return n.leader }) {
+			return nodes
+		}
+	}
+	return nil
+}
+
+// probe makes the hosts exchange test packets, and records those that arrive.
+func (r *runner) probe(ctx context.Context, n network, duration time.Duration) []error {
+	id := rand.Text()
+	return parallel(n.hosts, func(i int, h *host) error {
+		r.status(h, "testing which addresses reach each other")
+		request, err := json.Marshal(hostinfo.Probe{ID: id, Self: i, Port: h.report.Listen.Port(), Targets: n.targets(i), Duration: duration})
+		if err != nil {
+			return err
+		}
+		out, err := h.run(ctx, `printf %s "$request" | "$skeind" probe`, map[string]string{"skeind": h.skeind, "request": string(request)})
+		var arrivals []hostinfo.Arrival
+		if err == nil {
+			err = json.Unmarshal([]byte(out), &arrivals)
+		}
+		if err != nil {
+			return h.failure(fmt.Errorf("test the network: %w", err))
+		}
+		h.arrivals = append(h.arrivals, arrivals...)
+		return nil
+	})
+}

@@ -1,0 +1,351 @@
+package provision
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/release"
+	"github.com/skein-dev/skein/internal/hostinfo"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Choices are the user's decisions about a cluster. Zero values are decided from the facts.
+type Choices struct {
+	Context  string       // the name of the context to save
+	Network  netip.Prefix // contains the addresses that new nodes advertise
+	Ranges   hostinfo.Ranges
+	Encrypt  *bool
+	Settings map[string]string // for new nodes
+}
+
+// A survey is the input of newPlan.
+type survey struct {
+	Choices
+	hosts    []*host
+	release  *release.Release // nil if there is no package
+	nodes    []node           // of the hosts' cluster; empty if no member responded
+	contexts *skeinv1.ClientConfig
+}
+
+// A plan lists the changes that turn the hosts into a cluster.
+type plan struct {
+	steps    []*step // one for each host
+	ca       []byte  // of the existing cluster, or nil
+	ranges   hostinfo.Ranges
+	encrypt  bool
+	public   bool // some node advertises a public address
+	context  string
+	warnings []string
+}
+
+type action int
+
+const (
+	keep   action = iota // the host is already a node
+	create               // the host creates the cluster
+	join
+)
+
+// A step is the part of a plan that concerns one host.
+type step struct {
+	*host
+	action   action
+	name     string
+	address  netip.AddrPort
+	file     *release.File // to install, or nil
+	commands []string      // that change the firewall
+	changes  map[string]string
+	replaces bool // the cluster has a node that this host was before it lost its data
+}
+
+// newPlan returns a plan, or every problem that the survey shows. It accepts hosts that were not
+// inspected, and then checks as much as it can.
+func newPlan(s *survey) (*plan, []error) {
+	var errs []error
+	var inspected []*host
+	for i, h := range s.hosts {
+		errs = append(errs, checkSystem(s.hosts, i, s.release)...)
+		if h.report != nil {
+			inspected = append(inspected, h)
+			errs = append(errs, checkReport(h)...)
+		}
+	}
+	errs = slices.Concat(errs, checkClocks(s.hosts), checkNames(s.hosts))
+	if len(inspected) == 0 {
+		return nil, errs
+	}
+
+	p := &plan{ranges: s.targetRanges()}
+	for _, h := range inspected {
+		st := &step{host: h, name: h.nodeName(), action: join}
+		if h.member() != nil {
+			st.action = keep
+		}
+		st.file, _ = selectFile(h, s.release) // checkSystem reported the error
+		p.steps = append(p.steps, st)
+	}
+	errs = slices.Concat(errs, p.findCluster(s), p.checkRanges(s), p.chooseAddresses(s, inspected))
+	if len(inspected) < len(s.hosts) { // the remaining decisions depend on every host
+		return nil, errs
+	}
+	if p.ca == nil {
+		errs = append(errs, p.chooseFounder()...)
+	}
+	var err error
+	if p.context, err = chooseContext(s.contexts, s.Context, p.ca); err != nil {
+		errs = append(errs, err)
+	}
+	for _, st := range p.steps {
+		errs = append(errs, p.complete(s, st)...)
+	}
+	if len(errs) > 0 {
+		return nil, errs
+	}
+	p.addWarnings(s)
+	return p, nil
+}
+
+// with returns the steps that have one of the actions.
+func (p *plan) with(actions ...action) []*step {
+	return slices.DeleteFunc(slices.Clone(p.steps), func(st *step) bool { return !slices.Contains(actions, st.action) })
+}
+
+// targetRanges returns the ranges of the existing cluster, or those that the user asked for.
+func (s *survey) targetRanges() hostinfo.Ranges {
+	var first, configured hostinfo.Ranges
+	for _, h := range s.hosts {
+		switch {
+		case h.report == nil:
+			continue
+		case h.member() != nil:
+			return h.report.Ranges
+		case h.settings[settingPods] != "" || h.settings[settingServices] != "":
+			configured = cmp.Or(configured, h.report.Ranges)
+		}
+		first = cmp.Or(first, h.report.Ranges)
+	}
+	r := cmp.Or(configured, first)
+	return hostinfo.Ranges{Pods: cmp.Or(s.Ranges.Pods, r.Pods), Services: cmp.Or(s.Ranges.Services, r.Services)}
+}
+
+func (p *plan) checkRanges(s *survey) []error {
+	var errs []error
+	for _, r := range []struct {
+		flag, setting string
+		asked, actual netip.Prefix
+	}{{"--pod-cidr", settingPods, s.Ranges.Pods, p.ranges.Pods}, {"--service-cidr", settingServices, s.Ranges.Services, p.ranges.Services}} {
+		if r.asked.IsValid() && r.asked != r.actual {
+			errs = append(errs, clierr.Failed("omit the flag; a cluster's ranges cannot be changed", "%s is %s, but the cluster was created with %s", r.flag, r.asked, r.actual))
+		}
+		for _, st := range p.with(join) {
+			if value := st.settings[r.setting]; value != "" && value != r.actual.String() {
+				errs = append(errs, st.problem("remove the setting from its "+settingsFile, "%s is %s, but the cluster uses %s", r.setting, value, r.actual))
+			}
+		}
+	}
+	return errs
+}
+
+// findCluster sets p.ca, and checks that all members belong to that cluster.
+func (p *plan) findCluster(s *survey) []error {
+	var errs []error
+	var first *step
+	for _, st := range p.with(keep) {
+		m := st.member()
+		if m.Removed {
+			continue
+		}
+		if first == nil {
+			first, p.ca = st, m.CA
+		}
+		known, _ := findNode(s.nodes, m.Name)
+		switch {
+		case !bytes.Equal(m.CA, p.ca):
+			errs = append(errs, st.problem(`leave the host out, or take it out of that cluster with "skein cluster rm `+st.label+`"`,
+				"the host is a node of another cluster than %s", first.label))
+		case len(s.nodes) > 0 && known.key != m.Key:
+			errs = append(errs, removedProblem(st.host))
+		}
+	}
+	return errs
+}
+
+// chooseFounder selects the host that creates the cluster. The choice does not depend on the order
+// of the hosts, so that runs that overlap or repeat agree on it.
+func (p *plan) chooseFounder() []error {
+	var errs []error
+	for _, st := range p.with(join) {
+		if others := slices.DeleteFunc(slices.Clone(st.report.Join), p.hasAddress); len(others) > 0 {
+			errs = append(errs, st.problem("to rejoin that cluster, also list one of its nodes; to create a new one, remove "+settingJoin+" from the host's "+settingsFile,
+				"its settings refer to a cluster at %s; refusing to create a second one", strings.Join(others, ", ")))
+		}
+	}
+	candidates := slices.DeleteFunc(p.with(join), func(st *step) bool { return !st.report.Init })
+	if len(candidates) == 0 {
+		candidates = p.with(join)
+	}
+	if len(candidates) > 0 {
+		slices.MinFunc(candidates, func(a, b *step) int { return cmp.Compare(a.name, b.name) }).action = create
+	}
+	return errs
+}
+
+// hasAddress reports whether HOST[:PORT] is one of the plan's hosts.
+func (p *plan) hasAddress(address string) bool {
+	name, _, _ := strings.Cut(address, ":")
+	addr, _ := netip.ParseAddr(name) // zero for a host name
+	return slices.ContainsFunc(p.steps, func(st *step) bool {
+		return name == st.hostname || name == st.sshName || address == st.address.String() || st.hasAddress(addr)
+	})
+}
+
+func (h *host) hasAddress(a netip.Addr) bool {
+	return a.IsValid() && (a == h.report.Advertise.Addr() || slices.Contains(h.report.Addresses, a) || slices.Contains(h.sshAddresses, a))
+}
+
+// chooseAddresses decides which addresses the nodes advertise, and whether they encrypt Pod traffic.
+func (p *plan) chooseAddresses(s *survey, hosts []*host) []error {
+	n := network{hosts: hosts, nodes: s.nodes, within: s.Network}
+	var errs []error
+	for i, h := range hosts {
+		if len(n.candidates(i)) > 0 {
+			continue
+		}
+		where := ""
+		if s.Network.IsValid() {
+			where = " in " + s.Network.String()
+		}
+		errs = append(errs, h.problem("give it one, or set "+settingAdvertise+" in its "+settingsFile, "the host has no IPv4 address%s", where))
+	}
+	if len(errs) > 0 {
+		return errs
+	}
+	choice := n.choose()
+	for i, st := range p.steps {
+		st.address = choice[i]
+		p.public = p.public || !isPrivate(choice[i].Addr())
+	}
+	errs = p.chooseEncryption(s)
+	tunnel := p.tunnelPort()
+	if !p.encrypt && hosts[0].report.PodNetwork == "direct" {
+		tunnel = 0
+	}
+	return append(errs, n.problems(choice, tunnel)...)
+}
+
+func (p *plan) chooseEncryption(s *survey) []error {
+	var errs []error
+	members := p.with(keep)
+	switch {
+	case len(members) > 0:
+		p.encrypt = members[0].report.EncryptPods
+		if s.Encrypt != nil && *s.Encrypt != p.encrypt {
+			errs = append(errs, clierr.Failed("omit the flag, or first change "+settingEncrypt+" on every node", "--encrypt-pods is %t, but the cluster has %t", *s.Encrypt, p.encrypt))
+		}
+	case s.Encrypt != nil:
+		p.encrypt = *s.Encrypt
+	default:
+		p.encrypt = p.public || slices.ContainsFunc(p.steps, func(st *step) bool { return st.report.EncryptPods })
+	}
+	return errs
+}
+
+func (p *plan) tunnelPort() uint16 {
+	if p.encrypt {
+		return wireGuardPort
+	}
+	return vxlanPort
+}
+
+// complete decides a step's firewall rules and settings.
+func (p *plan) complete(s *survey, st *step) []error {
+	var errs []error
+	st.commands = firewallCommands(&st.facts, st.report.Listen.Port(), p.tunnelPort(), p.ranges.Pods)
+	if len(st.commands) > 0 && st.unsavedRules {
+		errs = append(errs, st.problem(`run "firewall-cmd --runtime-to-permanent" on it to save them`,
+			"firewalld has unsaved rules, and reloading it to add skein's rules could block SSH"))
+	}
+	if st.action == keep {
+		return errs
+	}
+	if old, ok := findNode(s.nodes, st.name); ok {
+		switch {
+		case old.ready:
+			errs = append(errs, st.problem(fixName, "the cluster already has a node named %s, at %s", st.name, old.advertise.Addr()))
+		case !st.hasAddress(old.advertise.Addr()):
+			errs = append(errs, st.problem(`if this host replaces that node, run "skein node rm `+st.name+`" first; otherwise `+fixName,
+				"the cluster already has a node named %s, at %s, which is down", st.name, old.advertise.Addr()))
+		}
+		st.replaces = true
+	}
+	st.changes = p.settingsFor(s, st)
+	return errs
+}
+
+// settingsFor returns the settings to change on a new node. SKEIN_INIT is never among them, so a
+// host that loses its data cannot create a second cluster at its next boot.
+func (p *plan) settingsFor(s *survey, st *step) map[string]string {
+	changes := map[string]string{}
+	maps.Copy(changes, s.Settings)
+	if st.report.Name == "" && st.name != st.hostname {
+		changes[settingName] = st.name
+	}
+	if !st.report.Advertise.IsValid() {
+		changes[settingAdvertise] = st.address.String()
+	}
+	if st.report.EncryptPods != p.encrypt {
+		changes[settingEncrypt] = fmt.Sprint(p.encrypt)
+	}
+	peers := slices.Clone(st.report.Join)
+	add := func(address netip.AddrPort) {
+		if address.IsValid() && address != st.address && !slices.Contains(peers, address.String()) {
+			peers = append(peers, address.String())
+		}
+	}
+	// A joining agent tries the addresses in order, so those that will answer come first.
+	for _, other := range slices.Concat(p.with(keep, create), p.with(join)) {
+		add(other.address)
+	}
+	for _, n := range s.nodes {
+		add(n.advertise)
+	}
+	if len(peers) > len(st.report.Join) {
+		changes[settingJoin] = strings.Join(peers, ",")
+	}
+	return changes
+}
+
+func (p *plan) addWarnings(s *survey) {
+	warn := func(format string, args ...any) { p.warnings = append(p.warnings, fmt.Sprintf(format, args...)) }
+	size := len(p.steps)
+	for _, n := range s.nodes {
+		if !slices.ContainsFunc(p.steps, func(st *step) bool { return st.name == n.name }) {
+			size++
+		}
+	}
+	for _, st := range p.steps {
+		for _, f := range st.report.Warnings {
+			warn("%s: %s; %s", st.label, f.Problem, f.Fix)
+		}
+	}
+	if len(p.with(create, join)) > 0 && p.public && !p.encrypt {
+		warn("Pod traffic will cross a public network without encryption; see %s in the manual", settingEncrypt)
+	}
+	if size < 3 && (p.ca == nil || len(s.nodes) > 0) {
+		warn("a cluster needs three nodes to tolerate the failure of any one; this one has %d", size)
+	}
+	if unlisted := size - len(p.steps); unlisted > 0 && len(p.upgrades()) > 0 {
+		warn("only the listed hosts are upgraded; the cluster has %d more", unlisted)
+	}
+}
+
+// upgrades returns the steps that upgrade a node.
+func (p *plan) upgrades() []*step {
+	return slices.DeleteFunc(p.with(keep), func(st *step) bool { return st.file == nil })
+}

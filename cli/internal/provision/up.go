@@ -1,0 +1,158 @@
+package provision
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/skein-dev/skein/cli/internal/client"
+	"github.com/skein-dev/skein/cli/internal/clierr"
+	"github.com/skein-dev/skein/cli/internal/cmdutil"
+	"github.com/skein-dev/skein/cli/internal/kubeconfig"
+	"github.com/skein-dev/skein/cli/internal/release"
+	"github.com/skein-dev/skein/cli/internal/textutil"
+)
+
+// UpOptions configures Up.
+type UpOptions struct {
+	Options
+	Choices
+	Package release.Options
+}
+
+// ParseSettings parses the values of --set.
+func ParseSettings(list []string) (map[string]string, error) {
+	settings := map[string]string{}
+	for _, item := range list {
+		key, value, _ := strings.Cut(item, "=")
+		switch {
+		case !settingKey.MatchString(key) || value == "":
+			return nil, clierr.Usage(`"skeind run --help" lists the variables`, "invalid --set %q: expected SKEIN_NAME=VALUE, such as SKEIN_MAX_PODS=200", item)
+		case key == settingName || slices.Contains(clusterSettings, key):
+			return nil, clierr.Usage("use this command's own flags, or edit "+settingsFile+" on the host", "--set cannot change %s", key)
+		}
+		settings[key] = value
+	}
+	return settings, nil
+}
+
+// Up makes the hosts nodes of one cluster, and saves a context for that cluster.
+func Up(ctx context.Context, session *cmdutil.Session, destinations []string, opt UpOptions) error {
+	r, err := newRunner(session, opt.Options, destinations)
+	if err != nil {
+		return err
+	}
+	defer r.close()
+	s := &survey{Choices: opt.Choices}
+	if s.contexts, err = client.LoadConfig(); err != nil {
+		return err
+	}
+	var errs []error
+	s.hosts, errs = r.connect(ctx, r.hosts)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if s.release, err = r.findRelease(ctx, opt.Package, s.hosts); err != nil {
+		return checksFailed(append(errs, clierr.Flatten(err)...))
+	}
+	if s.release != nil {
+		defer s.release.Close()
+	}
+	if len(errs) == 0 { // otherwise spare the user the uploads
+		errs = r.gather(ctx, s)
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	p, problems := newPlan(s)
+	if errs = append(errs, problems...); len(errs) > 0 {
+		return checksFailed(errs)
+	}
+	kube, err := kubeconfig.Open(kubeconfigName(p.context))
+	if err != nil {
+		return checksFailed([]error{err})
+	}
+
+	r.clearStatus()
+	fmt.Fprint(session.Text(), textutil.Sanitize(p.describe(kube.Path)))
+	session.Warn(p.warnings)
+	r.Yes = r.Yes || !p.changesHosts()
+	if ok, err := r.confirm(ctx); !ok {
+		return err
+	}
+	if err := r.execute(ctx, p, s.nodes, kube); err != nil {
+		return clierr.Join([]error{err, clierr.Failed("fix the cause and run the same command again; it continues where it stopped", "the cluster is not complete")})
+	}
+	return nil
+}
+
+// findRelease returns the release to install. It is nil if the user named none and there is none
+// next to the program, which is enough for hosts that have skein.
+func (r *runner) findRelease(ctx context.Context, opt release.Options, hosts []*host) (*release.Release, error) {
+	for _, h := range hosts {
+		opt.Arches = append(opt.Arches, h.arch())
+	}
+	if len(hosts) == 0 {
+		return nil, nil
+	}
+	rel, err := release.Resolve(ctx, opt)
+	if errors.Is(err, release.ErrNotFound) && !slices.ContainsFunc(hosts, func(h *host) bool { return h.program == "" }) {
+		return nil, nil
+	}
+	return rel, err
+}
+
+func checksFailed(errs []error) error {
+	count := "1 check"
+	if len(errs) > 1 {
+		count = fmt.Sprintf("%d checks", len(errs))
+	}
+	return clierr.Join(append(errs, clierr.Failed("", "%s failed; nothing was changed", count)))
+}
+
+// execute carries out a plan. nodes are those that the cluster had before.
+func (r *runner) execute(ctx context.Context, p *plan, nodes []node, kube *kubeconfig.File) error {
+	if err := r.repairMembers(ctx, p); err != nil {
+		return err
+	}
+	if err := r.upgradeMembers(ctx, p, nodes); err != nil {
+		return err
+	}
+	if err := r.addNodes(ctx, p); err != nil {
+		return err
+	}
+	reachable, err := r.saveAccess(ctx, p, kube)
+	if err != nil {
+		return err
+	}
+	if err := r.testNetwork(ctx, p); err != nil {
+		return err
+	}
+	if p.ca != nil && len(p.with(join)) > 0 {
+		r.rebalance(ctx, p)
+	}
+	r.clearStatus()
+	fmt.Fprintf(r.session.Text(), "\nThe cluster is ready, and the context %s is selected.\n", textutil.Sanitize(p.context))
+	if p.ca == nil || len(p.with(join)) > 0 {
+		fmt.Fprint(r.session.Text(), nextSteps)
+	}
+	if !reachable {
+		port := p.steps[0].address.Port()
+		fmt.Fprintf(r.session.Stderr, "warning: this computer cannot reach the API of any node, so other skein commands will fail\n"+
+			"hint: allow TCP port %d from this computer in your provider's firewall and run this command again, or use \"sudo skein\" on a node\n", port)
+	}
+	return nil
+}
+
+const nextSteps = `
+Next steps:
+  # Deploy an application.
+  skein apply -f compose.yaml
+  # Back up the cluster every night.
+  skein backup create s3://BUCKET/skein --passphrase-file FILE \
+    --incremental --schedule '0 3 * * *' --keep 30d
+  # Get a message when something fails; also by Slack, email or webhook.
+  skein notify add ntfy https://ntfy.example.com/TOPIC
+`
