@@ -63,7 +63,7 @@ else
 	build -ldflags '-s -w' -o "$work/payload/skeeper" ./runtime/shim/skeeper
 	build -ldflags '-s -w' -o "$work/payload/demo" ./runtime/image/demo
 	mkdir "$work/src"
-	cp -r go.mod go.sum agent cli consensus internal proto runtime "$work/src/"
+	cp -r go.mod go.sum install.go install.sh agent cli consensus internal proto runtime "$work/src/"
 	files=$work/src/agent/skeind/payload/files
 	go run -buildvcs=false ./runtime/image/demo/mkimage "$work/payload/demo" "$arch" "$files/demo.tar.zst"
 	zstd -q -f -19 -T1 --output-dir-flat "$files" "$work"/payload/{runc,resident,skeeper}
