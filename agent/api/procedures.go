@@ -140,6 +140,17 @@ var procedures = map[string]procedure{
 			p.add(authz.Action("list", "networking.k8s.io", "ingresses"))
 		}
 	}).redacted(),
+	rpc.PlacementServicePredictFailoverProcedure: readStatus,
+	// Moving a workload's Pods needs the same permission as restarting them.
+	rpc.PlacementServiceRebalanceProcedure: byKind("patch", func(p *planner, req *skeinv1.RebalanceRequest) {
+		if len(req.GetWorkloads()) == 0 {
+			p.add(authz.Action("patch", "apps", "deployments").In(req.GetNamespace(), "")) // no namespace means all
+		}
+		for _, ref := range req.GetWorkloads() {
+			p.add(authz.OnKey("patch", p.ref(ref)))
+		}
+	}),
+
 	rpc.RouterLogServiceRouterLogsProcedure: cluster("get", authz.APIGroup, "routers/log"),
 
 	rpc.ClusterServiceLogsProcedure: byRequest("get", "pods/log", func(p *planner, req *skeinv1.LogsRequest) {

@@ -155,6 +155,12 @@ func TestRolePermissions(t *testing.T) {
 	calls["ListRouters"] = roleCall{role: backend.RoleView, call: func(c clients) error {
 		return apitest.ErrorOf(c.ListRouters(t.Context(), &skeinv1.ListRoutersRequest{}))
 	}}
+	calls["PredictFailover"] = roleCall{role: backend.RoleView, call: func(c clients) error {
+		return apitest.ErrorOf(c.PredictFailover(t.Context(), &skeinv1.PredictFailoverRequest{}))
+	}}
+	calls["Rebalance"] = roleCall{role: backend.RoleEdit, fail: true, call: func(c clients) error {
+		return apitest.FirstError(c.Rebalance(t.Context(), &skeinv1.RebalanceRequest{Namespace: "missing"}))
+	}}
 	calls["AuditLog"] = roleCall{role: backend.RoleAdmin, call: func(c clients) error {
 		return apitest.ErrorOf(c.AuditLog(t.Context(), &skeinv1.AuditLogRequest{}))
 	}}
@@ -194,7 +200,7 @@ func TestRolePermissions(t *testing.T) {
 			skeinv1connect.NewClusterServiceClient(conn), skeinv1connect.NewInsideServiceClient(conn), skeinv1connect.NewImageServiceClient(conn),
 			skeinv1connect.NewRolloutServiceClient(conn), skeinv1connect.NewExplainServiceClient(conn), skeinv1connect.NewStorageServiceClient(conn),
 			skeinv1connect.NewVolumeBackupServiceClient(conn),
-			skeinv1connect.NewVolumeServiceClient(conn),
+			skeinv1connect.NewVolumeServiceClient(conn), skeinv1connect.NewPlacementServiceClient(conn),
 		}
 		for name, c := range calls {
 			err := c.call(client)
@@ -222,6 +228,7 @@ type clients struct {
 	skeinv1connect.StorageServiceClient
 	skeinv1connect.VolumeBackupServiceClient
 	skeinv1connect.VolumeServiceClient
+	skeinv1connect.PlacementServiceClient
 }
 
 // roleCall is a call and the role it requires. If fail is set, the call fails even for callers who

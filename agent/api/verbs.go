@@ -55,6 +55,9 @@ var connectCalls = map[string]call{
 	skeinv1connect.ClusterServiceAwaitProcedure: {verb: follow},
 	skeinv1connect.ClusterServiceDrainProcedure: {verb: follow},
 
+	skeinv1connect.PlacementServicePredictFailoverProcedure: {verb: read},
+	skeinv1connect.PlacementServiceRebalanceProcedure:       {verb: follow},
+
 	skeinv1connect.VolumeServiceCopyVolumeProcedure:    {verb: follow},
 	skeinv1connect.VolumeServiceMoveVolumeProcedure:    {verb: follow},
 	skeinv1connect.VolumeServiceConvertVolumeProcedure: {verb: follow},

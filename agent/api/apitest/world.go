@@ -39,6 +39,7 @@ type World struct {
 	Consensus *Consensus
 	Duties    *Duties
 	Images    *Images
+	Placement *Placement
 	Server    *api.Server
 	Backend   *backend.Server // the state that all handlers of Server share
 	CA        *identity.Authority
@@ -60,10 +61,10 @@ func Start(t testing.TB) *World {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &World{T: t, CA: ca, Duties: &Duties{}, Images: &Images{}, Consensus: NewConsensus()}
+	w := &World{T: t, CA: ca, Duties: &Duties{}, Images: &Images{}, Placement: &Placement{}, Consensus: NewConsensus()}
 	w.Server = api.New(backend.Config{
 		Name: "n1", Versions: &skeinv1.VersionResponse{Version: "test"},
-		Consensus: w.Consensus, Duties: w.Duties, Peers: NoPeers{}, ImageManager: w.Images, Voting: Vault{ca: ca}, Sealer: Vault{},
+		Consensus: w.Consensus, Duties: w.Duties, Peers: NoPeers{}, ImageManager: w.Images, Placement: w.Placement, Voting: Vault{ca: ca}, Sealer: Vault{},
 		UID: uuid.NewString, Random: rand.Reader, Logger: slog.New(slog.DiscardHandler),
 		Evict: func(_ context.Context, _ state.Key, remove func() (uint64, error)) ([]string, error) {
 			_, err := remove() // no controller enforces disruption budgets

@@ -142,6 +142,7 @@ type Config struct {
 	Restores     RestorePlacer
 	Copies       VolumeCopies // nil if this agent does not replicate volumes
 	DataPlane    DataPlane
+	Placement    Placement
 	Router       Router // may be nil
 	Activity     Activity
 	Images       Images

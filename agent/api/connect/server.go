@@ -53,11 +53,12 @@ type ClusterHandler struct {
 	skeinv1connect.UnimplementedClusterServiceHandler
 }
 
-// RegisterObjects registers the cluster, rollout and explain services.
+// RegisterObjects registers the cluster, rollout, explain and placement services.
 func (s *Server) RegisterObjects(server *connect.Server) {
 	skeinv1connect.RegisterClusterServiceHandler(server, &ClusterHandler{Server: s})
 	s.RegisterRollouts(server)
 	skeinv1connect.RegisterExplainServiceHandler(server, &explainHandler{Server: s})
+	skeinv1connect.RegisterPlacementServiceHandler(server, &placementHandler{Server: s})
 }
 
 // Exec runs a command in a container.

@@ -121,7 +121,7 @@ func TestBrowserAccessibility(t *testing.T) {
 	if err != nil {
 		t.Fatalf(`read axe-core: %v; run "make browser-test"`, err)
 	}
-	b := newBrowser(t, withDatabases(populated(t)).user("admin", ""))
+	b := newBrowser(t, withForecast(withDatabases(populated(t))).user("admin", ""))
 	for _, tt := range []struct{ page, script, text string }{
 		{"resources", "", "example.test"},
 		{databasesPage, "", "ledger"},
@@ -132,6 +132,7 @@ func TestBrowserAccessibility(t *testing.T) {
 		{webPage + "&tab=logs", "", "truncated"},
 		{webPage + "&tab=shell", "", "Open shell"},
 		{"node?name=n1", "", "vault-0"},
+		{"failover", "", "3 problems"},
 		{"events", "", "Unhealthy"},
 		{"apply", fmt.Sprintf(`manifest.value = %q; document.querySelector("#show-diff").click()`, manifest("default", "web", 7)), "Apply these changes"},
 		{"node?name=none", "", "not found"},

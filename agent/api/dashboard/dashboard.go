@@ -40,11 +40,12 @@ type Config struct {
 
 type server struct {
 	Config
-	cluster  skeinv1connect.ClusterServiceClient
-	inside   skeinv1connect.InsideServiceClient
-	rollouts skeinv1connect.RolloutServiceClient
-	explain  skeinv1connect.ExplainServiceClient
-	storage  skeinv1connect.StorageServiceClient
+	cluster   skeinv1connect.ClusterServiceClient
+	inside    skeinv1connect.InsideServiceClient
+	rollouts  skeinv1connect.RolloutServiceClient
+	explain   skeinv1connect.ExplainServiceClient
+	storage   skeinv1connect.StorageServiceClient
+	placement skeinv1connect.PlacementServiceClient
 
 	templates *template.Template
 	// build identifies the agent's version and the embedded files. A page from another build
@@ -58,8 +59,8 @@ func New(cfg Config) http.Handler {
 		Config:  cfg,
 		cluster: skeinv1connect.NewClusterServiceClient(cfg.RPC), inside: skeinv1connect.NewInsideServiceClient(cfg.RPC),
 		rollouts: skeinv1connect.NewRolloutServiceClient(cfg.RPC), explain: skeinv1connect.NewExplainServiceClient(cfg.RPC),
-		storage: skeinv1connect.NewStorageServiceClient(cfg.RPC),
-		build:   buildID(cfg.Backend.Cfg.Versions.GetVersion()),
+		storage: skeinv1connect.NewStorageServiceClient(cfg.RPC), placement: skeinv1connect.NewPlacementServiceClient(cfg.RPC),
+		build: buildID(cfg.Backend.Cfg.Versions.GetVersion()),
 	}
 	s.templates = template.Must(template.New("").Funcs(templateFuncs(s.now)).ParseFS(files, "templates/*.html"))
 
@@ -67,6 +68,7 @@ func New(cfg Config) http.Handler {
 	mux.Handle("GET /{$}", s.page("overview", s.overviewPage))
 	mux.Handle("GET /app", s.page("application", s.applicationPage))
 	mux.Handle("GET /node", s.page("node", s.nodePage))
+	mux.Handle("GET /failover", s.page("failover", s.failoverPage))
 	mux.Handle("GET /resources", s.page("resources", s.resourcesPage))
 	mux.Handle("GET /resource", s.page("resource", s.resourcePage))
 	mux.Handle("GET /events", s.page("events", s.eventsPage))

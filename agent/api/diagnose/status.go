@@ -190,6 +190,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 		return nil, err
 	}
 	o.Notes = append(append(o.Notes, remains...), failovers...)
+	if dg.Cfg.Placement != nil {
+		o.Notes = append(o.Notes, dg.Cfg.Placement.SpreadNotes()...)
+	}
 	if o.Leader == "" {
 		if reason := silentNodesWarning(silent); reason != "" {
 			o.Problems = append([]Problem{clusterProblem("contact", "", reason).causedBy(quorumID)}, o.Problems...)

@@ -337,7 +337,7 @@ func TestRulesHoldForEveryWayToWrite(t *testing.T) {
 // withoutRow lists the procedures that need no row in ways, by reason.
 var withoutRow = map[string]string{
 	"they store nothing": `Version ReviewAccess ExplainFields ListCustomKinds Get Watch Describe Explain Await RolloutStatus RolloutHistory Top
-		UsageHistory Status Doctor ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup ListBackups ListImages ListTokens
+		UsageHistory Status Doctor PredictFailover ListRouters CheckSites RouterLogs Logs ListVolumes SaveVolume VerifyBackup ListBackups ListImages ListTokens
 		AuditLog SaveSnapshot ExportCluster ExportClusterBlocks GetBackupSecret ListBackupSchedules
 		ListNotifications TestNotificationTarget RemoveRemains ListHosts GetOperation UploadPackage`,
 	"TestWebhooksGuardStreams covers them": "Exec CopyIn CopyOut Attach PortForward",
@@ -345,7 +345,7 @@ var withoutRow = map[string]string{
 		DeleteBackupSchedule ResumeBackupSchedule RecordClusterBackup ResumeNotificationTarget RemoveNotificationTarget RunBackup
 		StartUpgrade AbortUpgrade StartReboot AbortReboot SetRebootWindow`,
 	"they are restores, like the row for snapshots": "RestoreCluster RestoreVolume",
-	"the leader's controllers carry them out":       "ConvertVolume CopyVolume MoveVolume FailoverVolume",
+	"the leader's controllers carry them out":       "ConvertVolume CopyVolume MoveVolume FailoverVolume Rebalance",
 }
 
 func TestEveryWritingProcedureHasARow(t *testing.T) {

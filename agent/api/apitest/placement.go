@@ -1,0 +1,39 @@
+package apitest
+
+import (
+	"context"
+	"slices"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	"github.com/skein-dev/skein/consensus/state"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// Placement is a backend.Placement with prepared answers.
+type Placement struct {
+	Nodes  []*skeinv1.NodeFailover
+	Uneven []state.Key // workloads with one Pod to move
+	Notes  []string
+}
+
+// PredictFailover returns p.Nodes.
+func (p *Placement) PredictFailover(context.Context, []string, []string) (*skeinv1.PredictFailoverResponse, error) {
+	return &skeinv1.PredictFailoverResponse{Nodes: p.Nodes}, nil
+}
+
+// Rebalance reports a move for each workload in p.Uneven that req selects.
+func (p *Placement) Rebalance(_ context.Context, req backend.RebalanceRequest, report func(*skeinv1.RebalanceResponse) error) error {
+	for _, key := range p.Uneven {
+		selected := slices.Contains(req.Workloads, key) || len(req.Workloads) == 0 && (req.Namespace == "" || req.Namespace == key.Namespace)
+		if !selected || !req.Allowed(key) {
+			continue
+		}
+		if err := report(&skeinv1.RebalanceResponse{Workload: &skeinv1.ObjectRef{Namespace: key.Namespace, Name: key.Name}}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// SpreadNotes returns p.Notes.
+func (p *Placement) SpreadNotes() []string { return p.Notes }

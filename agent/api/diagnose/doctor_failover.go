@@ -1,0 +1,33 @@
+package diagnose
+
+import (
+	"context"
+
+	"github.com/skein-dev/skein/agent/api/backend"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// PredictFailover reports what would happen if each of nodes, or each of all nodes, failed now.
+func (dg *Diagnoser) PredictFailover(ctx context.Context, nodes []string) (*skeinv1.PredictFailoverResponse, error) {
+	if !dg.Cfg.Consensus.IsLeader() {
+		return nil, backend.ErrNotLeader
+	}
+	for _, name := range nodes {
+		if _, ok := dg.Node(name); !ok {
+			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: "node", Name: name})
+		}
+	}
+	members, _, err := dg.Cfg.Consensus.Members()
+	if err != nil {
+		return nil, err
+	}
+	var impaired []string
+	health := dg.Cfg.Peers.Health()
+	for _, m := range members {
+		node, ok := dg.Node(m.Name)
+		if m.Voter && ok && !dg.checkVoter(&Overview{}, node, countsTowardQuorum(node, health[m.Name].State == "alive" || m.Name == dg.Cfg.Name)) {
+			impaired = append(impaired, m.Name)
+		}
+	}
+	return dg.Cfg.Placement.PredictFailover(ctx, nodes, impaired)
+}
