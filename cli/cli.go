@@ -46,6 +46,7 @@ import (
 	"github.com/skein-dev/skein/cli/cmd/node"
 	"github.com/skein-dev/skein/cli/cmd/notify"
 	"github.com/skein-dev/skein/cli/cmd/open"
+	"github.com/skein-dev/skein/cli/cmd/rebalance"
 	"github.com/skein-dev/skein/cli/cmd/rollout"
 	"github.com/skein-dev/skein/cli/cmd/router"
 	"github.com/skein-dev/skein/cli/cmd/run"
@@ -184,6 +185,7 @@ func newApp(s *cmdutil.Session) *cli.App {
 			node.NewCordonCommand(s, "skein"),
 			node.NewUncordonCommand(s, "skein"),
 			node.NewTaintCommand(s),
+			rebalance.NewCommand(s),
 			router.NewCommand(s),
 			token.NewCommand(s),
 			auth.NewCommand(s),

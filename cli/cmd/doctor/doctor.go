@@ -23,7 +23,7 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 			UsageText: `skein doctor net
 skein doctor net && echo ok  the exit code is 1 if there are problems`,
 			Action: s.Action(doctorNet),
-		}},
+		}, failoverCommand(s)},
 	}
 }
 
