@@ -85,6 +85,9 @@ func tryAPI(ctx context.Context, c *skeinv1.ClientContext, server string) error 
 	if err == nil {
 		_, err = cluster.Get(ctx, &skeinv1.GetRequest{Kind: "nodes", Format: skeinv1.Format_FORMAT_JSON})
 	}
+	if connect.CodeOf(err) == connect.CodePermissionDenied { // the token is valid, but limited
+		return nil
+	}
 	return err
 }
 

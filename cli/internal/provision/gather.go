@@ -118,7 +118,7 @@ func (r *runner) stage(ctx context.Context, h *host, rel *release.Release) error
 	if _, err := h.shell.Feed(ctx, assignments("", variables)+`mkdir -m 700 "$work"; cat >"$file"`, io.TeeReader(in, progress), f.Size); err != nil {
 		return fmt.Errorf("upload the package: %w", err)
 	}
-	r.status(h, "checking")
+	r.status(h, "unpacking")
 	out, err := h.run(ctx, `
 		cd "$work"
 		[ "$(sha256sum <"$file")" = "$sum  -" ] || { echo "checksum mismatch after the upload" >&2; exit 1; }
@@ -189,13 +189,13 @@ func (h *host) runningVersion(ctx context.Context) (string, error) {
 
 // examine uploads skeind to a host if necessary, and inspects the host with it.
 func (r *runner) examine(ctx context.Context, s *survey, h *host) error {
-	r.status(h, "checking")
 	if err := r.stage(ctx, h, s.release); err != nil {
 		return err
 	}
 	if _, err := selectFile(h, s.release); err != nil {
 		return nil //nolint:nilerr // newPlan reports the error
 	}
+	r.status(h, "checking")
 	if err := h.inspect(ctx, nil); err != nil {
 		return err
 	}

@@ -207,7 +207,7 @@ type node struct {
 
 // annotationAPIAddress records the HOST:PORT at which a workstation reached a node's API. It differs
 // from the advertised address if the nodes use a private network.
-const annotationAPIAddress = "skein.dev/api-address"
+const annotationAPIAddress = "cli.skein.dev/api-address"
 
 // nodeList is the output of "skein get nodes -o json".
 type nodeList struct {
