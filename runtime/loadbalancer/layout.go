@@ -23,6 +23,9 @@ const (
 	markKind       = 0xff000000
 )
 
+// statusDNAT is IPS_DST_NAT, the conntrack status of a connection that was translated to an endpoint.
+const statusDNAT = 1 << 5
+
 // Special values that a frontend has instead of a slot count.
 const (
 	countRefuse = 0x10000 + iota
@@ -130,7 +133,7 @@ func newLayout() *layout {
 	l.pre = base("pre", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, -100)
 	l.out = base("out", nftables.ChainTypeNAT, nftables.ChainHookOutput, -100)
 	l.post = base("post", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, 100)
-	l.replies = base("answers", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, -150)
+	l.replies = base("answers", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, -90) // after NAT; see returnReplies
 	l.guard = base("guard", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, -300)
 	l.rawOutput = base("quiet", nftables.ChainTypeFilter, nftables.ChainHookOutput, -300)
 	l.input = base("input", nftables.ChainTypeFilter, nftables.ChainHookInput, 0)

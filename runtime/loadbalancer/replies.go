@@ -34,10 +34,15 @@ func (l *layout) masqueradeExternal(c *nftables.Conn, cfg Config) {
 
 // returnReplies marks each external connection with the Peer that forwarded it, and sends the
 // connection's replies to that Peer.
+//
+// Its chain runs after NAT. If the client already has a connection to the Pod from the same port,
+// through this node's own address, the kernel gives the new one another source port. A reply that
+// left before NAT would keep that port, and the Peer would not recognize it.
 func (l *layout) returnReplies(c *nftables.Conn, cfg Config) {
 	link := &expr.Meta{Key: expr.MetaKeyIIFNAME, Register: reg0}
 	incoming := []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATE, Register: reg0}, mask(4, number(expr.CtStateBitNEW)), notEqual(number(0)...),
+		&expr.Ct{Key: expr.CtKeySTATUS, Register: reg0}, mask(4, number(statusDNAT)), equal(number(0)...), // the Peer has chosen the endpoint
 		link, notEqual([]byte(podLinkPrefix)...), daddr(reg0), inSet(l.localPods), saddr(reg0), notIn(l.nodes), saddr(reg0),
 	}
 	incoming = append(incoming, within(cfg.Pods, expr.CmpOpNeq)...)

@@ -3,9 +3,11 @@
 package loadbalancer
 
 import (
+	"bufio"
 	"net"
 	"net/netip"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -93,6 +95,38 @@ func TestClientAddressPreservedAcrossNodes(t *testing.T) {
 		n, err := conn.Read(buf)
 		if got += n; err != nil {
 			t.Fatalf("after %d bytes: %v", got, err)
+		}
+	}
+}
+
+// A client may use one source port for connections to different nodes. If both reach the same Pod,
+// the Pod's node gives the second another port, which its replies must not keep.
+func TestClientPortReusedAcrossNodes(t *testing.T) {
+	t.Parallel()
+	a, b, client := twoNodes(t)
+	serve(t, b.pod("10.64.1.2"), ":8080", "web")
+	services := map[Frontend]Service{{Protocol: TCP, Port: 80}: {Endpoints: ports("10.64.1.2:8080"), External: true}}
+	cfg, otherCfg := a.config(services), b.config(services)
+	cfg.Nodes = []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")}
+	otherCfg.Nodes = cfg.Nodes
+	cfg.Peers, otherCfg.Peers = []Peer{b.asPeer("10.64.1.0/24")}, []Peer{a.asPeer("10.64.0.0/24")}
+	a.set(a.table(), cfg)
+	b.set(b.table(), otherCfg)
+	reuse := func(_, _ string, c syscall.RawConn) error {
+		return c.Control(func(fd uintptr) { syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1) })
+	}
+	for port, order := range map[int][]string{4000: {"192.0.2.2:80", "192.0.2.1:80"}, 4001: {"192.0.2.1:80", "192.0.2.2:80"}} {
+		for _, addr := range order {
+			dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Control: reuse, Timeout: replyTimeout}
+			conn, err := inNS(t, client, func() (net.Conn, error) { return dialer.Dial("tcp4", addr) })
+			if err != nil {
+				t.Fatalf("connect to %v from port %d: %v", order, port, err)
+			}
+			defer conn.Close()
+			conn.SetDeadline(time.Now().Add(replyTimeout))
+			if got, err := bufio.NewReader(conn).ReadString('\n'); got != "192.0.2.9 to web\n" {
+				t.Errorf("reply from %s to port %d = %q, %v, want the client's address", addr, port, got, err)
+			}
 		}
 	}
 }

@@ -59,7 +59,7 @@ func (l *layout) snatRules(c *nftables.Conn, cfg Config) {
 	l.rule(c, l.post, l.translateSource()...)
 	l.rule(c, l.post, saddr(reg0), daddr(reg1), inSet(l.hairpin), &expr.Masq{})
 	l.rule(c, l.post,
-		&expr.Ct{Key: expr.CtKeySTATUS, Register: reg0}, mask(4, number(1<<5)), notEqual(number(0)...), // IPS_DST_NAT: translated to an endpoint
+		&expr.Ct{Key: expr.CtKeySTATUS, Register: reg0}, mask(4, number(statusDNAT)), notEqual(number(0)...),
 		loadConn(reg0), mask(4, number(markKind)), equal(number(markMasquerade)...),
 		saddr(reg0), notIn(l.localPods), &expr.Masq{}) // replies to local Pods pass through this node anyway
 	l.masqueradeExternal(c, cfg)
