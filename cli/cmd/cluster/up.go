@@ -18,6 +18,8 @@ func upCommand(s *cmdutil.Session) *cli.Command {
 		&cli.BoolFlag{Name: "encrypt-pods", Usage: "encrypt a new cluster's Pod traffic (default: only on a public network)"},
 		&cli.StringFlag{Name: "pod-cidr", Usage: "address `RANGE` of a new cluster's Pods"},
 		&cli.StringFlag{Name: "service-cidr", Usage: "address `RANGE` of a new cluster's Services"},
+		&cli.BoolFlag{Name: "allow-cidr-overlap", Usage: "accept new hosts whose networks overlap the Pod or Service range"},
+		&cli.BoolFlag{Name: "skip-firewall", Usage: "add no firewall rules, because you manage them yourself"},
 		&cli.StringSliceFlag{Name: "set", Usage: "add `VARIABLE=VALUE` to /etc/default/skein on new nodes; may be repeated"},
 	)
 	return &cli.Command{
@@ -79,5 +81,9 @@ func runUp(s *cmdutil.Session, c *cli.Context) error {
 	if opt.Settings, err = provision.ParseSettings(c.StringSlice("set")); err != nil {
 		return err
 	}
+	if c.Bool("allow-cidr-overlap") {
+		opt.Settings["SKEIN_ALLOW_CIDR_OVERLAP"] = "true"
+	}
+	opt.SkipFirewall = c.Bool("skip-firewall")
 	return provision.Up(c.Context, s, c.Args().Slice(), opt)
 }

@@ -129,7 +129,7 @@ func (r *runner) stage(ctx context.Context, h *host, rel *release.Release) error
 		chmod 700 skeind
 		./skeind version`, variables)
 	if err != nil {
-		return fmt.Errorf("run skeind from the package: %w", err)
+		return clierr.Failed("check that the package is intact and built for "+h.arch(), "run skeind from the package: %s", err)
 	}
 	h.skeind = h.work + "/skeind"
 	_, h.stagedFormat = parseVersionLine(out)

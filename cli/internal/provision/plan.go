@@ -22,6 +22,8 @@ type Choices struct {
 	Ranges   hostinfo.Ranges
 	Encrypt  *bool
 	Settings map[string]string // for new nodes
+
+	SkipFirewall bool
 }
 
 // A survey is the input of newPlan.
@@ -266,9 +268,11 @@ func (p *plan) tunnelPort() uint16 {
 // complete decides a step's firewall rules and settings.
 func (p *plan) complete(s *survey, st *step) []error {
 	var errs []error
-	st.commands = firewallCommands(&st.facts, st.report.Listen.Port(), p.tunnelPort(), p.ranges.Pods)
+	if !s.SkipFirewall {
+		st.commands = firewallCommands(&st.facts, st.report.Listen.Port(), p.tunnelPort(), p.ranges.Pods)
+	}
 	if len(st.commands) > 0 && st.unsavedRules {
-		errs = append(errs, st.problem(`run "firewall-cmd --runtime-to-permanent" on it to save them`,
+		errs = append(errs, st.problem(`run "firewall-cmd --runtime-to-permanent" on it to save them, or pass --skip-firewall`,
 			"firewalld has unsaved rules, and reloading it to add skein's rules could block SSH"))
 	}
 	if st.action == keep {
@@ -277,7 +281,8 @@ func (p *plan) complete(s *survey, st *step) []error {
 	if old, ok := findNode(s.nodes, st.name); ok {
 		switch {
 		case old.ready:
-			errs = append(errs, st.problem(fixName, "the cluster already has a node named %s, at %s", st.name, old.advertise.Addr()))
+			errs = append(errs, st.problem("if this host was that node, wait until the cluster reports it as down; otherwise "+fixName,
+				"the cluster already has a node named %s, at %s", st.name, old.advertise.Addr()))
 		case !st.hasAddress(old.advertise.Addr()):
 			errs = append(errs, st.problem(`if this host replaces that node, run "skein node rm `+st.name+`" first; otherwise `+fixName,
 				"the cluster already has a node named %s, at %s, which is down", st.name, old.advertise.Addr()))

@@ -160,6 +160,7 @@ func TestPlanChangesHosts(t *testing.T) {
 		{"ufw", func(w *world) { w.a.firewall, w.a.rules, w.drop = "ufw", []string{"ufw allow 80/tcp"}, dropPrivate }, []string{
 			"run: ufw allow 7373; run: ufw allow 51820/udp; run: ufw allow 443/tcp; run: ufw route allow from 10.64.0.0/12", "!enable",
 		}},
+		{"the user manages the firewall", func(w *world) { w.a.firewall, w.SkipFirewall = "ufw", true }, []string{"!ufw"}},
 		{"firewalld", func(w *world) { w.a.firewall, w.a.rules = "firewalld", []string{"saved policy"} }, []string{
 			"--add-port=4789/udp", "--set-target=ACCEPT; run: firewall-cmd --reload", "!--new-policy",
 		}},

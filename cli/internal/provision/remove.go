@@ -3,6 +3,7 @@ package provision
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/cmdutil"
 	"github.com/skein-dev/skein/cli/internal/kubeconfig"
+	"github.com/skein-dev/skein/cli/internal/sshshell"
 	"github.com/skein-dev/skein/cli/internal/textutil"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
@@ -269,14 +271,19 @@ func (m *removal) clean(ctx context.Context) error {
 	m.status(h, "deleting containers and state")
 	_, err := h.run(ctx, `
 		systemctl disable --quiet --now skein
-		if ! "$skeind" cleanup --yes --volumes="$volumes" --data-dir "$data" --socket "$socket" >/dev/null; then
+		"$skeind" cleanup --yes --volumes="$volumes" --data-dir "$data" --socket "$socket" >/dev/null || {
+			code=$?
 			[ "$last" = false ] || systemctl enable --quiet --now skein
-			exit 1
-		fi
+			exit $code
+		}
 		systemctl reset-failed skein 2>/dev/null || true
 		rm -f "$data.peers"`, map[string]string{
 		"skeind": h.program, "data": h.report.DataDir, "socket": h.report.Socket, "volumes": fmt.Sprint(m.opt.Volumes), "last": fmt.Sprint(m.last()),
 	})
+	if exit, ok := errors.AsType[*sshshell.ExitError](err); ok && exit.Code == clierr.ExitUsage {
+		reason, _, _ := strings.Cut(exit.Stderr, "\n") // the hint that follows is about the flags of skeind
+		return clierr.Failed("to delete that data, run the command again with --volumes", "%s", strings.TrimPrefix(reason, "skeind: "))
+	}
 	if err != nil {
 		return fmt.Errorf("clean up: %w", err)
 	}
