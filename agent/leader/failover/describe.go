@@ -14,6 +14,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
+	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
 	"github.com/skein-dev/skein/consensus/state"
@@ -92,7 +93,7 @@ func (l *loss) describeWorkload(all []*casualty) *skeinv1.WorkloadFailover {
 	case w.GetServing() > 1:
 		w.Outcome, w.Summary = Continues, fmt.Sprintf("%d other Pods keep running; %s", w.GetServing(), w.GetSummary())
 	case hasOutcome(w, Moves):
-		w.Outcome, w.Fix = Interrupted, cmp.Or(w.GetFix(), avoidInterruption(first, before.pods))
+		w.Outcome, w.Fix = Interrupted, cmp.Or(w.GetFix(), l.avoidInterruption(first, before.pods))
 	default:
 		w.Outcome, w.Problem = Down, !hasOutcome(w, Stays)
 	}
@@ -100,12 +101,19 @@ func (l *loss) describeWorkload(all []*casualty) *skeinv1.WorkloadFailover {
 }
 
 // avoidInterruption returns a command that gives a workload a replica on another node, or "".
-func avoidInterruption(c *casualty, replicas int) string {
-	switch p := c.pod; {
-	case c.subject.Kind != object.KindDeployment || p.Exclusive || len(p.Shape.Claims) > 0 || c.result.GetPreemptedBy() != "":
+func (l *loss) avoidInterruption(c *casualty, replicas int) string {
+	p := c.pod
+	mover, ok := l.Owners[p.OwnerKind].(workload.Mover)
+	if !ok || p.Exclusive || len(p.Shape.Claims) > 0 || c.result.GetPreemptedBy() != "" {
+		return ""
+	}
+	switch o := mover.Obstacle(p); {
+	case o.Reason != "" && !o.StopsFirst:
 		return ""
 	case replicas == 1:
 		return c.subject.command("scale") + " --replicas 2"
+	case o.StopsFirst:
+		return subject{p.Key}.command("delete")
 	}
 	return c.subject.command("rebalance")
 }

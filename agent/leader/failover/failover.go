@@ -161,6 +161,9 @@ func (p *predictor) quorum(node string) *skeinv1.QuorumFailover {
 	}
 	q.Kept = q.GetRemaining() > q.GetVoters()/2
 	q.Summary = fmt.Sprintf("%d of %d voters remain", q.GetRemaining(), q.GetVoters())
+	if p.Cache.Nodes[node].Lost() {
+		q.Summary += "; " + node + " is already lost"
+	}
 	switch {
 	case q.GetKept():
 		return q

@@ -83,6 +83,32 @@ func TestSpreadsWithFewestMovesAndNoLossOfReplicas(t *testing.T) {
 	})
 }
 
+// composeService gives a Deployment the default strategy of a Compose service.
+func composeService(d *appsv1.Deployment) {
+	leadertest.Rolling(0, 1)(d)
+	d.Spec.Template.Annotations = map[string]string{object.AnnotationImageDigests: "{}"}
+}
+
+func TestComposeServiceStartsFirstIfItHasSeveralReplicas(t *testing.T) {
+	crowd(t, func(w *leadertest.World) {
+		w.Deploy("web", 3, "web:v1", composeService)
+		w.Deploy("single", 1, "app:v1", composeService)
+	}, func(w *leadertest.World) {
+		w.EnforceBounds(5, 4)
+		if got := run(w, rebalance.Request{}); len(got[rebalance.Moved]) != 2 {
+			t.Errorf("got %v, want 2 moves", got)
+		}
+		wantSpread(w, "web", map[string]int{"n1": 1, "n2": 1, "n3": 1})
+		wantSpread(w, "single", map[string]int{"n1": 1})
+
+		w.Watch(nil)
+		w.EnforceBounds(4, 3) // a drain still stops first
+		w.Drain("n3", time.Minute, false)
+		w.Advance(10 * time.Second)
+		w.WantComplete("web", 3)
+	})
+}
+
 func TestFillsEmptyNodesWhateverTheirLoad(t *testing.T) {
 	crowd(t, func(w *leadertest.World) {
 		for i := range 6 {
@@ -140,7 +166,12 @@ func TestLeavesPodsAndSaysWhy(t *testing.T) {
 	}
 	for want, create := range map[string]func(*leadertest.World){
 		"its strategy stops": web(leadertest.Recreate),
-		"a fixed name":       func(w *leadertest.World) { w.PutStatefulSet("web", 2, "web:v1") },
+		"stops a Pod before": web(leadertest.Rolling(0, 1)),
+		"before it starts the replacement": func(w *leadertest.World) {
+			w.Deploy("api", 1, "web:v1", composeService)
+			w.Deploy("web", 1, "web:v1", composeService)
+		},
+		"a fixed name": func(w *leadertest.World) { w.PutStatefulSet("web", 2, "web:v1") },
 		"its data on n1": func(w *leadertest.World) {
 			w.PutClaim("data", corev1.ReadWriteOnce)
 			web(leadertest.MountClaims("data"))(w)

@@ -38,10 +38,30 @@ func (d *Controller) Obstacle(p *cache.Pod) workload.Obstacle {
 		return workload.Obstacle{Reason: "its Pods write to the host path " + e.strategy.hostPath + ", which would not move with them"}
 	case e.strategy.exclusive:
 		return workload.Obstacle{Reason: "its Pod is exclusive, so it must stop before it is replaced", StopsFirst: true}
-	case !e.strategy.startsFirst():
+	case !e.strategy.startsFirst() && !e.strategy.surgesForMoves():
 		return workload.Obstacle{Reason: "its strategy stops a Pod before it starts the replacement", StopsFirst: true}
 	}
 	return workload.Obstacle{}
+}
+
+// surgesForMoves reports whether a Move starts the new Pod first although updates do not. A Compose
+// service stops first by default, to keep versions apart. If it has several replicas, it evidently
+// tolerates one more of the same version.
+func (w strategy) surgesForMoves() bool {
+	return w.noOverlap && w.replicas > 1 && !w.recreate && !w.exclusive && w.hostPath == ""
+}
+
+// allowMoves allows one extra Pod while the only Pods to replace are those with a Move.
+func (e *rollout) allowMoves() {
+	if !e.strategy.surgesForMoves() || !slices.ContainsFunc(e.pods.old, (*cache.Pod).Active) {
+		return
+	}
+	for _, p := range e.pods.old {
+		if e.pods.isOutdated(p) || p.Active() && p.Evicted != cache.WhyRebalance {
+			return
+		}
+	}
+	e.strategy.surge, e.strategy.noOverlap = 1, false
 }
 
 // podsOnTrial returns the Pods whose failure counts against the current revision. A replacement

@@ -105,6 +105,7 @@ func (e *rollout) sortPods(without map[state.Key]bool) {
 	if e.current != nil {
 		e.pods.currentUID = e.current.uid
 	}
+	e.allowMoves()
 	e.strategy.settleTime = e.settleTime(time.Now())
 	if e.strategy.exclusive {
 		e.pods.present = max(e.occupied(without), len(e.pods.current)+len(e.pods.base)+len(e.pods.old))
