@@ -23,6 +23,7 @@ type apiClient struct {
 	skeinv1connect.VolumeServiceClient
 	skeinv1connect.VolumeBackupServiceClient
 	skeinv1connect.NotificationServiceClient
+	skeinv1connect.PlacementServiceClient
 	transport *http.Transport
 }
 
@@ -75,6 +76,7 @@ func (c *Cluster) newClient(number int, m *Machine) *apiClient {
 	client := connect.NewClient(connecthttp.NewTransport(&http.Client{Transport: transport}, "https://"+m.addr.String()), bearer)
 	return &apiClient{
 		skeinv1connect.NewClusterServiceClient(client), skeinv1connect.NewRolloutServiceClient(client), skeinv1connect.NewExplainServiceClient(client),
-		skeinv1connect.NewVolumeServiceClient(client), skeinv1connect.NewVolumeBackupServiceClient(client), skeinv1connect.NewNotificationServiceClient(client), transport,
+		skeinv1connect.NewVolumeServiceClient(client), skeinv1connect.NewVolumeBackupServiceClient(client), skeinv1connect.NewNotificationServiceClient(client),
+		skeinv1connect.NewPlacementServiceClient(client), transport,
 	}
 }

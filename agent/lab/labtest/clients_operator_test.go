@@ -62,7 +62,7 @@ func TestClientsOperator(t *testing.T) {
 	// The lost node also ran one of the two webhook servers.
 	elected := field("website/shop", ".status.operator")
 	node := field("pod/"+elected, ".spec.nodeName")
-	k.lab.lab("kill", node)
+	k.killUnpredicted("the operator scales its Deployment during the failover", node)
 	k.await(time.Minute, "a write through the webhooks", func() string {
 		return k.do(k.client("kubectl", "patch", "website/shop", "--type=merge", "-p", `{"spec": {"replicas": 3}}`)).err
 	})

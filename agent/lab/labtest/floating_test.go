@@ -108,10 +108,11 @@ func TestFloatingAddressFailsOver(t *testing.T) {
 	})
 	for round := range 3 {
 		node := l.holder(addr)
+		cut := l.predictPowerCut(node)
 		gap := make(chan time.Duration)
 		go func() { gap <- longestGap(out, addr+":80", 10*time.Second) }()
 		time.Sleep(500 * time.Millisecond) // let some connections succeed first
-		l.lab("kill", node)
+		cut.kill()
 		took := <-gap
 		t.Logf("round %d: %s lost power, %s took over the address; unavailable for %v", round, node, l.holder(addr), took)
 		if took > 5*time.Second {

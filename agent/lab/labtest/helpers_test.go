@@ -71,6 +71,7 @@ type lab struct {
 
 	mu      sync.Mutex
 	changed chan struct{} // closed and replaced on each watch event
+	cut     *powerCut     // being compared with its prediction; may be nil
 }
 
 // startLab starts a lab, passing flags to "lab up". When the test ends, it deletes the lab and
@@ -135,6 +136,7 @@ type result struct {
 }
 
 func (l *lab) command(program string, args ...string) *exec.Cmd {
+	l.beforeCommand(program, args)
 	if l.hosts && program != "skeind" {
 		program, args = "skeind", append([]string{"lab", "hosts", "exec", "--name", name, "--", program}, args...)
 	}
@@ -189,9 +191,13 @@ func (l *lab) skeind(args ...string) {
 	}
 }
 
-// lab runs `skeind lab`.
+// lab runs `skeind lab`. The outcome of "kill" is compared with its prediction; see powerCut.
 func (l *lab) lab(subcommand string, args ...string) {
 	l.Helper()
+	if subcommand == "kill" {
+		l.predictPowerCut(args[0]).kill()
+		return
+	}
 	l.skeind(append([]string{"lab", subcommand, "--name", name}, args...)...)
 }
 

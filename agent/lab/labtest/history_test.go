@@ -33,8 +33,9 @@ func TestLogsSurvivePowerCut(t *testing.T) {
 		}
 	}
 	l.skein("logs", lost, "-f", "--limit-bytes", "600") // returns after about four seconds of output
+	power := l.predictPowerCut(victim)
 	cut := time.Now()
-	l.lab("kill", victim)
+	power.kill()
 	l.awaitNode(30*time.Second, victim, "Unknown NodeLost")
 
 	check := func() {

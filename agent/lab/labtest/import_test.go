@@ -102,7 +102,7 @@ func TestFailedImportChangesNothing(t *testing.T) {
 	cut := l.startImport("data", "--replace")
 	cut.send(8)
 	l.awaitPartialVolumes(node, 1)
-	l.lab("kill", node)
+	l.killUnpredicted("an import is replacing the volume", node)
 	cut.send(64)
 	cut.wantFailure(l, "nothing was imported")
 	l.lab("heal")

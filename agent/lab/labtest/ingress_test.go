@@ -264,7 +264,7 @@ func TestIngressServesWithoutQuorum(t *testing.T) {
 		}
 	}
 
-	l.lab("kill", "n1")
+	l.killUnpredicted("the other agents are stopped", "n1")
 	l.lab("heal") // the other agents stay stopped
 	s.awaitAnswer("n1")
 }

@@ -211,7 +211,7 @@ func TestMirroredConversionSurvivesPowerLoss(t *testing.T) {
 			}
 			return ""
 		})
-		d.lab.lab("kill", d.node)
+		d.killUnpredicted("the volume is being converted", d.node)
 		waitLogs()
 		d.awaitNode(dataTimeout, d.node, "Unknown NodeLost")
 		d.lab.lab("heal")

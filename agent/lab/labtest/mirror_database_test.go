@@ -38,7 +38,7 @@ var powerCuts = []shopFault{
 	{name: "power cut of the leader", inject: func(s *webShop, r roles) func() { s.lab.lab("kill", r.leader); return nil }},
 	{name: "power cut of all nodes", outage: true, inject: func(s *webShop, _ roles) func() {
 		for _, i := range rand.Perm(len(threeNodes)) {
-			s.lab.lab("kill", threeNodes[i])
+			s.killUnpredicted("all nodes fail together", threeNodes[i])
 		}
 		return nil
 	}},

@@ -155,7 +155,7 @@ func TestMirroredVolumeSurvivesProcessFaults(t *testing.T) {
 		s.undisturbed(primary, func() {
 			s.lab.lab("stop", secondary)
 			defer s.lab.lab("start", secondary)
-			s.lab.lab("kill", s.other(primary, secondary))
+			s.killUnpredicted("the agent of another voter is stopped", s.other(primary, secondary))
 			time.Sleep(12 * time.Second) // longer than a lease from the leader
 			s.awaitOrders()
 		})
@@ -197,7 +197,7 @@ func TestMirroredVolumeSurvivesProcessFaults(t *testing.T) {
 		if got := s.do(exec.Command("dumpe2fs", "-h", s.image(primary))); got.code != 0 || strings.Contains(got.out, "needs_recovery") {
 			s.Errorf("the volume was not unmounted cleanly:\n%s%s", got.out, got.err)
 		}
-		s.lab.lab("kill", primary)
+		s.killUnpredicted("the node has already shut down", primary)
 	})
 	s.survives("primary is paused", func(primary, secondary string) {
 		agent := s.agentPID(primary)

@@ -50,8 +50,9 @@ func TestFollowerPowerLossMovesPods(t *testing.T) {
 	runWeb(l, "6")
 	leader, victim := l.leader()
 	before := l.pods("app=web")
+	cut := l.predictPowerCut(victim)
 	start := time.Now()
-	l.lab("kill", victim)
+	cut.kill()
 	want := map[string]int{"n1": 3, "n2": 3, "n3": 3}
 	delete(want, victim)
 	l.awaitSpread(recoveryTimeout, "app=web", want)
@@ -85,8 +86,9 @@ func TestWritesContinueAfterLeaderPowerLoss(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "6")
 	leader, _ := l.leader()
+	cut := l.predictPowerCut(leader)
 	start := time.Now()
-	l.lab("kill", leader)
+	cut.kill()
 	l.await(recoveryTimeout, "a write to succeed", func() string {
 		if got := l.try("label", "deploy/web", "seen=after"); got.code != 0 {
 			return got.err + "."
@@ -136,9 +138,7 @@ func TestClusterSurvivesTotalPowerLoss(t *testing.T) {
 		return out
 	}
 	before := uids()
-	for _, n := range []string{"n1", "n2", "n3"} {
-		l.lab("kill", n)
-	}
+	l.killUnpredicted("all nodes fail together", threeNodes...)
 	start := time.Now()
 	l.lab("up")
 	l.await(30*time.Second, "six ready Pods", func() string {
@@ -167,8 +167,9 @@ func TestTwoNodeClusterFailures(t *testing.T) {
 	l := startLab(t, 2)
 	runWeb(l, "4")
 	voter, other := l.leader()
+	cut := l.predictPowerCut(other)
 	start := time.Now()
-	l.lab("kill", other)
+	cut.kill()
 	l.awaitSpread(recoveryTimeout+3*time.Second, "app=web", map[string]int{voter: 4})
 	took := time.Since(start)
 	t.Logf("the non-voter lost power: its Pods were ready on the voter after %.2f s", took.Seconds())

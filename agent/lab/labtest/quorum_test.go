@@ -30,8 +30,7 @@ func TestQuorumLoss(t *testing.T) {
 		}
 	}
 	survivor := voters[0]
-	l.lab("kill", voters[1])
-	l.lab("kill", voters[2])
+	l.killUnpredicted("two voters fail together", voters[1], voters[2])
 
 	for _, node := range []string{survivor, nonVoter} {
 		l.await(30*time.Second, node+" to serve a stale read with its age", func() string {

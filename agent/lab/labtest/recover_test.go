@@ -27,8 +27,7 @@ func TestRecoverFromSingleSurvivor(t *testing.T) {
 	l := startLab(t, 3)
 	runWeb(l, "6")
 	l.skein("label", "deploy/web", "kept=yes")
-	l.lab("kill", "n2")
-	l.lab("kill", "n3")
+	l.killUnpredicted("two voters fail together", "n2", "n3")
 	l.await(recoveryTimeout, "writes to be refused", func() string { // the outcome of the first write may be unknown
 		if got := l.try("label", "deploy/web", "in=between"); got.code != exitNoLeader {
 			return got.out + got.err + "."

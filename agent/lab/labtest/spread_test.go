@@ -206,7 +206,7 @@ func TestPullSurvivesPowerLoss(t *testing.T) {
 		}
 		return "none"
 	})
-	l.lab("kill", fetching)
+	l.killUnpredicted("the Pods are still pulling their image", fetching)
 	l.await(2*time.Minute, "all replicas to run on the remaining nodes", func() string {
 		var list corev1.PodList
 		got := l.try("get", "pods", "-l", "app=big", "-o", "json")
