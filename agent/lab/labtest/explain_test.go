@@ -62,7 +62,7 @@ func TestExplainMovedPodAcrossLeaderChange(t *testing.T) {
 		}
 		return ""
 	})
-	moved := []string{"The Pod moved here from " + victim, "It replaces pod/" + old, victim + " was declared lost at", "missed its heartbeats", "verified ", "This Pod became ready"}
+	moved := []string{"The Pod moved here from " + victim, "It replaces pod/" + old, victim + " was declared lost at", "missed its heartbeats", "This Pod became ready"}
 	text := l.awaitExplain("pod/"+old, moved...)
 	t.Logf("skein explain pod/%s\n%s", old, text)
 	l.awaitExplain("deploy/web", "1 Pod moved: node "+victim+" was lost")

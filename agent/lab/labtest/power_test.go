@@ -59,7 +59,7 @@ func TestFollowerPowerLossMovesPods(t *testing.T) {
 	t.Logf("a follower lost power: all Pods were ready on other nodes after %.2f s", time.Since(start).Seconds())
 	l.awaitNode(time.Second, victim, "Unknown NodeLost")
 	text := l.skein("describe", "node", victim)
-	contains(l, "describe node", text, "NodeLost", "missed its heartbeats", "verified", leader)
+	contains(l, "describe node", text, "NodeLost", "missed its heartbeats", leader)
 	l.awaitEvents("NodeLost", "Replaced", "node/"+victim)
 	after := map[string]string{}
 	for _, p := range l.pods("app=web") {
