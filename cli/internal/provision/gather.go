@@ -66,6 +66,7 @@ func (r *runner) login(ctx context.Context, h *host) error {
 }
 
 func (r *runner) gatherFacts(ctx context.Context, h *host) error {
+	r.status(h, "reading its configuration")
 	start := r.session.Now()
 	out, err := h.run(ctx, factsScript, nil)
 	if err != nil {
