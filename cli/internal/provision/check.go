@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/cli/internal/release"
+	"github.com/skein-dev/skein/internal/buildversion"
 	"github.com/skein-dev/skein/internal/bytesize"
 )
 
@@ -29,7 +30,7 @@ func selectFile(h *host, r *release.Release) (*release.File, error) {
 		return nil, nil
 	}
 	for _, v := range []string{h.version, h.agentVersion} {
-		if order, ok := release.Compare(r.Version, v); ok && order < 0 {
+		if order, ok := buildversion.Compare(r.Version, v); ok && order < 0 {
 			return nil, downgrade(h, v, r)
 		}
 	}
@@ -44,7 +45,7 @@ func selectFile(h *host, r *release.Release) (*release.File, error) {
 		}
 		// Builds from a modified checkout differ only in their checksums.
 		version, sum, _ := strings.Cut(h.installed, " ")
-		_, numbered := release.Compare(r.Version, "v0.0.0")
+		_, numbered := buildversion.Compare(r.Version, "v0.0.0")
 		if rebuilt := version == r.Version && sum != f.SHA256 && (!numbered || strings.HasSuffix(version, "-dirty")); current && !rebuilt {
 			return nil, nil
 		}

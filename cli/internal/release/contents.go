@@ -16,6 +16,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/ulikunitz/xz"
+
+	"github.com/skein-dev/skein/internal/buildversion"
 )
 
 // describe reads the version and the architecture from a file's contents, because files get
@@ -47,7 +49,7 @@ func describeArchive(r io.Reader) (version, arch string, err error) {
 	if m == nil || strings.HasPrefix(m[1], "cli-") {
 		return "", "", fmt.Errorf("it contains %q", header.Name)
 	}
-	if _, ok := parseVersion("v" + m[1]); ok {
+	if buildversion.Valid("v" + m[1]) {
 		return "v" + m[1], m[2], nil
 	}
 	return m[1], m[2], nil

@@ -16,6 +16,8 @@ import (
 	"testing"
 
 	"github.com/ulikunitz/xz"
+
+	"github.com/skein-dev/skein/internal/buildversion"
 )
 
 func writeTar(w io.WriteCloser, name, text string) {
@@ -109,12 +111,12 @@ func TestVersions(t *testing.T) {
 	ordered := []string{"v0.3.0", "v0.4.0-dev-99-gabc", "v0.4.0-dev-100-g123-dirty", "v0.4.0-rc.1", "v0.4.0-rc.1-4-gabc", "v0.4.0-dirty", "v0.4.0-2-gabc", "v0.10.0"}
 	for i, a := range ordered {
 		for _, b := range ordered[:i] {
-			if order, ok := Compare(a, b); order != 1 || !ok {
+			if order, ok := buildversion.Compare(a, b); order != 1 || !ok {
 				t.Errorf("Compare(%s, %s) = %d, %t, want 1, true", a, b, order, ok)
 			}
 		}
 	}
-	if _, ok := Compare("3c9fb031", "v0.4.0"); ok {
+	if _, ok := buildversion.Compare("3c9fb031", "v0.4.0"); ok {
 		t.Error("Compare ordered a commit hash")
 	}
 	for _, version := range append(ordered, "dev", "3c9fb031") {
