@@ -140,6 +140,7 @@ var leaderImports = map[string][]string{
 	"controller":            {"cache"},
 	"apiaccess":             {"cache", "controller"},
 	"namespaces":            {"cache", "controller"},
+	"maintenance":           {"cache", "controller"},
 	"backupschedule":        {"cache", "controller"},
 	"autopilot":             {"cache", "controller"},
 	"volume/backup":         {"cache", "controller"},

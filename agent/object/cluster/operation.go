@@ -52,7 +52,7 @@ type OperationSpec struct {
 	Settle metav1.Duration `json:"settle,omitzero"`
 	// Until is the end of the maintenance window that started a reboot. No node starts after it.
 	Until metav1.Time `json:"until,omitzero"`
-	// Abort is set by the user, and cleared by the leader when it begins to abort.
+	// Abort is set once the user has aborted the operation. It then never resumes by itself.
 	Abort bool `json:"abort,omitempty"`
 }
 
@@ -82,7 +82,7 @@ const (
 type OperationStatus struct {
 	Phase   OperationPhase `json:"phase"`
 	Message string         `json:"message,omitempty"` // the reason for the current wait, or the outcome
-	Version string         `json:"version,omitempty"` // the target of an upgrade; set by staging
+	Version string         `json:"version,omitempty"` // the target of an upgrade
 	Nodes   []NodeProgress `json:"nodes"`
 	// Degraded has the number of ready Pods of the workloads that lacked some at the start. The
 	// operation does not wait for more than that.

@@ -1,0 +1,197 @@
+package maintenance
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/skein-dev/skein/agent/object/cluster"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+// stage has all nodes copy and check their packages, before any node changes.
+func (s *step) stage() {
+	var waiting []string
+	for i := range s.status.Nodes {
+		n := &s.status.Nodes[i]
+		if n.State != cluster.NodePending {
+			continue
+		}
+		staged, refusal := s.stageNode(n)
+		if refusal != "" {
+			clear(s.Commands)
+			s.fail(n, refusal)
+			return
+		}
+		if !staged {
+			waiting = append(waiting, n.Name)
+		}
+	}
+	if len(waiting) > 0 {
+		s.wait("copying and checking the package on " + strings.Join(waiting, ", "))
+		return
+	}
+	s.status.Phase, s.status.Message = cluster.PhaseRunning, ""
+	for i := range s.status.Nodes {
+		s.status.Nodes[i].Attempts = 0
+	}
+}
+
+// stageNode reports whether a node is ready to install its package, or why it cannot.
+func (s *step) stageNode(n *cluster.NodeProgress) (staged bool, refusal string) {
+	report := s.o.Nodes[n.Name].Report
+	build := report.GetStaged()
+	switch {
+	case report == nil, report.GetBusy(), report.GetStaging():
+		return false, ""
+	case report.GetUpgradeRefusal() != "", s.failure(n) != "":
+		return false, cmp.Or(report.GetUpgradeRefusal(), s.failure(n))
+	case build.GetSha256() != n.Package, n.Ticket == "": // an earlier operation may have checked other settings
+	case build.GetVersion() != s.status.Version:
+		return false, fmt.Sprintf("the package contains version %s instead of %s", build.GetVersion(), s.status.Version)
+	case build.GetFormat() < report.GetFormat():
+		return false, fmt.Sprintf("the package is a downgrade from stored format %d to %d", report.GetFormat(), build.GetFormat())
+	default:
+		return true, ""
+	}
+	sources := slices.DeleteFunc(s.o.Names(), func(name string) bool {
+		return !slices.Contains(s.o.Nodes[name].Report.GetPackages(), n.Package)
+	})
+	i := slices.IndexFunc(s.op.Spec.Packages, func(p cluster.Package) bool { return p.SHA256 == n.Package })
+	if len(sources) > 0 && i >= 0 {
+		n.Ticket = report.GetTicket()
+		s.Commands[n.Name] = &skeinv1.HostCommand{
+			Ticket: n.Ticket, Action: skeinv1.HostAction_HOST_ACTION_STAGE, Sha256: n.Package, Size: s.op.Spec.Packages[i].Size, Sources: sources,
+		}
+	} else if s.o.NodeBlocker("") == "" {
+		return false, "no node has its package any more"
+	}
+	return false, ""
+}
+
+func (s *step) upgradeNext() {
+	n := s.inState(cluster.NodePending)
+	if n == nil {
+		s.status.Phase, s.status.Message = cluster.PhaseSettling, ""
+		return
+	}
+	if !s.mayStart(n, cmp.Or(s.o.NodeBlocker(""), s.o.workloadBlocker(s.op))) {
+		return
+	}
+	switch report := s.o.Nodes[n.Name].Report; {
+	case report.GetVersion() == s.status.Version: // upgraded by hand
+		n.State = cluster.NodeDone
+	case report.GetStaged().GetSha256() != n.Package:
+		s.fail(n, "its package is no longer staged")
+	default:
+		n.From, n.Changed = report.GetVersion(), true
+		s.instruct(n, cluster.NodeInstructed, skeinv1.HostAction_HOST_ACTION_INSTALL)
+	}
+}
+
+// awaitInstallation waits for the outcome of an installation or its reversal.
+func (s *step) awaitInstallation(n *cluster.NodeProgress) {
+	report, reverting := s.o.Nodes[n.Name].Report, n.State == cluster.NodeReverting
+	switch working := report == nil || report.GetBusy(); {
+	case report == nil && s.status.Message != "": // its agent is restarting
+		s.wait(s.status.Message)
+	case working && (reverting || s.failure(n) != ""):
+		s.wait("node " + n.Name + " is returning to " + n.From)
+	case working:
+		s.wait("node " + n.Name + " is starting " + s.status.Version)
+	case s.failure(n) != "" && s.status.Phase == cluster.PhaseAborting && !reverting:
+		n.State, n.Changed = cluster.NodeFailed, report.GetVersion() != n.From
+	case s.failure(n) != "":
+		n.Changed = report.GetVersion() != n.From
+		s.fail(n, s.failure(n))
+	case report.GetVersion() != n.From: // the installation has succeeded, or the reversal has not begun
+		n.State, s.status.Message = cluster.NodeDone, ""
+	case reverting:
+		n.State, n.Changed, s.status.Message = cluster.NodeReverted, false, ""
+	default: // the command did not arrive, and its ticket is now void
+		n.State, n.Changed = cluster.NodePending, false
+	}
+}
+
+// settle makes an upgrade final once the cluster has been healthy for long enough.
+func (s *step) settle() {
+	settle := s.op.Spec.Settle.Duration
+	reason := "all nodes run " + s.status.Version + "; the upgrade becomes final when the cluster has been healthy for " + duration.HumanDuration(settle)
+	if s.clearFor(settle, cmp.Or(s.o.NodeBlocker(""), s.o.workloadBlocker(s.op)), reason) {
+		s.end(cluster.PhaseDone, "all nodes run "+s.status.Version)
+	}
+}
+
+// revertNext returns one upgraded node to its previous build. It begins with an unhealthy node,
+// which would otherwise block the others, and does not wait for workloads, which the new build may
+// have broken.
+func (s *step) revertNext() {
+	n := cmp.Or(
+		s.pick(func(n *cluster.NodeProgress) bool { return n.Changed && s.o.Nodes[n.Name].Problem != "" }),
+		s.pick(func(n *cluster.NodeProgress) bool { return n.Changed }),
+	)
+	if n == nil {
+		s.end(cluster.PhaseAborted, "all nodes run their previous version")
+		return
+	}
+	switch report := s.o.Nodes[n.Name].Report; {
+	case report != nil && !report.GetBusy() && report.GetVersion() == n.From:
+		n.State, n.Changed = cluster.NodeReverted, false
+	case !s.mayStart(n, s.o.NodeBlocker(n.Name)):
+	case report.GetPreviousVersion() != n.From:
+		s.fail(n, "it no longer has a copy of "+n.From+"; install that version by hand")
+	default:
+		s.instruct(n, cluster.NodeReverting, skeinv1.HostAction_HOST_ACTION_REVERT)
+	}
+}
+
+// needsTidying reports whether an operation that is not active still needs steps.
+func needsTidying(op *cluster.Operation) bool {
+	return op != nil && op.Spec.Type == cluster.OperationUpgrade && !op.Status.Cleaned
+}
+
+// tidy deletes the files of an upgrade that has ended. A node that misses the command keeps them
+// until the next upgrade.
+func (s *step) tidy() {
+	if s.op.Reversible() {
+		s.resumeIfUpgraded()
+		return
+	}
+	if !needsTidying(s.op) {
+		return
+	}
+	for _, n := range s.o.Nodes {
+		if n.Report.GetStaging() {
+			return
+		}
+	}
+	for name, n := range s.o.Nodes {
+		if n.Report != nil {
+			s.Commands[name] = &skeinv1.HostCommand{Ticket: n.Report.GetTicket(), Action: skeinv1.HostAction_HOST_ACTION_DISCARD}
+		}
+	}
+	s.status.Cleaned = true
+}
+
+// resumeIfUpgraded continues an upgrade that has stopped if all nodes are healthy and have the same
+// new version, as when the user has upgraded the rest by hand.
+func (s *step) resumeIfUpgraded() {
+	if s.op.Spec.Abort || cmp.Or(s.o.NodeBlocker(""), s.o.workloadBlocker(s.op)) != "" {
+		return
+	}
+	version := s.o.Nodes[s.o.Leader].Report.GetVersion()
+	for _, n := range s.status.Nodes {
+		if n.State != cluster.NodeSkipped && (s.o.Nodes[n.Name].Report.GetVersion() != version || n.Changed && n.From == version) {
+			return
+		}
+	}
+	for i := range s.status.Nodes {
+		if n := &s.status.Nodes[i]; n.State != cluster.NodeSkipped {
+			n.State = cluster.NodeDone
+		}
+	}
+	s.status.Phase, s.status.Version, s.status.Message = cluster.PhaseSettling, version, ""
+}
