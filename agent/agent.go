@@ -33,6 +33,7 @@ import (
 	"github.com/skein-dev/skein/agent/network/routing/ports"
 	"github.com/skein-dev/skein/agent/node"
 	"github.com/skein-dev/skein/agent/node/images"
+	"github.com/skein-dev/skein/agent/node/maintenance"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/observe/history"
 	"github.com/skein-dev/skein/agent/observe/notify"
@@ -84,6 +85,7 @@ type Agent struct {
 	tunnel        *ecdh.PrivateKey // nil if Pod traffic between nodes is not encrypted
 	api           *api.Server
 	notifier      *notify.Notifier
+	maintenance   *maintenance.Host
 }
 
 // Run runs an agent until ctx is done. Pods keep running after it returns, unless it returns a
@@ -201,6 +203,7 @@ func (a *Agent) assemble() error {
 	a.leader = leader.New(leader.Config{
 		Name: a.cfg.Name, Consensus: a.raft, Voting: a.raft, Prober: prober{a}, Answers: prober{a}.Answers, Preparer: voter, Sampler: podUsage{a}, VolumeUsage: volumeUsageClient{a}, Backups: dueBackups{a},
 		ClusterBackups: scheduledBackups{a},
+		Maintenance:    maintainedCluster{a},
 		Admitter:       admitter{a},
 		Activity:       use,
 		Objects:        func() *store.Store { return a.api.Store },
@@ -224,6 +227,8 @@ func (a *Agent) assemble() error {
 			Epoch:     func() *skeinv1.SignedEpoch { return a.id.Generation().Proto() },
 		},
 	}, a.pages()...)
+	a.maintenance = a.newMaintenanceHost(hostInfo.Info.BootID)
+	a.api.Maintenance.Host = a.maintenance
 	a.cluster.SetDuties(leaderDuties{a.api, a.leader})
 	a.node = node.New(node.Config{
 		Name: a.cfg.Name, Address: a.cfg.Advertise.Addr(), Replica: a.replica, Driver: a.driver, Images: nodeImages{a.images, a.load},
@@ -262,7 +267,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		together(a.replica.Run, a.gossip.Run, identity.NewRenewer(a.id, a.renew, a.log).Run),
 		together(a.cluster.Run, a.watchKeys, a.renewServingCertificate, a.joinGossip, a.watchGeneration, a.writeSnapshots),
 		together(a.node.Run, a.history.Run, a.volumeManager.Run, a.runMirrors, a.dataplane.Run, a.selfTest.run, a.readiness.Run, a.driver.Run, a.images.Run, a.followPodConfig, a.router.Run, a.routing.Run, a.routerPorts.Run),
-		together(a.serveClients, a.notifier.Run, a.usageHistory().Run, a.watchdog),
+		together(a.serveClients, a.notifier.Run, a.maintenance.Run, a.usageHistory().Run, a.watchdog),
 	)
 	var removed *RemovedError
 	if errors.As(err, &removed) {

@@ -74,6 +74,8 @@ type Config struct {
 
 	SeccompDir string // directory of seccomp profiles that Pods may use; optional
 
+	ForbidUpgrades bool // refuse upgrades through the API
+
 	ImageGC imagegc.Policy // when to delete unused images
 
 	LogRetention time.Duration // how long logs and Events are archived; 0 disables the archive

@@ -31,7 +31,8 @@ import (
 	"github.com/skein-dev/skein/runtime/volume"
 )
 
-// A Host is an agent's environment. Nil fields default to the real host; tests supply fakes.
+// A Host is an agent's environment. Nil fields default to the real host, except those that could
+// take it down; tests supply fakes.
 type Host struct {
 	Network Network
 	// Stores opens the Raft stores in dir.
@@ -70,6 +71,15 @@ type Host struct {
 	Load func(Config) func() (gossip.Load, error)
 	// Now returns the wall clock time. It may jump, so it must not be used to measure durations.
 	Now func() time.Time
+
+	// The remaining fields have no default. Without them, the agent refuses the action.
+
+	// Reboot begins a reboot of the host. After an error, the host must stay up.
+	Reboot func(context.Context) error
+	// RebootRequired reports whether the operating system asks for a reboot.
+	RebootRequired func() bool
+	// Installer upgrades the agent.
+	Installer Installer
 }
 
 // A Network connects an agent to other hosts.

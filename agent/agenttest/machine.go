@@ -55,6 +55,8 @@ type Machine struct {
 	format     uint32 // stored format that the agent supports; 0 means the default
 	seed       string // address to join through
 	realStores bool   // use Raft stores on disk in dir, which another build wrote
+	// configure, if set, changes the configuration of each agent.
+	configure func(*agent.Config, *process)
 
 	clockOffset atomic.Int64 // wall clock offset in nanoseconds
 	disk        *consensustest.Disk
@@ -135,6 +137,9 @@ func (m *Machine) start(first bool, join []string, token string) {
 		Init: first, Join: join, Token: token, Version: "sim", Format: m.format, Logger: log,
 		Announcement: m.cluster.recordJoinToken, Host: m.agentHost(proc),
 	}
+	if m.configure != nil {
+		m.configure(&cfg, proc)
+	}
 	go func() {
 		defer close(proc.done)
 		a, err := agent.New(ctx, cfg)
@@ -179,8 +184,8 @@ func (m *Machine) agentHost(proc *process) agent.Host {
 		DialOutward: m.cluster.webhook.dialer(proc),
 		Buckets:     bucketClient{m.cluster.bucket, proc.enter},
 		Images:      func(agent.Config) (imagestore.Store, error) { return images{}, nil },
-		Machine: func(agent.Config) (containerspec.Machine, error) {
-			return containerspec.Machine{CPUMilli: 8000, MemoryBytes: 16 << 30, DiskBytes: 100 << 30, Pods: 200, Info: corev1.NodeSystemInfo{MachineID: m.Name}}, nil
+		Machine: func(cfg agent.Config) (containerspec.Machine, error) {
+			return containerspec.Machine{CPUMilli: 8000, MemoryBytes: 16 << 30, DiskBytes: 100 << 30, Pods: 200, Info: corev1.NodeSystemInfo{MachineID: m.Name, KubeletVersion: cfg.Version}}, nil
 		},
 		Resolv: func(bool) string { return "" },
 		DataPlane: func(agent.Config, func() []string, *slog.Logger) (agent.DataPlane, error) {

@@ -16,6 +16,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/kube"
 	"github.com/skein-dev/skein/agent/api/kube/podapi"
+	"github.com/skein-dev/skein/agent/api/maintenance"
 	"github.com/skein-dev/skein/agent/api/notifications"
 	"github.com/skein-dev/skein/agent/api/peer"
 	"github.com/skein-dev/skein/agent/api/streaming"
@@ -43,6 +44,7 @@ type Server struct {
 	*volumeServer
 	ClusterBackups *clusterbackups.Server
 	Notifications  *notifications.Server
+	Maintenance    *maintenance.Server
 
 	kube                    *kube.Server
 	accountStreams          *callLimit
@@ -63,7 +65,7 @@ func New(cfg backend.Config, pages ...Page) *Server {
 	p, v := peer.New(b, c, i), volumes.New(b)
 	s := &Server{
 		Server: b, connectServer: objects.New(b, c, i), peerServer: p, streamServer: c, imageServer: i, volumeServer: v,
-		ClusterBackups: clusterbackups.New(b, i, v), Notifications: notifications.New(b),
+		ClusterBackups: clusterbackups.New(b, i, v), Notifications: notifications.New(b), Maintenance: maintenance.New(b),
 		calls: newCallLimit(maxCalls), streams: newCallLimit(maxStreams), tunnels: newCallLimit(maxTunnels), accountStreams: newCallLimit(maxAccountStreams),
 		pages: append(pages,
 			Page{Path: peer.PathDiscovery, Leader: true, Handler: http.HandlerFunc(p.Discovery)},
@@ -109,6 +111,7 @@ func (s *Server) registerClientServices(server *connect.Server) {
 	s.RegisterVolumes(server)
 	s.ClusterBackups.Register(server)
 	s.Notifications.Register(server)
+	s.Maintenance.Register(server)
 }
 
 // root handles requests that match no RPC or page.
@@ -130,6 +133,7 @@ func (s *Server) NodeHandler() http.Handler {
 	s.RegisterPeerContainers(server)
 	s.RegisterPeerImages(server)
 	s.RegisterPeerVolumes(server)
+	s.Maintenance.RegisterPeer(server)
 	connecthttp.Mount(mux, server, connecthttp.WithReadMaxBytes(maxMessage),
 		connecthttp.WithCompressors()) // compressing for each of 1,000 nodes would dominate the CPU cost
 
@@ -146,6 +150,7 @@ func (s *Server) NodeHandler() http.Handler {
 	mux.Handle("/"+skeinv1connect.VolumeServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.ClusterBackupServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.NotificationServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
+	mux.Handle("/"+skeinv1connect.MaintenanceServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.Handle("/"+skeinv1connect.RouterLogServiceName+"/", s.authenticated(s.forwardedCaller, connectCall, s.forwarded(forwarded)))
 	mux.HandleFunc("GET "+objects.PathAudit, s.ServeAuditLog)
 	mux.Handle(pathKubernetes+"/", s.kubePeerHandler(s.forwardedCaller))

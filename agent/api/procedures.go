@@ -265,6 +265,15 @@ var procedures = map[string]procedure{
 	rpc.ClusterBackupServiceListBackupSchedulesProcedure:  cluster("list", authz.APIGroup, authz.ResourceBackupSchedules),
 	rpc.ClusterBackupServiceDeleteBackupScheduleProcedure: cluster("delete", authz.APIGroup, authz.ResourceBackupSchedules),
 
+	rpc.MaintenanceServiceGetOperationProcedure:    readStatus,
+	rpc.MaintenanceServiceListHostsProcedure:       readStatus,
+	rpc.MaintenanceServiceUploadPackageProcedure:   cluster("create", authz.APIGroup, authz.ResourceUpgrades),
+	rpc.MaintenanceServiceStartUpgradeProcedure:    cluster("create", authz.APIGroup, authz.ResourceUpgrades),
+	rpc.MaintenanceServiceAbortUpgradeProcedure:    cluster("delete", authz.APIGroup, authz.ResourceUpgrades),
+	rpc.MaintenanceServiceStartRebootProcedure:     cluster("create", authz.APIGroup, authz.ResourceReboots),
+	rpc.MaintenanceServiceAbortRebootProcedure:     cluster("delete", authz.APIGroup, authz.ResourceReboots),
+	rpc.MaintenanceServiceSetRebootWindowProcedure: cluster("update", authz.APIGroup, authz.ResourceReboots),
+
 	rpc.NotificationServiceAddNotificationTargetProcedure:    cluster("create", authz.APIGroup, authz.ResourceNotifications),
 	rpc.NotificationServiceListNotificationsProcedure:        cluster("list", authz.APIGroup, authz.ResourceNotifications),
 	rpc.NotificationServiceTestNotificationTargetProcedure:   cluster("update", authz.APIGroup, authz.ResourceNotifications),

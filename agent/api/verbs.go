@@ -82,6 +82,10 @@ var connectCalls = map[string]call{
 	skeinv1connect.ClusterBackupServiceRestoreClusterProcedure:      {upload: true},
 	skeinv1connect.ClusterBackupServiceListBackupSchedulesProcedure: {verb: read},
 
+	skeinv1connect.MaintenanceServiceGetOperationProcedure:  {verb: read},
+	skeinv1connect.MaintenanceServiceListHostsProcedure:     {verb: read},
+	skeinv1connect.MaintenanceServiceUploadPackageProcedure: {upload: true},
+
 	skeinv1connect.NotificationServiceListNotificationsProcedure: {verb: read},
 
 	skeinv1connect.ClusterServiceImportImageProcedure:     {upload: true},

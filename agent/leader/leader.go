@@ -9,7 +9,7 @@
 //	       → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
-//	       → cronjob · scheduler · service · ingress · volume/* · backupschedule · certificate · autopilot · ipam
+//	       → cronjob · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam
 //	       → controller → cache
 //
 // Every controller reads the cache, which follows the store, plans without side effects, and
@@ -41,6 +41,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/gc"
 	"github.com/skein-dev/skein/agent/leader/ingress"
 	"github.com/skein-dev/skein/agent/leader/ipam"
+	"github.com/skein-dev/skein/agent/leader/maintenance"
 	"github.com/skein-dev/skein/agent/leader/namespaces"
 	"github.com/skein-dev/skein/agent/leader/nodehealth"
 	"github.com/skein-dev/skein/agent/leader/preemption"
@@ -87,6 +88,8 @@ type Config struct {
 	Backups backup.Runner
 	// ClusterBackups writes the backups of BackupSchedules. If nil, the schedules do not run.
 	ClusterBackups backupschedule.Runner
+	// Maintenance gives access to the hosts. If nil, upgrades and reboots do not run.
+	Maintenance maintenance.Cluster
 	// Certificates gives access to CAs, DNS and the routers. The zero value uses only the local CA.
 	Certificates certificate.Config
 	// Objects returns the Store of this node's API. If nil, Gateways get no ports of their own.
@@ -221,6 +224,10 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 		group.Go(func() error { return certificate.New(r.Term, l.cfg.Certificates).Run(ctx) })
 		if l.cfg.ClusterBackups != nil {
 			group.Go(func() error { return backupschedule.New(r.Term, l.cfg.ClusterBackups).Run(ctx) })
+		}
+		if l.cfg.Maintenance != nil {
+			spread := func(ctx context.Context) error { return r.rebalancer.Run(ctx, rebalance.Request{}, nil) }
+			group.Go(func() error { return maintenance.New(r.Term, l.cfg.Maintenance, spread).Run(ctx) })
 		}
 		if l.cfg.Backups != nil {
 			group.Go(func() error { return backup.New(r.Term, l.cfg.Backups).Run(ctx) })

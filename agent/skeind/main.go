@@ -137,7 +137,7 @@ skeind unit > /etc/systemd/system/skein.service
 skeind lab up`,
 		HideHelpCommand: true,
 		ExitErrHandler:  func(*cli.Context, error) {}, // exit prints errors
-		Commands:        withoutHelpCommand([]*cli.Command{runCommand(), reloadCommand(), handoverCommand(), unitCommand(), agentCommand(), inspectCommand(), probeCommand(), lab.Command(), recoverCommand(), cleanupCommand(), versionCommand(), manCommand()}),
+		Commands:        withoutHelpCommand([]*cli.Command{runCommand(), reloadCommand(), handoverCommand(), superviseCommand(), unitCommand(), agentCommand(), inspectCommand(), probeCommand(), lab.Command(), recoverCommand(), cleanupCommand(), versionCommand(), manCommand()}),
 		Action: func(c *cli.Context) error {
 			if c.Args().Present() {
 				return &agent.UsageError{Text: fmt.Sprintf("unknown command %q", c.Args().First()), Hint: `list the commands with "skeind --help"`}

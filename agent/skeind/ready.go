@@ -35,15 +35,15 @@ func waitNodeReady(ctx context.Context, client skeinv1connect.ClusterServiceClie
 	defer cancel()
 	since, reason := time.Time{}, "its agent is not responding"
 	for {
-		status, err := nodeStatus(ctx, client, node)
+		n, err := currentNode(ctx, client, node)
 		switch {
 		case err != nil:
 			since = time.Time{}
 			if ctx.Err() == nil {
 				reason = err.Error()
 			}
-		case status != "Ready":
-			since, reason = time.Time{}, "its status is "+status
+		case core.NodeStatus(n) != "Ready":
+			since, reason = time.Time{}, "its status is "+core.NodeStatus(n)
 		case since.IsZero():
 			since = time.Now()
 		case time.Since(since) >= readyStableTime:
@@ -59,20 +59,20 @@ func waitNodeReady(ctx context.Context, client skeinv1connect.ClusterServiceClie
 	}
 }
 
-// nodeStatus returns the cluster's status for a node.
-func nodeStatus(ctx context.Context, client skeinv1connect.ClusterServiceClient, node string) (string, error) {
+// currentNode returns a Node as the leader has it.
+func currentNode(ctx context.Context, client skeinv1connect.ClusterServiceClient, node string) (*corev1.Node, error) {
 	resp, err := client.Get(ctx, &skeinv1.GetRequest{Kind: "nodes", Name: node, Format: skeinv1.Format_FORMAT_JSON})
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if resp.GetAgeMs() > 0 {
-		return "", errors.New("there is no leader")
+		return nil, errors.New("there is no leader")
 	}
 	var n corev1.Node
 	if err := json.Unmarshal(resp.GetDocument(), &n); err != nil {
-		return "", err
+		return nil, err
 	}
-	return core.NodeStatus(&n), nil
+	return &n, nil
 }
 
 // socketFromArgs returns the value of --socket in a "skeind run" command line, or "".

@@ -181,6 +181,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 	if err := dg.addBackupScheduleProblems(ctx, o); err != nil {
 		return nil, err
 	}
+	if err := dg.addOperation(o); err != nil {
+		return nil, err
+	}
 	remains, err := dg.quarantineNotes()
 	if err != nil {
 		return nil, err

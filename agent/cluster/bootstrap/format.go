@@ -136,7 +136,8 @@ func (f *Format) Persist() error {
 
 // Raise runs on the leader. It raises the cluster's format once two consecutive polls find that
 // every node is alive and supports a newer format. One poll is not enough, because gossip may not
-// have noticed yet that a node went down or changed its build.
+// have noticed yet that a node went down or changed its build. An upgrade that can still be
+// aborted keeps the format where it is.
 func (f *Format) Raise(ctx context.Context, _ uint64) error {
 	ticker := time.NewTicker(raiseInterval)
 	defer ticker.Stop()
@@ -177,7 +178,12 @@ func (f *Format) supportedByAll() uint32 {
 	return all
 }
 
+// write raises the format, unless an upgrade may still return nodes to their previous build.
 func (f *Format) write(ctx context.Context, ring *object.Keyring, format uint32) error {
+	upgrade, version, err := object.CurrentOperation(f.Raft.Store())
+	if err != nil || upgrade.Reversible() {
+		return err
+	}
 	if ring.Annotations == nil {
 		ring.Annotations = map[string]string{}
 	}
@@ -186,7 +192,7 @@ func (f *Format) write(ctx context.Context, ring *object.Keyring, format uint32)
 	if err != nil {
 		return err
 	}
-	_, err = f.Raft.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op}})
+	_, err = f.Raft.Commit(ctx, &logv1.Txn{Ops: []*logv1.Op{op, object.Check(object.OperationKey(), version)}})
 	return err
 }
 
