@@ -192,6 +192,7 @@ func serve(f *fake, listeners ...net.Listener) func() {
 	skeinv1connect.RegisterInsideServiceHandler(server, f)
 	skeinv1connect.RegisterExplainServiceHandler(server, f)
 	skeinv1connect.RegisterPlacementServiceHandler(server, &fakePlacement{fake: f})
+	skeinv1connect.RegisterMaintenanceServiceHandler(server, &fakeMaintenance{fake: f})
 	skeinv1connect.RegisterStorageServiceHandler(server, f)
 	skeinv1connect.RegisterVolumeServiceHandler(server, f)
 	skeinv1connect.RegisterVolumeBackupServiceHandler(server, f)

@@ -1,4 +1,4 @@
-// Package cluster implements the cluster commands, which install, upgrade and remove nodes.
+// Package cluster implements the cluster commands, which install, upgrade, reboot and remove nodes.
 package cluster
 
 import (
@@ -15,6 +15,8 @@ func NewCommand(s *cmdutil.Session) *cli.Command {
 		Usage:    "install and maintain the servers",
 		Subcommands: []*cli.Command{
 			upCommand(s),
+			upgradeCommand(s),
+			rebootCommand(s),
 			rmCommand(s),
 		},
 	}

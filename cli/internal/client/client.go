@@ -45,6 +45,7 @@ type Cluster struct {
 	skeinv1connect.RolloutServiceClient
 	skeinv1connect.ExplainServiceClient
 	skeinv1connect.PlacementServiceClient
+	skeinv1connect.MaintenanceServiceClient
 	skeinv1connect.VolumeServiceClient
 	skeinv1connect.StorageServiceClient
 	skeinv1connect.VolumeBackupServiceClient
@@ -142,6 +143,7 @@ func Dial(target *skeinv1.ClientContext, command string, interceptors ...connect
 	result.RolloutServiceClient = skeinv1connect.NewRolloutServiceClient(client)
 	result.RouterLogServiceClient = skeinv1connect.NewRouterLogServiceClient(client)
 	result.ExplainServiceClient = skeinv1connect.NewExplainServiceClient(client)
+	result.MaintenanceServiceClient = skeinv1connect.NewMaintenanceServiceClient(client)
 	result.PlacementServiceClient = skeinv1connect.NewPlacementServiceClient(client)
 	result.VolumeServiceClient = skeinv1connect.NewVolumeServiceClient(client)
 	result.StorageServiceClient = skeinv1connect.NewStorageServiceClient(client)
