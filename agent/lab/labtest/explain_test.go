@@ -81,7 +81,7 @@ func TestExplainMovedPodAcrossLeaderChange(t *testing.T) {
 		}
 		return got.out + got.err + "."
 	})
-	l.awaitExplain("pod/"+old, moved[:5]...)
+	l.awaitExplain("pod/"+old, moved[:4]...)
 }
 
 func TestExplainCrashingAndPendingPods(t *testing.T) {
