@@ -40,12 +40,9 @@ func (c *Cache) Steer(request scheduling.Pod, namespace, replaces string) schedu
 	return request
 }
 
-// Expendable reports whether p was created for a Move, and the Pod that it replaces still serves.
-// The caller holds the cache's lock.
+// Expendable reports whether p replaces a Pod that still serves and does not have to leave, because
+// its eviction is a Move or was canceled. The caller holds the cache's lock.
 func (c *Cache) Expendable(p *Pod) bool {
-	if !p.Rebalanced {
-		return false
-	}
 	old := c.Pods[state.Key{Kind: object.KindPod, Namespace: p.Key.Namespace, Name: p.Replaces}]
-	return old != nil && old.Ready
+	return old != nil && old.Owner == p.Owner && old.Ready && (old.Evicted == "" || old.Eviction.Move)
 }

@@ -60,7 +60,6 @@ type Pod struct {
 	NextPull    *core.NextPull   // nil unless its node was asked for the images of its successor
 	Eviction    eviction
 	Replaces    string // name of the Pod that this one replaced, if known
-	Rebalanced  bool   // it replaced that Pod for a Move
 	Cost        int32  // deletion cost; the owner removes the lowest first
 
 	// Connections is known only for a few seconds after an autoscaler scales down the Pod's owner.
@@ -118,7 +117,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		out.Cost = int32(cost)
 	}
 	if i := object.Replaces(p); i != nil {
-		out.Replaces, out.Rebalanced = i.Pod, i.Why == WhyRebalance
+		out.Replaces = i.Pod
 	}
 	if out.Exclusive = core.Exclusive(p.Annotations); out.Exclusive {
 		out.ExclusiveIn = exclusiveKey(p)
@@ -283,10 +282,12 @@ type eviction struct {
 	Held core.EvictionBlock // what blocks the eviction, as last written
 	At   time.Time          // when the Pod was marked, on this agent's clock
 	Ours bool               // the leader marked the Pod because of its node or a Move, and may remove the mark
+	Move bool               // it was marked for a Move
 }
 
 func evictionOf(p *corev1.Pod, c *corev1.PodCondition) (out eviction, why string) {
 	out = eviction{At: c.LastTransitionTime.Time, Ours: c.Reason == object.ReasonDrain || c.Reason == object.ReasonShutdown || c.Reason == object.ReasonFailing || c.Reason == core.ReasonTainted || c.Reason == ReasonRebalance}
+	out.Move = c.Reason == ReasonRebalance
 	why, out.Held, _ = core.EvictionOf(p)
 	return out, why
 }

@@ -57,7 +57,7 @@ func (e *rollout) allowMoves() {
 		return
 	}
 	for _, p := range e.pods.old {
-		if e.pods.isOutdated(p) || p.Active() && p.Evicted != cache.WhyRebalance {
+		if e.pods.isOutdated(p) || p.Active() && !p.Eviction.Move {
 			return
 		}
 	}
