@@ -230,10 +230,30 @@ func TestMaintenanceWindow(t *testing.T) {
 	})
 }
 
+// unmovable has workloads of every kind that can run only on n1.
+func unmovable() []byte {
+	var manifests []string
+	for name, head := range map[string]string{
+		"surge":     "kind: Deployment, spec: {",
+		"recreate":  "kind: Deployment, spec: {strategy: {type: Recreate}, ",
+		"stopfirst": "kind: Deployment, spec: {replicas: 2, strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}, ",
+		"set":       "kind: StatefulSet, spec: {replicas: 2, ",
+		"replicas":  "kind: ReplicaSet, spec: {",
+		"daemon":    "kind: DaemonSet, spec: {",
+	} {
+		manifests = append(manifests, fmt.Sprintf(`{apiVersion: apps/v1, metadata: {name: %[1]s}, %s selector: {matchLabels: {app: %[1]s}}, template: {
+  metadata: {labels: {app: %[1]s}}, spec: {nodeSelector: {kubernetes.io/hostname: n1}, containers: [{name: main, image: "program:v1"}]}}}}`, name, head))
+	}
+	return []byte(strings.Join(manifests, "\n---\n"))
+}
+
 func TestSmallClusters(t *testing.T) {
 	t.Parallel()
 	for size, want := range map[int]string{1: "install n1, reboot n1", 2: "install n1, install n2, reboot n1, reboot n2"} {
 		inFleet(t, 1, size, func(f *fleet) {
+			if f.deploy(unmovable()); len(f.runningPods()) != 8 {
+				f.fail("the running Pods are %v", f.runningPods())
+			}
 			f.upgrade()
 			f.reach(cluster.PhaseDone)
 			f.reboot()

@@ -8,6 +8,7 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/object"
@@ -27,8 +28,16 @@ func (s *Server) drainBlockers(node string) (moving, budget string, err error) {
 		return "", "", err
 	}
 	pods = slices.DeleteFunc(pods, core.PodFinished)
+	// An owner moves its Pods in turn, and records an obstacle only on the first.
+	noRoom := map[types.UID]bool{}
+	for _, p := range slices.Concat(pods, unscheduled) {
+		_, block, _ := core.EvictionOf(p)
+		if block.Reason == core.BlockedByRoom || core.PodCondition(p, corev1.PodScheduled).Status == corev1.ConditionFalse {
+			noRoom[ownerOf(p)] = true
+		}
+	}
 	for _, p := range pods {
-		if moving = s.leaving(p, unscheduled); moving != "" {
+		if moving = s.leaving(p, noRoom); moving != "" {
 			break
 		}
 	}
@@ -36,8 +45,17 @@ func (s *Server) drainBlockers(node string) (moving, budget string, err error) {
 	return moving, budget, err
 }
 
-// leaving describes how a Pod is leaving its node. It returns "" for a Pod that stays.
-func (s *Server) leaving(p *corev1.Pod, unscheduled []*corev1.Pod) string {
+// ownerOf returns the UID of a Pod's controller, or its own if it has none.
+func ownerOf(p *corev1.Pod) types.UID {
+	if owner := metav1.GetControllerOfNoCopy(p); owner != nil {
+		return owner.UID
+	}
+	return p.UID
+}
+
+// leaving describes how a Pod is leaving its node. It returns "" for a Pod that stays. noRoom has the
+// owners whose Pods fit on no other node.
+func (s *Server) leaving(p *corev1.Pod, noRoom map[types.UID]bool) string {
 	subject := "pod " + p.Namespace + "/" + p.Name
 	if p.DeletionTimestamp != nil {
 		return subject + " is stopping"
@@ -49,12 +67,8 @@ func (s *Server) leaving(p *corev1.Pod, unscheduled []*corev1.Pod) string {
 			}
 		}
 	}
-	noRoom := func(other *corev1.Pod) bool {
-		owner, otherOwner := metav1.GetControllerOfNoCopy(p), metav1.GetControllerOfNoCopy(other)
-		return owner != nil && otherOwner != nil && owner.UID == otherOwner.UID && core.PodCondition(other, corev1.PodScheduled).Status == corev1.ConditionFalse
-	}
 	switch _, block, evicted := core.EvictionOf(p); {
-	case !evicted, block.Reason == core.BlockedByRoom, slices.ContainsFunc(unscheduled, noRoom):
+	case !evicted, noRoom[ownerOf(p)]:
 		return ""
 	case block.Message != "":
 		return subject + " cannot move: " + block.Message

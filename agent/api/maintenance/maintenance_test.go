@@ -65,6 +65,19 @@ func TestOnlyAdministratorsChangeHosts(t *testing.T) {
 	}
 }
 
+func TestOnlyVotersCommandHosts(t *testing.T) {
+	w, _ := newWorld(t)
+	peer := skeinv1connect.NewMaintenancePeerServiceClient(w.Dial(w.Server.NodeHandler(), ""))
+	for _, err := range []error{
+		apitest.ErrorOf(peer.InspectHost(t.Context(), &skeinv1.InspectHostRequest{NewTicket: true})),
+		apitest.ErrorOf(peer.CommandHost(t.Context(), &skeinv1.HostCommand{})),
+	} {
+		if connect.CodeOf(err) != connect.CodePermissionDenied {
+			t.Errorf("got %v, want a denial", err)
+		}
+	}
+}
+
 func TestStartReboot(t *testing.T) {
 	w, c := newWorld(t)
 	start := func(req *skeinv1.StartRebootRequest, want string) {
