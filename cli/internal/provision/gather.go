@@ -14,13 +14,16 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/skein-dev/skein/cli/internal/client"
 	"github.com/skein-dev/skein/cli/internal/clierr"
 	"github.com/skein-dev/skein/cli/internal/release"
 	"github.com/skein-dev/skein/cli/internal/sshshell"
 	"github.com/skein-dev/skein/internal/hostinfo"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // parallel calls f for all items at once, and returns the errors in the order of the items.
@@ -232,7 +235,7 @@ func (r *runner) gather(ctx context.Context, s *survey) []error {
 	})...)
 
 	hosts := slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h.report == nil })
-	s.nodes = clusterNodes(ctx, hosts)
+	s.nodes, s.operation = clusterNodes(ctx, hosts), s.activeOperation(ctx)
 	n := network{hosts: hosts, nodes: s.nodes, within: s.Network}
 	if len(hosts) < 2 || !slices.ContainsFunc(hosts, func(h *host) bool { return h.member() == nil }) {
 		return errs
@@ -266,6 +269,31 @@ func clusterNodes(ctx context.Context, hosts []*host) []node {
 		}
 	}
 	return nil
+}
+
+// activeOperation asks the cluster whether it is upgrading or rebooting its nodes, if a member needs
+// an upgrade. The result is empty if there is no answer, as from a release before 0.4.0.
+func (s *survey) activeOperation(ctx context.Context) string {
+	i := slices.IndexFunc(s.hosts, func(h *host) bool {
+		file, _ := selectFile(h, s.release) // newPlan reports the error
+		return h.member() != nil && file != nil
+	})
+	if i < 0 {
+		return ""
+	}
+	c := contextOf(s.contexts, s.hosts[i].member().CA)
+	if c == nil {
+		return ""
+	}
+	cluster, err := client.Dial(c, "skein cluster up", client.RequestTimeout(apiTimeout))
+	if err != nil {
+		return ""
+	}
+	resp, err := cluster.GetOperation(ctx, &skeinv1.GetOperationRequest{})
+	if err != nil || !resp.GetOperation().GetActive() {
+		return ""
+	}
+	return strings.ToLower(resp.GetOperation().GetType())
 }
 
 // probe makes the hosts exchange test packets, and records those that arrive.

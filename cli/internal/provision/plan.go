@@ -33,6 +33,8 @@ type survey struct {
 	release  *release.Release // nil if there is no package
 	nodes    []node           // of the hosts' cluster; empty if no member responded
 	contexts *skeinv1.ClientConfig
+	// operation is "upgrade" or "reboot" while the cluster carries one out, and otherwise empty.
+	operation string
 }
 
 // A plan lists the changes that turn the hosts into a cluster.
@@ -98,6 +100,9 @@ func newPlan(s *survey) (*plan, []error) {
 	}
 	if p.ca == nil {
 		errs = append(errs, p.chooseFounder()...)
+	}
+	if s.operation != "" && len(p.upgrades()) > 0 {
+		errs = append(errs, clierr.Failed(`wait for it with "skein cluster `+s.operation+` --status"`, "the cluster's own %s is in progress, so no node can be upgraded now", s.operation))
 	}
 	var err error
 	if p.context, err = chooseContext(s.contexts, s.Context, p.ca); err != nil {

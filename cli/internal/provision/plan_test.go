@@ -220,6 +220,7 @@ func TestPlanRefuses(t *testing.T) {
 			w.a.version = "v0.4.1"
 			w.b.version, w.b.format, w.b.stagedFormat = "abc123", 14, 13
 		}, []string{"root@a: skein v0.4.1 is installed, and v0.4.0 would be a downgrade", "root@b: skein abc123 is installed"}},
+		{"two upgrades at once", func(w *world) { w.enroll(w.hosts...); w.b.agentVersion, w.operation = "v0.3.0", "upgrade" }, []string{"upgrade is in progress"}},
 		{"provider's firewall", func(w *world) {
 			w.drop = func(_, to *host, a netip.AddrPort, tcp bool) bool { return to == w.c && (tcp || a.Port() == vxlanPort) }
 		}, []string{"root@c: root@a and root@b cannot reach 10.0.0.3 at TCP port 7373, UDP port 4789"}},
