@@ -245,9 +245,9 @@ images: root deps ## Build the nginx, Redis, PostgreSQL, Apache, Python and Patr
 RELEASES := $(notdir $(patsubst %/,%,$(wildcard agent/agenttest/testdata/released/*/)))
 
 .PHONY: lab-test
-lab-test: root build images docker-deps $(RELEASES:%=.cache/commit/%/skeind) ## Run the lab tests matching RUN against bin/, including upgrades from each release
+lab-test: root build images docker-deps $(SEAWEEDFS)/bin/weed $(RELEASES:%=.cache/commit/%/skeind) ## Run the lab tests matching RUN against bin/, including upgrades from each release
 	@$(INSTALL) busybox-static chromium openssh-client openssh-server
-	$(LAB_TEST) '$(or $(RUN),.)'
+	PATH=$$PATH:$(SEAWEEDFS)/bin $(LAB_TEST) '$(or $(RUN),.)'
 
 .PHONY: lab-rollouts
 lab-rollouts: root build ## Check that no request fails during 30 rollouts and drains
@@ -338,6 +338,7 @@ vagrant-test: root host-package ## Start, upgrade and destroy NODES emulated mac
 
 N ?= 20
 MACHINES ?= 1000
+BACKUP_MB ?= 2000
 
 # The proxies that the router is compared with. Debian's packages would start servers.
 PROXIES := $(CACHE)/proxies
@@ -348,11 +349,16 @@ bench-proxies:
 	@[[ -x $(PROXIES)/bin/traefik ]] || $(CONDA) $(PROXIES) caddy traefik nginx || \
 		echo 'The chapter "router" needs caddy, traefik and nginx. Install them, or micromamba to get them from conda-forge.' >&2
 
+# The program that backups are compared with.
+RESTIC := $(CACHE)/restic
+$(RESTIC)/bin/restic:
+	$(CONDA) $(RESTIC) restic
+
 .PHONY: bench
-bench: root build bench-proxies $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit
+bench: root build bench-proxies $(RESTIC)/bin/restic $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit
 	@$(INSTALL) skopeo umoci containerd postgresql-client redis-tools fio
 	$(GO) build -o bin/bench ./agent/agenttest/bench
-	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -crds '$(CRDS)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
+	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -crds '$(CRDS)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
 
 .PHONY: bench-packages
 bench-packages: root deps payload ## Run the Go benchmarks of every package

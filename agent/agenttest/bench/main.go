@@ -50,6 +50,7 @@ type bench struct {
 	runs     int
 	port     int
 	machines int    // number of agents that the swarm simulates
+	backupMB int    // size of the larger database that is backed up
 	dir      string // temporary directory for contexts and helper binaries
 	bin      string // directory of the skein and skeind to measure
 	crds     string // directory of CustomResourceDefinitions
@@ -61,6 +62,7 @@ func run(ctx context.Context) error {
 	runs := flag.Int("n", 20, "number of runs for figures measured on a cluster, at least 1")
 	port := flag.Int("port", 7395, "host port for the lab's API")
 	machines := flag.Int("machines", 1000, "number of simulated agents, 1 to 60000")
+	backupMB := flag.Int("backup-mb", 2000, "size of the larger database in chapter backup-database, at least 10; backup-files has 100 files for each MB")
 	otherBuild := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both builds")
 	crds := flag.String("crds", "", "directory with YAML files of CustomResourceDefinitions, for chapter custom-resources")
 	flag.Parse()
@@ -73,7 +75,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // temporary
-	b := &bench{runs: max(*runs, 1), port: *port, machines: *machines, crds: *crds, dir: dir, out: os.Stdout}
+	b := &bench{runs: max(*runs, 1), port: *port, machines: *machines, backupMB: max(*backupMB, 10), crds: *crds, dir: dir, out: os.Stdout}
 	b.printHeader()
 	builds := []string{"bin"}
 	if *otherBuild != "" {
@@ -117,6 +119,8 @@ var chapters = []chapter{
 	{"postgres", durability(postgreSQL(50))},
 	{"redis", durability(redis())},
 	{"large", large},
+	{"backup-database", backupDatabase},
+	{"backup-files", backupFiles},
 	{"mirror-failover", mirrorFailover},
 	{"mirror-speed", mirrorSpeed},
 	{"mirror-cost", mirrorCost},

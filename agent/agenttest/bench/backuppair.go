@@ -1,0 +1,198 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"filippo.io/age"
+)
+
+// A backupPair backs up a lab with skein, and the directory of its only volume with restic.
+type backupPair struct {
+	lab       *lab
+	volume    string
+	dir       string // has both destinations
+	recipient string
+	pages     pageSet
+}
+
+// backupSamples has one value for each backup, in seconds or MB.
+type backupSamples struct{ time, stored, memory []float64 }
+
+type backupFigures struct {
+	skein, restic backupSamples
+	agents        []float64 // the peak memory of the agent that used the most
+	changed       []float64 // the size of the volume's new pages
+}
+
+func (l *lab) newBackupPair() (*backupPair, error) {
+	volumes, err := filepath.Glob(filepath.Join("/run/skein/lab", labName, "n*", "data", "persistent", "pvc-*"))
+	if err != nil || len(volumes) != 1 {
+		return nil, errors.Join(err, fmt.Errorf("found the volumes %v, want one", volumes))
+	}
+	identity, err := age.GenerateX25519Identity() // a passphrase would add 256 MiB for scrypt
+	if err != nil {
+		return nil, err
+	}
+	p := &backupPair{
+		lab: l, volume: volumes[0], dir: filepath.Join(l.b.dir, "backups"), recipient: identity.Recipient().String(),
+		pages: pageSet{seed: maphash.MakeSeed(), hashes: map[uint64]struct{}{}},
+	}
+	if out, err := p.restic("init").CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("restic init: %w: %s", err, out)
+	}
+	return p, os.Mkdir(filepath.Join(p.dir, "skein"), 0o700)
+}
+
+func (p *backupPair) remove() { _ = os.RemoveAll(p.dir) } // temporary
+
+func (p *backupPair) restic(args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(p.lab.ctx, "restic", args...)
+	cmd.Env = append(os.Environ(), "RESTIC_PASSWORD=bench", "RESTIC_REPOSITORY="+filepath.Join(p.dir, "restic"), "RESTIC_CACHE_DIR="+filepath.Join(p.dir, "cache"))
+	return cmd
+}
+
+// backUp runs both programs. It first reads the volume, so both find it in the page cache.
+func (p *backupPair) backUp(f *backupFigures) error {
+	changed, err := p.pages.add(p.volume)
+	if err != nil {
+		return err
+	}
+	agents, err := p.lab.agents()
+	if err != nil {
+		return err
+	}
+	for _, pid := range agents {
+		const resetPeak = "5" // see proc_pid_clear_refs(5)
+		if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte(resetPeak), 0o600); err != nil {
+			return err
+		}
+	}
+	destination := filepath.Join(p.dir, "skein")
+	cmd := exec.CommandContext(p.lab.ctx, filepath.Join(p.lab.b.bin, "skein"), "backup", "create", destination, "--incremental", "--recipient", p.recipient)
+	cmd.Env = p.lab.env
+	if err := f.skein.measure(cmd, destination); err != nil {
+		return err
+	}
+	var peak float64
+	for _, pid := range agents {
+		peak = max(peak, peakMemory(pid))
+	}
+	f.agents, f.changed = append(f.agents, peak), append(f.changed, float64(changed)/1e6)
+	return f.restic.measure(p.restic("backup", p.volume), filepath.Join(p.dir, "restic"))
+}
+
+// measure runs a backup command, and adds a sample.
+func (s *backupSamples) measure(cmd *exec.Cmd, destination string) error {
+	before, err := dirSize(destination)
+	if err != nil {
+		return err
+	}
+	var errs strings.Builder
+	cmd.Stderr = &errs
+	start := time.Now()
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	exited := make(chan error, 1)
+	go func() { exited <- cmd.Wait() }()
+	var peak float64 // polled, because the child's resource usage includes the memory of this process
+	for running := true; running; {
+		select {
+		case err = <-exited:
+			running = false
+		case <-time.After(10 * time.Millisecond):
+			peak = max(peak, peakMemory(cmd.Process.Pid))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w: %s", cmd, err, &errs)
+	}
+	took := time.Since(start)
+	after, err := dirSize(destination)
+	s.time, s.stored, s.memory = append(s.time, seconds(took)), append(s.stored, float64(after-before)/1e6), append(s.memory, peak)
+	return err
+}
+
+// peakMemory returns the peak resident memory of a process in MB, or 0 if the process has exited.
+func peakMemory(pid int) float64 {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, rest, _ := strings.Cut(string(status), "VmHWM:")
+	var kb float64
+	_, _ = fmt.Sscan(rest, &kb)
+	return kb * 1024 / 1e6
+}
+
+func dirSize(dir string) (size int64, err error) {
+	err = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil && !info.IsDir() {
+			size += info.Size()
+		}
+		return err
+	})
+	return size, err
+}
+
+func (b *bench) reportBackups(name string, f *backupFigures) {
+	if len(f.restic.time) == 0 {
+		return
+	}
+	median := func(v []float64) string { return number(slices.Sorted(slices.Values(v))[len(v)/2]) }
+	b.report(figure{name: name + ": time", unit: "s", values: f.skein.time, baseline: "restic " + median(f.restic.time) + " s"})
+	b.report(figure{
+		name: name + ": stored", unit: "MB", goal: "about the new pages", values: f.skein.stored,
+		baseline: fmt.Sprintf("restic %s MB; new pages %s MB", median(f.restic.stored), median(f.changed)),
+	})
+	b.report(figure{name: name + ": CLI memory", unit: "MB", values: f.skein.memory, baseline: "restic " + median(f.restic.memory) + " MB"})
+	b.report(figure{name: name + ": agent memory", unit: "MB", values: f.agents})
+}
+
+// A pageSet has the hashes of the pages that a directory's files have contained.
+type pageSet struct {
+	seed   maphash.Seed
+	hashes map[uint64]struct{}
+}
+
+// add reads a directory, and returns the size of the pages that the set did not have.
+func (s *pageSet) add(dir string) (added int64, err error) {
+	page := make([]byte, databasePage)
+	err = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		var f *os.File
+		if err == nil && entry.Type().IsRegular() {
+			f, err = os.Open(path)
+		}
+		if f == nil {
+			return ignoreDeleted(err)
+		}
+		defer f.Close()
+		for {
+			n, err := io.ReadFull(f, page)
+			sum := maphash.Bytes(s.seed, page[:n])
+			if _, ok := s.hashes[sum]; !ok {
+				s.hashes[sum], added = struct{}{}, added+int64(n)
+			}
+			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+				return nil
+			} else if err != nil {
+				return err
+			}
+		}
+	})
+	return added, err
+}
+
+func ignoreDeleted(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
