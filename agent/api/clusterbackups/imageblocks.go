@@ -39,7 +39,7 @@ func (s *Server) writeImageBlocks(ctx context.Context, img *imageLayout, key *bl
 		err = cmp.Or(cause, err)
 	default: // only after an error
 		r.CloseWithError(err)
-		_ = <-written // the result of closing the pipe
+		err = cmp.Or(err, <-written)
 	}
 	if err == nil {
 		s.imageBlocks.put(id, recorder.refs)
