@@ -66,7 +66,9 @@ func notifiesOnce() check {
 // them saves waiting for the resolutions of flapping problems, which can take 15 minutes.
 func (c *Cluster) incidentsAreRecorded() string {
 	var open, stored []string
+	delivered := map[string]bool{}
 	for _, m := range c.webhook.received() {
+		delivered[m.ID] = true
 		open = slices.DeleteFunc(open, func(id string) bool { return id == m.ID })
 		if m.Status == delivery.Firing && m.Problem != quorumProblem {
 			open = append(open, m.ID)
@@ -74,7 +76,9 @@ func (c *Cluster) incidentsAreRecorded() string {
 	}
 	for _, t := range decoded[cluster.NotificationTarget](c.stores.latest(), cluster.KindNotificationTarget) {
 		for _, in := range t.Status.Incidents {
-			stored = append(stored, in.ID)
+			if !in.Notice || !delivered[in.ID] { // a notice has no resolution, but stays stored for a while
+				stored = append(stored, in.ID)
+			}
 		}
 	}
 	slices.Sort(open)
