@@ -11,7 +11,6 @@ import (
 
 	"connectrpc.com/connect/v2"
 	"google.golang.org/protobuf/proto"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -50,17 +49,17 @@ func (s *Server) emptyJobAge(req *skeinv1.LogsRequest) time.Duration {
 	}
 	ref := req.GetObjects()[0]
 	row, kind, err := s.Row(ref)
-	if err != nil || kind.Name != object.KindJob {
+	if err != nil || kind.Ended == nil || kind.Name == object.KindPod {
 		return 0
 	}
-	job, err := object.Decode[batchv1.Job](row)
+	job, err := object.DecodeAny(row)
 	if err != nil || !kind.Ended(job) {
 		return 0
 	}
 	if pods, err := s.PodsOf(ref); err != nil || len(pods) > 0 {
 		return 0
 	}
-	return s.Cfg.Now().Sub(job.CreationTimestamp.Time) + time.Second
+	return s.Cfg.Now().Sub(job.GetCreationTimestamp().Time) + time.Second
 }
 
 // checkLogPods returns an error unless the logs of the Pods can be read from their shims.
