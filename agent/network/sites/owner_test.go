@@ -114,7 +114,7 @@ func (c *cluster) restore(all []*manifest.Saved) (warnings []string) {
 		}
 	}
 	for batch := range slices.Chunk(all, 1) {
-		results, err := c.api.Restore(c.t.Context(), store.Writer{Can: store.Unrestricted}, batch, prerequisites, false)
+		results, err := c.api.Restore(c.t.Context(), store.Writer{Can: store.Unrestricted}.From(store.FromRestore), batch, prerequisites, false)
 		if err != nil {
 			c.t.Fatal(err)
 		}

@@ -27,7 +27,7 @@ func TestInvalidRoutingObjects(t *testing.T) {
 		{objecttest.IngressClass, "skein.dev/router", "nginx", "domain followed by a path"},
 		{objecttest.Router, "name: default", "name: other", `must be "default"`},
 		{objecttest.Router, "192.0.2.0/24", "192.0.2.0/33", "CIDR block"},
-		{objecttest.Router, "trustedProxies:", "hsts: 1y, trustedProxies:", "max-age=SECONDS"},
+		{objecttest.Router, "trustedProxies:", "hsts: 1y\n  trustedProxies:", "max-age=SECONDS"},
 		{objecttest.Router, "email: ops@example.com", "directory: 'http://ca.test'", "https URL"},
 		{objecttest.Router, "email: ops@example.com", "caBundle: text", "PEM certificates"},
 	} {
