@@ -71,6 +71,17 @@ func (c *Controller) until(ctx context.Context, timeout time.Duration, done func
 	}
 }
 
+// noMoveRemains reports whether the moves of earlier calls and leaders have left no mark and no
+// unready replacement. The cache must be locked.
+func (c *Controller) noMoveRemains() bool {
+	for _, p := range c.Cache.Pods {
+		if p.Active() && (p.Eviction.Move || !p.Ready && c.Cache.Expendable(p)) {
+			return false
+		}
+	}
+	return true
+}
+
 // old returns the Pod that moves, or nil if it has stopped or is stopping.
 func (a *attempt) old() *cache.Pod {
 	if p := a.Cache.Pods[a.pod.Key]; p != nil && p.Uid == a.pod.Uid && p.Active() {

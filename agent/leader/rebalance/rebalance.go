@@ -105,6 +105,10 @@ func (c *Controller) Run(ctx context.Context, req Request, report func(*skeinv1.
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+		// Otherwise the workloads of canceled moves would be skipped as unsteady.
+		if err := c.until(ctx, cleanupTimeout, c.noMoveRemains); err != nil && !errors.Is(err, errTimedOut) {
+			return err
+		}
 	}
 	for plans := 1; ; plans++ {
 		moves, skips, err := r.plan(ctx)

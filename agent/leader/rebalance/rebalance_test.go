@@ -280,6 +280,23 @@ func TestInterruptionCancelsMove(t *testing.T) {
 	}
 }
 
+func TestNewLeaderContinuesAfterCancelingMoves(t *testing.T) {
+	crowd(t, func(w *leadertest.World) { w.Deploy("web", 2, "web:v1", leadertest.NoProbe) }, func(w *leadertest.World) {
+		go w.Leader().Rebalance(w.Ctx, rebalance.Request{}, nil)
+		w.Sleep(50 * time.Millisecond)
+		w.StopLeader()
+		w.SetCommitLatency(10 * time.Millisecond) // the old mark is still there when the next call starts
+		w.StartLeader()
+		w.Sleep(time.Millisecond)
+		if got := run(w, rebalance.Request{}); len(got[rebalance.Skipped]) > 0 {
+			t.Errorf("got %v, want no workload to be skipped", got)
+		}
+		if w.Settle(); len(w.AppPodsByNode("web")) != 2 {
+			t.Errorf("web is on %v, want two nodes", w.AppPodsByNode("web"))
+		}
+	})
+}
+
 func TestConverges(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(8) {
