@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
@@ -158,6 +159,14 @@ func run(c *cli.Context) error {
 	kube.RedirectLogs(cfg.Logger)
 	argv := append([]string{"skeeper", cfg.ShimDir, "--", self, agentName}, os.Args[2:]...)
 	path := "/proc/self/fd/" + strconv.Itoa(int(file.Fd()))
+	// The shim would not see a signal that this process has caught.
+	signal.Reset(unix.SIGINT, unix.SIGTERM)
+	select {
+	case <-c.Context.Done():
+		shim.Dir(cfg.ShimDir).DiscardReload()
+		return nil
+	default:
+	}
 	return fmt.Errorf("start the shim: %w", unix.Exec(path, argv, shim.Environ()))
 }
 
