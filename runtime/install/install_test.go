@@ -29,6 +29,7 @@ type fakeHost struct {
 	running      string // version of the agent
 	reloaded     time.Time
 	dpkg         string // version that dpkg has recorded; empty without dpkg
+	starting     bool   // the service has no shim yet
 	onEvent      func() // called before each action of the supervisor
 }
 
@@ -80,7 +81,12 @@ func (h *fakeHost) run(ctx context.Context, _ []string, program string, args ...
 		}
 	case "systemctl show":
 		return strconv.Itoa(os.Getppid()), nil
+	case "systemctl start":
+		h.starting = false
 	case "systemctl restart":
+		if h.starting {
+			h.t.Error("the service is restarted while it starts")
+		}
 		if last == serviceUnit {
 			h.running = read(h.program)
 		}
@@ -107,7 +113,7 @@ func (h *fakeHost) run(ctx context.Context, _ []string, program string, args ...
 }
 
 func (h *fakeHost) Reload() error {
-	if h.onEvent(); h.running == "shimless" {
+	if h.onEvent(); h.running == "shimless" || h.starting {
 		return errors.New("the shim is not running")
 	}
 	h.running, h.reloaded = read(h.program), time.Now()
@@ -236,7 +242,7 @@ func TestPowerLossAtEveryStep(t *testing.T) {
 					break
 				}
 				time.Sleep(time.Minute)
-				if h.boot, h.running = time.Now(), read(h.program); !h.installer().Status(t.Context()).Busy {
+				if h.boot, h.running, h.starting = time.Now(), read(h.program), true; !h.installer().Status(t.Context()).Busy {
 					t.Errorf("%s, step %d: the host is idle before the supervisor has run", version, step)
 				}
 				h.supervise(t.Context())

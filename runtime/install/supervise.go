@@ -246,6 +246,9 @@ func (r *supervision) revert(ctx context.Context) {
 // the shim, it restarts the service instead.
 func (r *supervision) restart(ctx context.Context) error {
 	err := r.service.Reload()
+	if err != nil && r.awaitService(ctx) == nil { // it may have started with the new program
+		err = r.service.Reload()
+	}
 	if err == nil {
 		err = r.awaitStart(ctx, stopTimeout)
 	}
@@ -254,5 +257,13 @@ func (r *supervision) restart(ctx context.Context) error {
 	}
 	r.Logger.Warn("cannot reload the service; restarting it", "err", err)
 	_, err = r.System.Run(ctx, nil, "systemctl", "restart", serviceUnit)
+	return err
+}
+
+// awaitService starts the service, or waits for the start that is in progress, as after a boot.
+func (r *supervision) awaitService(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	_, err := r.System.Run(ctx, nil, "systemctl", "start", serviceUnit)
 	return err
 }
