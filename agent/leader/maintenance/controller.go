@@ -5,7 +5,9 @@ package maintenance
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"strings"
 	"sync"
 	"time"
 
@@ -221,10 +223,13 @@ func (c *Controller) recordEvents(before, after *cluster.Operation) {
 		if !after.Spec.Until.IsZero() {
 			text = "maintenance window"
 		}
-		if text += ": " + string(n.State); n.State == cluster.NodeFailed {
-			kind, text = corev1.EventTypeWarning, text+": "+after.Status.Message
+		progress := strings.ToLower(string(n.State))
+		if n.State == cluster.NodeInstructed {
+			progress = "started"
+		} else if n.State == cluster.NodeFailed {
+			kind, progress = corev1.EventTypeWarning, cmp.Or(after.Status.Message, progress)
 		}
-		c.Events.Eventf(controller.AboutNode(n.Name, row.UID), kind, after.Spec.Type, "%s", text)
+		c.Events.Eventf(controller.AboutNode(n.Name, row.UID), kind, after.Spec.Type, "%s: %s", text, progress)
 	}
 	if before.Status.Phase != after.Status.Phase {
 		c.Log.Info("operation changed phase", "type", after.Spec.Type, "phase", after.Status.Phase, "detail", after.Status.Message)

@@ -62,7 +62,7 @@ func windowIsUsed(op *cluster.Operation, opens, closes time.Time) bool {
 		return false
 	case op.Active(), op.Spec.Until.Time.Equal(closes):
 		return true
-	case op.Status.Phase == cluster.PhaseDone:
+	case op.Status.Phase == cluster.PhaseDone, op.Status.Phase == cluster.PhaseAborted && op.Spec.Type == cluster.OperationUpgrade:
 		return false
 	case !op.CreationTimestamp.Time.Before(opens):
 		return true

@@ -228,6 +228,9 @@ func TestWindowIsUsed(t *testing.T) {
 		if got := windowIsUsed(op, opens, closes); got != tt.want {
 			t.Errorf("%s: windowIsUsed = %t", name, got)
 		}
+		if op.Spec.Type = upgrade; tt.phase == cluster.PhaseAborted && windowIsUsed(op, opens, closes) {
+			t.Errorf("%s: an aborted upgrade blocks the window", name)
+		}
 	}
 }
 
