@@ -160,6 +160,7 @@ func TestNeverTwoNodesDown(t *testing.T) {
 				w.start([]string{upgrade, reboot}[random.IntN(2)])
 				w.op.Spec.Timeout.Duration, w.op.Spec.Settle.Duration = time.Duration(2+random.IntN(100))*time.Second, 10*time.Second
 			}
+			w.actionSteps = 1 + random.IntN(60) // may outlast the operation
 			w.tick()
 			o := w.observe()
 			if len(late) > 0 && chance(2) { // between the observation and the commit

@@ -14,7 +14,7 @@ import (
 const (
 	oldVersion, newVersion = "v1.0.0", "v1.1.0"
 	checksum               = "abc"
-	actionSteps            = 8 // how long a host is busy
+	downSteps              = 4 // how long a host is unreachable at the end of an action
 )
 
 // A host models a node. It follows the rules for tickets of package node/maintenance.
@@ -31,21 +31,22 @@ type host struct {
 
 // A world is a cluster whose leader calls Step once per second.
 type world struct {
-	t      *testing.T
-	hosts  []*host
-	leader *host
-	op     *cluster.Operation
-	timers Timers
-	now    time.Time
-	serial int
-	log    []string // the actions that took a node down
+	t           *testing.T
+	hosts       []*host
+	leader      *host
+	op          *cluster.Operation
+	timers      Timers
+	now         time.Time
+	serial      int
+	actionSteps int      // how long a host is busy
+	log         []string // the actions that took a node down
 	// adjust changes each observation, and send replaces the immediate delivery of commands.
 	adjust func(*Observation)
 	send   func(*host, *skeinv1.HostCommand)
 }
 
 func newWorld(t *testing.T, size int) *world {
-	w := &world{t: t, now: time.Date(2026, 3, 7, 3, 0, 0, 0, time.UTC), adjust: func(*Observation) {}}
+	w := &world{t: t, actionSteps: 8, now: time.Date(2026, 3, 7, 3, 0, 0, 0, time.UTC), adjust: func(*Observation) {}}
 	for i := range size {
 		w.hosts = append(w.hosts, &host{name: fmt.Sprint("n", i+1), version: oldVersion})
 	}
@@ -74,7 +75,7 @@ func (w *world) observe() *Observation {
 	}
 	for _, h := range w.hosts {
 		n := Node{Drain: h.drain, Problem: h.problem}
-		if down := h.action != nil && h.remaining < actionSteps/2; !h.unreachable && !down {
+		if down := h.action != nil && h.remaining < downSteps; !h.unreachable && !down {
 			w.serial++
 			h.ticket = fmt.Sprint(w.serial)
 			n.Report = &skeinv1.HostReport{
@@ -105,7 +106,7 @@ func (w *world) deliver(h *host, c *skeinv1.HostCommand) {
 				w.t.Fatalf("%s goes down while %s is down, after %v", h.name, other.name, w.log)
 			}
 		}
-		h.action, h.remaining = c, actionSteps
+		h.action, h.remaining = c, w.actionSteps
 		w.log = append(w.log, c.GetAction().String()[len("HOST_ACTION_"):]+" "+h.name)
 	}
 }
