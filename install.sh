@@ -118,7 +118,9 @@ set_up_service() {
 		return
 	fi
 	systemctl daemon-reload
-	if systemctl is-active --quiet skein; then
+	if [ -n "${SKEIN_SUPERVISED_UPGRADE:-}" ]; then
+		: # the caller reloads the agent, and watches it
+	elif systemctl is-active --quiet skein; then
 		systemctl reload skein || fail "the previous version is still running; see: journalctl -u skein"
 	else
 		echo "Edit /etc/default/skein to create or join a cluster, then run: systemctl enable --now skein"

@@ -221,6 +221,17 @@ func TestHostsResumeAfterFailures(t *testing.T) {
 		l.skein("ctx", "use", "default")
 		expectCluster("h1", "web-2", "h3")
 	})
+
+	l.step("an upgrade stops at the first node that fails", func() {
+		l.expectOutput(1, []string{"cluster", "up", "--yes", "--package", testPackages("crashing"), "h1", "h2", "h3"}, "no further node was upgraded")
+		var versions string
+		for _, host := range []string{"h1", "h2", "h3"} {
+			versions += l.ssh(host, "skeind version") + "\n"
+		}
+		if strings.Count(versions, "v99.0.0") != 1 {
+			l.Errorf("got these versions, want the new one on exactly one host:\n%s", versions)
+		}
+	})
 }
 
 func TestHostsGrowAndShrink(t *testing.T) {

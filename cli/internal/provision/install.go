@@ -32,7 +32,7 @@ func eachStep(steps []*step, f func(*step) error) error {
 	return clierr.Join(parallel(steps, func(_ int, st *step) error { return st.failure(f(st)) }))
 }
 
-// installPackage runs install.sh on the uploaded file. That reloads a running agent.
+// installPackage runs install.sh on the uploaded file. It does not reload a running agent.
 func (st *step) installPackage(ctx context.Context) error {
 	_, err := st.run(ctx, `
 		# A new server often installs updates in the background.
@@ -44,7 +44,7 @@ func (st *step) installPackage(ctx context.Context) error {
 		done
 		printf %s "$script" >"$work/install.sh"
 		rm -f "$work/skeind"
-		TMPDIR=$work sh "$work/install.sh" --sha256 "$sum" "$file" >/dev/null
+		SKEIN_SUPERVISED_UPGRADE=1 TMPDIR=$work sh "$work/install.sh" --sha256 "$sum" "$file" >/dev/null
 		echo "$version $sum" >/etc/skein/installed`, map[string]string{
 		"script": strings.ReplaceAll(skein.InstallScript, "\r\n", "\n"), // as git may check it out on Windows
 		"work":   st.work, "file": st.stagedPath(st.file), "sum": st.file.SHA256, "version": st.file.Version,
@@ -121,12 +121,21 @@ func (r *runner) upgrade(ctx context.Context, st *step) error {
 	if err := st.installPackage(ctx); err != nil {
 		return err
 	}
-	if err := r.awaitReady(ctx, st); err != nil {
+	// If the new agent keeps crashing, systemctl would wait for the unit's much longer start timeout.
+	_, err := st.run(ctx, "timeout 130 systemctl reload skein", nil)
+	if _, failed := errors.AsType[*sshshell.ExitError](err); failed {
+		return clierr.Failed(hintJournal+"; to go back, install the previous package there with install.sh",
+			"the agent did not start with %s; no further node was upgraded", st.file.Version)
+	}
+	if err == nil {
+		err = r.awaitReady(ctx, st)
+	}
+	if err != nil {
 		return err
 	}
-	err := poll(ctx, versionTimeout, func() error {
+	err = poll(ctx, versionTimeout, func() error {
 		version, err := st.runningVersion(ctx)
-		if err == nil && version != st.file.Version { // the package installs even if the reload fails
+		if err == nil && version != st.file.Version {
 			return clierr.Failed(hintJournal, "the agent still runs %s instead of %s", version, st.file.Version)
 		}
 		return err
