@@ -144,19 +144,18 @@ func (l *Lab) StartHost(ctx context.Context, name string) error {
 			return fmt.Errorf("start host %s: %w", h.Name, err)
 		}
 	}
-	problem, booted := "", false
+	var bootErr error
 	poll(ctx, readyTimeout, func() bool {
 		if _, on := l.supervisor(h); !on {
-			problem = cmp.Or(lastLine(l.hostLog(h)), "systemd exited")
+			bootErr = errors.New(cmp.Or(lastLine(l.hostLog(h)), "systemd exited"))
 			return true
 		}
-		problem = l.systemState(ctx, h)
-		booted = problem == "running" || problem == "degraded"
-		return booted || !sleep(ctx, 10*pollInterval)
+		bootErr = l.awaitSystemd(ctx, h)
+		return bootErr == nil || !sleep(ctx, 10*pollInterval)
 	})
-	if !booted {
+	if bootErr != nil {
 		journal := filepath.Join(l.hostFiles(h), "var/log/journal")
-		return hintError(`read its journal with "journalctl --directory `+journal+`"`, "host %s did not boot: %s", h.Name, problem)
+		return hintError(`read its journal with "journalctl --directory `+journal+`"`, "host %s did not boot: %v", h.Name, bootErr)
 	}
 	return nil
 }

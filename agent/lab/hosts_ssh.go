@@ -122,17 +122,18 @@ func mkdirs(dir string) error {
 	return errors.Join(os.MkdirAll(dir, 0o755), os.Chmod(dir, 0o755))
 }
 
-// systemState waits for h's boot to finish. It returns systemd's state, or the error from ssh.
-func (l *Lab) systemState(ctx context.Context, h *node) string {
+// awaitSystemd logs in to h and waits for its boot to finish. A failed unit is not an error.
+func (l *Lab) awaitSystemd(ctx context.Context, h *node) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	var out bytes.Buffer
-	cmd := exec.CommandContext(ctx, "ssh", "-F", l.home(".ssh/config"), "-o", "BatchMode=yes", "-o", "LogLevel=ERROR", h.Name, "systemctl is-system-running --wait")
+	cmd := exec.CommandContext(ctx, "ssh", "-F", l.home(".ssh/config"), "-o", "BatchMode=yes", "-o", "LogLevel=ERROR", h.Name,
+		"systemctl is-system-running --wait | grep -qxE 'running|degraded'")
 	cmd.Stdout, cmd.Stderr = &out, &out
-	if err := inNamespace(l.workstationName(), cmd.Run); err != nil && out.Len() == 0 {
-		return err.Error()
+	if err := inNamespace(l.workstationName(), cmd.Run); err != nil {
+		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(out.Bytes()))
 	}
-	return strings.TrimSpace(out.String())
+	return nil
 }
 
 // ExecOnWorkstation replaces this process with a command on the workstation. The command has its
