@@ -153,6 +153,11 @@ func load(p place.Place, url string, rate int) *traffic {
 
 // sendAtRate calls send rate times a second. Any status other than 200 is a failure.
 func sendAtRate(rate int, send func() (*http.Response, error)) *traffic {
+	return sendAtRateFor(rate, 2*time.Minute, send)
+}
+
+// sendAtRateFor is like sendAtRate, but stops by itself after limit instead of two minutes.
+func sendAtRateFor(rate int, limit time.Duration, send func() (*http.Response, error)) *traffic {
 	ctx, cancel := context.WithCancel(context.Background())
 	tr := &traffic{cancel: cancel, done: make(chan struct{}), failures: map[string]int{}}
 	go func() {
@@ -161,7 +166,7 @@ func sendAtRate(rate int, send func() (*http.Response, error)) *traffic {
 		defer calls.Wait()
 		tick := time.NewTicker(time.Second / time.Duration(rate))
 		defer tick.Stop()
-		for range 120 * rate { // two minutes at most
+		for range int(limit.Seconds()) * rate {
 			select {
 			case <-ctx.Done():
 				return
