@@ -95,6 +95,14 @@ demo-svg: root build ## Record "make demo" for the README
 lab: root build ## Start a three-node cluster on this machine and leave it running
 	bin/skeind lab up
 
+# SSH_FLAGS are the options that ssh and "skein cluster up" share: -F, -i and -o.
+.PHONY: cluster
+cluster: ## Package this checkout and run "skein cluster up" with HOSTS, FLAGS and SSH_FLAGS
+	@[[ -n '$(strip $(HOSTS))' ]] || { echo 'Name the hosts: make cluster HOSTS="root@a root@b root@c"' >&2; exit 2; }
+	@arches=$$(SSH_FLAGS='$(SSH_FLAGS)' bash agent/skeind/package/arches.sh $(HOSTS)); \
+		$(MAKE) --no-print-directory package PACKAGE_ARCHES="$$arches" COMPRESS=fast
+	bin/skein cluster up --package bin/package $(SSH_FLAGS) $(FLAGS) $(HOSTS)
+
 ##@ The gate (.ci/run)
 
 # go.tool.mod pins the tools. They are rebuilt when it changes.

@@ -4,116 +4,65 @@
 #   vagrant provision             upgrade the nodes after "make package"
 #   SKEIN_CONFIG=.vagrant/skein.json bin/skein status
 #
-# It supports libvirt (with the vagrant-libvirt plugin) and VirtualBox, and automates the steps
-# in docs/start/install.md.
+# It supports libvirt (with the vagrant-libvirt plugin) and VirtualBox. "skein cluster up" installs
+# the package from bin/package.
 #
 # VM_BOX, VM_CPUS, VM_MEMORY (MB) and VM_SUBNET (three octets) configure the VMs. VM_API_PORT
 # forwards a port on the host to the API of the first node.
 
 require "fileutils"
-require "shellwords"
 
 subnet = ENV.fetch("VM_SUBNET", "192.168.56")
 address = ->(i) { "#{subnet}.#{10 + i}" }
+state = File.expand_path(ENV.fetch("VAGRANT_DOTFILE_PATH", ".vagrant"), __dir__)
 
 # Include existing VMs regardless of NODES, so that "vagrant destroy" finds all of them.
-existing = Dir[File.join(ENV.fetch("VAGRANT_DOTFILE_PATH", File.expand_path(".vagrant", __dir__)), "machines/n[1-9]/*/id")]
+existing = Dir[File.join(state, "machines/n[1-9]/*/id")]
 nodes = Integer(ENV.fetch("NODES", "3"))
 abort "NODES must be between 1 and 9" unless nodes.between?(1, 9)
 nodes = [nodes, *existing.map { |id| id[%r{/machines/n(\d)/}, 1].to_i }].max
 
-# Start the VMs in order, so that the first node is up before the others join it.
+config_file = File.join(state, "skein.json")
+environment = { "SKEIN_CONFIG" => config_file, "KUBECONFIG" => File.join(state, "kubeconfig") }
+
+# Start the VMs in order, so that the trigger of the last one finds the others up.
 ENV["VAGRANT_NO_PARALLEL"] = "yes"
-
-# The package that "make package" built for the host's architecture.
-arch = { "x86_64" => "amd64", "aarch64" => "arm64", "arm64" => "arm64" }[RbConfig::CONFIG["host_cpu"]]
-package = Dir[File.expand_path("bin/package/skein_*_#{arch}.deb", __dir__)].first
-
-# This script is idempotent. On a cluster member, it upgrades the agent without stopping
-# containers. Every node lists all others, so a node with a new disk finds the cluster.
-install = <<~'SH'
-  set -eu
-  { echo "SKEIN_NAME=$1"; echo "SKEIN_ADVERTISE=$2"; echo "SKEIN_JOIN=$3"
-    echo "SKEIN_TOKEN_FILE=/etc/skein/join.token"; echo "SKEIN_DEMO_IMAGES=true"
-    if [ "$1" = n1 ]; then echo "SKEIN_INIT=true"; fi
-  } > /etc/default/skein
-  dpkg -i /tmp/skein.deb
-  rm -f /tmp/skein.deb
-  systemctl enable --quiet skein
-SH
-
-IN_CLUSTER = "test -e /var/lib/skein/identity/identity.json".freeze
 
 # Vagrant prints its own error class without a stack trace.
 stop = ->(text) { raise Class.new(Vagrant::Errors::VagrantError) { error_message(text) } }
 
-# run runs a command as root and returns its output, or nil if it fails.
-run = lambda do |machine, command|
-  out = +""
-  code = machine.communicate.sudo(command, error_check: false) { |kind, data| out << data if kind == :stdout }
-  code.zero? ? out.strip : nil
+# ssh_config returns a machine's entry for OpenSSH. Like Vagrant, it does not check the host key,
+# which changes whenever the VM is created.
+ssh_config = lambda do |machine|
+  info = machine.ssh_info
+  ["Host #{machine.name}", "HostName #{info[:host]}", "Port #{info[:port]}", "User #{info[:username]}",
+   *info[:private_key_path].map { |key| "IdentityFile \"#{key}\"" },
+   *("ProxyCommand #{info[:proxy_command]}" if info[:proxy_command]),
+   "IdentitiesOnly yes", "StrictHostKeyChecking no", "UserKnownHostsFile /dev/null", "LogLevel ERROR\n"].join("\n  ")
 end
 
-# token_for requests a single-use join token, valid for an hour, from a cluster member. The token
-# is never written to the host's disk. Any earlier node of the same name is removed first. That
-# node may have been the leader, so the request is retried until a new leader is elected.
-token_for = lambda do |env, machine|
-  others = env.active_machines.reject { |name, _| name == machine.name }.map { |name, provider| env.machine(name, provider) }
-  off = others.reject { |other| other.state.id == :running }
-  inside = (others - off).select { |other| other.communicate.test(IN_CLUSTER, sudo: true) }
-  return nil if machine.name == :n1 && off.empty? && inside.empty?
+# cluster_up creates, repairs or upgrades the cluster. It runs once per Vagrant command, as soon as
+# all VMs are running.
+done = false
+cluster_up = lambda do |env, machine|
+  next if done
 
-  inside.cycle(5) do |other|
-    run.call(other, "skein node rm --force #{machine.name}")
-    token = run.call(other, "! skein get node #{machine.name} && skein token create --quiet --ttl 1h --uses 1")
-    return token if token&.match?(/\A\S+\z/)
+  machines = env.active_machines.map { |name, provider| env.machine(name, provider) }.select { |m| m.state.id == :running }
+  waiting = (1..nodes).map { |i| "n#{i}" } - machines.map { |m| m.name.to_s }
+  next machine.ui.info("skein will be set up when these VMs are also running: #{waiting.join(", ")}") if waiting.any?
 
-    sleep 2
-  end
-  stop.call("no running node can issue a join token for #{machine.name}: " +
-            (off.any? ? "start #{off.map(&:name).join(", ")} and try again" : "the cluster has no leader; if its voters are permanently lost, create a new cluster with \"vagrant destroy -f && vagrant up\""))
+  done = true
+  ssh_file = File.join(state, "ssh_config")
+  File.write(ssh_file, machines.map(&ssh_config).join("\n"))
+  ok = system(environment, File.expand_path("bin/skein", __dir__), "cluster", "up", "--yes", "--ssh-config", ssh_file, "--name", "vagrant",
+              "--network", "#{subnet}.0/24", "--set", "SKEIN_DEMO_IMAGES=true", *machines.map { |m| m.name.to_s })
+  stop.call("cannot run bin/skein: build it for this host with \"go build -o bin/skein ./cli/skein\", then run vagrant provision") if ok.nil?
+  stop.call("skein cluster up failed: fix the cause, then run vagrant provision") unless ok
+  machine.ui.success("To use this cluster, run: SKEIN_CONFIG=#{config_file} bin/skein status")
 end
 
-# start starts the agent. If a cluster already exists, even the first node joins it.
-start = lambda do |env, machine|
-  unless machine.communicate.test(IN_CLUSTER, sudo: true)
-    token = token_for.call(env, machine)
-    machine.communicate.sudo("umask 077; printf %s #{token.shellescape} > /etc/skein/join.token; sed -i /^SKEIN_INIT=/d /etc/default/skein") if token
-  end
-  output = +""
-  code = machine.communicate.sudo("systemctl start skein", error_check: false) { |_, data| output << data }
-  machine.communicate.sudo("rm -f /etc/skein/join.token")
-  next if code.zero?
-
-  stop.call("skein failed to start on #{machine.name}: #{output}\n#{run.call(machine, "journalctl --unit skein --lines 8 --output cat --no-pager")}")
-end
-
-# context writes a CLI context for the host, pointing to the first node that is up.
-context = lambda do |_env, machine|
-  config = File.expand_path(".vagrant/skein.json", __dir__)
-  next if File.exist?(config)
-
-  server = "https://#{address.call(machine.name.to_s.delete("n").to_i)}:7373"
-  token = run.call(machine, "skein token create --quiet --role admin --description vagrant")
-  next unless token # the local socket of a non-voter is read-only
-
-  output = IO.popen({ "SKEIN_CONFIG" => config }, [File.expand_path("bin/skein", __dir__), "ctx", "add", "vagrant", "--server", server, "--token", token],
-                  err: [:child, :out], &:read)
-  if $?.success?
-    machine.ui.success("To use this cluster, run: SKEIN_CONFIG=.vagrant/skein.json bin/skein status")
-  else
-    machine.ui.warn("cannot write the CLI context: #{output.strip}")
-  end
-rescue SystemCallError => e
-  machine.ui.warn("cannot run bin/skein (#{e.message}): build it for this host with \"go build -o bin/skein ./cli/skein\", then run vagrant provision")
-end
-
-# forget deletes a context that points to a destroyed VM. The next "up" or "provision" recreates it.
-forget = lambda do |_env, machine|
-  config = File.expand_path(".vagrant/skein.json", __dir__)
-  server = "#{address.call(machine.name.to_s.delete("n").to_i)}:7373"
-  FileUtils.rm_f(config) if File.exist?(config) && File.read(config).include?(server)
-end
+# forget deletes the cluster's credentials together with its last VM.
+forget = ->(env, _machine) { FileUtils.rm_f(environment.values) if env.active_machines.empty? }
 
 Vagrant.configure("2") do |config|
   config.vm.box = ENV.fetch("VM_BOX", "debian/bookworm64")
@@ -136,20 +85,9 @@ Vagrant.configure("2") do |config|
         node.vm.network "forwarded_port", guest: 7373, host: Integer(ENV["VM_API_PORT"]), host_ip: "127.0.0.1"
       end
 
-      if package
-        others = (1..nodes).reject { |other| other == i }.map { |other| "#{address[other]}:7373" }
-        node.vm.provision "package", type: "file", source: package, destination: "/tmp/skein.deb"
-        node.vm.provision "install", type: "shell", inline: install, args: ["n#{i}", address[i], others.join(",")]
-      else
-        node.vm.provision "package", type: "shell", inline: "echo 'no package found: run \"make package\" first' >&2; exit 1"
-      end
-
-      node.trigger.after %i[up provision reload] do |t|
-        t.name = "start skein"
-        t.ruby do |env, machine|
-          start.call(env, machine)
-          context.call(env, machine)
-        end
+      node.trigger.after %i[up provision] do |t|
+        t.name = "skein cluster up"
+        t.ruby(&cluster_up)
       end
       node.trigger.after :destroy do |t|
         t.name = "delete the CLI context"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make vagrant-test` runs this script. It uses the Vagrantfile as docs/start/install.md describes,
+# `make vagrant-test` runs this script. It uses the Vagrantfile as docs/start/lab.md describes,
 # with NODES software-emulated VMs (default 1). Vagrant, libvirt and the VMs run in separate
 # namespaces, and are destroyed together with those namespaces.
 set -euo pipefail
@@ -29,7 +29,7 @@ if [[ ${1-} != isolated ]]; then
 	cp Vagrantfile "$work/skein/"
 	cp bin/skein "$work/skein/bin/"
 	cp bin/package/skein_*_"$(dpkg --print-architecture)".deb "$work/skein/bin/package/"
-	bash $here/next.sh "$work"/skein/bin/package/*.deb "$work/next.deb"
+	bash agent/lab/hosts/packages.sh "$work" next
 
 	unshare --mount --net --pid --fork --kill-child --mount-proc bash $here/vagrant.sh isolated "$work"
 	exit
@@ -110,12 +110,12 @@ type bin/skein run web --image skein/demo:v1 --replicas 3 --port 8080 --timeout 
 
 before=$(runs)
 rm bin/package/*
-cp "$work/next.deb" "bin/package/skein_next_$(dpkg --print-architecture).deb"
+cp "$work"/next/*.deb bin/package/
 type vagrant provision
 await_healthy
 [[ $(runs) == "$before" ]] || fail "the package upgrade restarted a container: $before, then $(runs)"
 versions=$(bin/skein get nodes -o json | jq -r '.items[].status.nodeInfo.kubeletVersion' | sort -u)
-[[ $versions == next ]] || fail "nodes run version $versions, want next"
+[[ $versions == v98.0.0 ]] || fail "nodes run version $versions, want v98.0.0"
 
 type vagrant halt
 type vagrant up
