@@ -226,7 +226,8 @@ func (c *Controller) recordEvents(before, after *cluster.Operation) {
 		progress := strings.ToLower(string(n.State))
 		if n.State == cluster.NodeInstructed {
 			progress = "started"
-		} else if n.State == cluster.NodeFailed {
+		}
+		if n.State == cluster.NodeFailed {
 			kind, progress = corev1.EventTypeWarning, cmp.Or(after.Status.Message, progress)
 		}
 		c.Events.Eventf(controller.AboutNode(n.Name, row.UID), kind, after.Spec.Type, "%s: %s", text, progress)

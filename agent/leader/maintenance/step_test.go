@@ -149,6 +149,7 @@ func TestNeverTwoNodesDown(t *testing.T) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		chance := func(n int) bool { return random.IntN(n) == 0 }
 		w := newWorld(t, 1+random.IntN(5))
+		w.downSteps = random.IntN(60)
 		var late []func()
 		w.send = func(h *host, c *skeinv1.HostCommand) {
 			if late = append(late, func() { w.deliver(h, c) }); !chance(3) {
@@ -180,6 +181,9 @@ func TestNeverTwoNodesDown(t *testing.T) {
 				w.act(&d)
 			}
 			for _, h := range w.hosts {
+				if chance(20) {
+					h.drain = "" // the request expires, or a user cancels it
+				}
 				if h.unreachable = h.unreachable && !chance(5) || chance(150); chance(100) {
 					h.ticket, h.broken = "", chance(4) // its agent restarts
 				}

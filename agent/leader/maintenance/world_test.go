@@ -14,7 +14,6 @@ import (
 const (
 	oldVersion, newVersion = "v1.0.0", "v1.1.0"
 	checksum               = "abc"
-	downSteps              = 4 // how long a host is unreachable at the end of an action
 )
 
 // A host models a node. It follows the rules for tickets of package node/maintenance.
@@ -39,6 +38,7 @@ type world struct {
 	now         time.Time
 	serial      int
 	actionSteps int      // how long a host is busy
+	downSteps   int      // how long it is unreachable at the end of that time
 	log         []string // the actions that took a node down
 	// adjust changes each observation, and send replaces the immediate delivery of commands.
 	adjust func(*Observation)
@@ -46,7 +46,7 @@ type world struct {
 }
 
 func newWorld(t *testing.T, size int) *world {
-	w := &world{t: t, actionSteps: 8, now: time.Date(2026, 3, 7, 3, 0, 0, 0, time.UTC), adjust: func(*Observation) {}}
+	w := &world{t: t, actionSteps: 8, downSteps: 4, now: time.Date(2026, 3, 7, 3, 0, 0, 0, time.UTC), adjust: func(*Observation) {}}
 	for i := range size {
 		w.hosts = append(w.hosts, &host{name: fmt.Sprint("n", i+1), version: oldVersion})
 	}
@@ -75,7 +75,7 @@ func (w *world) observe() *Observation {
 	}
 	for _, h := range w.hosts {
 		n := Node{Drain: h.drain, Problem: h.problem}
-		if down := h.action != nil && h.remaining < downSteps; !h.unreachable && !down {
+		if down := h.action != nil && h.remaining < w.downSteps; !h.unreachable && !down {
 			w.serial++
 			h.ticket = fmt.Sprint(w.serial)
 			n.Report = &skeinv1.HostReport{
