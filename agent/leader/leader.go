@@ -56,6 +56,11 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/restore"
 	"github.com/skein-dev/skein/agent/leader/volume/size"
 	"github.com/skein-dev/skein/agent/leader/workload"
+	"github.com/skein-dev/skein/agent/leader/workload/daemonset"
+	"github.com/skein-dev/skein/agent/leader/workload/deployment"
+	"github.com/skein-dev/skein/agent/leader/workload/job"
+	"github.com/skein-dev/skein/agent/leader/workload/replicaset"
+	"github.com/skein-dev/skein/agent/leader/workload/statefulset"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/networking"
 	"github.com/skein-dev/skein/agent/scheduling"
@@ -198,6 +203,15 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 	t.Cache.Subscribe(t.Cache.Quotas())
 	subscribe(t.Cache, r.controllers)
 	return r
+}
+
+// addPlanners adds the planner of each workload kind to owners, and returns their controllers.
+func addPlanners(t *controller.Term, owners workload.Planners, budgets *disruption.Controller) []*controller.Controller {
+	deployments, sets, jobs := deployment.New(t, budgets), statefulset.New(t, budgets), job.New(t, budgets)
+	daemons, replicas := daemonset.New(t, budgets), replicaset.New(t, budgets)
+	owners[object.KindRevision], owners[object.KindStatefulSet], owners[object.KindJob] = deployments, sets, jobs
+	owners[object.KindDaemonSet], owners[object.KindReplicaSet], owners[object.KindReplicationController] = daemons, replicas, replicas
+	return []*controller.Controller{daemons.Controller(), replicas.Controller(), deployments.Controller(), sets.Controller(), jobs.Controller()}
 }
 
 // Run runs the controllers for one term, until ctx is canceled. It is a consensus.Duty, so the

@@ -12,25 +12,10 @@ import (
 	"github.com/skein-dev/skein/agent/leader/rebalance"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/leader/workload"
-	"github.com/skein-dev/skein/agent/leader/workload/daemonset"
-	"github.com/skein-dev/skein/agent/leader/workload/deployment"
-	"github.com/skein-dev/skein/agent/leader/workload/job"
-	"github.com/skein-dev/skein/agent/leader/workload/replicaset"
-	"github.com/skein-dev/skein/agent/leader/workload/statefulset"
-	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus"
 	logv1 "github.com/skein-dev/skein/proto/log/v1"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
-
-// addPlanners adds the planner of each workload kind to owners, and returns their controllers.
-func addPlanners(t *controller.Term, owners workload.Planners, budgets *disruption.Controller) []*controller.Controller {
-	deployments, sets, jobs := deployment.New(t, budgets), statefulset.New(t, budgets), job.New(t, budgets)
-	daemons, replicas := daemonset.New(t, budgets), replicaset.New(t, budgets)
-	owners[object.KindRevision], owners[object.KindStatefulSet], owners[object.KindJob] = deployments, sets, jobs
-	owners[object.KindDaemonSet], owners[object.KindReplicaSet], owners[object.KindReplicationController] = daemons, replicas, replicas
-	return []*controller.Controller{daemons.Controller(), replicas.Controller(), deployments.Controller(), sets.Controller(), jobs.Controller()}
-}
 
 // readOnly keeps the controllers of a snapshot from writing.
 type readOnly struct{ controller.Consensus }

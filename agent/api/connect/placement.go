@@ -2,7 +2,6 @@ package connect
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/skein-dev/skein/agent/api/backend"
@@ -23,9 +22,6 @@ func (h *placementHandler) PredictFailover(ctx context.Context, req *skeinv1.Pre
 	return h.Diagnoser.PredictFailover(ctx, req.GetNodes())
 }
 
-// replicatedKinds are the workloads whose Pods the scheduler spreads and that keep running.
-var replicatedKinds = []string{object.KindDeployment, object.KindStatefulSet, object.KindReplicaSet, object.KindReplicationController}
-
 // Rebalance spreads the Pods of the workloads that the caller may patch.
 func (h *placementHandler) Rebalance(ctx context.Context, req *skeinv1.RebalanceRequest, stream skeinv1connect.PlacementServiceRebalanceServerStream) error {
 	request := backend.RebalanceRequest{
@@ -43,7 +39,7 @@ func (h *placementHandler) Rebalance(ctx context.Context, req *skeinv1.Rebalance
 		if err != nil {
 			return err
 		}
-		if !slices.Contains(replicatedKinds, kind.Name) {
+		if kind.Scale == nil || kind.PodTemplate == nil {
 			return backend.BadRequest("cannot rebalance %s/%s: expected a Deployment, StatefulSet, ReplicaSet or ReplicationController", ref.GetKind(), ref.GetName())
 		}
 		key := state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()}

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/skein-dev/skein/agent/cluster/lease"
@@ -15,7 +14,6 @@ import (
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
-	"github.com/skein-dev/skein/agent/object/batch"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
@@ -168,7 +166,7 @@ func (l *loss) isReplaced(c *casualty) bool {
 	case !l.Owners.Owns(p):
 		c.set(Ends, "unmanaged", "it has no workload that would recreate it",
 			"skein create deployment "+p.Key.Name+" -n "+p.Key.Namespace+" --image "+strings.Join(p.Shape.Images[:min(1, len(p.Shape.Images))], ""))
-	case p.OwnerKind == object.KindJob && l.failsJob(c):
+	case l.failsWorkload(c):
 		c.set(Ends, "job", "the Job's podFailurePolicy counts the loss as a failure, and the Job fails", "")
 	default:
 		return true
@@ -176,19 +174,15 @@ func (l *loss) isReplaced(c *casualty) bool {
 	return false
 }
 
-// failsJob reports whether the next step of a Job, planned without one of its Pods, fails the Job.
-func (l *loss) failsJob(c *casualty) bool {
-	next, err := l.Owners[object.KindJob].Plan(c.subject.Key, map[state.Key]bool{c.pod.Key: true}, l.Now())
-	if err != nil || next == nil {
-		return false // the Job has changed since the snapshot
-	}
-	for _, op := range next.Ops {
-		if op.GetPut() != nil && state.KeyOf(op.GetKey()) == c.subject.Key {
-			job, err := object.Decode[batchv1.Job](&state.Row{Key: c.subject.Key, Body: op.GetPut().GetBody()})
-			return err == nil && batch.JobCondition(job, batchv1.JobFailureTarget).Status == corev1.ConditionTrue
-		}
-	}
-	return false
+// A fallible planner's workloads can fail because they lose a Pod.
+type fallible interface {
+	FailsWithout(workload, pod state.Key) bool
+}
+
+// failsWorkload reports whether the loss of c's Pod fails its workload.
+func (l *loss) failsWorkload(c *casualty) bool {
+	planner, ok := l.Owners[c.pod.OwnerKind].(fallible)
+	return ok && planner.FailsWithout(c.subject.Key, c.pod.Key)
 }
 
 // failOverVolumes moves the volumes that fail over automatically. It returns the Pods that are

@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/controller"
 	"github.com/skein-dev/skein/agent/leader/workload"
 	"github.com/skein-dev/skein/agent/object"
+	"github.com/skein-dev/skein/agent/object/kind"
 	"github.com/skein-dev/skein/agent/scheduling"
 	"github.com/skein-dev/skein/consensus/state"
 )
@@ -47,7 +48,8 @@ func newPlanner(t *controller.Term, owners workload.Planners) *planner {
 // lasting reports whether p counts toward the balance. The Pods of DaemonSets are on every node, and
 // those of Jobs come and go.
 func lasting(p *cache.Pod) bool {
-	return p.Active() && p.Node != "" && p.OwnerKind != object.KindDaemonSet && p.OwnerKind != object.KindJob
+	owner, _ := object.KindNamed(p.OwnerKind)
+	return p.Active() && p.Node != "" && owner.OnDrain != kind.DrainLeaves && owner.Pods.Serve != kind.No
 }
 
 // plan returns the moves for the selected workloads, and applies them to the cache, which must be a
