@@ -109,7 +109,7 @@ func (h *host) stagedPath(f *release.File) string { return h.work + "/skein" + s
 func (r *runner) stage(ctx context.Context, h *host, rel *release.Release) error {
 	f, err := selectFile(h, rel)
 	if f == nil || err != nil || h.skeind != h.program {
-		return nil //nolint:nilerr // newPlan reports the error
+		return nil // newPlan reports the error
 	}
 	in, err := os.Open(f.Path)
 	if err != nil {
