@@ -243,8 +243,9 @@ func TestControllerSurvivesLeaderPowerLoss(t *testing.T) {
 	l.lab("kill", leader)
 	for pod := range pods {
 		n := len(before[pod]["renewed"]) + 4
-		written := awaitRenewals(pod, n)["wrote"]
-		log := awaitRenewals(pod, n+1) // gives the informer time to catch up
+		earlier := awaitRenewals(pod, n)
+		written := earlier["wrote"]
+		log := awaitRenewals(pod, len(earlier["renewed"])+2) // gives the informer time to catch up
 		if len(written) < len(before[pod]["wrote"])+20 {
 			t.Errorf("%s made %d writes, %d of them before the failure; want at least 20 more", pod, len(written), len(before[pod]["wrote"]))
 		}
