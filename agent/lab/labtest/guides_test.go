@@ -138,7 +138,11 @@ func TestGuidesNameExistingCommands(t *testing.T) {
 			for _, m := range guideCommand.FindAllStringSubmatch(strings.Join(lines, "\n"), -1) {
 				words := strings.Fields(m[1] + m[2])
 				if words[0] == "skeind" {
-					words = words[:min(len(words), 3)] // skeind rejects --help after an argument
+					depth := 3 // skeind rejects --help after an argument
+					if slices.Contains(words, "hosts") {
+						depth = 4
+					}
+					words = words[:min(len(words), depth)]
 				}
 				text := help(page, words...) + help(page, words[0])
 				args, _, _ := strings.Cut(m[3], " -- ")
