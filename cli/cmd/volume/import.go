@@ -195,9 +195,9 @@ func (t *importTarget) send(ctx context.Context, start *skeinv1.RestoreVolumeSta
 	if err == nil {
 		return out, <-packed
 	}
-	if len(packed) == 0 { // the cluster cannot have accepted an incomplete archive
+	if len(packed) == 0 || <-packed != nil { // the cluster cannot have accepted an incomplete archive
 		if ctx.Err() != nil {
-			return nil, unsent()
+			return nil, notImported(errInterrupted)
 		}
 		return nil, notImported(err)
 	}
