@@ -10,6 +10,7 @@ import (
 	"github.com/skein-dev/skein/agent/api"
 	"github.com/skein-dev/skein/agent/api/backend"
 	"github.com/skein-dev/skein/agent/api/streaming"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	"github.com/skein-dev/skein/agent/cluster/gossip"
 	"github.com/skein-dev/skein/agent/node/shutdown"
 	"github.com/skein-dev/skein/agent/object"
@@ -65,7 +66,7 @@ func (a *Agent) pages() []api.Page {
 		PodLink: network.LinkName, PodLinks: network.LinkPrefix, DataDir: a.cfg.DataDir, Logger: a.log,
 	})
 	out := []api.Page{
-		{Path: metrics.PathNode, Proxied: true, Handler: s.Node(), Kubelet: s.Kubelet()},
+		{Path: metrics.PathNode, Proxied: true, Handler: s.Node(), Kubelet: s.Kubelet(func() uint32 { return bootstrap.InitialFormat(a.replica.Store()) })},
 		{Path: metrics.PathCAdvisor, Proxied: true, Handler: s.CAdvisor()},
 		{Path: metrics.PathCluster, Leader: true, Handler: s.Cluster()},
 		{Path: metrics.PathTargets, Leader: true, Handler: s.Targets()},

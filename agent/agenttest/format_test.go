@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/skein-dev/skein/agent"
+	"github.com/skein-dev/skein/agent/cluster/bootstrap"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
@@ -57,6 +58,17 @@ func (c *Cluster) raisedFormats() (names []string) {
 func (c *Cluster) write(name string) {
 	c.callAPI(func(ctx context.Context, p *apiClient) error {
 		return errOf(p.Apply(ctx, &skeinv1.ApplyRequest{Manifest: deployment(name, 2, 1)}))
+	})
+}
+
+func TestNewClusterRecordsItsInitialFormat(t *testing.T) {
+	t.Parallel()
+	inCluster(t, 1, func(c *Cluster) {
+		c.restartWithFormat(c.machines[0], nextFormat)
+		time.Sleep(time.Minute)
+		if got := bootstrap.InitialFormat(c.machines[0].proc.current().Replica().Store()); got != oldFormat || c.raisedFormats() == nil {
+			c.fail("initial format after an upgrade to %v: got %d, want %d", c.raisedFormats(), got, oldFormat)
+		}
 	})
 }
 

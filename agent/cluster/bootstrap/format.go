@@ -33,6 +33,21 @@ const (
 	raiseInterval    = 5 * time.Second
 )
 
+// initialFormatAnnotation on the Keyring is the format that the cluster was created with.
+const initialFormatAnnotation = "skein.dev/initial-format"
+
+// InitialFormat returns the format that the cluster was created with, so that an upgraded cluster
+// can keep a default that has changed. It returns 0 if s does not have it. Releases before 0.4.0 did
+// not record it.
+func InitialFormat(s *state.Store) uint32 {
+	_, ring, err := clusterFormat(s)
+	if err != nil || ring == nil {
+		return 0
+	}
+	format, _ := parseFormat("the cluster", ring.Annotations[initialFormatAnnotation]) // 0 if absent
+	return format
+}
+
 // formatTooNewError returns the error for data that a newer build may have written.
 func formatTooNewError(source string, current, supported uint32) error {
 	return &UsageError{

@@ -74,7 +74,8 @@ func (s *Seed) write(ctx context.Context) (created bool, err error) {
 		return metav1.ObjectMeta{Name: name, UID: types.UID(uuid.NewString()), CreationTimestamp: now}
 	}
 	ringMeta := meta(object.KeyringName) // no node of a new cluster runs an older build
-	ringMeta.Annotations = map[string]string{FormatAnnotation: strconv.FormatUint(uint64(s.Format), 10)}
+	format := strconv.FormatUint(uint64(s.Format), 10)
+	ringMeta.Annotations = map[string]string{FormatAnnotation: format, initialFormatAnnotation: format}
 	objects := []object.Object{
 		&object.Authority{ObjectMeta: meta(object.AuthorityName), Spec: object.AuthoritySpec{Certificate: s.Identity.CA(), SealedKey: sealed}},
 		&object.Keyring{ObjectMeta: ringMeta, Spec: object.KeyringSpec{Keys: []object.SealKey{{Key: s.Identity.GossipKeys()[0], Created: now}}}},

@@ -12,11 +12,20 @@ func TestKubeletOmitsContainerMetrics(t *testing.T) {
 	pod := webPod(1)
 	a.put(pod)
 	s.cfg.Samples = samples(pod)
-	for target, want := range map[string]bool{"/metrics": false, "/metrics?containers=true": true} {
+	for _, tt := range []struct {
+		initialFormat uint32
+		target        string
+		want          bool
+	}{
+		{formatKubelet, "/metrics", false},
+		{formatKubelet, "/metrics?containers=true", true},
+		{0, "/metrics", true},
+		{0, "/metrics?containers=false", false},
+	} {
 		w := httptest.NewRecorder()
-		s.Kubelet().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, target, http.NoBody))
-		if got := strings.Contains(w.Body.String(), "\ncontainer_"); got != want || !strings.Contains(w.Body.String(), "\nskein_") {
-			t.Errorf("%s: has container metrics = %t, want %t, and the agent's metrics", target, got, want)
+		s.Kubelet(func() uint32 { return tt.initialFormat }).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, tt.target, http.NoBody))
+		if got := strings.Contains(w.Body.String(), "\ncontainer_"); got != tt.want || !strings.Contains(w.Body.String(), "\nskein_") {
+			t.Errorf("%+v: has container metrics = %t, or lacks the agent's metrics", tt, got)
 		}
 	}
 }

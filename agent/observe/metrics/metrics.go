@@ -123,16 +123,21 @@ type source interface{ collect(out *sink) }
 // Node returns a handler for the metrics of this node, its Pods and its agent.
 func (s *Server) Node() http.Handler { return s.handler(s.node) }
 
-// paramContainers is the query parameter that adds the container metrics to the Kubelet handler.
+// paramContainers is the query parameter that selects whether the Kubelet handler includes the
+// container metrics.
 const paramContainers = "containers"
 
-// Kubelet is like Node, but omits the metrics of CAdvisor unless the request has containers=true.
-// Configurations for Kubernetes scrape both paths, and would count each container several times.
-func (s *Server) Kubelet() http.Handler {
+// formatKubelet is the stored format of the first release with the Kubelet handler.
+const formatKubelet = 13
+
+// Kubelet is like Node, but omits the metrics of CAdvisor by default. Configurations for Kubernetes
+// scrape both paths, and would count each container several times. A cluster that was created with
+// an earlier format includes them by default, because its configurations may scrape only this path.
+func (s *Server) Kubelet(initialFormat func() uint32) http.Handler {
 	all := s.Node()
 	own := s.handler(func(ctx context.Context) (prometheus.Gatherer, error) { return s.nodeWith(ctx, nil) })
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Query().Get(paramContainers) == "true" {
+		if v := r.URL.Query().Get(paramContainers); v == "true" || v != "false" && initialFormat() < formatKubelet {
 			all.ServeHTTP(w, r)
 			return
 		}
