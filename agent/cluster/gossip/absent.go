@@ -14,7 +14,8 @@ const maxAbsentProbes = 16
 // probeAbsent probes the hosts of absent nodes: nodes that memberlist declared dead, or that have
 // not been seen since this agent started. If a host responds, its Pods are still running, even if
 // its agent is not. Every node must probe for itself, because absent nodes have no observers, and
-// without a quorum there is no leader to mark them as down.
+// without a quorum there is no leader to mark them as down. If an agent responds, probeAbsent
+// exchanges membership with it.
 func (g *Gossip) probeAbsent(ctx context.Context) {
 	if g.cfg.Simulated != nil {
 		return
@@ -22,18 +23,29 @@ func (g *Gossip) probeAbsent(ctx context.Context) {
 	absent := g.absentPeers()
 	rand.Shuffle(len(absent), func(i, j int) { absent[i], absent[j] = absent[j], absent[i] })
 	var wg sync.WaitGroup
+	responded := make(chan Peer, maxAbsentProbes)
 	for _, p := range absent[:min(maxAbsentProbes, len(absent))] {
 		wg.Go(func() {
 			switch g.Probe(ctx, p.Name, p.Addr).Outcome {
 			case Silent:
 				g.setHostReachable(p.Name, false)
-			case Alive, AgentGone:
+			case Alive:
+				responded <- p
+				g.setHostReachable(p.Name, true)
+			case AgentGone:
 				g.setHostReachable(p.Name, true)
 			case Unknown:
 			}
 		})
 	}
 	wg.Wait()
+	close(responded)
+	// memberlist stops gossiping to a dead member, which then cannot refute its death.
+	for p := range responded {
+		if m, ok := g.Member(p.Name); (!ok || m.State == StateDead) && (g.exchange(p.Addr) != nil || g.Overloaded() || ctx.Err() != nil) {
+			return // the next call continues
+		}
+	}
 }
 
 // absentPeers returns the cluster's nodes that are not live members, with their last known

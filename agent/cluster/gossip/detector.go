@@ -88,6 +88,7 @@ type detector struct {
 	nextHeartbeat time.Time
 	wake          time.Time // when step must be called next; zero if never
 	paused        time.Duration
+	strain        strain
 	nextExchange  time.Time // earliest time of the next exchange
 }
 
@@ -155,10 +156,12 @@ func (d *detector) deadline() time.Time { return d.wake }
 // may have been dropped or not sent in the meantime.
 func (d *detector) compensatePause(now time.Time) {
 	if d.wake.IsZero() || now.Sub(d.wake) <= pauseThreshold {
+		d.strain.advance(now, 0)
 		return
 	}
 	late := now.Sub(d.wake)
 	d.paused += late
+	d.strain.advance(now, late)
 	for _, p := range d.peers {
 		if !p.lastSeen.IsZero() {
 			p.lastSeen = p.lastSeen.Add(late)
@@ -279,16 +282,17 @@ func (d *detector) sendHeartbeats(now time.Time, woken bool, buf []action) []act
 }
 
 func (d *detector) checkPeers(now time.Time, buf []action) []action {
+	slack := d.strain.slack()
 	for _, p := range d.peers {
 		if p.lastSeen.IsZero() {
 			continue
 		}
 		silent := now.Sub(p.lastSeen)
-		if silent >= probeAfter && (p.lastProbe.IsZero() || now.Sub(p.lastProbe) >= repeatInterval) {
+		if !now.Before(p.probeAt(slack)) {
 			p.lastProbe = now
 			buf = append(buf, action{kind: actProbe, name: p.name})
 		}
-		if silent < suspectAfter || p.suspect && now.Sub(p.lastAnnounced) < repeatInterval {
+		if now.Before(p.announceAt(slack)) {
 			continue
 		}
 		p.suspect, p.lastAnnounced = true, now
@@ -299,6 +303,22 @@ func (d *detector) checkPeers(now time.Time, buf []action) []action {
 		buf = append(buf, action{kind: actAnnounce, name: p.name, incarnation: p.incarnation, claim: kind, silent: silent, unanswered: p.unanswered})
 	}
 	return buf
+}
+
+// probeAt returns when the peer is to be probed, unless a heartbeat arrives.
+func (p *peer) probeAt(slack time.Duration) time.Time {
+	if p.lastProbe.IsZero() {
+		return p.lastSeen.Add(probeAfter + slack)
+	}
+	return p.lastProbe.Add(repeatInterval + slack)
+}
+
+// announceAt returns when a suspicion is to be announced or repeated, unless a heartbeat arrives.
+func (p *peer) announceAt(slack time.Duration) time.Time {
+	if p.suspect {
+		return p.lastAnnounced.Add(repeatInterval)
+	}
+	return p.lastSeen.Add(suspectAfter + slack)
 }
 
 // updateDeadline computes the next deadline. In a healthy cluster it is the next heartbeat, so
@@ -317,15 +337,7 @@ func (d *detector) updateDeadline() {
 		if p.lastSeen.IsZero() {
 			continue
 		}
-		if p.lastProbe.IsZero() {
-			sooner(p.lastSeen.Add(probeAfter))
-		} else {
-			sooner(p.lastProbe.Add(repeatInterval))
-		}
-		if p.suspect {
-			sooner(p.lastAnnounced.Add(repeatInterval))
-		} else {
-			sooner(p.lastSeen.Add(suspectAfter))
-		}
+		sooner(p.probeAt(d.strain.slack()))
+		sooner(p.announceAt(d.strain.slack()))
 	}
 }

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"golang.org/x/time/rate"
 
 	"github.com/skein-dev/skein/internal/notify"
 )
@@ -114,6 +115,7 @@ type Gossip struct {
 	keyring     *memberlist.Keyring
 	pingLimit   *bucket // limits replies to pings
 	verifyLimit *bucket // limits signature checks
+	overloadLog rate.Sometimes
 
 	ready           chan struct{} // closed when list is set
 	done            chan struct{} // closed when Run returns
@@ -173,7 +175,7 @@ func New(cfg Config) (*Gossip, error) {
 	g := &Gossip{
 		cfg: cfg, log: cfg.Logger.With("component", "gossip"), sealer: s, keyring: keyring,
 		prober:    &prober{sealer: s, dial: cfg.DialPacket, probeTCP: cfg.ProbeTCP, known: cfg.Known},
-		pingLimit: newBucket(500), verifyLimit: newBucket(200),
+		pingLimit: newBucket(500), verifyLimit: newBucket(200), overloadLog: rate.Sometimes{Interval: time.Minute},
 		ready: make(chan struct{}), done: make(chan struct{}),
 		wakeRing: notify.New(), wakeMaintenance: notify.New(),
 		members: map[string]*member{}, unknownPeers: map[string]netip.AddrPort{}, unseen: map[string]bool{},
@@ -222,8 +224,8 @@ const (
 )
 
 // exchangeMany exchanges membership with the given addresses until enough have responded. It
-// contacts several in parallel, because an unused address takes seconds to fail. It returns the
-// number that responded, or an error if none did.
+// contacts several in parallel, because an unused address takes seconds to fail, unless this process
+// is overloaded. It returns the number that responded, or an error if none did.
 func (g *Gossip) exchangeMany(ctx context.Context, targets []netip.AddrPort, enough int) (int, error) {
 	next := make(chan netip.AddrPort, len(targets))
 	for _, addr := range targets {
@@ -246,7 +248,11 @@ func (g *Gossip) exchangeMany(ctx context.Context, targets []netip.AddrPort, eno
 		}
 		return joined >= enough || ctx.Err() != nil
 	}
-	for range min(exchangeConcurrency, len(targets)) {
+	workers := exchangeConcurrency
+	if g.Overloaded() {
+		workers = 1
+	}
+	for range min(workers, len(targets)) {
 		wg.Go(func() {
 			for addr := range next {
 				if count(g.exchange(addr)) {

@@ -81,10 +81,13 @@ func (g *Gossip) step(buf *buffers, ev event) {
 }
 
 func (g *Gossip) stepLocked(buf *buffers, ev event) {
-	slept := g.detector.paused
+	slept, overloaded := g.detector.paused, g.detector.strain.slack() > 0
 	buf.actions = g.detector.step(time.Now(), ev, buf.actions[:0])
 	if late := g.detector.paused - slept; late > 0 {
 		g.log.Debug("process was paused, extending heartbeat deadlines", "for", late)
+	}
+	if !overloaded && g.detector.strain.slack() > 0 {
+		g.overloadLog.Do(func() { g.log.Warn("this agent is short of CPU; it detects failures of other nodes more slowly") })
 	}
 	if at := g.detector.deadline(); !at.IsZero() {
 		g.timer.Reset(max(time.Until(earlier(at, g.ringSyncAt)), 0))

@@ -14,13 +14,14 @@ import (
 )
 
 const (
-	metaInterval        = 5 * time.Second       // minimum interval between metadata updates
-	metaPerNode         = 10 * time.Millisecond // added to metaInterval per member
-	minReconnectBackoff = time.Second           // initial backoff for reconnecting while isolated
+	metaInterval        = 5 * time.Second        // minimum interval between metadata updates
+	metaPerNode         = 100 * time.Millisecond // added per member, because each update reaches all of them
+	minReconnectBackoff = time.Second            // initial backoff for reconnecting while isolated
 	maxReconnectBackoff = 10 * time.Second
 	announceDuration    = 15 * time.Second // keep announcing a new address this long after the last conflict
 	reconnectInterval   = 15 * time.Second // interval between attempts to reach one absent member
 	probeAbsentInterval = 5 * time.Second  // interval between calls of probeAbsent
+	overloadedInterval  = 15 * time.Second // minimum interval between the slow tasks of an overloaded node
 	probeInterval       = 500 * time.Millisecond
 	// gossipInterval is long because memberlist's ticker fires even when there is nothing to send.
 	// At 100 ms, the ticker would account for a third of the idle cost of gossip. Urgent claims do
@@ -48,6 +49,8 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	c.EnableCompression = false
 	c.UDPBufferSize = 1400
 	c.DNSConfigPath = "" // no name resolution
+	// A ping over TCP needs a TLS handshake, which an overloaded node would not finish in time.
+	c.DisableTcpPingsForNode = func(string) bool { return g.Overloaded() }
 	if g.cfg.Simulated != nil {
 		// Disable probes and periodic exchanges. A simulated node knows only the few real nodes, so
 		// those would receive all the traffic that a real cluster spreads over every node.
@@ -144,6 +147,7 @@ func (g *Gossip) runMaintenance(ctx context.Context) {
 	timer := time.NewTimer(metaInterval)
 	defer timer.Stop()
 	backoff, metaAt, reconnectAt, probeAbsentAt := minReconnectBackoff, time.Now(), time.Now(), time.Now().Add(probeAbsentInterval)
+	var lastPass time.Time
 	for {
 		woken := false
 		select {
@@ -154,6 +158,11 @@ func (g *Gossip) runMaintenance(ctx context.Context) {
 		case <-timer.C:
 		}
 		now := time.Now()
+		if g.Overloaded() && now.Sub(lastPass) < overloadedInterval {
+			timer.Reset(minReconnectBackoff)
+			continue
+		}
+		lastPass = now
 		if woken || !now.Before(metaAt) {
 			if g.refreshMeta() {
 				_ = g.list.UpdateNode(time.Millisecond) // do not wait for the broadcast
@@ -211,12 +220,13 @@ func (g *Gossip) admitKnownPeers(ctx context.Context) {
 	g.mu.Unlock()
 	for _, p := range seen {
 		known := g.cfg.Known(p.Name)
+		g.mu.Lock()
+		_, missing := g.unknownPeers[p.Name] // one exchange usually brings all new members
 		if known || full {
-			g.mu.Lock()
 			delete(g.unknownPeers, p.Name)
-			g.mu.Unlock()
 		}
-		if known && ctx.Err() == nil {
+		g.mu.Unlock()
+		if known && missing && ctx.Err() == nil {
 			if err := g.exchange(p.Addr); err != nil {
 				g.log.Debug("cannot reach new member", "node", p.Name, "err", err)
 			}

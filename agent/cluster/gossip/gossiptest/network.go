@@ -53,8 +53,9 @@ func New(seed uint64) *Network {
 type Host struct {
 	net       *Network
 	addr      netip.Addr
-	off       bool // powered off
-	frozen    bool // the host's processes are paused, but its kernel is not
+	off       bool          // powered off
+	frozen    bool          // the host's processes are paused, but its kernel is not
+	stalled   chan struct{} // closed by Thaw; nil unless Stall was called
 	packets   map[uint16]*packetConn
 	listeners map[uint16]*listener
 	next      uint16
@@ -130,12 +131,26 @@ func (n *Network) Freeze(addr netip.Addr) {
 	n.hosts[addr].frozen = true
 }
 
+// Stall makes a host's datagram writes block until Thaw is called. The host's periodic tasks then
+// run late, as in a process that is short of CPU.
+func (n *Network) Stall(addr netip.Addr) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if h := n.hosts[addr]; h.stalled == nil {
+		h.stalled = make(chan struct{})
+	}
+}
+
 // Thaw resumes a frozen host.
 func (n *Network) Thaw(addr netip.Addr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	h := n.hosts[addr]
 	h.frozen = false
+	if h.stalled != nil {
+		close(h.stalled)
+		h.stalled = nil
+	}
 	for _, c := range h.packets {
 		for _, p := range c.held {
 			select {
@@ -251,6 +266,11 @@ func (n *Network) breakStuck() {
 func (n *Network) send(from, to netip.AddrPort, data []byte, refused func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if stalled := n.hosts[from.Addr()].stalled; stalled != nil {
+		n.mu.Unlock()
+		<-stalled
+		n.mu.Lock()
+	}
 	n.sent++
 	if n.hosts[from.Addr()].frozen || n.blocked(from.Addr(), to.Addr(), Datagrams) || n.rng.Float64() < n.loss {
 		return
