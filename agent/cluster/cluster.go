@@ -46,6 +46,8 @@ type Gossip interface {
 	// Refresh makes gossip re-read the cluster membership.
 	Refresh()
 	LeaderChanged()
+	// Overloaded reports whether this agent is short of CPU.
+	Overloaded() bool
 }
 
 // Duties are the services that this node provides to all nodes while it is the leader.
@@ -72,6 +74,7 @@ type Cluster struct {
 	suspicions chan *skeinv1.SuspectRequest
 	// leaderRejected is set if the last attempt to follow the leader failed its verification.
 	leaderRejected atomic.Bool
+	search         leaderSearch
 
 	raft    *consensus.Node
 	replica *consensus.Replica
@@ -85,7 +88,7 @@ type Cluster struct {
 // New returns a Cluster, initialized with the voters that were saved before the last shutdown.
 func New(cfg Config) *Cluster {
 	c := &Cluster{
-		name: cfg.Identity.Name(), id: cfg.Identity, log: cfg.Logger, view: newLeaderView(),
+		name: cfg.Identity.Name(), id: cfg.Identity, log: cfg.Logger, view: newLeaderView(), search: leaderSearch{turn: make(chan struct{}, 1)},
 		suspicions: make(chan *skeinv1.SuspectRequest, 256),
 	}
 	known := map[string]netip.AddrPort{}
@@ -110,7 +113,7 @@ func (c *Cluster) SetDuties(d Duties) { c.duties = d }
 // Run keeps the view of the cluster up to date until ctx is done.
 func (c *Cluster) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
-	for _, part := range []func(context.Context) error{c.watchLeader, c.pollLeader, c.watchPeers, c.sendSuspicions} {
+	for _, part := range []func(context.Context) error{c.watchLeader, c.watchLostLeader, c.pollLeader, c.watchPeers, c.sendSuspicions} {
 		group.Go(func() error { return part(ctx) })
 	}
 	return group.Wait()

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"time"
 
 	"connectrpc.com/connect/v2"
 
@@ -16,9 +15,6 @@ import (
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
-
-// leaderQueryTimeout limits how long one voter may take to name the leader.
-const leaderQueryTimeout = time.Second
 
 // Source returns a store for the local cache to follow. It prefers the leader's store. Without a
 // leader, it uses this node's own store if this node is a voter that has been in contact with a
@@ -72,43 +68,6 @@ func (c catchUp) Follow(ctx context.Context, since uint64, epoch string, sels []
 			}
 		}
 	}
-}
-
-// knownVoters returns the sorted names of the other voters, both those reported to this node and
-// those in its Raft log.
-func (c *Cluster) knownVoters() []string {
-	names := c.view.names()
-	members, _, _ := c.raft.Members() // empty if this node was never a Raft member
-	for _, m := range members {
-		if m.Voter {
-			names = append(names, m.Name)
-		}
-	}
-	slices.Sort(names)
-	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == c.name })
-}
-
-// findLeader asks each voter in turn for the leader. It also returns the last voter that responded,
-// even if none named a leader.
-func (c *Cluster) findLeader(ctx context.Context) (leader, last string, err error) {
-	for _, name := range c.knownVoters() {
-		queryCtx, cancel := context.WithTimeout(ctx, leaderQueryTimeout)
-		resp, err := c.Client(name).Leader(queryCtx, &skeinv1.LeaderRequest{})
-		cancel()
-		if err != nil {
-			if ctx.Err() != nil {
-				return "", "", ctx.Err()
-			}
-			c.log.Debug("voter did not respond", "node", name, "err", err)
-			continue
-		}
-		if leader := c.view.recordReply(c.name, resp.GetLeader(), peerAddrs(resp.GetVoters())); leader != "" {
-			return leader, name, nil
-		}
-		last = name
-	}
-	c.view.set("", nil)
-	return "", last, nil
 }
 
 // remote is a consensus.Source backed by another agent's store.

@@ -11,7 +11,6 @@ import (
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
-	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // leaderPollInterval is how often a node without a leader asks the voters whether they have one.
@@ -32,7 +31,7 @@ func (c *Cluster) pollLeader(ctx context.Context) error {
 		viewChanged := c.view.leaderChanged()
 		few := c.Leader() != "" && c.fewVoters()
 		timer.Reset(leaderPollInterval)
-		if few {
+		if few && !c.gossip.Overloaded() {
 			timer.Reset(fewVotersInterval)
 		}
 		select {
@@ -85,9 +84,7 @@ func (c *Cluster) refreshVoters(ctx context.Context, leader string) {
 	if member, _ := c.Member(); member {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, leaderQueryTimeout)
-	defer cancel()
-	resp, err := c.Client(leader).Leader(ctx, &skeinv1.LeaderRequest{})
+	resp, err := c.queryLeader(ctx, leader)
 	if err == nil && resp.GetLeader() != "" {
 		c.view.recordReply(c.name, resp.GetLeader(), peerAddrs(resp.GetVoters()))
 	}
@@ -98,7 +95,7 @@ func (c *Cluster) refreshVoters(ctx context.Context, leader string) {
 func (c *Cluster) watchLeader(ctx context.Context) error {
 	last, elected := c.Leader(), c.raft.Leader()
 	for {
-		changed, viewChanged, gossipChanged := c.raft.LeaderChanged(), c.view.leaderChanged(), c.gossip.Changed()
+		changed, viewChanged := c.raft.LeaderChanged(), c.view.leaderChanged()
 		if current := c.raft.Leader(); current != elected {
 			elected = current
 			c.view.setRaftLeader(current)
@@ -114,24 +111,57 @@ func (c *Cluster) watchLeader(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-viewChanged:
-		case <-gossipChanged:
-			c.dropDeadLeader()
 		}
 	}
 }
 
-// dropDeadLeader makes a node that is not a Raft member look for a new leader if gossip reports the
-// current one as down. Call it only when gossip reports a change, because voters may keep naming
-// the old leader until they have elected a new one.
-func (c *Cluster) dropDeadLeader() {
+// minLeaderPoll is the first interval at which a node that is not a Raft member asks for a new
+// leader. The interval grows by half each time, up to leaderPollInterval.
+const minLeaderPoll = 100 * time.Millisecond
+
+// watchLostLeader makes a node that is not a Raft member ask the voters for the leader while gossip
+// reports the current one as down, and until they have elected the next. The node keeps its streams
+// for as long as the voters name the same leader. A leader that is only slow must not have to
+// serve a reconnect from every node.
+func (c *Cluster) watchLostLeader(ctx context.Context) error {
+	for {
+		gossipChanged, viewChanged := c.gossip.Changed(), c.view.leaderChanged()
+		for interval := minLeaderPoll; c.leaderInDoubt(); interval = min(interval*3/2, leaderPollInterval) {
+			if c.Leader() == "" && interval == leaderPollInterval {
+				break // pollLeader continues
+			}
+			_, _, _ = c.findLeader(ctx) // updates the view
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-time.After(interval):
+			}
+		}
+		if c.Leader() == "" {
+			gossipChanged = nil
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-gossipChanged:
+		case <-viewChanged:
+		}
+	}
+}
+
+// leaderInDoubt reports whether this node is not a Raft member and lacks a leader that is up.
+func (c *Cluster) leaderInDoubt() bool {
+	if member, _ := c.Member(); member {
+		return false
+	}
 	leader := c.Leader()
-	if member, _ := c.Member(); member || leader == "" {
-		return
-	}
-	if alive, known := c.gossip.Alive(leader); known && !alive {
-		c.view.set("", nil)
-		c.replica.Reconnect()
-	}
+	return leader == "" || c.down(leader)
+}
+
+// down reports whether gossip suspects that a node has failed.
+func (c *Cluster) down(name string) bool {
+	alive, known := c.gossip.Alive(name)
+	return known && !alive
 }
 
 // voters returns the other voters and their addresses. On a Raft member they come from the Raft

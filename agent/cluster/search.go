@@ -1,0 +1,116 @@
+package cluster
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
+)
+
+const (
+	// leaderQueryTimeout limits how long one voter may take to name the leader.
+	leaderQueryTimeout = time.Second
+	// overloadedQueryTimeout replaces it while this agent is short of CPU. Otherwise, each query
+	// would begin a TLS handshake and give up before its end.
+	overloadedQueryTimeout = 5 * time.Second
+	// overloadedSearchDelay is the longest delay before a search of such an agent. The delay is
+	// random, so that the nodes do not all connect to a new leader at once.
+	overloadedSearchDelay = 4 * time.Second
+)
+
+// leaderSearch lets the components that need a leader share one round of queries.
+type leaderSearch struct {
+	turn         chan struct{} // holds a token during a round
+	rounds       atomic.Uint64 // number of finished rounds
+	leader, last string        // result of the last round; guarded by turn
+}
+
+// findLeader asks each voter in turn for the leader. It also returns the last voter that responded,
+// even if none named a leader. If another call is already asking, it returns that call's result.
+func (c *Cluster) findLeader(ctx context.Context) (leader, last string, err error) {
+	s := &c.search
+	before := s.rounds.Load()
+	select {
+	case <-ctx.Done():
+		return "", "", ctx.Err()
+	case s.turn <- struct{}{}:
+	}
+	defer func() { <-s.turn }()
+	if s.rounds.Load() == before {
+		if leader, last, err = c.askVoters(ctx); err != nil {
+			return "", "", err
+		}
+		s.leader, s.last = leader, last
+		s.rounds.Add(1)
+	}
+	return s.leader, s.last, nil
+}
+
+// askVoters asks the voters that are up. It waits for the others only if too few have responded to
+// rule out a leader.
+func (c *Cluster) askVoters(ctx context.Context) (leader, last string, err error) {
+	if c.gossip.Overloaded() {
+		select {
+		case <-ctx.Done():
+			return "", "", ctx.Err()
+		case <-time.After(rand.N(overloadedSearchDelay)): //nolint:gosec // jitter, not a secret
+		}
+	}
+	var up, down []string
+	for _, name := range c.knownVoters() {
+		if c.down(name) {
+			down = append(down, name)
+		} else {
+			up = append(up, name)
+		}
+	}
+	voters, responses := slices.Concat(up, down), 0
+	for i, name := range voters {
+		if i >= len(up) && responses > len(voters)/2 {
+			break
+		}
+		resp, err := c.queryLeader(ctx, name)
+		if err != nil {
+			if ctx.Err() != nil {
+				return "", "", ctx.Err()
+			}
+			c.log.Debug("voter did not respond", "node", name, "err", err)
+			continue
+		}
+		if leader := c.view.recordReply(c.name, resp.GetLeader(), peerAddrs(resp.GetVoters())); leader != "" {
+			return leader, name, nil
+		}
+		last = name
+		responses++
+	}
+	c.view.set("", nil)
+	return "", last, nil
+}
+
+// queryLeader asks one voter for the leader and the voters.
+func (c *Cluster) queryLeader(ctx context.Context, voter string) (*skeinv1.LeaderResponse, error) {
+	timeout := leaderQueryTimeout
+	if c.gossip.Overloaded() {
+		timeout = overloadedQueryTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return c.Client(voter).Leader(ctx, &skeinv1.LeaderRequest{})
+}
+
+// knownVoters returns the sorted names of the other voters, both those reported to this node and
+// those in its Raft log.
+func (c *Cluster) knownVoters() []string {
+	names := c.view.names()
+	members, _, _ := c.raft.Members() // empty if this node was never a Raft member
+	for _, m := range members {
+		if m.Voter {
+			names = append(names, m.Name)
+		}
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == c.name })
+}
