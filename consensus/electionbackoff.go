@@ -28,15 +28,30 @@ const (
 	maxTimeoutFactor = 8
 	// decayInterval is the time without an election after which the factor is halved.
 	decayInterval = time.Minute
+	// maxResumes is how often in a row a leader that has stepped down campaigns ahead of the other
+	// voters. The limit lets a voter on a better host take over.
+	maxResumes = 5
 )
 
 // electionBackoff scales the configured heartbeat and election timeouts. An occasional election
 // leaves the timeouts unchanged. When elections keep happening, each one doubles the timeouts.
 type electionBackoff struct {
-	term    uint64
-	recent  []time.Time // times of recent elections
-	factor  int
-	decayAt time.Time // when factor is halved, unless there is another election
+	term      uint64
+	recent    []time.Time // times of recent elections
+	factor    int
+	decayAt   time.Time // when factor is halved, unless there is another election
+	stepDowns int       // times that this node has stepped down since another leader or a decay
+}
+
+// heartbeatFactor returns the factor of the time that this node waits before it campaigns. Raft's
+// leader lease cannot be changed at run time, so a briefly stalled leader steps down even while its
+// followers would wait for it. It then campaigns without delay, because all nodes are still
+// connected to it, and a new leader would have to accept all their connections at once.
+func (p *electionBackoff) heartbeatFactor() int {
+	if p.stepDowns > 0 && p.stepDowns <= maxResumes {
+		return 1
+	}
+	return p.factor
 }
 
 func newElectionBackoff(term uint64) *electionBackoff { return &electionBackoff{term: term, factor: 1} }
@@ -64,7 +79,7 @@ func (p *electionBackoff) decay(now time.Time) (changed bool) {
 	if p.factor == 1 || now.Before(p.decayAt) {
 		return false
 	}
-	p.factor /= 2
+	p.factor, p.stepDowns = p.factor/2, 0
 	p.decayAt = now.Add(decayInterval)
 	return true
 }
@@ -79,9 +94,9 @@ func (p *electionBackoff) next(now time.Time) time.Duration {
 
 // setTimeouts sets this node's heartbeat interval if it is the leader, and otherwise its heartbeat
 // and election timeouts.
-func (n *Node) setTimeouts(r *raft.Raft, leading bool, factor int) {
+func (n *Node) setTimeouts(r *raft.Raft, leading bool, backoff *electionBackoff) {
 	c := r.ReloadableConfig()
-	c.HeartbeatTimeout, c.ElectionTimeout = time.Duration(factor)*n.cfg.HeartbeatTimeout, time.Duration(factor)*n.cfg.ElectionTimeout
+	c.HeartbeatTimeout, c.ElectionTimeout = time.Duration(backoff.heartbeatFactor())*n.cfg.HeartbeatTimeout, time.Duration(backoff.factor)*n.cfg.ElectionTimeout
 	if leading {
 		c.HeartbeatTimeout = max(min(time.Duration(heartbeatSlowdown*float64(n.cfg.HeartbeatTimeout)), maxLeaderTimeout), n.cfg.LeaderLeaseTimeout)
 		c.ElectionTimeout = max(c.ElectionTimeout, c.HeartbeatTimeout)

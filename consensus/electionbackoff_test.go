@@ -41,3 +41,27 @@ func TestElectionBackoff(t *testing.T) {
 		t.Error("decay is pending at factor 1")
 	}
 }
+
+func TestStalledLeaderResumesWhileElectionsAreFrequent(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *cluster) {
+		c.startThree()
+		for range churnElections + 3 { // raises the factor to its maximum
+			old := c.leader()
+			c.cut(old)
+			c.leader(old)
+			c.join(old)
+			time.Sleep(time.Second)
+		}
+		leader := c.leader()
+		for range maxResumes {
+			term := leader.Term()
+			c.cut(leader)
+			c.within(time.Second, "the leader steps down", func() bool { return !leader.IsLeader() })
+			c.join(leader)
+			time.Sleep(1500 * time.Millisecond) // less than the other voters' timeout
+			if !leader.IsLeader() || leader.Term() != term+1 {
+				t.Fatalf("%s does not lead term %d", leader.name, term+1)
+			}
+		}
+	})
+}

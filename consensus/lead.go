@@ -72,11 +72,13 @@ func (n *Node) followLeadership(ctx context.Context, r *raft.Raft, notifications
 			return
 		case <-decay.C:
 			backoff.decay(time.Now())
-			n.setTimeouts(r, leading, backoff.factor)
+			n.setTimeouts(r, leading, backoff)
 		case won := <-notifications:
 			n.endLeadership()
-			leading = won
-			n.setTimeouts(r, leading, backoff.factor)
+			if leading = won; !won {
+				backoff.stepDowns++
+			}
+			n.setTimeouts(r, leading, backoff)
 			if won {
 				// Raft cannot win another election until this loop has received the notification
 				// that it lost leadership. The term read here is therefore lower than the term of
@@ -87,9 +89,13 @@ func (n *Node) followLeadership(ctx context.Context, r *raft.Raft, notifications
 			}
 		case <-observations:
 		}
+		if _, id := r.LeaderWithID(); backoff.stepDowns > 0 && id != "" && string(id) != n.cfg.Name {
+			backoff.stepDowns = 0
+			n.setTimeouts(r, leading, backoff)
+		}
 		if backoff.observeTerm(time.Now(), r.CurrentTerm()) {
 			n.log.Info("frequent elections; increasing election timeout", "factor", backoff.factor)
-			n.setTimeouts(r, leading, backoff.factor)
+			n.setTimeouts(r, leading, backoff)
 		}
 		if next := backoff.next(time.Now()); next > 0 {
 			decay.Reset(next)

@@ -43,3 +43,41 @@ func TestStuckPipelineIsClosed(t *testing.T) {
 		}
 	})
 }
+
+type countingPipeline struct {
+	raft.AppendPipeline
+	sent int
+}
+
+func (p *countingPipeline) AppendEntries(*raft.AppendEntriesRequest, *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	p.sent++
+	return nil, nil
+}
+
+func TestIdlePipelineDoesNotRepeatTheCommitIndex(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, transport := raft.NewInmemTransport("n1")
+		g, err := newTransportGate(transport)
+		if err != nil {
+			t.Fatal(err)
+		}
+		inner := &countingPipeline{}
+		p := gatedPipeline{AppendPipeline: inner, gate: g, follower: "n2"}
+		expect := func(name string, want int, commit uint64, entries ...*raft.Log) {
+			inner.sent = 0
+			if _, err := p.AppendEntries(&raft.AppendEntriesRequest{LeaderCommitIndex: commit, Entries: entries}, nil); err != nil || inner.sent != want {
+				t.Errorf("%s: sent %d requests (%v), want %d", name, inner.sent, err, want)
+			}
+		}
+		expect("first request", 1, 7)
+		expect("repeat", 0, 7)
+		expect("entry", 1, 7, &raft.Log{Index: 8})
+		expect("new commit index", 1, 8)
+		time.Sleep(repeatInterval)
+		expect("late repeat", 1, 8)
+		if g.AppendEntries("n2", "n2", &raft.AppendEntriesRequest{}, nil) == nil {
+			t.Fatal("a heartbeat reached a node that is not connected")
+		}
+		expect("repeat after a failed heartbeat", 1, 8)
+	})
+}
