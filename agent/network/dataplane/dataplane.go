@@ -229,12 +229,12 @@ func (t *DataPlane) Run(ctx context.Context) error {
 		return err
 	}
 	group, ctx := errgroup.WithContext(ctx)
-	repair := notify.New()
+	tableChanged, overlayChanged := notify.New(), notify.New()
 	group.Go(func() error { return t.follow(ctx, store) })
-	group.Go(func() error { return t.repairLoop(ctx, repair) })
+	group.Go(func() error { return t.repairLoop(ctx, tableChanged, overlayChanged) })
 	group.Go(func() error { return t.watchGossip(ctx) })
-	group.Go(func() error { return t.watch(ctx, t.cfg.Table.Watch, repair.Notify) })
-	group.Go(func() error { return t.watch(ctx, t.cfg.Overlay.Watch, repair.Notify) })
+	group.Go(func() error { return t.watch(ctx, t.cfg.Table.Watch, tableChanged.Notify) })
+	group.Go(func() error { return t.watch(ctx, t.cfg.Overlay.Watch, overlayChanged.Notify) })
 	if t.cfg.Links != nil {
 		group.Go(func() error { return t.watch(ctx, t.watchLinks, func() { t.repairPods("", netip.Addr{}) }) })
 	}

@@ -16,16 +16,21 @@ const (
 	repairRetryInterval = time.Second // after a failure
 )
 
-// repairLoop reverts changes that other programs make to the kernel state.
-func (t *DataPlane) repairLoop(ctx context.Context, changed <-chan struct{}) error {
+// repairLoop reverts changes that other programs make to the kernel state. Reading the table is
+// costly, so a change of routes, which every new node causes, does not check it.
+func (t *DataPlane) repairLoop(ctx context.Context, tableChanged, overlayChanged <-chan struct{}) error {
 	timer := time.NewTimer(repairRetryInterval)
 	defer timer.Stop()
 	for {
+		checkTable := true
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-changed:
+		case <-tableChanged:
 			t.floating.reannounce()
+		case <-overlayChanged:
+			t.floating.reannounce()
+			checkTable = false
 		case <-t.mtuChanged:
 			t.repairPods("", netip.Addr{}) // preparing a sandbox again applies the MTU
 			continue
@@ -38,11 +43,8 @@ func (t *DataPlane) repairLoop(ctx context.Context, changed <-chan struct{}) err
 			wait = repairRetryInterval
 		} else {
 			t.setOverlay(ctx)
-			if repaired, err := t.cfg.Table.Repair(ctx); err != nil && ctx.Err() == nil {
-				t.log.Error("failed to repair Service table", "err", err)
+			if checkTable && !t.repairTable(ctx) {
 				wait = repairRetryInterval
-			} else if repaired {
-				t.log.Warn("Service table was modified by another program and has been restored")
 			}
 			if peers := t.returnPeers(); !samePeers(peers, t.peers) {
 				t.peers = peers
@@ -55,8 +57,23 @@ func (t *DataPlane) repairLoop(ctx context.Context, changed <-chan struct{}) err
 			t.updateTopology()
 		}
 		t.mu.Unlock()
-		timer.Reset(wait)
+		if checkTable {
+			timer.Reset(wait)
+		}
 	}
+}
+
+// repairTable restores the Service table if necessary. It returns false if it must be retried.
+func (t *DataPlane) repairTable(ctx context.Context) bool {
+	repaired, err := t.cfg.Table.Repair(ctx)
+	if err != nil && ctx.Err() == nil {
+		t.log.Error("failed to repair Service table", "err", err)
+		return false
+	}
+	if repaired {
+		t.log.Warn("Service table was modified by another program and has been restored")
+	}
+	return true
 }
 
 // watchLinks requests a repair of local Pods whose links are changed by another program.
