@@ -168,7 +168,7 @@ const (
 // settle waits until every node is ready. It then waits a limited time for the cluster to have
 // three voters.
 func (l *Lab) settle(ctx context.Context) error {
-	if err := l.awaitReady(ctx, l.Nodes); err != nil {
+	if err := l.awaitReady(ctx); err != nil {
 		return err
 	}
 	return l.awaitVoters(ctx, func() (voters int) {
@@ -182,21 +182,24 @@ func (l *Lab) settle(ctx context.Context) error {
 	})
 }
 
-// awaitReady waits until the cluster reports the given nodes as ready. It ignores nodes that were
+// smallLab is the number of nodes up to which listing them costs too little to matter.
+const smallLab = 5
+
+// awaitReady waits until the cluster reports all nodes as ready. It ignores nodes that were
 // removed.
-func (l *Lab) awaitReady(ctx context.Context, nodes []*node) error {
+func (l *Lab) awaitReady(ctx context.Context) error {
 	var missing []string
 	var lastErr error
 	done := poll(ctx, readyTimeout, func() bool {
 		var ready map[string]bool
 		ready, lastErr = l.readyNodes(ctx)
 		missing = nil
-		for _, n := range nodes {
+		for _, n := range l.Nodes {
 			if _, ok := ready[n.Name]; !ok && !l.removed(n) {
 				missing = append(missing, n.Name)
 			}
 		}
-		if len(missing) > 0 && len(l.Nodes) > joinBatch {
+		if len(missing) > 0 && len(l.Nodes) > smallLab {
 			sleep(ctx, largeLabPoll)
 		}
 		return len(missing) == 0

@@ -32,7 +32,7 @@ skeind lab down                    delete the lab`,
 			nodeCommand("kill", "NODE", "simulate a power loss: disconnect a node and kill its processes", (*Lab).Kill),
 			nodeCommand("stop", "NODE", "simulate an agent crash; the node's containers keep running", (*Lab).Stop),
 			nodeCommand("start", "NODE", "restart a stopped agent, or rejoin a removed node", (*Lab).Start),
-			partitionCommand(), healCommand(), renumberCommand(), slowCommand(), diskCommand(), execCommand(), forwardCommand(), serveDiskCommand(),
+			partitionCommand(), healCommand(), renumberCommand(), slowCommand(), starveCommand(), diskCommand(), execCommand(), forwardCommand(), serveDiskCommand(),
 			filterCommand(), firewallCommand(), mtuCommand(), blackHoleCommand(), hostsCommand(),
 		},
 		Action: func(c *cli.Context) error {

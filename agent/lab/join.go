@@ -6,17 +6,12 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 
 	"github.com/skein-dev/skein/internal/atomicfile"
 )
 
-// joinBatch is how many nodes join at a time. Lab nodes share the host's CPUs, and many agents that
-// start together starve the voters until the leader loses its quorum.
-const joinBatch = 5
-
-// join adds new nodes to the cluster, in batches.
+// join adds new nodes to the cluster, all at once.
 func (l *Lab) join(ctx context.Context, nodes []*node, token string) error {
 	if len(nodes) == 0 {
 		return nil
@@ -26,24 +21,12 @@ func (l *Lab) join(ctx context.Context, nodes []*node, token string) error {
 		return err
 	}
 	defer func() { _ = os.Remove(file) }() // the token is a secret and is no longer needed
-	for batch := range slices.Chunk(nodes, joinBatch) {
-		args := []string{"--token-file", file}
-		members, _ := l.split()
-		for _, n := range members[:min(len(members), 3)] {
-			args = append(args, "--join", l.advertise(n))
-		}
-		if err := errors.Join(l.joinTogether(ctx, batch, args), l.save()); err != nil {
-			return err
-		}
-		if len(nodes) <= joinBatch {
-			break
-		}
-		if err := l.awaitReady(ctx, batch); err != nil {
-			return err
-		}
-		l.printf("%d of %d nodes have joined", len(members)+len(batch), len(l.Nodes))
+	args := []string{"--token-file", file}
+	members, _ := l.split()
+	for _, n := range members[:min(len(members), 3)] {
+		args = append(args, "--join", l.advertise(n))
 	}
-	return nil
+	return errors.Join(l.joinTogether(ctx, nodes, args), l.save())
 }
 
 // joinTogether starts the agents of nodes with args, and waits until each responds.

@@ -63,7 +63,7 @@ func (l *Lab) apply() error {
 // Heal undoes partitions, slow links, disk faults and kills, and restores the environment that Up
 // set. It restarts killed nodes with their existing data and waits until they respond.
 func (l *Lab) Heal(ctx context.Context) error {
-	if err := l.healDisks(ctx); err != nil {
+	if err := errors.Join(l.healCPUs(), l.healDisks(ctx)); err != nil {
 		return err
 	}
 	var killed []*node
@@ -127,6 +127,9 @@ func (l *Lab) linkStatus(n *node) string {
 	}
 	if n.Delay > 0 {
 		out = append(out, "delays "+n.Delay.String())
+	}
+	if n.CPU > 0 {
+		out = append(out, "starved to "+percent(n.CPU)+" of a core")
 	}
 	if l.NAT {
 		out = append(out, "NAT to "+n.addr().String())

@@ -46,6 +46,7 @@ type node struct {
 	Moved  bool          `json:"moved,omitempty"`  // uses its alternate address; see Renumber
 	Loss   float64       `json:"loss,omitempty"`   // fraction of packets dropped in each direction
 	Delay  time.Duration `json:"delay,omitempty"`  // in each direction
+	CPU    float64       `json:"cpu,omitempty"`    // the agent's limit, as a fraction of a core; 0 for none
 
 	Env       Environment `json:"env,omitzero"`
 	NoOffload bool        `json:"noOffload,omitempty"` // see setOffload
