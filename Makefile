@@ -378,10 +378,10 @@ $(RESTIC)/bin/restic:
 	$(CONDA) $(RESTIC) restic
 
 .PHONY: bench
-bench: root build bench-proxies $(RESTIC)/bin/restic $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit
+bench: root build bench-proxies docker-deps $(RESTIC)/bin/restic $(KUBERNETES)/bin/kube-apiserver $(if $(BESIDE),.cache/commit/$(BESIDE)/skeind) images ## Measure skein: chapters matching RUN, N runs each, optionally BESIDE a commit; CHART names an SVG file for docker-swarm
 	@$(INSTALL) skopeo umoci containerd postgresql-client redis-tools fio
 	$(GO) build -o bin/bench ./agent/agenttest/bench
-	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -crds '$(CRDS)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
+	PATH=$(PROXIES)/bin:$(KUBERNETES)/bin:$(RESTIC)/bin:$$PATH bin/bench -n $(N) -run '$(RUN)' -machines $(MACHINES) -backup-mb $(BACKUP_MB) -crds '$(CRDS)' -chart '$(CHART)' $(if $(BESIDE),-beside .cache/commit/$(BESIDE))
 
 .PHONY: bench-packages
 bench-packages: root deps payload ## Run the Go benchmarks of every package

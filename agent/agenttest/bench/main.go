@@ -54,6 +54,7 @@ type bench struct {
 	dir      string // temporary directory for contexts and helper binaries
 	bin      string // directory of the skein and skeind to measure
 	crds     string // directory of CustomResourceDefinitions
+	chart    string // file for the chart of chapter "docker-swarm"
 	out      *os.File
 }
 
@@ -65,6 +66,7 @@ func run(ctx context.Context) error {
 	backupMB := flag.Int("backup-mb", 2000, "size of the larger database in chapter backup-database, at least 10; backup-files has 100 files for each MB")
 	otherBuild := flag.String("beside", "", "directory with another build of skein and skeind; each chapter is run with both builds")
 	crds := flag.String("crds", "", "directory with YAML files of CustomResourceDefinitions, for chapter custom-resources")
+	chart := flag.String("chart", "", "SVG file to write with the results of chapter docker-swarm")
 	flag.Parse()
 	want, err := regexp.Compile(*only)
 	if err != nil {
@@ -75,7 +77,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // temporary
-	b := &bench{runs: max(*runs, 1), port: *port, machines: *machines, backupMB: max(*backupMB, 10), crds: *crds, dir: dir, out: os.Stdout}
+	b := &bench{runs: max(*runs, 1), port: *port, machines: *machines, backupMB: max(*backupMB, 10), crds: *crds, chart: *chart, dir: dir, out: os.Stdout}
 	b.printHeader()
 	builds := []string{"bin"}
 	if *otherBuild != "" {
@@ -151,6 +153,7 @@ var chapters = []chapter{
 	{"idle", idle},
 	{"busy", busy},
 	{"swarm", swarm},
+	{"docker-swarm", dockerSwarm},
 	{"spread", spread},
 	{"pull", pulls},
 	{"router", routers},
