@@ -73,6 +73,11 @@ func (a *Agent) pages() []api.Page {
 		{Path: shutdown.Path, Local: true, Handler: shutdown.Handler(func(ctx context.Context, req shutdown.Request, progress func(string)) {
 			a.node.Shutdown(ctx, req, progress)
 			a.shutDownMirrors(ctx, progress)
+			if req.ClosePorts {
+				if err := a.dataplane.ClosePorts(ctx); err != nil {
+					progress(err.Error())
+				}
+			}
 		})},
 	}
 	for path, h := range map[string]http.HandlerFunc{

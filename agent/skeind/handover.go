@@ -61,11 +61,12 @@ skeind handover --now --stop-timeout 0`,
 			&cli.BoolFlag{Name: "now", Usage: "hand over the Pods even if the host is not shutting down"},
 		},
 		Action: func(c *cli.Context) error {
-			if !c.Bool("now") && !hostShuttingDown(c.Context, systemctl) {
+			shuttingDown := hostShuttingDown(c.Context, systemctl)
+			if !c.Bool("now") && !shuttingDown {
 				return nil // only the service is stopping, so Pods keep running
 			}
 			h := handover{
-				agent: socketClient(c.String("socket")), out: c.App.Writer,
+				agent: socketClient(c.String("socket")), out: c.App.Writer, closePorts: shuttingDown,
 				moveTimeout: c.Duration("timeout"), stopTimeout: c.Duration("stop-timeout"), moveVolumes: c.Bool("move-volumes"),
 			}
 			return h.run(c.Context)
@@ -80,6 +81,7 @@ type handover struct {
 	moveTimeout time.Duration
 	stopTimeout time.Duration
 	moveVolumes bool
+	closePorts  bool
 }
 
 func (h handover) run(ctx context.Context) error {
@@ -102,7 +104,7 @@ func (h handover) run(ctx context.Context) error {
 	if readErr != nil {
 		_, _ = fmt.Fprintf(h.out, "the Pods may not stop in the order of depends_on: %v\n", readErr)
 	}
-	return errors.Join(moveErr, stopPods(ctx, h.agent, h.out, shutdown.Request{Timeout: h.stopTimeout, Dependents: dependents}))
+	return errors.Join(moveErr, stopPods(ctx, h.agent, h.out, shutdown.Request{Timeout: h.stopTimeout, Dependents: dependents, ClosePorts: h.closePorts}))
 }
 
 var errNoAgent = errors.New("cannot connect to the local agent")

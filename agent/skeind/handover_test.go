@@ -103,14 +103,14 @@ func TestHandoverStopsRemainingPods(t *testing.T) {
 				skeinv1connect.RegisterClusterServiceHandler(server, handoverCluster{drainErr: tt.drainErr})
 				connecthttp.Mount(mux, server)
 				mux.Handle(shutdown.Path, shutdown.Handler(func(_ context.Context, req shutdown.Request, progress func(string)) {
-					if req.Timeout != time.Minute || !slices.Equal(req.Dependents["shop/db"], []string{"shop/web"}) {
-						t.Errorf("request = %+v, want a minute, and web as a dependent of db", req)
+					if req.Timeout != time.Minute || !req.ClosePorts || !slices.Equal(req.Dependents["shop/db"], []string{"shop/web"}) {
+						t.Errorf("request = %+v, want a minute, closed ports, and web as a dependent of db", req)
 					}
 					progress("stopped")
 				}))
 				var out strings.Builder
 				start := time.Now()
-				err := handover{agent: &http.Client{Transport: handlerTransport{mux}}, out: &out, moveTimeout: tt.moveTimeout, stopTimeout: time.Minute}.run(t.Context())
+				err := handover{agent: &http.Client{Transport: handlerTransport{mux}}, out: &out, moveTimeout: tt.moveTimeout, stopTimeout: time.Minute, closePorts: true}.run(t.Context())
 				if (err != nil) != tt.wantErr || !strings.HasSuffix(out.String(), "stopped\n") {
 					t.Errorf("handover = %v with output %q, want the Pods stopped and error %t", err, out.String(), tt.wantErr)
 				}

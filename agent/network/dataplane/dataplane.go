@@ -196,6 +196,7 @@ type DataPlane struct {
 	retargeted     map[loadbalancer.Frontend][]netip.Addr // new targets of changed UDP frontends
 	backends       backendFeed
 	demands        map[state.Key]*demand // by on-demand Service
+	closedUntil    time.Time             // see ClosePorts
 
 	routerFrontends map[loadbalancer.Frontend]loadbalancer.Service // as written to the table
 }
@@ -388,8 +389,7 @@ func (t *DataPlane) initialize(ctx context.Context) {
 	names := map[string]dns.Entry{}
 	for _, key := range t.model.all() {
 		s := t.model.services[key]
-		frontends := t.frontends(s)
-		t.holdFrontends(s, frontends)
+		frontends := t.effectiveFrontends(s)
 		maps.Copy(cfg.Frontends, frontends)
 		t.retargetChanged(s, frontends) // the previous agent may have had other targets
 		s.frontends = frontends
@@ -437,8 +437,7 @@ func (t *DataPlane) change(ctx context.Context, change *loadbalancer.Change, ser
 			deleted = append(deleted, key.String())
 			continue
 		}
-		frontends := t.frontends(s)
-		t.holdFrontends(s, frontends)
+		frontends := t.effectiveFrontends(s)
 		for f := range s.frontends {
 			if _, ok := frontends[f]; !ok {
 				change.Delete = append(change.Delete, f)

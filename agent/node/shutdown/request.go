@@ -17,6 +17,9 @@ type Request struct {
 	Timeout time.Duration `json:"timeout"`
 	// Dependents is part of the request because a node's local state contains no workloads.
 	Dependents Dependents `json:"dependents,omitempty"`
+	// ClosePorts is set if the host is about to go down. The node then also stops forwarding its
+	// published ports to the Pods of other nodes.
+	ClosePorts bool `json:"closePorts,omitempty"`
 }
 
 // A StopFunc carries out a Request, and calls progress with each line for the user.
