@@ -53,7 +53,7 @@ type DataPlane struct {
 	// dataplane.Config. If Listener is nil, the process is not looked up.
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
 	// Listeners lists the ports that host processes listen on. It may be nil.
-	Listeners func(without ...netip.Addr) ([]network.Listening, error)
+	Listeners func(skip network.SocketFilter) ([]network.Listening, error)
 	// PortUsers lists the programs that listen on the given TCP ports. It may be nil.
 	PortUsers func(ports ...uint16) ([]network.Listening, error)
 	// Floating manages addresses that move between nodes; see dataplane.Config. If it is nil, this

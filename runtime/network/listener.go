@@ -116,12 +116,16 @@ type Listeners struct {
 	programs map[uint32]program // by socket inode
 }
 
+// A SocketFilter selects sockets by protocol and local address.
+type SocketFilter func(protocol uint8, local netip.AddrPort) bool
+
 // List returns the sorted listening ports of the calling thread's network namespace. It omits those
-// on loopback addresses and on the addresses in exclude.
-func (l *Listeners) List(exclude ...netip.Addr) ([]Listening, error) {
+// on loopback addresses and those that skip selects. Skipping a socket saves the search for its
+// program, which reads the descriptors of all processes.
+func (l *Listeners) List(skip SocketFilter) ([]Listening, error) {
 	return l.list(func(protocol uint8, local netip.AddrPort) bool {
-		reachable := local.Addr().IsUnspecified() || local.Addr().Is4() && !local.Addr().IsLoopback() && !slices.Contains(exclude, local.Addr())
-		return reachable && local.Port() > 0 && (protocol == unix.IPPROTO_TCP || local.Port() < firstEphemeralPort)
+		reachable := local.Addr().IsUnspecified() || local.Addr().Is4() && !local.Addr().IsLoopback()
+		return reachable && !skip(protocol, local) && local.Port() > 0 && (protocol == unix.IPPROTO_TCP || local.Port() < firstEphemeralPort)
 	}, unix.IPPROTO_TCP, unix.IPPROTO_UDP)
 }
 
@@ -132,7 +136,7 @@ func (l *Listeners) OnPorts(ports ...uint16) ([]Listening, error) {
 
 // list returns one entry for each port that has a matching socket. If several programs share a
 // port, it prefers one that is not Own.
-func (l *Listeners) list(match func(uint8, netip.AddrPort) bool, protocols ...uint8) ([]Listening, error) {
+func (l *Listeners) list(match SocketFilter, protocols ...uint8) ([]Listening, error) {
 	var found []socket
 	for _, protocol := range protocols {
 		states := uint32(listening)

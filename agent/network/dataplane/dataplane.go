@@ -125,7 +125,7 @@ type Config struct {
 	Listener func(protocol uint8, at netip.AddrPort, without ...netip.Addr) (string, error)
 	// Listeners lists the ports that host programs listen on, like network.Listeners. If it is nil,
 	// no ports are reported.
-	Listeners func(without ...netip.Addr) ([]network.Listening, error)
+	Listeners func(skip network.SocketFilter) ([]network.Listening, error)
 	// PortUsers lists the programs that listen on the given TCP ports, like
 	// network.Listeners.OnPorts. If it is nil, the router's ports get no special treatment.
 	PortUsers func(ports ...uint16) ([]network.Listening, error)

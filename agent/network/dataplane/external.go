@@ -123,7 +123,10 @@ func (t *DataPlane) NodeAddresses() []corev1.NodeAddress {
 	if t.cfg.Listeners == nil {
 		return out
 	}
-	list, err := t.cfg.Listeners(Resolver, routernet.LocalAddr)
+	list, err := t.cfg.Listeners(func(protocol uint8, local netip.AddrPort) bool {
+		return local.Addr() == Resolver || local.Addr() == routernet.LocalAddr ||
+			t.isAgentPort(loadbalancer.Frontend{Protocol: loadbalancer.Protocol(protocol), Port: local.Port()})
+	})
 	if err != nil {
 		t.log.Debug("failed to list listening ports", "err", err)
 		return out
@@ -131,7 +134,7 @@ func (t *DataPlane) NodeAddresses() []corev1.NodeAddress {
 	pods := t.podNames()
 	for _, l := range list {
 		protocol := loadbalancer.Protocol(l.Protocol)
-		if t.isAgentPort(loadbalancer.Frontend{Protocol: protocol, Port: l.Port}) || l.Own && isRouterPort(protocol, l.Port) {
+		if l.Own && isRouterPort(protocol, l.Port) {
 			continue
 		}
 		if len(out) == maxListeners {

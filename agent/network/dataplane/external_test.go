@@ -136,7 +136,11 @@ func TestListenerIsAttributedToPod(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.commit(pod)
-		w.dp.cfg.Listeners = func(...netip.Addr) ([]network.Listening, error) {
+		w.dp.cfg.Listeners = func(skip network.SocketFilter) ([]network.Listening, error) {
+			tunnel := netip.AddrPortFrom(netip.IPv4Unspecified(), object.TunnelPort)
+			if !skip(uint8(loadbalancer.UDP), tunnel) || skip(uint8(loadbalancer.TCP), tunnel) {
+				t.Error("the tunnel's port must be skipped for UDP only")
+			}
 			return []network.Listening{
 				{Protocol: uint8(loadbalancer.TCP), Port: 22, Program: "sshd", Cgroup: "/system.slice/ssh.service"},
 				{Protocol: uint8(loadbalancer.TCP), Port: 80, Program: "demo", Cgroup: "/skein/u-1/main.1"},

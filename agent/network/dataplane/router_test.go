@@ -105,7 +105,7 @@ func TestRouterSocketIsNotAHostProgram(t *testing.T) {
 		synctest.Wait()
 		sockets := []network.Listening{{Protocol: 6, Port: 80, Program: "skein-router", Own: true}, {Protocol: 6, Port: 443, Program: "nginx"}}
 		w.dp.cfg.PortUsers = func(...uint16) ([]network.Listening, error) { return sockets, nil }
-		w.dp.cfg.Listeners = func(...netip.Addr) ([]network.Listening, error) { return sockets, nil }
+		w.dp.cfg.Listeners = func(network.SocketFilter) ([]network.Listening, error) { return sockets, nil }
 		w.dp.cfg.Listener = func(uint8, netip.AddrPort, ...netip.Addr) (string, error) { return "a program", nil }
 		if got := networking.Listeners(&corev1.Node{Status: corev1.NodeStatus{Addresses: w.dp.NodeAddresses()}}); len(got) != 1 || got[0].Port != 443 {
 			t.Errorf("got the listeners %v, want only nginx", got)
