@@ -24,6 +24,8 @@ func firewallCommands(f *facts, port, tunnel uint16, pods netip.Prefix) []string
 		for _, rule := range []string{
 			"allow " + agent, "allow " + tunnelUDP, "allow 80/tcp", "allow 443/tcp",
 			"route allow from " + pods.String(), "route allow to " + pods.String(), "allow from " + pods.String() + " to 169.254.53.53 port 53",
+			// Ports 80 and 443 of a floating address, after translation. firewalld accepts translated connections.
+			"allow to 169.254.53.80 port 7443,7480 proto tcp",
 		} {
 			add("ufw "+rule, "ufw "+rule)
 		}

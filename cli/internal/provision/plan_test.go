@@ -159,6 +159,7 @@ func TestPlanChangesHosts(t *testing.T) {
 		{"configured name", func(w *world) { w.b.hostname, w.b.report.Name = "a", "mine" }, []string{"node mine at", "!SKEIN_NAME"}},
 		{"ufw", func(w *world) { w.a.firewall, w.a.rules, w.drop = "ufw", []string{"ufw allow 80/tcp"}, dropPrivate }, []string{
 			"run: ufw allow 7373; run: ufw allow 51820/udp; run: ufw allow 443/tcp; run: ufw route allow from 10.64.0.0/12", "!enable",
+			"run: ufw allow to 169.254.53.80 port 7443,7480 proto tcp",
 		}},
 		{"the user manages the firewall", func(w *world) { w.a.firewall, w.SkipFirewall = "ufw", true }, []string{"!ufw"}},
 		{"firewalld", func(w *world) { w.a.firewall, w.a.rules = "firewalld", []string{"saved policy"} }, []string{
