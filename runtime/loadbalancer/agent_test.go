@@ -67,3 +67,17 @@ func TestConnectionWaitsForAgent(t *testing.T) {
 		t.Errorf("dial the Service after the agent has started: %v", err)
 	}
 }
+
+func TestQueryIsNotRefusedWithoutAgent(t *testing.T) {
+	t.Parallel()
+	m := newTestNode(t)
+	pod := m.pod("10.64.0.2")
+	run(t, m.ns, "ip addr add 169.254.53.53/32 dev lo")
+	m.set(m.table(), m.config(nil))
+	_, err := requestDropped(t, pod, "udp", "169.254.53.53:53")
+	if netErr, ok := errors.AsType[net.Error](err); !ok || !netErr.Timeout() {
+		t.Errorf("query: %v, want a timeout", err)
+	}
+	serve(t, m.ns, "169.254.53.53:53", "resolver")
+	wantReply(t, pod, "udp", "169.254.53.53:53", "10.64.0.2 to resolver")
+}

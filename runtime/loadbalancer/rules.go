@@ -160,6 +160,11 @@ func (l *layout) resolverRules(c *nftables.Conn, resolver [4]byte) {
 		l.rule(c, chain, slices.Concat(toResolver, []expr.Any{&expr.Notrack{}})...)
 		l.rule(c, chain, saddr(reg0), equal(resolver[:]...), &expr.Notrack{})
 	}
+	// While the agent restarts, the kernel would refuse queries, and lookups would fail at once.
+	// Without the refusal, clients repeat their queries.
+	const destinationUnreachable = 3
+	l.rule(c, l.rawOutput, saddr(reg0), equal(resolver[:]...), l4proto(reg0), equal(unix.IPPROTO_ICMP),
+		&expr.Payload{DestRegister: reg0, Base: expr.PayloadBaseTransportHeader, Len: 1}, equal(destinationUnreachable), drop())
 }
 
 // policyRules adds the rules that check the packets of Pods that have a network policy.
