@@ -112,9 +112,6 @@ func (s *Store) Verify(ctx context.Context) error {
 		return nil
 	}
 	ctx = s.context(ctx)
-	if err := s.verifyBlobs(ctx, func(int64) bool { return true }); err != nil {
-		return err
-	}
 	list, err := s.images.List(ctx)
 	if err != nil {
 		return err
@@ -130,6 +127,10 @@ func (s *Store) Verify(ctx context.Context) error {
 			}
 			s.log.Warn("image is corrupt and will be pulled again when needed", "image", familiar(img.Name), "err", err)
 		}
+	}
+	// The blobs come last, because containers wait only for the unpacked layers.
+	if err := s.verifyBlobs(ctx, func(int64) bool { return true }); err != nil {
+		return err
 	}
 	s.verification.mu.Lock()
 	repaired, lost := s.verification.repaired, s.verification.lost
@@ -275,6 +276,11 @@ func (s *Store) verifyLayer(ctx context.Context, job layerJob) error {
 
 // layerDirs returns the directory of the top layer of a chain, and those of the layers below it.
 func (s *Store) layerDirs(ctx context.Context, chain string) (upper string, lower []string, err error) {
+	ctx, release, err := s.lease(ctx) // or garbage collection may delete the view
+	if err != nil {
+		return "", nil, err
+	}
+	defer release()
 	key := unpackPrefix + "look/" + chain
 	mounts, err := s.snapshots.View(ctx, key, chain)
 	if err != nil {

@@ -3,12 +3,15 @@
 package image
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/containerd/containerd/v2/core/mount"
+	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 )
@@ -100,6 +103,25 @@ func TestVerifyRepairsLayer(t *testing.T) {
 		t.Errorf("bin/demo after Verify = %q, %v, want the original contents", text, err)
 	}
 	w.check(s, "new")
+}
+
+// collectAfterView collects garbage as soon as a view exists.
+type collectAfterView struct {
+	snapshots.Snapshotter
+	store *Store
+}
+
+func (c collectAfterView) View(ctx context.Context, key, parent string, opts ...snapshots.Opt) ([]mount.Mount, error) {
+	mounts, err := c.Snapshotter.View(ctx, key, parent, opts...)
+	return mounts, errors.Join(err, c.store.Collect(ctx))
+}
+
+func TestVerificationSurvivesGarbageCollection(t *testing.T) {
+	t.Parallel()
+	w := newCrashFixture(t)
+	s := w.crash()
+	s.snapshots = collectAfterView{s.snapshots, s}
+	w.check(s, "kept")
 }
 
 func TestCorruptBlobIsRefetched(t *testing.T) {
