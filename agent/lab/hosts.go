@@ -38,6 +38,7 @@ type HostOptions struct {
 	Hosts   int
 	Image   string // directory built by hosts/image.sh; required for a new lab
 	Private bool
+	Disk    int64     // size of each host's virtual disk in bytes; default none
 	Out     io.Writer // receives progress messages
 }
 
@@ -82,13 +83,13 @@ func (l *Lab) configureHosts(o HostOptions) error {
 		return usageError("", "invalid --hosts %d: must be 1 to %d", count, maxHosts)
 	case count < set.Count:
 		return usageError(recreate, "lab %q has %d hosts and cannot shrink", l.Name, set.Count)
-	case o.Private && !set.Private || image != "" && image != set.Image:
-		return usageError(recreate, "lab %q already exists with a different --image or --private", l.Name)
+	case o.Private && !set.Private || image != "" && image != set.Image || l.Hosts != nil && o.Disk > 0 && o.Disk != l.Disk:
+		return usageError(recreate, "lab %q already exists with a different --image, --private or --disk", l.Name)
 	case set.Image == "" || err != nil:
 		return usageError(`build one with "make hosts-image" in a checkout, and pass --image .cache/hosts`, "--image must be a root file system that contains systemd")
 	}
 	set.Count = count
-	l.Hosts = &set
+	l.Hosts, l.Disk = &set, max(l.Disk, o.Disk)
 	return l.save()
 }
 
@@ -119,10 +120,18 @@ func (l *Lab) host(name string) (*node, error) {
 	return nil, usageError(`list the hosts with "skeind lab status`+l.nameFlag()+`"`, "lab %q has no host %q", l.Name, name)
 }
 
+// hostStorage returns the directory that holds everything that h writes.
+func (l *Lab) hostStorage(h *node) string {
+	if l.Disk > 0 {
+		return l.dataDir(h)
+	}
+	return l.nodeDir(h)
+}
+
 // Paths of a host's files. Its root directory is an overlay of hostFiles on the image. /var/lib is
 // a plain directory, because the agent's own overlays cannot be stored on an overlay.
-func (l *Lab) hostFiles(h *node) string  { return filepath.Join(l.nodeDir(h), "files") }
-func (l *Lab) hostVarLib(h *node) string { return filepath.Join(l.nodeDir(h), "lib") }
+func (l *Lab) hostFiles(h *node) string  { return filepath.Join(l.hostStorage(h), "files") }
+func (l *Lab) hostVarLib(h *node) string { return filepath.Join(l.hostStorage(h), "lib") }
 func (l *Lab) hostLog(h *node) string    { return filepath.Join(l.nodeDir(h), "boot.log") }
 func (l *Lab) hostPID(h *node) string    { return filepath.Join(l.nodeDir(h), "supervisor.pid") }
 
@@ -137,6 +146,9 @@ func (l *Lab) StartHost(ctx context.Context, name string) error {
 	}
 	if _, on := l.supervisor(h); !on {
 		l.printf("starting %s", h.Name)
+		if err := l.attach(ctx, h); err != nil {
+			return err
+		}
 		if err := l.provision(ctx, h); err != nil {
 			return fmt.Errorf("create host %s: %w", h.Name, err)
 		}
@@ -177,7 +189,7 @@ func (l *Lab) startSupervisor(h *node) error {
 	return os.WriteFile(l.hostPID(h), []byte(strconv.Itoa(cmd.Process.Pid)), 0o600)
 }
 
-// KillHost cuts a host's power. Its files are kept, including writes that were not synced.
+// KillHost cuts a host's power. Writes that were not synced are lost only if it has a virtual disk.
 func (l *Lab) KillHost(ctx context.Context, name string) error {
 	h, err := l.host(name)
 	if err != nil {
@@ -190,7 +202,7 @@ func (l *Lab) KillHost(ctx context.Context, name string) error {
 		return nil, nil
 	})
 	if err == nil {
-		err = l.clearHost(ctx, h)
+		err = errors.Join(l.disconnectHost(h), l.cutDisk(h), l.clearHost(ctx, h), unmountBelow(l.nodeDir(h)))
 	}
 	if err != nil {
 		return fmt.Errorf("kill host %s: %w", name, err)

@@ -84,7 +84,7 @@ func (l *Lab) bootHost(name string) error {
 		return fmt.Errorf("make mounts private: %w", err)
 	}
 	r := &hostRoot{dir: filepath.Join(l.nodeDir(h), "root")}
-	work := filepath.Join(l.nodeDir(h), "work")
+	work := filepath.Join(l.hostStorage(h), "work")
 	r.err = os.MkdirAll(work, 0o700)
 	r.mount("overlay", "/", 0, fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s,index=off", l.Hosts.Image, l.hostFiles(h), work))
 	r.bind(l.hostVarLib(h), "/var/lib")

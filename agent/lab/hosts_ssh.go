@@ -101,7 +101,14 @@ func (l *Lab) provision(ctx context.Context, h *node) error {
 	if out, err := exec.CommandContext(ctx, "cp", "-aT", filepath.Join(l.Hosts.Image, "var/lib"), partial).CombinedOutput(); err != nil {
 		return fmt.Errorf("copy /var/lib: %w: %s", err, bytes.TrimSpace(out))
 	}
-	return os.Rename(partial, l.hostVarLib(h))
+	if err := os.Rename(partial, l.hostVarLib(h)); err != nil || l.Disk == 0 {
+		return err
+	}
+	disk, err := os.Open(l.hostStorage(h))
+	if err != nil {
+		return err
+	}
+	return errors.Join(unix.Syncfs(int(disk.Fd())), disk.Close())
 }
 
 // writeFile writes a file and creates its directories. Their modes do not depend on the umask.
