@@ -191,7 +191,7 @@ compose-smoke: compose-replay ## Run the Compose scenarios in cli/compose/compos
 ##@ Nightly
 
 # Each part takes at most 45 minutes on two cores. TARGET.KofN is a slice of a target.
-NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror lab-hosts clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vagrant-validate vagrant-test
+NIGHTLY := lab-test.1of2 lab-test.2of2 lab-rollouts lab-mirror lab-hosts lab-drill clients-test compose-test kube-test browser-test sim sim-bugs test-long test-race soak-lab fuzz.1of2 fuzz.2of2 package-test arm64-test vm-test-service vm-test-database vm-test-mirror vm-test-nfs vm-test-lab vm-test-copy vm-test-runtime vagrant-validate vagrant-test
 PARTS ?= $(NIGHTLY)
 PART ?= 1/1
 
@@ -293,6 +293,10 @@ test-packages: build .cache/commit/3c9fb031/skeind ## Package this build, a late
 .PHONY: lab-hosts
 lab-hosts: root test-packages hosts-image ## Install, upgrade and reboot clusters on hosts with systemd and OpenSSH; RUN selects tests
 	TAGS=lab,hosts $(LAB_TEST) '^TestHosts$(RUN)'
+
+.PHONY: lab-drill
+lab-drill: root test-packages hosts-image images $(KNOT)/knotd ## Take a shop on three hosts through power cuts, an upgrade, reboots, a full disk and a total loss
+	PATH=$$PATH:$(KNOT) TAGS=lab,hosts VERBOSE=1 $(LAB_TEST) '^TestDrill$$'
 
 CLIENTS := $(CACHE)/clients
 $(CLIENTS)/bin/traefik:

@@ -45,17 +45,6 @@ func startZoneLab(t *testing.T) *zoneLab {
 	return l
 }
 
-// show runs a command that must succeed, and logs and returns all that it prints.
-func (l *zoneLab) show(args ...string) string {
-	l.Helper()
-	got := l.try(args...)
-	l.Logf("$ skein %s\n%s%s", strings.Join(args, " "), got.out, got.err)
-	if got.code != 0 {
-		l.Fatalf("exit code %d", got.code)
-	}
-	return got.out + got.err
-}
-
 func (l *zoneLab) expose(hosts string) string {
 	l.Helper()
 	return l.show("expose", "deploy/web", "--port", "8080", "--host", hosts, "--tls", "local")

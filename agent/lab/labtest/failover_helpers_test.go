@@ -48,6 +48,15 @@ func (l *lab) killUnpredicted(why string, nodes ...string) {
 	l.Helper()
 	l.Logf("cutting the power of %s without a prediction, because %s", strings.Join(nodes, ", "), why)
 	for _, node := range nodes {
+		l.cutPower(node)
+	}
+}
+
+func (l *lab) cutPower(node string) {
+	l.Helper()
+	if l.hosts {
+		l.skeind("lab", "hosts", "kill", "--name", name, node)
+	} else {
 		l.skeind("lab", "kill", "--name", name, node)
 	}
 }
@@ -87,7 +96,7 @@ func (c *powerCut) kill() {
 		l.killUnpredicted("a node is flapping", c.prediction.GetNode())
 		return
 	}
-	l.skeind("lab", "kill", "--name", name, c.prediction.GetNode())
+	l.cutPower(c.prediction.GetNode())
 	l.mu.Lock()
 	l.cut = c
 	l.mu.Unlock()

@@ -62,7 +62,7 @@ var guideSequences = [][]string{
 	{"start/install", "start/first-application", "start/concepts", "start/coming-from", "deploy/compose", "deploy/ci", "deploy/examples", "operate/monitoring", "operate/dashboard"},
 	{"operate/backup", "operate/access", "operate/production", "operate/logs", "deploy/https", "deploy/login", "deploy/gateway", "operate/troubleshooting", "deploy/jobs", "deploy/autoscaling", "deploy/database"},
 	{"operate/nodes", "operate/security", "deploy/exposing", "deploy/volumes", "deploy/images", "deploy/updates", "deploy/api-access", "deploy/configuration", "deploy/kubectl"},
-	{"operate/failures", "operate/notifications", "deploy/dns", "deploy/helm", "deploy/operators", "deploy/gitops"},
+	{"operate/failures", "operate/notifications", "operate/drill", "deploy/dns", "deploy/helm", "deploy/operators", "deploy/gitops"},
 	{"deploy/mirrored-volumes"},
 	{labGuide},
 }

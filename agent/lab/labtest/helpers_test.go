@@ -173,6 +173,17 @@ func (l *lab) skein(args ...string) string {
 	return got.out
 }
 
+// show runs a command that must succeed, and logs and returns all that it prints.
+func (l *lab) show(args ...string) string {
+	l.Helper()
+	got := l.try(args...)
+	l.Logf("$ skein %s\n%s%s", strings.Join(args, " "), got.out, got.err)
+	if got.code != 0 {
+		l.Fatalf("exit code %d", got.code)
+	}
+	return got.out + got.err
+}
+
 // expectError runs skein and checks that it exits with code and that its standard error contains
 // want.
 func (l *lab) expectError(code int, want string, args ...string) {

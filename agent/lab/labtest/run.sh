@@ -5,7 +5,8 @@
 #
 # JOBS is the number of tests that run at once. PART=K/N selects every Nth test, starting at the
 # Kth. If PASSED names a directory, the script records each test that passes there, and skips the
-# tests that are already recorded. TAGS replaces the build tag "lab".
+# tests that are already recorded. TAGS replaces the build tag "lab". VERBOSE=1 also prints the
+# output of tests that pass.
 set -euo pipefail
 cd "$(dirname "$0")"
 pattern=$1
@@ -27,7 +28,7 @@ run() {
 	if SKEIN_LAB_NAME=${SKEIN_LAB_NAME:-acc}$SLOT unshare --net sh -ec 'ip link set lo up; exec "$@"' sh \
 		"$work/test" -test.v -test.timeout 40m -test.run "^$test\$" "$@" >"$log" 2>&1 </dev/null; then
 		touch "$passed/$test"
-		grep '^--- ' "$log"
+		if [[ -n ${VERBOSE:-} ]]; then flock "$work" cat "$log"; else grep '^--- ' "$log"; fi
 	else
 		flock "$work" cat "$log"
 	fi

@@ -65,6 +65,9 @@ func Start(ctx context.Context, lab, dir string, target netip.Addr) (*CA, error)
 	return c, nil
 }
 
+// Roots returns the certificates that a visitor must trust.
+func (c *CA) Roots() *x509.CertPool { return c.roots }
+
 // Stop stops the servers.
 func (c *CA) Stop() {
 	for _, stop := range c.stops {
