@@ -243,7 +243,10 @@ func clearMounts(dir string) error {
 		if err := unmount(target); err != nil {
 			return err
 		}
-		if err := os.Remove(target); err != nil { // never recursive: anything inside would not be ours
+	}
+	// A mount point is busy while a host path contains it. That must not keep the others mounted.
+	for _, e := range list {
+		if err := os.Remove(filepath.Join(dir, e.Name())); err != nil { // never recursive: anything inside would not be ours
 			return err
 		}
 	}

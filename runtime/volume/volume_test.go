@@ -378,6 +378,23 @@ func TestReleasedHostPathDoesNotPinAnotherNodesMounts(t *testing.T) {
 	}
 }
 
+// The Pods of a DaemonSet start at once on the nodes of a lab, so one host path can contain the
+// mount points of another.
+func TestHostPathsAreReleasedDespitePinnedMountPoint(t *testing.T) {
+	s, dir := open(t)
+	other, _ := open(t)
+	must(s.Host("p1", "c.0", 0, t.TempDir(), HostDirectory, ""))(t)
+	must(other.Host("p2", "c.0", 0, dir, HostDirectory, ""))(t)
+	second := must(s.Host("p1", "c.0", 1, "/proc", HostDirectory, ""))(t)
+	_ = s.ReleaseHost("p1", "c.0") // cannot remove the first mount point
+	if _, err := os.Stat(filepath.Join(second, "self")); err == nil {
+		t.Error("the second host path is still mounted")
+	}
+	if err := errors.Join(other.Remove("p2"), s.Remove("p1")); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestKeepIsRootOnly(t *testing.T) {
 	s, _ := open(t)
 	long := strings.Repeat("x", 300)
