@@ -109,6 +109,7 @@ func (c *chooser) classes() func(yield func(class) bool) {
 			waiting[p.Owner]++
 			members[i] = member{index: i, shape: key, size: p.Shape.size(), owner: p.Owner, key: p.Key}
 			all[i] = &members[i]
+			all[i].atAddress = p.Shape.Address.IsValid() && p.Shape.Pin != ""
 			priority, _ := c.view.Priority(p.Shape)
 			all[i].priority = priority.Value
 			if len(c.nominees) > 0 {
@@ -161,6 +162,9 @@ type member struct {
 	// follows is true for a Pod with required affinity. Such a Pod sorts later, because the Pods
 	// that it must be near may be pending too.
 	follows bool
+	// atAddress is true for a Pod that is pinned to the node with its host address. Such a Pod sorts
+	// earlier, so that a Pod that can run elsewhere does not take its port.
+	atAddress bool
 }
 
 // compare orders Pods by descending priority. Within a priority, nominees come first. Larger Pods
@@ -185,6 +189,10 @@ func (m *member) compare(o *member) int {
 		return 1
 	}
 	switch { // cmp.Or would compare all strings every time
+	case m.atAddress && !o.atAddress:
+		return -1
+	case o.atAddress && !m.atAddress:
+		return 1
 	case m.size != o.size:
 		return cmp.Compare(o.size, m.size)
 	case m.shape != o.shape:
