@@ -143,6 +143,7 @@ var leaderImports = map[string][]string{
 	"apiservices":           {"cache", "controller"},
 	"namespaces":            {"cache", "controller"},
 	"maintenance":           {"cache", "controller"},
+	"policystatus":          {"cache", "controller"},
 	"quotastatus":           {"cache", "controller"},
 	"backupschedule":        {"cache", "controller"},
 	"autopilot":             {"cache", "controller"},

@@ -9,7 +9,7 @@
 //	       → workload/deployment · workload/statefulset · workload/job · workload/daemonset · workload/replicaset
 //	       → disruption · nodehealth · gc · autoscale
 //	       → workload
-//	       → cronjob · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · apiservices
+//	       → cronjob · scheduler · service · ingress · volume/* · backupschedule · maintenance · certificate · autopilot · ipam · addressroute · dnsrecords · quotastatus · policystatus · apiservices
 //	       → controller → cache
 //
 // Every controller reads the cache, which follows the store, plans without side effects, and
@@ -47,6 +47,7 @@ import (
 	"github.com/skein-dev/skein/agent/leader/maintenance"
 	"github.com/skein-dev/skein/agent/leader/namespaces"
 	"github.com/skein-dev/skein/agent/leader/nodehealth"
+	"github.com/skein-dev/skein/agent/leader/policystatus"
 	"github.com/skein-dev/skein/agent/leader/preemption"
 	"github.com/skein-dev/skein/agent/leader/quotastatus"
 	"github.com/skein-dev/skein/agent/leader/rebalance"
@@ -262,6 +263,7 @@ func (l *Leader) Run(ctx context.Context, term uint64) error {
 		group.Go(func() error { return certificate.New(r.Term, l.cfg.Certificates).Run(ctx) })
 		group.Go(func() error { return addressroute.New(r.Term, l.cfg.AddressRoutes).Run(ctx) })
 		group.Go(func() error { return quotastatus.Run(ctx, r.Term) })
+		group.Go(func() error { return policystatus.Run(ctx, r.Term) })
 		if l.cfg.Aggregated != nil {
 			group.Go(func() error { return apiservices.Run(ctx, r.Term, l.cfg.Aggregated()) })
 		}

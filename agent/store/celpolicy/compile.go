@@ -1,8 +1,8 @@
 // Package celpolicy compiles and evaluates the expressions of ValidatingAdmissionPolicies.
 //
 // It uses Kubernetes' compiler, environment and cost limits, which are in the package
-// k8s.io/apiserver/pkg/admission/plugin/cel. Kubernetes' admission plugin itself is not linked,
-// because it imports the clientset and the generic API server.
+// k8s.io/apiserver/pkg/admission/plugin/cel. Kubernetes' admission plugin itself, which contains its
+// type checker, is not linked, because it imports the clientset and the generic API server.
 package celpolicy
 
 import (
