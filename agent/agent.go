@@ -219,7 +219,7 @@ func (a *Agent) assemble() error {
 	a.api = api.New(backend.Config{
 		Name: a.cfg.Name, Consensus: a.cluster.Consensus(), Duties: a.leader, Peers: a.peers, Pods: pods{a}, Containers: pods{a}, Volumes: pods{a}, Copies: volumeReplicas{a}, Backups: a.volumeBackups(), Restores: restorePlacer{a}, Records: pods{a}, Refusal: a.leader.Refusal, DataPlane: dataPlaneReport{a.dataplane, a.selfTest},
 		Images: a.images, ImageManager: imageService{a.images, a}, Pulls: a.pulls, Voting: voter, Sealer: voter, Format: a.format.Writable, FormatHeldBack: a.format.HeldBack, Replica: a.replica, Throttles: a.throttles, Pressure: a.pressures, Now: a.cfg.Host.Now, UID: uid, Random: rand.Reader, Logger: a.log,
-		Versions: versions(a.cfg), Simulate: a.leader.Simulate, Evict: a.leader.Evict, Router: a.routing, LookupIP: a.cfg.Host.LookupIP, DialOutward: a.cfg.Host.DialOutward, NodeDown: a.nodeDown, RouterLogs: a.routerLogs, Activity: use,
+		Versions: versions(a.cfg), Simulate: a.leader.Simulate, Evict: a.leader.Evict, Resize: a.leader.Resize, Router: a.routing, LookupIP: a.cfg.Host.LookupIP, DialOutward: a.cfg.Host.DialOutward, NodeDown: a.nodeDown, RouterLogs: a.routerLogs, Activity: use,
 		UsageHistory:  a.usageHistory().Read,
 		MirrorReports: a.leader.MirrorCopy,
 		Placement:     placement{a.leader},

@@ -170,7 +170,11 @@ func (s *Store) run(ctx context.Context, set *changeSet) error {
 			}
 			set.writes = append(set.writes, w)
 		}
-		if done, err := s.commit(ctx, set); done || err != nil {
+		commit := s.commit
+		if set.resizes() {
+			commit = s.commitResize
+		}
+		if done, err := commit(ctx, set); done || err != nil {
 			return err
 		}
 	}

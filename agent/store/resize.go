@@ -1,6 +1,7 @@
 package store
 
 import (
+	"context"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -14,6 +15,23 @@ import (
 )
 
 func (w *write) resizes() bool { return w.dirty && w.Subresource == manifest.SubresourceResize }
+
+func (set *changeSet) resizes() bool { return len(set.writes) == 1 && set.writes[0].resizes() }
+
+// commitResize is like commit, but keeps the scheduler from giving the same room to another Pod. It
+// waits for the scheduler before it takes the allocation lock, in the same order as an eviction.
+func (s *Store) commitResize(ctx context.Context, set *changeSet) (done bool, err error) {
+	if s.cfg.Resize == nil || set.DryRun {
+		return s.commit(ctx, set)
+	}
+	err = s.cfg.Resize(ctx, func() (index uint64, err error) {
+		if done, err = s.commit(ctx, set); done {
+			index = set.writes[0].result.Version
+		}
+		return index, err
+	})
+	return done, err
+}
 
 // checkResize rejects a resize that a node might ignore, or that violates a LimitRange.
 func (s *Store) checkResize(w *write) error {
@@ -39,7 +57,7 @@ func (s *Store) checkAllQuotas(set *changeSet, ops []*logv1.Op) ([]*logv1.Op, er
 // checkResizeQuotas rejects a set that is a resize and increases a Pod's usage beyond a quota. A
 // decrease always passes. It returns guards for the quotas that neither ops nor guards write.
 func (s *Store) checkResizeQuotas(set *changeSet, ops, guards []*logv1.Op) ([]*logv1.Op, error) {
-	if len(set.writes) != 1 || !set.writes[0].resizes() {
+	if !set.resizes() {
 		return nil, nil
 	}
 	w := set.writes[0]

@@ -38,6 +38,9 @@ type Config struct {
 	// Webhooks returns the caller of admission and conversion webhooks. It is nil in a Store that
 	// serves no users.
 	Webhooks func() *webhook.Admitter
+	// Resize calls commit, which stores the resize of a Pod and returns its log index, while no Pod
+	// is being placed. It may be nil if no scheduler runs.
+	Resize func(ctx context.Context, commit func() (uint64, error)) error
 }
 
 // A Store implements the operations on objects. Writes succeed only on the leader.

@@ -176,6 +176,8 @@ type Config struct {
 	// Evict calls remove unless a PodDisruptionBudget forbids the disruption of a Pod. remove
 	// returns the log index of the deletion. blocked describes each budget that forbids it.
 	Evict func(ctx context.Context, pod state.Key, remove func() (uint64, error)) (blocked []string, err error)
+	// Resize orders the resize of a Pod with the placement of others; see store.Config. It may be nil.
+	Resize func(ctx context.Context, commit func() (uint64, error)) error
 	// NodeDown reports whether gossip suspects that a node has failed. It may be nil.
 	NodeDown func(node string) bool
 	// DialOutward connects to notification targets and webhooks. Nil means outward.Dial.
