@@ -67,7 +67,7 @@ func validateEndpoints(p *schema.Problems, e *Endpoints) {
 				checkHostname(p, list[j].Hostname, at+".hostname")
 			}
 		}
-		checkPorts(p, slicePorts(s), at+".ports")
+		checkPorts(p, slicePorts(s), at+".ports", true)
 	}
 	if total > maxEndpoints {
 		p.Add("subsets", "has %d addresses; the limit is %d", total, maxEndpoints)

@@ -146,7 +146,7 @@ func validateSlice(p *schema.Problems, s *discoveryv1.EndpointSlice) {
 			checkHostname(p, *e.Hostname, at+".hostname")
 		}
 	}
-	checkPorts(p, s.Ports, "ports")
+	checkPorts(p, s.Ports, "ports", s.Labels[LabelServiceName] != "")
 }
 
 // checkAddress rejects the addresses that are never valid endpoints, for any user. Package store
@@ -175,13 +175,16 @@ func checkHostname(p *schema.Problems, name, at string) {
 	}
 }
 
-func checkPorts(p *schema.Problems, ports []discoveryv1.EndpointPort, at string) {
+// checkPorts validates ports. They need a number if a Service routes traffic to them.
+func checkPorts(p *schema.Problems, ports []discoveryv1.EndpointPort, at string, routed bool) {
 	names := map[string]bool{}
 	for i := range ports {
 		port, at := &ports[i], schema.Indexed(at, i)
-		if port.Port == nil || *port.Port == 0 {
+		switch {
+		case port.Port == nil && !routed:
+		case port.Port == nil || *port.Port == 0:
 			p.Add(at+".port", "is required")
-		} else {
+		default:
 			p.Between(at+".port", int64(*port.Port), 1, 65535)
 		}
 		if port.Protocol != nil {

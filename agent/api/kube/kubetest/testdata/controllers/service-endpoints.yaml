@@ -18,5 +18,5 @@
   await: true
 # A slice needs no Service.
 - do: POST /apis/discovery.k8s.io/v1/namespaces/$NS/endpointslices
-  body: {metadata: {name: loose}, addressType: IPv4, endpoints: [{addresses: [198.51.100.1, 198.51.100.2], conditions: {ready: true}}], ports: [{name: http, port: 80}]}
+  body: {metadata: {name: loose}, addressType: IPv4, endpoints: [{addresses: [198.51.100.1, 198.51.100.2], conditions: {ready: true}}], ports: [{name: http, port: 80}, {name: any}]}
   only: [metadata.labels, endpoints, ports]
