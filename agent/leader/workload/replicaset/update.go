@@ -282,7 +282,7 @@ func (u *update) writeStatus(clash []*cache.Pod) error {
 	if outdated > 0 {
 		add(apps.ReplicasOutdated, fmt.Sprintf("%s created from an earlier template", controller.PodsText(outdated)))
 	}
-	if why := u.out.Admission.Refusal; why != "" {
+	if why := cmp.Or(u.out.Admission.Refusal, u.forbidden()); why != "" {
 		add(appsv1.ReplicaSetReplicaFailure, why)
 		s.Conditions[len(s.Conditions)-1].Reason = controller.ReasonFailedCreate
 	}
@@ -293,6 +293,17 @@ func (u *update) writeStatus(clash []*cache.Pod) error {
 	}
 	u.set.SetStatus(s)
 	return u.out.Finish(u.set.Object, u.row)
+}
+
+// forbidden returns why a quota or a LimitRange keeps a Pod pending, or "". Kubernetes would have
+// failed to create that Pod.
+func (u *update) forbidden() string {
+	for _, p := range u.pods {
+		if p.Waiting() && p.Refused != "" && u.Cache.View.Forbids(new(p.Placed())) != nil {
+			return p.Refused
+		}
+	}
+	return ""
 }
 
 // reportClash returns a message that names the Pods that match the selector but do not belong to
