@@ -110,7 +110,7 @@ func (w *beaconWatch) stop() {
 }
 
 func (w *beaconWatch) follow(conn *net.UnixConn, accepted time.Time) {
-	defer conn.Close()
+	defer func() { _ = conn.Close() }()
 	node, err := peerNode(conn)
 	w.send(beaconEvent{at: accepted, node: node, delta: 1, err: err})
 	_, err = io.Copy(io.Discard, conn)
