@@ -66,18 +66,18 @@ func (l *lab) agentLoad(d time.Duration) (float64, error) {
 	return 100 * seconds(after-before) / seconds(time.Since(start)), errors.Join(err, afterErr, l.ctx.Err())
 }
 
-// leaderChanges counts the changes of leader in all agents' logs. A starved API could not report
-// them.
+// leaderChanges counts how often the agents have lost or found a leader, according to their logs. A
+// starved API could not report that.
 func leaderChanges() (n int) {
 	logs, _ := filepath.Glob(filepath.Join("/run/skein/lab", labName, "n*", "agent.log")) // the pattern is valid
 	for _, path := range logs {
 		text, _ := os.ReadFile(path) // without logs, starve fails
-		n += strings.Count(string(text), "msg=leading") + strings.Count(string(text), `msg="no longer leading"`)
+		n += strings.Count(string(text), `msg="leader changed"`)
 	}
 	return n
 }
 
-// starve starves all agents for starveFor, or longer if the leader has not been lost by then.
+// starve starves all agents for starveFor, or longer until they have logged three changes of leader.
 func (l *lab) starve() error {
 	before := leaderChanges()
 	if err := l.lab("starve"); err != nil {
@@ -85,7 +85,7 @@ func (l *lab) starve() error {
 	}
 	sleep(l.ctx, starveFor-time.Second)
 	err := l.until("wait for the loss of the leader", 2*time.Minute, func() (bool, error) {
-		return sleep(l.ctx, time.Second) && leaderChanges() > before, nil
+		return sleep(l.ctx, time.Second) && leaderChanges() > before+2, nil
 	})
 	return errors.Join(err, l.lab("heal"))
 }
