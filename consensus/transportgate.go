@@ -23,11 +23,10 @@ type transportGate struct {
 	preVoteTransport
 	isolated atomic.Bool
 
-	mu       sync.Mutex
-	peers    map[raft.ServerID]peer
-	failures map[raft.ServerID]time.Time // when a request to each follower last failed
-	round    uint64                      // incremented by mark
-	acked    chan struct{}               // closed when a follower responds
+	mu    sync.Mutex
+	peers map[raft.ServerID]peer
+	round uint64        // incremented by mark
+	acked chan struct{} // closed when a follower responds
 }
 
 // peer is a follower's latest response.
@@ -42,7 +41,7 @@ func newTransportGate(t raft.Transport) (*transportGate, error) {
 	if !ok {
 		return nil, errors.New("transport does not support pre-vote")
 	}
-	return &transportGate{preVoteTransport: inner, peers: make(map[raft.ServerID]peer), failures: make(map[raft.ServerID]time.Time), acked: make(chan struct{})}, nil
+	return &transportGate{preVoteTransport: inner, peers: make(map[raft.ServerID]peer), acked: make(chan struct{})}, nil
 }
 
 func (g *transportGate) open()        { g.isolated.Store(false) }
@@ -80,13 +79,11 @@ func (g *transportGate) AppendEntries(id raft.ServerID, target raft.ServerAddres
 	g.mu.Lock()
 	round := g.round
 	g.mu.Unlock()
-	err := g.preVoteTransport.AppendEntries(id, target, req, resp)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if err != nil {
-		g.failures[id] = time.Now()
+	if err := g.preVoteTransport.AppendEntries(id, target, req, resp); err != nil {
 		return err
 	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	p := peer{lastIndex: resp.LastLog, lastContact: time.Now(), round: g.peers[id].round}
 	if resp.Success && resp.Term == req.Term {
 		p.round = max(p.round, round)
@@ -128,7 +125,7 @@ func (g *transportGate) AppendEntriesPipeline(id raft.ServerID, target raft.Serv
 	if err != nil {
 		return nil, err
 	}
-	return &gatedPipeline{AppendPipeline: p, gate: g, follower: id}, nil
+	return gatedPipeline{p, g}, nil
 }
 
 func (g *transportGate) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
@@ -173,27 +170,7 @@ func (g *transportGate) SetHeartbeatHandler(handle func(raft.RPC)) {
 
 type gatedPipeline struct {
 	raft.AppendPipeline
-	gate     *transportGate
-	follower raft.ServerID
-
-	// The last request that was sent. Raft uses a pipeline from one goroutine and in one term.
-	sentAt      time.Time
-	commitIndex uint64
-}
-
-// repeatInterval is how often an idle pipeline repeats the commit index.
-const repeatInterval = 5 * time.Second
-
-// redundant reports whether req would only repeat the commit index that this pipeline has sent.
-// Raft does that at every CommitTimeout, which wakes both nodes of an idle cluster. A follower that
-// has missed a heartbeat may have restarted, and only a write reveals that the pipeline is broken.
-func (p *gatedPipeline) redundant(req *raft.AppendEntriesRequest) bool {
-	if len(req.Entries) > 0 || req.LeaderCommitIndex != p.commitIndex || time.Since(p.sentAt) >= repeatInterval {
-		return false
-	}
-	p.gate.mu.Lock()
-	defer p.gate.mu.Unlock()
-	return time.Since(p.gate.failures[p.follower]) >= repeatInterval
+	gate *transportGate
 }
 
 // pipelineTimeout is how long an append may wait for room in its pipeline.
@@ -203,16 +180,10 @@ const pipelineTimeout = 3 * time.Second
 // follower rejects an entry or the leader steps down. The sender may be waiting for room in the
 // pipeline at that point, and only reading a response frees room. That deadlock would stop
 // replication to the follower and prevent raft from shutting down.
-//
-// A redundant request is dropped and has no future. Raft reads results only from Consumer.
-func (p *gatedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p gatedPipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	if err := p.gate.check(); err != nil {
 		return nil, err
 	}
-	if p.redundant(req) {
-		return nil, nil
-	}
-	p.sentAt, p.commitIndex = time.Now(), req.LeaderCommitIndex
 	stuck := time.AfterFunc(pipelineTimeout, func() { _ = p.Close() }) // the blocked call returns the error
 	defer stuck.Stop()
 	return p.AppendPipeline.AppendEntries(req, resp)
