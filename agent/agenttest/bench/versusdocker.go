@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/skein-dev/skein/agent/lab/place"
+	"github.com/skein-dev/skein/internal/testcgroup"
 )
 
 const (
@@ -215,35 +215,11 @@ func (d *dockerCluster) down() {
 		}
 		errs = append(errs, err, runQuiet(ctx, "ip", "netns", "delete", name))
 	}
-	errs = append(errs, pollUntil(ctx, "remove cgroups", func() (bool, error) { return true, removeCgroupTree(dockerPrefix) }))
+	errs = append(errs, pollUntil(ctx, "remove cgroups", func() (bool, error) { return true, testcgroup.RemoveAll(dockerPrefix) }))
 	for _, cmd := range d.inits {
 		_ = cmd.Wait() // reports the SIGKILL
 	}
 	if err := errors.Join(append(errs, os.RemoveAll(dockerDir))...); err != nil {
 		fmt.Fprintln(os.Stderr, "bench: stop Docker:", err)
 	}
-}
-
-// removeCgroupTree removes a cgroup and its descendants from every hierarchy. It fails while they
-// have processes.
-func removeCgroupTree(name string) error {
-	roots, _ := filepath.Glob("/sys/fs/cgroup/*/" + name) // the pattern is valid
-	var dirs []string
-	var errs []error
-	for _, root := range append(roots, "/sys/fs/cgroup/"+name) {
-		errs = append(errs, filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-			switch {
-			case err != nil:
-			case entry.IsDir():
-				dirs = append(dirs, path)
-			case entry.Name() == "freezer.state": // in cgroup v1, SIGKILL has no effect on a frozen process
-				err = os.WriteFile(path, []byte("THAWED"), 0)
-			}
-			return ignoreDeleted(err)
-		}))
-	}
-	for _, dir := range slices.Backward(dirs) {
-		errs = append(errs, ignoreDeleted(os.Remove(dir)))
-	}
-	return errors.Join(errs...)
 }

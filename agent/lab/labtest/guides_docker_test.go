@@ -4,13 +4,13 @@ package labtest
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"syscall"
 	"testing"
+
+	"github.com/skein-dev/skein/internal/testcgroup"
 )
 
 // dockerGuide needs a Docker host, so it is not in guideSequences.
@@ -81,7 +81,9 @@ printf '%%s\n' "IdentityFile $PWD/user" "UserKnownHostsFile $PWD/known" 'Identit
 	t.Cleanup(func() {
 		cmd.Process.Kill() // PID 1 of its namespace, so sshd, the containers and their mounts go too
 		cmd.Wait()
-		removeCgroupTree(t, cgroup)
+		if err := testcgroup.RemoveAll(cgroup); err != nil {
+			t.Errorf("remove cgroups: %v", err)
+		}
 		if text, _ := os.ReadFile(log.Name()); t.Failed() {
 			t.Logf("the Docker host's log:\n%s", text[max(0, len(text)-3000):])
 		}
@@ -93,25 +95,6 @@ printf '%%s\n' "IdentityFile $PWD/user" "UserKnownHostsFile $PWD/known" 'Identit
 	for _, ref := range []string{"nginx:1.28", "postgres:18"} {
 		if out, err := shell.runStep(t, guideStep{text: "ssh root@old.example.com docker load <" + g.images[ref], retry: true}); err != nil {
 			t.Fatalf("load %s: %v\n%s", ref, err, out)
-		}
-	}
-}
-
-// removeCgroupTree removes a cgroup and its children from every hierarchy.
-func removeCgroupTree(t *testing.T, name string) {
-	roots, _ := filepath.Glob("/sys/fs/cgroup/*/" + name)
-	var dirs []string
-	for _, root := range append(roots, "/sys/fs/cgroup/"+name) {
-		filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-			if err == nil && entry.IsDir() {
-				dirs = append(dirs, path)
-			}
-			return nil
-		})
-	}
-	for _, dir := range slices.Backward(dirs) {
-		if err := os.Remove(dir); err != nil && !os.IsNotExist(err) {
-			t.Errorf("remove cgroup: %v", err)
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
 	"os/exec"
@@ -16,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/skein-dev/skein/internal/testcgroup"
 )
 
 // docker is a private Docker Engine in its own mount, network and PID namespaces.
@@ -65,7 +66,9 @@ func startDocker(t *testing.T, r *registry) *docker {
 		// mounts.
 		cmd.Process.Kill()
 		cmd.Wait()
-		removeCgroups(t, cgroup)
+		if err := testcgroup.RemoveAll(cgroup); err != nil {
+			t.Errorf("remove cgroups: %v", err)
+		}
 	})
 
 	d := &docker{socket: "unix://" + dir + "/sock", netns: fmt.Sprintf("/proc/%d/ns/net", cmd.Process.Pid)}
@@ -98,25 +101,6 @@ func startDocker(t *testing.T, r *registry) *docker {
 		t.Fatal(err)
 	}
 	return d
-}
-
-// removeCgroups removes a cgroup and its children from every hierarchy.
-func removeCgroups(t *testing.T, name string) {
-	roots, _ := filepath.Glob("/sys/fs/cgroup/*/" + name)
-	var dirs []string
-	for _, root := range append(roots, "/sys/fs/cgroup/"+name) {
-		filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
-			if err == nil && entry.IsDir() {
-				dirs = append(dirs, path)
-			}
-			return nil
-		})
-	}
-	for _, dir := range slices.Backward(dirs) {
-		if err := os.Remove(dir); err != nil && !os.IsNotExist(err) {
-			t.Errorf("remove cgroup: %v", err)
-		}
-	}
 }
 
 // client runs the docker command against this engine.
