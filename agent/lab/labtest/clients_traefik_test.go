@@ -3,28 +3,48 @@
 package labtest
 
 import (
-	"encoding/json"
-	"os/exec"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 )
 
-// traefikModule contains the CRDs and the ClusterRole that Traefik's documentation installs.
-const traefikModule = "github.com/traefik/traefik/v3@v3.7.11"
+// traefikCRD defines one of Traefik's kinds, without a schema.
+const traefikCRD = `---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: %[2]s.traefik.io}
+spec:
+  group: traefik.io
+  scope: Namespaced
+  names: {kind: %[1]s, plural: %[2]s}
+  versions:
+    - name: v1alpha1
+      served: true
+      storage: true
+      schema:
+        openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}
+`
+
+// traefikKinds must all exist before Traefik reads any of them.
+var traefikKinds = []string{
+	"IngressRoute", "IngressRouteTCP", "IngressRouteUDP", "Middleware", "MiddlewareTCP",
+	"ServersTransport", "ServersTransportTCP", "TLSOption", "TLSStore", "TraefikService",
+}
 
 // Traefik routes requests according to its custom resources, whichever API writes them.
 func TestClientsTraefik(t *testing.T) {
 	k := startKubeLab(t)
-	var module struct{ Dir string }
-	if err := json.Unmarshal([]byte(k.succeed(exec.CommandContext(t.Context(), "go", "mod", "download", "-json", traefikModule))), &module); err != nil {
-		t.Fatal(err)
+	var crds strings.Builder
+	for _, kind := range traefikKinds {
+		fmt.Fprintf(&crds, traefikCRD, kind, strings.ToLower(kind)+"s")
 	}
-	manifests := filepath.Join(module.Dir, "docs/content/reference/dynamic-configuration")
+	crdFile := filepath.Join(t.TempDir(), "crds.yaml")
+	k.writeFile(crdFile, crds.String())
 	k.importImage("traefik:local", "traefik")
 	k.deploy()
-	k.kubectl("apply", "-f", manifests+"/kubernetes-crd-definition-v1.yml", "-f", manifests+"/kubernetes-crd-rbac.yml")
+	k.kubectl("apply", "-f", crdFile)
 	k.kubectl("apply", "-f", clientData+"/traefik.yaml")
 	k.kubectl("rollout", "status", "deploy/traefik")
 	addr := k.awaitMatch(k.background(k.client("kubectl", "port-forward", "deploy/traefik", ":8000")), `Forwarding from (127\S+) `)[1]

@@ -1,7 +1,20 @@
-# Traefik with the provider for its custom resources. Its own RBAC manifest names the ServiceAccount.
+# Traefik with the provider for its custom resources.
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: traefik-ingress-controller}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: traefik}
+rules:
+  - {apiGroups: [traefik.io, discovery.k8s.io], resources: ["*"], verbs: [get, list, watch]}
+  - {apiGroups: [""], resources: [configmaps, namespaces, nodes, secrets, services], verbs: [get, list, watch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: traefik}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: traefik}
+subjects: [{kind: ServiceAccount, name: traefik-ingress-controller, namespace: default}]
 ---
 apiVersion: apps/v1
 kind: Deployment
