@@ -258,7 +258,7 @@ func (p peers) Health() map[string]backend.Health {
 	out := map[string]backend.Health{}
 	for _, m := range p.gossip.Members() {
 		h := backend.Health{
-			State: m.State.String(), Voter: voters[m.Name] || p.Votes(m.Name), Seen: m.Since,
+			State: m.State.String(), Voter: voters[m.Name] || p.Votes(m.Name), Seen: m.Since, Overloaded: m.Meta.Overloaded,
 			CPU: fraction(m.Meta.Load.CPU), Memory: fraction(m.Meta.Load.Memory), Disk: fraction(m.Meta.Load.Disk),
 		}
 		out[m.Name] = h

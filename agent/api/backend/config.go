@@ -85,6 +85,8 @@ type Health struct {
 	Disk     float64
 	Pressure string // the resource that the node is low on, if any
 	Seen     time.Time
+
+	Overloaded bool // the agent is short of CPU
 }
 
 // Pods provides access to the Pods on this node. Errors for missing Pods or containers wrap

@@ -133,6 +133,9 @@ func (dg *Diagnoser) Overview(ctx context.Context) (*Overview, error) {
 			text := "node " + node.Name + " is connected to the leader but does not respond over UDP; check for a firewall between the nodes"
 			o.add(nodeProblem(node.Name, "gossip", text).withRemedy("skein doctor net"))
 		}
+		if h.Overloaded && n.Heard {
+			o.Warnings = append(o.Warnings, "node "+node.Name+" is short of CPU, so failovers can take several seconds longer")
+		}
 		switch {
 		case node.Name == o.Leader:
 			n.Role = "leader"

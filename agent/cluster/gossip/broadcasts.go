@@ -108,7 +108,7 @@ func (g *Gossip) handleClaim(data []byte) {
 			return
 		}
 		if !g.cfg.Verify(c.observer, append([]byte(signedPrefix), signed...), c.sig) {
-			g.log.Warn("claim has an invalid signature", "observer", c.observer, "node", c.node)
+			g.log.Warn("claim has an invalid signature, or its observer's key has not arrived yet", "observer", c.observer, "node", c.node)
 			return
 		}
 	}

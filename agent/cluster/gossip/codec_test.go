@@ -23,6 +23,7 @@ func anyMeta(t *rapid.T) Meta {
 	share := rapid.Custom(func(t *rapid.T) Permille { return Permille(rapid.Uint16Range(0, 1000).Draw(t, "share")) })
 	return Meta{
 		Format: u32.Draw(t, "format"), Incarnation: rapid.Uint64().Draw(t, "epoch"),
+		Overloaded: rapid.Bool().Draw(t, "overloaded"),
 		Load: Load{
 			CPU: share.Draw(t, "cpu"), Memory: share.Draw(t, "memory"), Disk: share.Draw(t, "disk"),
 			Load1: u32.Draw(t, "load"), Cores: u32.Draw(t, "cores"), MemoryMB: u32.Draw(t, "mb"), DiskMB: u32.Draw(t, "diskmb"),

@@ -21,7 +21,9 @@ type Meta struct {
 	Format uint32
 	// Incarnation increases with every agent start.
 	Incarnation uint64
-	Load        Load
+	// Overloaded is the result of [Gossip.Overloaded]. Releases before 0.4.0 never set it.
+	Overloaded bool
+	Load       Load
 }
 
 // Permille is a fraction in thousandths, from 0 to 1000.
@@ -46,14 +48,20 @@ type Pressure struct {
 	CPU, Memory, IO Permille
 }
 
-// metaPressure is the flag that encodes Pressure.Known.
-const metaPressure = 1
+// Flags of an encoded Meta. A build ignores the flags that it does not support.
+const (
+	metaPressure = 1 << iota // Pressure.Known
+	metaOverloaded
+)
 
 // appendMeta encodes m, in fewer than maxMeta bytes.
 func appendMeta(b []byte, m Meta) []byte {
 	var flags byte
 	if m.Load.Pressure.Known {
 		flags |= metaPressure
+	}
+	if m.Overloaded {
+		flags |= metaOverloaded
 	}
 	b = append(b, metaVersion, flags)
 	b = binary.BigEndian.AppendUint64(b, m.Incarnation)
@@ -87,6 +95,7 @@ func parseMeta(b []byte) (Meta, error) {
 		return Meta{}, fmt.Errorf("unsupported metadata version %d", b[0])
 	}
 	m.Load.Pressure.Known = b[1]&metaPressure != 0
+	m.Overloaded = b[1]&metaOverloaded != 0
 	m.Incarnation = binary.BigEndian.Uint64(b[2:])
 	b = b[10:]
 	for _, v := range m.varints() {
@@ -111,7 +120,7 @@ func parseMeta(b []byte) (Meta, error) {
 // significantChange reports whether b differs enough from a to be published.
 func significantChange(a, b Meta) bool {
 	far := func(x, y Permille) bool { return max(x, y)-min(x, y) >= 50 }
-	if a.Format != b.Format || a.Incarnation != b.Incarnation ||
+	if a.Format != b.Format || a.Incarnation != b.Incarnation || a.Overloaded != b.Overloaded ||
 		a.Load.Cores != b.Load.Cores || a.Load.Pressure.Known != b.Load.Pressure.Known {
 		return true
 	}

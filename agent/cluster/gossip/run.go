@@ -131,7 +131,7 @@ func (g *Gossip) leave() {
 // it did.
 func (g *Gossip) refreshMeta() bool {
 	m := g.cfg.Meta()
-	m.Incarnation = g.cfg.Incarnation
+	m.Incarnation, m.Overloaded = g.cfg.Incarnation, g.Overloaded()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	before, err := parseMeta(g.meta)

@@ -4,6 +4,7 @@ package labtest
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,4 +47,22 @@ func TestRecoveryFromStarvation(t *testing.T) {
 	if diff := cmp.Diff(before, containers()); diff != "" || len(before) != size {
 		t.Errorf("%d containers, with these changes (-before +after):\n%s", len(before), diff)
 	}
+}
+
+func TestStatusWarnsOfStarvedNode(t *testing.T) {
+	const warning = "node n3 is short of CPU"
+	l := startLab(t, 3)
+	awaitWarning := func(want bool) {
+		t.Helper()
+		l.await(2*time.Minute, fmt.Sprintf("the presence of %q to be %v", warning, want), func() string {
+			if r := l.try("status"); r.code != 0 || strings.Contains(r.out, warning) != want {
+				return r.out + r.err
+			}
+			return ""
+		})
+	}
+	l.lab("starve", "n3")
+	awaitWarning(true)
+	l.lab("heal")
+	awaitWarning(false)
 }
