@@ -103,6 +103,10 @@ func (w *alarmWorld) judge(term int, ev verdict.Event) {
 		if term != w.term {
 			return
 		}
+		if term != w.begun { // the leader queues events until its term has begun
+			w.after(time.Millisecond, func() { w.judge(term, ev) })
+			return
+		}
 		if _, ok := ev.(verdict.Report); ok {
 			w.do(w.members())
 		}
@@ -291,6 +295,7 @@ func (w *alarmWorld) lead(node int) {
 			if term == w.term {
 				w.do(w.members())
 				w.do(verdict.Term{})
+				w.begun = term
 				w.write(w.names[node], verdict.OK, time.Time{}) // the leader marks its own node as OK
 			}
 		})

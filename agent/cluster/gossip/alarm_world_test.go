@@ -34,6 +34,7 @@ type alarmWorld struct {
 	logged   map[string]verdict.State
 	until    map[string]time.Time
 	electing bool // an election is in progress
+	begun    int  // the last term whose leader has passed its barrier
 
 	alarmCounts
 	hash maphash.Hash                     // hash of all events, in order

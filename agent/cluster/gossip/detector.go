@@ -22,6 +22,10 @@ const (
 	peerProbeWindow = suspectAfter - probeAfter - heartbeatMargin
 	// A suspicion is announced again at this interval until it is cleared.
 	repeatInterval = time.Second
+	// A peer whose agent has stalled and resumed is slow for this long. While its host responds, it
+	// may be silent for slowPeerSlack longer, because every member must verify each claim about it.
+	slowPeerMemory = time.Minute
+	slowPeerSlack  = 4 * time.Second
 	// After a ring change, this node keeps sending heartbeats to its former observers for this
 	// long, so that they have time to update their own rings.
 	lingerFor = 3 * time.Second
@@ -106,6 +110,7 @@ type peer struct {
 	lastProbe        time.Time // last probe since the last heartbeat
 	lastAnnounced    time.Time // when the suspicion was last announced
 	mismatchSince    time.Time // when the peer's ring began to differ from this node's
+	slowUntil        time.Time // see slowPeerMemory
 	suspect          bool
 	gone             bool // the peer's host responds, but its agent does not
 	unanswered       bool // neither host nor agent responded to the last probe
@@ -204,6 +209,11 @@ func (d *detector) onHeartbeat(now time.Time, ev event, buf []action) []action {
 
 // markAlive records a sign of life and clears any suspicion.
 func (d *detector) markAlive(now time.Time, p *peer, ev event, buf []action) []action {
+	if ev.incarnation != p.incarnation {
+		p.slowUntil = time.Time{}
+	} else if p.gone && now.Sub(p.lastSeen) >= suspectAfter {
+		p.slowUntil = now.Add(slowPeerMemory)
+	}
 	p.incarnation, p.seq = ev.incarnation, ev.seq
 	if now.After(p.lastSeen) {
 		p.lastSeen = now
@@ -317,6 +327,9 @@ func (p *peer) probeAt(slack time.Duration) time.Time {
 func (p *peer) announceAt(slack time.Duration) time.Time {
 	if p.suspect {
 		return p.lastAnnounced.Add(repeatInterval)
+	}
+	if p.lastSeen.Before(p.slowUntil) && !p.unanswered {
+		slack = max(slack, slowPeerSlack)
 	}
 	return p.lastSeen.Add(suspectAfter + slack)
 }

@@ -183,7 +183,7 @@ func (g *Gossip) probePeer(name string) {
 func (g *Gossip) runRing(ctx context.Context) {
 	defer g.timer.Stop()
 	var buf buffers
-	var ringAt time.Time
+	var ringAt, pruneAt time.Time
 	for {
 		select {
 		case <-ctx.Done():
@@ -193,12 +193,14 @@ func (g *Gossip) runRing(ctx context.Context) {
 		}
 		now := time.Now()
 		if g.rebuildRing(&buf, !now.Before(ringAt)) {
-			ringAt = now.Add(ringRebuildInterval)
+			ringAt, pruneAt = now.Add(ringRebuildInterval), now
 		}
 		g.mu.Lock()
-		pruneAt, dropped := g.claims.prune(now, g.ring)
-		if dropped {
-			g.updateAllStates(now)
+		if !now.Before(pruneAt) { // a new claim expires after all others
+			var dropped bool
+			if pruneAt, dropped = g.claims.prune(now, g.ring); dropped {
+				g.updateAllStates(now)
+			}
 		}
 		g.ringSyncAt = earlier(ringAt, pruneAt)
 		g.timer.Reset(max(time.Until(g.ringSyncAt), 0))

@@ -133,7 +133,7 @@ func significantChange(a, b Meta) bool {
 			return true
 		}
 	}
-	// Publish the load average in steps of 0.5 per core.
-	step := max(50*b.Load.Cores, 50)
+	// Publish the load average in steps of 0.5 per core, and in larger steps when it is high.
+	step := max(50*b.Load.Cores, 50, a.Load.Load1/2)
 	return max(a.Load.Load1, b.Load.Load1)-min(a.Load.Load1, b.Load.Load1) >= step
 }

@@ -50,3 +50,33 @@ func TestOverloadedObserverDoesNotProbeSlowPeers(t *testing.T) {
 		t.Errorf("got %d probes and claims, want none", len(r.log))
 	}
 }
+
+// silence makes n2 silent for d. The first probe has the given outcome.
+func (r *harness) silence(d time.Duration, outcome Outcome) *harness {
+	const resultAt = probeAfter + peerProbeWindow
+	r.log = nil
+	r.heartbeat("n2").wait(resultAt).do(event{kind: evProbeResult, name: "n2", outcome: outcome})
+	return r.wait(d - resultAt)
+}
+
+func TestSlowPeer(t *testing.T) {
+	stalled := func() *harness { return newHarness(t).silence(time.Second, AgentGone).heartbeat("n2") }
+	r := stalled()
+	for i := range 100 {
+		if r.silence(2*time.Second, AgentGone); slices.Contains(r.log, "gone n2") {
+			t.Fatalf("stall %d of a slow peer caused a claim: %q", i, r.log)
+		}
+	}
+	for name, tt := range map[string]struct {
+		r    *harness
+		want string
+	}{
+		"loses power":   {stalled().silence(suspectAfter, Silent), "silent n2"},
+		"hangs":         {stalled().silence(suspectAfter+slowPeerSlack, AgentGone), "gone n2"},
+		"has recovered": {stalled().receive(slowPeerMemory, "n2").silence(suspectAfter, AgentGone), "gone n2"},
+	} {
+		if !slices.Contains(tt.r.log, tt.want) {
+			t.Errorf("peer %s: got %q, want %q", name, tt.r.log, tt.want)
+		}
+	}
+}
