@@ -15,7 +15,7 @@ import (
 // NodeClient returns a client for http://<node>/… URLs that connects with dial, normally once per
 // node. Pings detect dead connections.
 func NodeClient(dial func(ctx context.Context, node string) (net.Conn, error)) *http.Client {
-	return &http.Client{Transport: &http.Transport{
+	return &http.Client{Transport: &sharedDialTransport{Transport: &http.Transport{
 		Protocols:          onlyHTTP2(),
 		DisableCompression: true,
 		IdleConnTimeout:    90 * time.Second,
@@ -30,7 +30,7 @@ func NodeClient(dial func(ctx context.Context, node string) (net.Conn, error)) *
 			}
 			return dial(ctx, node)
 		},
-	}}
+	}}}
 }
 
 // NodeServer returns a server for the Mux's ProtoNode listener. Handlers can identify the calling

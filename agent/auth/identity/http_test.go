@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -168,4 +169,32 @@ func TestPortOnLoopback(t *testing.T) {
 		}
 		_ = conn.Close()
 	}
+}
+
+func TestConcurrentRequestsShareOneDial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var dials atomic.Int32
+		c := NodeClient(func(context.Context, string) (net.Conn, error) {
+			dials.Add(1)
+			time.Sleep(handshakeTimeout)
+			return nil, context.DeadlineExceeded
+		})
+		var requests sync.WaitGroup
+		defer requests.Wait()
+		for _, node := range []string{"n1", "n1", "n1", "n2"} {
+			requests.Go(func() {
+				if res, err := c.Get("http://" + node); err == nil {
+					t.Errorf("got response %v, want an error", res.Status)
+				}
+			})
+		}
+		time.Sleep(sharedDialWait / 2)
+		if got := dials.Load(); got != 2 {
+			t.Errorf("got %d dials, want one for each node", got)
+		}
+		time.Sleep(sharedDialWait)
+		if got := dials.Load(); got != 4 {
+			t.Errorf("got %d dials while the first ones hang, want one for each request", got)
+		}
+	})
 }
