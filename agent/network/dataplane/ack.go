@@ -41,12 +41,18 @@ func (a *acks) passed(index uint64) {
 	a.index = index
 }
 
-const ackTimeout = 2 * time.Second
+const (
+	ackTimeout = 2 * time.Second
+	// Retries back off, because all nodes send them to a leader that may be overloaded.
+	minAckBackoff = 100 * time.Millisecond
+	maxAckBackoff = 2 * time.Second
+)
 
 func (a *acks) run(ctx context.Context, leaderChanged func() <-chan struct{}) error {
 	retry := time.NewTimer(time.Hour)
 	defer retry.Stop()
 	var prepared uint64 // the index for which before was last called
+	backoff := minAckBackoff
 	for {
 		changed := leaderChanged()
 		select {
@@ -54,6 +60,7 @@ func (a *acks) run(ctx context.Context, leaderChanged func() <-chan struct{}) er
 			return nil
 		case <-a.wake:
 		case <-changed: // the new leader has no acknowledgement yet
+			backoff = minAckBackoff
 		case <-retry.C:
 		}
 		a.mu.Lock()
@@ -68,9 +75,11 @@ func (a *acks) run(ctx context.Context, leaderChanged func() <-chan struct{}) er
 		cancel()
 		if err != nil {
 			a.log.Debug("failed to send acknowledgement to leader", "err", err)
-			retry.Reset(100 * time.Millisecond)
+			retry.Reset(backoff)
+			backoff = min(2*backoff, maxAckBackoff)
 			continue
 		}
 		retry.Reset(time.Hour)
+		backoff = minAckBackoff
 	}
 }

@@ -14,6 +14,9 @@ import (
 const (
 	repairInterval      = time.Minute
 	repairRetryInterval = time.Second // after a failure
+	// After a change of routes, the loop pauses for repairPace times as long as the repair took.
+	repairPace     = 20
+	maxRepairPause = 3 * time.Second
 )
 
 // repairLoop reverts changes that other programs make to the kernel state. Reading the table is
@@ -36,7 +39,7 @@ func (t *DataPlane) repairLoop(ctx context.Context, tableChanged, overlayChanged
 			continue
 		case <-timer.C:
 		}
-		wait := repairInterval
+		wait, start := repairInterval, time.Now()
 		t.mu.Lock()
 		if !t.initialized {
 			t.initialize(ctx)
@@ -59,6 +62,12 @@ func (t *DataPlane) repairLoop(ctx context.Context, tableChanged, overlayChanged
 		t.mu.Unlock()
 		if checkTable {
 			timer.Reset(wait)
+			continue
+		}
+		// While many nodes join, their routes and MAC addresses change constantly. Batch the changes.
+		select {
+		case <-ctx.Done():
+		case <-time.After(min(repairPace*time.Since(start), maxRepairPause)):
 		}
 	}
 }
