@@ -88,7 +88,8 @@ func statusKey(s *corev1.NodeStatus) string {
 	for i := range c.Conditions {
 		c.Conditions[i].LastTransitionTime = metav1.Time{}
 	}
-	return c.String()
+	data, _ := c.Marshal() // cannot fail; sorts map keys, and is much faster than String
+	return string(data)
 }
 
 func nodeStatus(cfg Config, images []corev1.ContainerImage, pressure map[string]string, now time.Time) *corev1.NodeStatus {
