@@ -260,13 +260,20 @@ func (s *Server) enrollWithToken(ctx context.Context, token identity.Token, name
 }
 
 // podRangeFull reports whether every Pod address block is assigned to a node, or is needed by a
-// node that has none yet.
+// node that has none yet. The caller must have the turn to join.
 func (s *Server) podRangeFull() bool {
 	free := int(s.Cfg.Cluster.Ranges.Blocks())
+	previous := s.blocks
+	s.blocks = make(map[*state.Row]int, len(previous)+1)
 	for _, row := range s.Cfg.Consensus.Store().List(object.KindNode, "", "") {
-		if n, err := object.Decode[corev1.Node](row); err == nil { // other readers report the error
-			free -= max(1, len(n.Spec.PodCIDRs))
+		blocks, ok := previous[row]
+		if !ok {
+			if n, err := object.Decode[corev1.Node](row); err == nil { // other readers report the error
+				blocks = max(1, len(n.Spec.PodCIDRs))
+			}
 		}
+		s.blocks[row] = blocks
+		free -= blocks
 	}
 	return free <= 0
 }

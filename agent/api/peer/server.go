@@ -11,6 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/api/images"
 	"github.com/skein-dev/skein/agent/api/kube/accounts"
 	"github.com/skein-dev/skein/agent/api/streaming"
+	"github.com/skein-dev/skein/consensus/state"
 	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 	"github.com/skein-dev/skein/proto/skein/v1/skeinv1connect"
 )
@@ -28,6 +29,9 @@ type Server struct {
 	Accounts  *accounts.Tokens
 	followers atomic.Int64  // open Follow streams
 	joining   chan struct{} // holds one element while a join is committed
+	// blocks has the number of Pod address blocks of each Node at the last join, so that a join does
+	// not decode all Nodes.
+	blocks map[*state.Row]int
 }
 
 // New returns a Server that delegates container requests to c and image requests to i.

@@ -129,13 +129,16 @@ func (a *autopilot) apply(ctx context.Context, m memberChange, index uint64) err
 // them, so that a reboot does not reduce the number of voters.
 func (a membership) excludeShutdowns(nodes map[string]*cache.Node) {
 	for name, n := range nodes {
+		if !n.GoingDown() {
+			continue
+		}
 		others := 0
 		for _, s := range a.candidates {
 			if s.name != name && s.alive && !s.ineligible {
 				others++
 			}
 		}
-		if s := a.candidates[name]; n.GoingDown() && others >= desiredVoters(len(a.candidates), len(a.candidates)) {
+		if s := a.candidates[name]; others >= desiredVoters(len(a.candidates), len(a.candidates)) {
 			s.ineligible = true
 			a.candidates[name] = s
 		}

@@ -30,6 +30,8 @@ var errNoPodCIDR = errors.New("no free Pod CIDR left in the cluster")
 type Allocator struct {
 	*controller.Term
 	queue *reconcile.Queue[state.Key]
+	// complete has the CIDRs of the Nodes that had enough at the last assignment.
+	complete map[*state.Row][]string
 }
 
 func New(t *controller.Term) *Allocator { return &Allocator{Term: t, queue: controller.NewQueue()} }
@@ -66,13 +68,9 @@ func (a *Allocator) assignOnce(ctx context.Context) error {
 	if !a.lacksPodCIDRs() {
 		return nil
 	}
-	var nodes []*corev1.Node
-	for _, row := range a.Store.List(object.KindNode, "", "") {
-		n, err := object.Decode[corev1.Node](row)
-		if err != nil {
-			return err
-		}
-		nodes = append(nodes, n)
+	nodes, err := a.nodes()
+	if err != nil {
+		return err
 	}
 	var ops []*logv1.Op
 	for _, n := range assign(nodes, a.Ranges) {
@@ -91,6 +89,30 @@ func (a *Allocator) assignOnce(ctx context.Context) error {
 		return errNoPodCIDR
 	}
 	return nil
+}
+
+// nodes returns all Nodes. Those that are known to have enough CIDRs are not decoded again, and
+// have no other fields.
+func (a *Allocator) nodes() ([]*corev1.Node, error) {
+	var nodes []*corev1.Node
+	complete := make(map[*state.Row][]string, len(a.complete))
+	for _, row := range a.Store.List(object.KindNode, "", "") {
+		if cidrs, ok := a.complete[row]; ok {
+			complete[row] = cidrs
+			nodes = append(nodes, &corev1.Node{Spec: corev1.NodeSpec{PodCIDRs: cidrs}})
+			continue
+		}
+		n, err := object.Decode[corev1.Node](row)
+		if err != nil {
+			return nil, err
+		}
+		if len(object.PodCIDRs(n)) >= podCIDRsFor(n.Status.Capacity.Pods().Value()) {
+			complete[row] = n.Spec.PodCIDRs
+		}
+		nodes = append(nodes, n)
+	}
+	a.complete = complete
+	return nodes, nil
 }
 
 // assign adds the lowest free CIDRs to the nodes that have too few, and returns the nodes that it
