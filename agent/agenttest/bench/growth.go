@@ -11,9 +11,13 @@ import (
 // measures their cost and the failover of a node.
 func growth(ctx context.Context, b *bench) error {
 	return b.withLab(ctx, 3, func(l *lab) error {
+		nodes := 3
 		for _, size := range []int{3, 10, 25, 50, 75, 100} {
-			if err := l.lab("up", "--nodes", fmt.Sprint(size)); err != nil {
-				return err
+			for nodes < size { // chapter "overload-nodes" joins many nodes at once
+				nodes = min(nodes+5, size)
+				if err := l.lab("up", "--nodes", fmt.Sprint(nodes)); err != nil {
+					return err
+				}
 			}
 			sleep(ctx, 20*time.Second)
 			total, err := l.reportIdleCost(size)

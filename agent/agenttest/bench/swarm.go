@@ -15,7 +15,7 @@ import (
 )
 
 // joinTimeout is how long the simulated agents may take to join.
-const joinTimeout = 2 * time.Minute
+const joinTimeout = 4 * time.Minute
 
 // swarmState is a progress line printed by the swarm command.
 type swarmState struct {
@@ -65,7 +65,7 @@ func swarm(ctx context.Context, b *bench) error {
 			return ctx.Err()
 		}
 		return b.sampleLeader(ctx, l, joined)
-	})
+	}, "--pod-cidr", "10.0.0.0/10") // the default range fits 2,040 nodes
 }
 
 // sampleLeader samples the CPU and memory usage of the leader of n idle nodes.
