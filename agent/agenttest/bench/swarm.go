@@ -74,6 +74,9 @@ func (b *bench) sampleLeader(ctx context.Context, l *lab, n int) error {
 	if err != nil {
 		return err
 	}
+	if nodes.leader == "" {
+		return fmt.Errorf("the cluster has no leader with %d simulated agents; %d nodes are ready", n, nodes.ready)
+	}
 	pids, err := l.agents()
 	if err != nil {
 		return err
