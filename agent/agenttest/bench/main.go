@@ -1,7 +1,7 @@
 // Command bench measures skein on this host. It uses the CLI to run clusters of real agents in the
 // lab, and it collects the results of the packages' benchmarks. Each figure is printed on one line
 // with the number of runs, the median, the spread, the goal and, where available, a baseline
-// measured in the same run. The goals are documented in docs/reference/performance.md.
+// measured in the same run. The main results are in docs/reference/performance.md.
 //
 // The command needs root and the binaries that "make" builds. It cleans up after itself.
 package main

@@ -49,7 +49,7 @@ var sections = []struct {
 }{
 	{"Containers", "Served at `/metrics` on the container's node. The names and meanings match cAdvisor.", &containerFamilies},
 	{"Hosts", "Served at `/metrics` on each node. The names and meanings match the Prometheus node exporter.", &hostFamilies},
-	{"Services", "Served at `/metrics` on each node. A connection is counted on the node where it entered, so sum over\nall nodes to get the total.", &trafficFamilies},
+	{"Services", "Served at `/metrics` on each node. A connection is counted on the node where it entered, so sum over\nall nodes to get the total.\n\nWhile a Service has connections, each scrape walks the kernel's conntrack table, which takes longer\nwith a larger `net.netfilter.nf_conntrack_buckets`.", &trafficFamilies},
 	{"Router", "Served at `/metrics` on each node that runs the [router](ingress.md#metrics-and-access-log). Sum over\nall nodes to get the total.", &routerFamilies},
 	{"Pod network", "Served at `/metrics` on each node. See [Self-test](networking.md#self-test).", &selfTestFamilies},
 	{"Volumes", "Served at `/metrics` on the volume's node, and measured about once a minute. The names match the\nkubelet.", &volumeFamilies},
