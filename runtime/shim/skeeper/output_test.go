@@ -202,7 +202,10 @@ func TestSlowFollowerGetsRotationNotice(t *testing.T) {
 		}
 		s.must(s.dir.EndLog(t.Context(), id))
 	}
-	check := func(raw bool, got []string) {
+	// Raw output includes the start of a line that counts as missed, which may lack only its newline.
+	// The reader sends that newline separately. No frame is that short, because all sizes are even.
+	const cutMark = " (cut)"
+	check := func(got []string) {
 		t.Helper()
 		next, notices := 0, 0
 		for i, line := range got {
@@ -213,8 +216,8 @@ func TestSlowFollowerGetsRotationNotice(t *testing.T) {
 				continue
 			}
 			want := "a line of " + strconv.Itoa(next)
-			if raw && line != want && strings.HasPrefix(want, line) && strings.HasPrefix(got[i+1], "[skein: ") {
-				continue // raw output includes the start of a line that counts as missed
+			if start, cut := strings.CutSuffix(line, cutMark); cut && strings.HasPrefix(want, start) && strings.HasPrefix(got[i+1], "[skein: ") {
+				continue
 			}
 			if line != want {
 				t.Fatalf("line %q, want %q", line, want)
@@ -234,7 +237,7 @@ func TestSlowFollowerGetsRotationNotice(t *testing.T) {
 		}
 		return nil
 	}))
-	check(false, got)
+	check(got)
 
 	stdout, _ = s.open("bytes", limit)
 	_, _ = stdout.WriteString("a line of 0\n")
@@ -242,13 +245,15 @@ func TestSlowFollowerGetsRotationNotice(t *testing.T) {
 	s.must(s.dir.FollowLog(t.Context(), "bytes", shim.FromFirst, func(stream byte, _ time.Time, data []byte) error {
 		if notice := shim.Notice(stream, data); notice != "" {
 			data = []byte(notice + "\n")
+		} else if string(data) == "\n" {
+			data = []byte(cutMark + "\n")
 		}
 		if text.Write(data); text.Len() == len(data) {
 			write("bytes", stdout)
 		}
 		return nil
 	}))
-	check(true, strings.Split(strings.TrimSpace(text.String()), "\n"))
+	check(strings.Split(strings.TrimSpace(text.String()), "\n"))
 }
 
 func TestMemoryUseWithManyWriters(t *testing.T) {
