@@ -387,8 +387,8 @@ unit_test() {
 	local code=$?
 	((code == 0)) || {
 		{ echo "--- $1"; cat $state/log; } >/dev/console
-		grep -E -A6 -- '--- FAIL|^panic|no such file' $state/log | head -n 40
-		tail -n 3 $state/log
+		grep -E -A6 -- '--- FAIL|^panic|no such file' $state/log | head -n 7 # check prints eight lines
+		tail -n 1 $state/log
 	}
 	cd $state || return 1
 	return $code
