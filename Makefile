@@ -310,9 +310,10 @@ clients-test: root build images $(CLIENTS)/bin/traefik ## Use a lab with kubectl
 
 FOR ?= 15m
 
+# The nodes would inherit GOGC from TEST, and their uncollected garbage would look like a leak.
 .PHONY: soak-lab
 soak-lab: root build ## Change a lab repeatedly for FOR and check that no node leaks resources
-	$(TEST) -count=1 -timeout 0 -v -tags lab,soak ./agent/lab/labtest \
+	$(GO) test -vet=off -count=1 -timeout 0 -v -tags lab,soak ./agent/lab/labtest \
 		-run '^TestSoakNoResourceGrowth$$' -soak.for $(FOR)
 
 FUZZTIME ?= 30s
