@@ -3,6 +3,7 @@
 package s3test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net"
@@ -44,7 +45,7 @@ func Start(t *testing.T) *Server {
 		t.Fatal(err)
 	}
 	args := []string{
-		"server", "-dir=.", "-ip=127.0.0.1", "-master.telemetry=false", "-master.volumeSizeLimitMB=256", "-volume.max=64",
+		"-logtostderr", "server", "-dir=.", "-ip=127.0.0.1", "-master.telemetry=false", "-master.volumeSizeLimitMB=256", "-volume.max=128",
 		"-filer", "-filer.localSocket=filer.sock", "-s3", "-s3.localSocket=s3.sock", "-s3.config=s3.json", "-s3.port.iceberg=0",
 	}
 	ports := freePorts(t, 8)
@@ -69,7 +70,7 @@ func StartMinIO(t *testing.T) *Server {
 	return run(t, cmd, address)
 }
 
-// run starts a server and waits until it answers at address.
+// run starts a server and waits until it accepts writes at address.
 func run(t *testing.T, cmd *exec.Cmd, address string) *Server {
 	t.Helper()
 	var output strings.Builder
@@ -90,7 +91,7 @@ func run(t *testing.T, cmd *exec.Cmd, address string) *Server {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	for {
-		if _, err = client.ListBuckets(ctx); err == nil {
+		if err = tryWrite(ctx, client); err == nil {
 			return &Server{URL: "http://" + address, Client: client}
 		}
 		select {
@@ -99,6 +100,26 @@ func run(t *testing.T, cmd *exec.Cmd, address string) *Server {
 		case <-time.After(250 * time.Millisecond):
 		}
 	}
+}
+
+// tryWrite stores an object in each of two buckets. After it starts, SeaweedFS pauses the creation
+// of volumes for 15 s, and a write that needs one can time out. The first bucket may get a volume
+// before that pause.
+func tryWrite(ctx context.Context, client *minio.Client) error {
+	const size = 1 << 20 // small objects may be stored with the metadata
+	for _, bucket := range []string{"readiness-1", "readiness-2"} {
+		exists, err := client.BucketExists(ctx, bucket)
+		if err == nil && !exists {
+			err = client.MakeBucket(ctx, bucket, minio.MakeBucketOptions{})
+		}
+		if err != nil {
+			return err
+		}
+		if _, err := client.PutObject(ctx, bucket, "probe", bytes.NewReader(make([]byte, size)), size, minio.PutObjectOptions{}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // CreateBucket creates a bucket without versioning.
