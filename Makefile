@@ -216,9 +216,11 @@ test-long: test-deps $(SEAWEEDFS)/bin/weed $(MINIO)/bin/minio ## Run the unit, k
 test-race: test-deps ## Run the unit and kernel tests under the race detector, in random order
 	$(RACE) -timeout 2h -shuffle=on -tags kernel ./...
 
+# With several packages in one command, "go test" would print nothing until a package is done.
 .PHONY: sim-bugs
 sim-bugs: ## Plant known bugs one at a time and check that the simulation finds each
-	$(TEST) -count=1 -timeout 0 -v ./agent/agenttest ./runtime/volume/mirror -run '^TestPlantedBugsAreFound$$' -plant
+	$(TEST) -count=1 -timeout 0 -v ./runtime/volume/mirror -run '^TestPlantedBugsAreFound$$' -plant
+	$(TEST) -count=1 -timeout 0 -v ./agent/agenttest -run '^TestPlantedBugsAreFound$$' -plant
 
 COMPOSE := $(CACHE)/docker-compose
 $(COMPOSE)/bin/docker-compose:
