@@ -52,10 +52,13 @@ func (h *healthChecker) healthy(ctx context.Context, l *Lab, n *node) bool {
 	if time.Since(p.checkedAt) < healthCacheTTL {
 		return p.healthy
 	}
-	ctx, cancel := context.WithTimeout(ctx, h.timeout)
+	check, cancel := context.WithTimeout(ctx, h.timeout)
 	defer cancel()
-	p.healthy, p.checkedAt = l.responds(ctx, n), time.Now()
-	return p.healthy
+	healthy := l.responds(check, n)
+	if ctx.Err() == nil { // a canceled check says nothing about the agent
+		p.healthy, p.checkedAt = healthy, time.Now()
+	}
+	return healthy
 }
 
 // monitor calls onFailure when the agent of n fails two consecutive checks. It returns after that,

@@ -195,6 +195,20 @@ func TestHealthCheckerDetectsHungAgent(t *testing.T) {
 	<-failed // monitor must report the failure
 }
 
+// A connection that closes during a check must not send the next connection to another node.
+func TestHealthCheckerDoesNotCacheCanceledCheck(t *testing.T) {
+	l := &Lab{dir: t.TempDir(), state: state{Nodes: []*node{{Name: "n1"}}}}
+	new(watchAgent).serve(t, l, l.Nodes[0])
+	h := newHealthChecker()
+	h.timeout = time.Minute
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	h.healthy(canceled, l, l.Nodes[0])
+	if !h.healthy(t.Context(), l, l.Nodes[0]) {
+		t.Error("a responsive agent is reported as unhealthy after a canceled check")
+	}
+}
+
 // An agent that fails its health checks keeps a connection for as long as it sends data on it.
 func TestHealthCheckerKeepsActiveConnection(t *testing.T) {
 	l := &Lab{dir: t.TempDir(), state: state{Nodes: []*node{{Name: "n1"}}}}
