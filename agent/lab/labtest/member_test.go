@@ -7,7 +7,6 @@ import (
 	"crypto"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,9 +16,8 @@ import (
 	"github.com/skein-dev/skein/agent/auth/identity"
 )
 
-// dialAsNode uses node's certificate to open a node-to-node protocol on the lab's forwarded port.
-// It returns the error that ended the connection, or os.ErrDeadlineExceeded if the connection
-// stayed open.
+// dialAsNode uses node's certificate to open a node-to-node protocol on n1. It returns the error
+// that ended the connection, or os.ErrDeadlineExceeded if the connection stayed open.
 func (l *lab) dialAsNode(node, proto string) error {
 	l.Helper()
 	id, err := identity.Load(filepath.Join(l.dir, node, "data", "identity"))
@@ -32,10 +30,10 @@ func (l *lab) dialAsNode(node, proto string) error {
 	}
 	id.SetGeneration(epoch)
 	acceptAny := func(string, crypto.PublicKey, string) error { return nil }
-	dialer := identity.NewDialer(id, acceptAny, new(net.Dialer).DialContext)
+	dialer := identity.NewDialer(id, acceptAny, l.onHost(node).Dial)
 	ctx, cancel := context.WithTimeout(l.Context(), 5*time.Second)
 	defer cancel()
-	conn, err := dialer.Dial(ctx, fmt.Sprintf("127.0.0.1:%d", l.port), proto, "")
+	conn, err := dialer.Dial(ctx, "10.213.0.1:7373", proto, "n1")
 	if err != nil {
 		return err
 	}
