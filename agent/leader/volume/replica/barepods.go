@@ -19,10 +19,10 @@ import (
 // No controller recreates a bare Pod. If a bare Pod is stopped so that its volume can move, the Pod
 // is saved in the volume's state and recreated once the data has moved.
 
-// savePods saves the bare Pods in stopping to the state of the group's first volume.
+// savePods saves the bare Pods in stopping to the state of the group's first volume. It keeps the
+// Pods that an earlier move has saved, which may still be terminating.
 func (p *pass) savePods(g *group, stopping []*cache.Pod) {
 	v := g.volumes[0]
-	var saved []*corev1.Pod
 	for _, pod := range stopping {
 		full, err := controller.ReadPod(p.Store, pod)
 		if err != nil || pod.Owner != "" || pod.Deleting || pod.Finished() && full.Status.Reason != core.ReasonNodeLost {
@@ -33,10 +33,8 @@ func (p *pass) savePods(g *group, stopping []*cache.Pod) {
 			return object.IsHistoryAnnotation(key) || slices.Contains(storage.VolumeAnnotations, key)
 		})
 		clone.Spec.NodeName = ""
-		saved = append(saved, clone)
-	}
-	if len(saved) > 0 {
-		v.state.Pods = saved
+		v.state.Pods = slices.DeleteFunc(v.state.Pods, func(saved *corev1.Pod) bool { return saved.Name == clone.Name })
+		v.state.Pods = append(v.state.Pods, clone)
 	}
 }
 

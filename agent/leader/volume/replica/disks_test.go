@@ -87,12 +87,14 @@ func withDisks(t *testing.T, names []string, test func(*disks)) {
 				}
 			}
 		}()
+		defer func() { // also after Fatal
+			close(stop)
+			<-stopped
+			for _, text := range d.violations {
+				t.Error(text)
+			}
+		}()
 		test(d)
-		close(stop)
-		<-stopped
-		for _, text := range d.violations {
-			t.Error(text)
-		}
 	})
 }
 

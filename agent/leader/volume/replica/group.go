@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/skein-dev/skein/agent/leader/cache"
+	"github.com/skein-dev/skein/agent/object/core"
 	"github.com/skein-dev/skein/agent/object/storage"
 )
 
@@ -135,6 +136,27 @@ func (p *pass) moveGroup(v *volume) *group {
 		}
 	}
 	return g
+}
+
+// movingWith returns the members of v's move group that take the next step of a move together with
+// v. A volume becomes unused when a move stops its Pods. That must neither add other unused volumes
+// to the move nor make the move wait for them.
+func (p *pass) movingWith(v *volume) *group {
+	return p.moveGroup(v).filter(func(other *volume) bool {
+		if core.IsEphemeralClaim(other.Claim) || v.Move != nil && other.Move.Converts() {
+			return false // ephemeral data stays, and a volume that joins later is left to its conversion
+		}
+		return other.group == v.group || sameStage(other.Move, v.Move)
+	})
+}
+
+// sameStage reports whether two moves have the same target and cause and have reached the same
+// stage, or are both nil.
+func sameStage(a, b *storage.VolumeMove) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.To == b.To && a.Drain == b.Drain && a.Stopping == b.Stopping
 }
 
 // filter returns the group with only the volumes for which keep is true.

@@ -112,12 +112,13 @@ func (p *pass) move(v *volume) error {
 	if v.Move == nil && !drained {
 		return nil
 	}
-	g := p.moveGroup(v)
-	if !drained && v.Move.Drain && len(g.pods) == 0 { // its Pods have stopped, and other unused volumes stay
-		g = g.filter(func(other *volume) bool { return other.Move != nil })
-	}
-	if v.Move != nil { // a volume that joins the group later is left to its conversion
-		g = g.filter(func(other *volume) bool { return !other.Move.Converts() })
+	g := p.movingWith(v)
+	if v.Move != nil && slices.ContainsFunc(g.volumes, func(other *volume) bool { return !sameStage(other.Move, v.Move) }) {
+		// A Pod has started using another volume together with v. That volume's data has not been
+		// sent and its Pods have not been stopped, so the move starts again for the whole group.
+		again := storage.VolumeMove{To: v.Move.To, Drain: v.Move.Drain, Problem: v.Move.Problem}
+		p.cancelMove(g, "")
+		p.startMove(g, again)
 	}
 	if g.volumes[0] != v || g.converting() != nil {
 		return nil // the first volume handles the whole group
@@ -137,11 +138,6 @@ func (p *pass) move(v *volume) error {
 			p.after(placementRetryInterval)
 		}
 		return nil
-	}
-	for _, other := range g.volumes {
-		if other.Move == nil { // a Pod has started using this volume together with the others
-			other.Move = &storage.VolumeMove{To: v.Move.To, Since: v.Move.Since, Drain: v.Move.Drain, Stopping: v.Move.Stopping}
-		}
 	}
 	s := p.moveState(g, !v.Move.Drain || drained)
 	switch action, why := s.next(p.now); action {
