@@ -121,8 +121,8 @@ func oneActivePodPerSlot(c *Cluster) {
 }
 
 // withinQuota returns a check that no Pod is scheduled in excess of its namespace's quota.
-// Evictions are an exception: the replacement is scheduled first, and remains if the eviction is
-// canceled.
+// Evictions are an exception: the replacement is scheduled first. podsSettled checks that no
+// extra Pod remains.
 func withinQuota() check {
 	allowed := podQuota
 	var lastEviction time.Time // last time a node was cordoned, tainted or not ready

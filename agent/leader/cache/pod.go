@@ -60,6 +60,7 @@ type Pod struct {
 	NextPull    *core.NextPull   // nil unless its node was asked for the images of its successor
 	Eviction    eviction
 	Replaces    string // name of the Pod that this one replaced, if known
+	Original    string // see object.ReplacedPod
 	Cost        int32  // deletion cost; the owner removes the lowest first
 
 	// Connections is known only for a few seconds after an autoscaler scales down the Pod's owner.
@@ -117,7 +118,7 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 		out.Cost = int32(cost)
 	}
 	if i := object.Replaces(p); i != nil {
-		out.Replaces = i.Pod
+		out.Replaces, out.Original = i.Pod, i.Original
 	}
 	if out.Exclusive = core.Exclusive(p.Annotations); out.Exclusive {
 		out.ExclusiveIn = exclusiveKey(p)

@@ -3,6 +3,8 @@ package workload
 import (
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/skein-dev/skein/agent/leader/cache"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/consensus/state"
@@ -24,8 +26,7 @@ func OverQuota(c *cache.Cache, pods, deleting []*cache.Pod) (out []*cache.Pod) {
 		if p.Replaces == "" || p.Node == "" || !p.Active() || slices.Contains(deleting, p) {
 			continue
 		}
-		old := c.Pods[state.Key{Kind: object.KindPod, Namespace: p.Key.Namespace, Name: p.Replaces}]
-		if old == nil || old.Owner != p.Owner || old.Evicted != "" || !old.Active() || !old.Ready {
+		if old := firstActive(c, p, p.Replaces, p.Original); old == nil || old.Evicted != "" || !old.Ready {
 			continue
 		}
 		c.View.Without(gone, func() {
@@ -38,4 +39,25 @@ func OverQuota(c *cache.Cache, pods, deleting []*cache.Pod) (out []*cache.Pod) {
 		}
 	}
 	return out
+}
+
+// EvictedPod returns the record for the replacement of the evicted Pod p. The cache must be locked.
+func EvictedPod(c *cache.Cache, p *cache.Pod) object.ReplacedPod {
+	out := object.ReplacedPod{Pod: p.Key.Name, Node: p.Node, Reason: string(corev1.DisruptionTarget), Why: p.Evicted}
+	if original := firstActive(c, p, p.Original, p.Replaces); original != nil {
+		out.Original = original.Key.Name
+	}
+	return out
+}
+
+// firstActive returns the first of the named Pods that is active and has the same owner as p, or
+// nil.
+func firstActive(c *cache.Cache, p *cache.Pod, names ...string) *cache.Pod {
+	for _, name := range names {
+		other := c.Pods[state.Key{Kind: object.KindPod, Namespace: p.Key.Namespace, Name: name}]
+		if other != nil && other.Owner == p.Owner && other.Active() {
+			return other
+		}
+	}
+	return nil
 }

@@ -43,6 +43,9 @@ type ReplacedPod struct {
 	Reason string    `json:"reason"`      // NodeLost, or the reason for its eviction or exit
 	Why    string    `json:"why"`         // description; for a lost node, the evidence
 	At     time.Time `json:"at,omitzero"` // when the node was declared lost
+	// Original is set if Pod was evicted while the Pod that it was meant to replace was still
+	// running. It is the name of that earlier Pod.
+	Original string `json:"original,omitempty"`
 }
 
 // NodeLoss describes the outage of a node that has returned.

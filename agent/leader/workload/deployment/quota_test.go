@@ -2,6 +2,7 @@ package deployment_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -264,22 +265,25 @@ func TestDrainFreesNoQuota(t *testing.T) {
 	})
 }
 
+// slowWorkloads create or scale workloads whose Pods take 20 seconds to become available.
+var slowWorkloads = map[string]func(w *leadertest.World, replicas int32){
+	"Deployment": func(w *leadertest.World, replicas int32) {
+		w.Deploy("web", replicas, "web:v1", func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 })
+	},
+	"ReplicaSet": func(w *leadertest.World, replicas int32) {
+		w.PutReplicaSet("web", replicas, "web:v1")
+		row, _ := w.Store.Get(state.Key{Kind: object.KindReplicaSet, Namespace: "default", Name: "web"})
+		s := leadertest.Decode[appsv1.ReplicaSet](w, row)
+		s.Spec.MinReadySeconds = 20
+		w.Put(s)
+	},
+}
+
 // The replacement for a Pod on a draining node may exceed the quota. The replacement is removed if
 // the drain is canceled.
 func TestCanceledDrainLeavesNoPodOverQuota(t *testing.T) {
 	t.Parallel()
-	for name, create := range map[string]func(w *leadertest.World, replicas int32){
-		"Deployment": func(w *leadertest.World, replicas int32) {
-			w.Deploy("web", replicas, "web:v1", func(d *appsv1.Deployment) { d.Spec.MinReadySeconds = 20 })
-		},
-		"ReplicaSet": func(w *leadertest.World, replicas int32) {
-			w.PutReplicaSet("web", replicas, "web:v1")
-			row, _ := w.Store.Get(state.Key{Kind: object.KindReplicaSet, Namespace: "default", Name: "web"})
-			s := leadertest.Decode[appsv1.ReplicaSet](w, row)
-			s.Spec.MinReadySeconds = 20
-			w.Put(s)
-		},
-	} {
+	for name, create := range slowWorkloads {
 		for _, later := range []int32{3, 4, 6} { // replica count set during the drain
 			t.Run(fmt.Sprintf("%s with %d replicas", name, later), func(t *testing.T) {
 				leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
@@ -304,6 +308,44 @@ func TestCanceledDrainLeavesNoPodOverQuota(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// A second drain evicts the replacement, which is gone by the time both drains are canceled.
+func TestCanceledDrainRemovesReplacementOfReplacement(t *testing.T) {
+	t.Parallel()
+	for name, create := range slowWorkloads {
+		t.Run(name, func(t *testing.T) {
+			leadertest.Run(t, leadertest.ThreeNodes, func(w *leadertest.World) {
+				putQuota(w, "1")
+				create(w, 6)
+				w.Advance(2 * time.Minute)
+				var drained []string
+				var last *corev1.Pod
+				for range 2 {
+					for _, p := range w.Pods() {
+						if p.Spec.NodeName != "" && !slices.Contains(drained, p.Spec.NodeName) {
+							last = p
+						}
+					}
+					drained = append(drained, last.Spec.NodeName)
+					w.Drain(last.Spec.NodeName, time.Minute, false)
+					w.Settle()
+				}
+				if got := w.PodsByNode(); got["n1"] != 1 || got["n2"] != 1 || got["n3"] != 1 {
+					t.Fatalf("Pods by node during both drains = %v, want one on each", got)
+				}
+				w.StopLeader() // so that it sees the following changes together
+				w.Delete(object.KeyOf(last))
+				w.Uncordon(drained[0])
+				w.Uncordon(drained[1])
+				w.StartLeader()
+				w.Advance(time.Minute)
+				if got := w.PodsByNode(); got["n1"]+got["n2"]+got["n3"] != 1 || got[drained[0]] != 1 {
+					t.Errorf("Pods by node after canceled drains = %v, want only the original Pod on %s", got, drained[0])
+				}
+			})
+		})
 	}
 }
 

@@ -46,7 +46,7 @@ func (e *rollout) replaced() (out []object.ReplacedPod) {
 		case e.without[p.Key]:
 			out = append(out, e.lostWithNode(p))
 		case !hasReplacement[p.Key.Name]:
-			out = append(out, object.ReplacedPod{Pod: p.Key.Name, Node: p.Node, Reason: string(corev1.DisruptionTarget), Why: p.Evicted})
+			out = append(out, workload.EvictedPod(e.Cache, p))
 		}
 	}
 	for _, gone := range e.step.remove {

@@ -187,8 +187,7 @@ func (u *update) createPods() error {
 			shared = cache.ShapeFor(draft)
 		}
 		if i < len(evicted) {
-			old := evicted[i]
-			object.RecordReplacedPod(draft, object.ReplacedPod{Pod: old.Key.Name, Node: old.Node, Reason: string(corev1.DisruptionTarget), Why: old.Evicted})
+			object.RecordReplacedPod(draft, workload.EvictedPod(u.Cache, evicted[i]))
 		}
 		p, shape := u.out.Admission.Pod(draft, u.set.Object), shared
 		if p == nil {
