@@ -118,7 +118,7 @@ var bugs = []bug{
 		"agent/leader/workload/deployment/rollback.go", "	if e.rollbackForbidden() != \"\" {\n		fallback = nil\n",
 		"	if BUG || e.rollbackForbidden() != \"\" {\n		fallback = nil\n",
 	}}},
-	{name: "a StatefulSet Pod is recreated while its lost node may still run it", seed: 3, edits: []edit{{
+	{name: "a StatefulSet Pod is recreated while its lost node may still run it", test: "TestStatefulSetPodOfIsolatedNodeIsNotDuplicated", edits: []edit{{
 		"agent/leader/workload/statefulset/statefulset.go", "	return why != workload.NodeLost || p.Exclusive\n",
 		"	return BUG || why != workload.NodeLost || p.Exclusive\n",
 	}}},
@@ -144,6 +144,8 @@ var bugs = []bug{
 	}}},
 	{name: "Pods with automatic failover get no lease", test: "TestVolumesFailOverAutomatically", edits: []edit{{
 		"agent/leader/volume/binding/binding.go", "bound.Leased = automatic && ", "bound.Leased = !BUG && automatic && ",
+	}, {
+		"agent/leader/volume/replica/leases.go", "	if p.Format() < core.FormatLateLease ", "	if BUG || p.Format() < core.FormatLateLease ",
 	}}},
 	{name: "the volumes of a Pod are replicated without a common freeze", seed: 2, edits: []edit{{
 		"agent/volume/copy/copy.go", "replication.Group{Freeze: freezer,", "replication.Group{Freeze: plantedIf(BUG, nil, freezer),",

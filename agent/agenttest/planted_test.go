@@ -15,6 +15,7 @@ import (
 	"github.com/skein-dev/skein/agent/auth/identity"
 	"github.com/skein-dev/skein/agent/object"
 	"github.com/skein-dev/skein/agent/object/storage"
+	skeinv1 "github.com/skein-dev/skein/proto/skein/v1"
 )
 
 // These tests cover situations that random seeds rarely reach. Each test finds one of the planted
@@ -92,6 +93,30 @@ func TestVolumesFailOverAutomatically(t *testing.T) {
 			if v.Name == before[0].Name && storage.OwnershipOf(v.PersistentVolume).Generation <= storage.OwnershipOf(before[0]).Generation {
 				c.fail("%s has not failed over", v.Spec.ClaimRef.Name)
 			}
+		}
+	})
+}
+
+// The StatefulSet of the simulation has volumes, which keep its Pods from starting on another node.
+// This one has none, so only its controller prevents a duplicate.
+func TestStatefulSetPodOfIsolatedNodeIsNotDuplicated(t *testing.T) {
+	t.Parallel()
+	inCluster(t, 3, func(c *Cluster) {
+		manifest := strings.Replace(string(deployment(stateful, 3, 1)), "kind: Deployment", "kind: StatefulSet", 1)
+		p := c.newClient(0, c.machines[0])
+		defer p.close()
+		if _, err := p.Apply(c.t.Context(), &skeinv1.ApplyRequest{Manifest: []byte(manifest)}); err != nil {
+			c.fail("apply the StatefulSet: %v", err)
+			return
+		}
+		if !c.eventually(time.Minute, "the cluster is healthy", c.settled) {
+			return
+		}
+		victim := c.follower()
+		c.isolate(victim)
+		c.advance(time.Minute) // checks that no two Pods with the same name run
+		if n, ready := len(victim.running()), c.readyNodes(); n != 1 || slices.Contains(ready, victim.Name) {
+			c.fail("%s runs %d containers and the ready nodes are %v, want it lost with one container", victim.Name, n, ready)
 		}
 	})
 }
