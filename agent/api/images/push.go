@@ -40,8 +40,17 @@ func (c *imageHandler) PushImage(ctx context.Context, stream skeinv1connect.Imag
 		return err
 	}
 	first.GetStart().Reference = ref
-	defer c.expiry.protect(ref)()
-	var done *skeinv1.ImportImageResponse
+	done, err := c.pushAndRegister(ctx, first, stream)
+	if err != nil {
+		return err
+	}
+	done.References = in.names(done.GetReferences())
+	return stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Done{Done: done}})
+}
+
+// pushAndRegister stores an archive on a node and records its references, which do not expire meanwhile.
+func (c *imageHandler) pushAndRegister(ctx context.Context, first *skeinv1.PushImageRequest, stream pushStream) (done *skeinv1.ImportImageResponse, err error) {
+	defer c.expiry.protect(first.GetStart().GetReference())()
 	switch node := first.GetStart().GetNode(); node {
 	case "", c.Cfg.Name:
 		done, err = c.pushLocal(ctx, first.GetStart(), stream)
@@ -49,13 +58,9 @@ func (c *imageHandler) PushImage(ctx context.Context, stream skeinv1connect.Imag
 		done, err = c.pushOn(ctx, node, first, stream)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if err := c.register(ctx, done); err != nil {
-		return err
-	}
-	done.References = in.names(done.GetReferences())
-	return stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Done{Done: done}})
+	return done, c.register(ctx, done)
 }
 
 // pushedAs returns the reference that a push is stored under, or "" if the archive names its images.
