@@ -174,13 +174,13 @@ func TestMirroredVolumeSurvivesProcessFaults(t *testing.T) {
 		s.signal(syscall.SIGSTOP, pid)
 		s.awaitEpochAfter(epoch)
 	})
-	s.survives("file system turns read-only", func(primary, _ string) {
+	s.survives("file system has an error", func(primary, _ string) {
 		device, awaitDetached := s.loopDevice(primary)
 		epoch := s.record(primary).Epoch
 		s.check(os.WriteFile("/sys/fs/ext4/"+device+"/trigger_fs_error", []byte("test"), 0))
 		s.awaitEpochAfter(epoch)
 		awaitDetached()
-		contains(s.lab, "the log", s.agentLog(primary), "has become read-only")
+		contains(s.lab, "the log", s.agentLog(primary), "was stopped after an error")
 	})
 	s.survives("move", func(primary, secondary string) {
 		_, awaitDetached := s.loopDevice(primary)

@@ -377,7 +377,7 @@ runtime_tests() {
 		dir=$(dirname "${dir#./}")
 		check "tests of $dir" unit_test "$dir"
 	done
-	[[ -d /root/src/runtime/volume ]] || return 0 # VM_TESTS does not include it
+	[[ -f /root/src/runtime/volume/test ]] || return 0 # VM_TESTS does not include it
 	check "project quotas on XFS" quota_test xfs
 	check "project quotas on ext4" quota_test ext4 -I 256 -O quota,project
 }

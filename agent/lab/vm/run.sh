@@ -10,7 +10,7 @@ cache=.cache/vm
 limit=${VM_LIMIT:-7200} # how long the VM may run, in seconds
 only=${VM_ONLY:-all}    # or: service, database, mirror, lab, copy, nfs, runtime
 # These packages depend on cgroups, nftables or quotas. The others would take an hour to emulate.
-kernel_packages=$(echo ./runtime/{firewall,floating,loadbalancer,network,overlay,preflight,runc/...,shim/...,volume})
+kernel_packages=$(echo ./runtime/{firewall,floating,loadbalancer,network,overlay,preflight,runc/...,shim/...,volume,volume/mirror/blockdev})
 
 key=$(cat $here/image.sh $here/*.service | sha256sum | cut -c1-12)
 if [[ ! -f $cache/$key/root.img ]]; then

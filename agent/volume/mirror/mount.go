@@ -206,13 +206,13 @@ func (m *mount) maintain(ctx context.Context, status mirrorstate.Status) {
 			return
 		}
 	}
-	if dir.Failed() {
-		err := errors.New("the file system has become read-only after an error; its Pods are restarted")
+	err := dir.Check()
+	if errors.Is(err, blockdev.ErrStopped) {
+		err = fmt.Errorf("%w; its Pods are restarted", err)
 		m.set(0, time.Time{}, errors.Join(err, m.operate(ctx, status.Epoch, process.OpEnd)))
 		return
 	}
-	var err error
-	if m.size != status.Size {
+	if err == nil && m.size != status.Size {
 		if m.tried != status.Size {
 			m.set(status.Epoch, time.Time{}, nil) // the Pods need not wait
 		}

@@ -60,22 +60,35 @@ func (l Loop) Format(ctx context.Context) error {
 // ErrDamaged means that a file system needs a manual repair.
 var ErrDamaged = errors.New("the file system is damaged")
 
-// Mount mounts the file system at dir, which it creates. If the kernel has found errors in the file
-// system, Mount first makes the repairs that are safe without a user.
-func (l Loop) Mount(ctx context.Context, dir string) error {
+// hasErrors reports whether the kernel has recorded an error in the superblock.
+func (l Loop) hasErrors() (bool, error) {
 	const (
 		magicOffset = 1024 + 0x38 // followed by the state
 		magic       = 0xef53
-		hasErrors   = 2
+		errorState  = 2
 	)
 	var fields [4]byte
 	if _, err := l.ReadAt(fields[:], magicOffset); err != nil {
-		return err
+		return false, err
 	}
 	if binary.LittleEndian.Uint16(fields[:]) != magic {
-		return fmt.Errorf("%w: it has no superblock", ErrDamaged)
+		return false, fmt.Errorf("%w: it has no superblock", ErrDamaged)
 	}
-	if binary.LittleEndian.Uint16(fields[2:])&hasErrors != 0 {
+	return binary.LittleEndian.Uint16(fields[2:])&errorState != 0, nil
+}
+
+// Mount mounts the file system at dir, which it creates. If the kernel has found errors in the file
+// system, Mount first makes the repairs that are safe without a user.
+//
+// The file system stays writable after an error, so the caller must call [Mount.Check] regularly.
+// With errors=remount-ro, ext4 would discard its current transaction, and an fsync that is in
+// progress could still succeed.
+func (l Loop) Mount(ctx context.Context, dir string) error {
+	hasErrors, err := l.hasErrors()
+	if err != nil {
+		return err
+	}
+	if hasErrors {
 		if err := l.run(ctx, 2, "e2fsck", "-p"); err != nil {
 			return fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
@@ -83,7 +96,7 @@ func (l Loop) Mount(ctx context.Context, dir string) error {
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	err := unix.Mount(l.Name(), dir, "ext4", 0, "errors=remount-ro")
+	err = unix.Mount(l.Name(), dir, "ext4", 0, "errors=continue")
 	if errors.Is(err, unix.EUCLEAN) || errors.Is(err, unix.EBADMSG) || errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("%w: mount: %w", ErrDamaged, err)
 	}
@@ -113,6 +126,41 @@ func (m Mount) device() (string, error) {
 	}
 	target, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev)))
 	return filepath.Base(target), err
+}
+
+// openDevice opens the loop device for reading.
+func (m Mount) openDevice() (Loop, error) {
+	name, err := m.device()
+	if err != nil {
+		return Loop{}, err
+	}
+	file, err := os.Open("/dev/" + name)
+	return Loop{file}, err
+}
+
+// ErrStopped means that a file system accepts no more writes, and must be mounted again.
+var ErrStopped = errors.New("the file system was stopped after an error")
+
+// Check returns ErrStopped if the kernel has found an error in the file system. If that is still
+// writable, Check first flushes it and shuts it down.
+func (m Mount) Check() error {
+	if m.Failed() {
+		return ErrStopped
+	}
+	loop, err := m.openDevice()
+	if err != nil {
+		return err
+	}
+	defer loop.Close()
+	if hasErrors, err := loop.hasErrors(); !hasErrors { // reads the kernel's cached superblock
+		return err
+	}
+	const shutdown = 0x8004587d // EXT4_IOC_SHUTDOWN
+	var mode uint32             // EXT4_GOING_FLAGS_DEFAULT writes the data, the journal and the superblock
+	if err := m.call("shut down", func(fd int) error { return ioctl(fd, shutdown, unsafe.Pointer(&mode)) }); err != nil {
+		return fmt.Errorf("%w: %w", ErrStopped, err)
+	}
+	return ErrStopped
 }
 
 // Failed reports whether the kernel has stopped writing to the file system.
@@ -153,11 +201,7 @@ func (m Mount) Grow(exported string) error {
 	if err != nil {
 		return err
 	}
-	name, err := m.device()
-	if err != nil {
-		return err
-	}
-	loop, err := os.Open("/dev/" + name)
+	loop, err := m.openDevice()
 	if err != nil {
 		return err
 	}

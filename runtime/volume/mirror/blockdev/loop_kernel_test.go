@@ -4,7 +4,6 @@ package blockdev
 
 import (
 	"errors"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -18,13 +17,7 @@ func TestSupportedNamesMissingModule(t *testing.T) {
 	}
 	for module, device := range map[string]string{"fuse": "/dev/fuse", "loop": "/dev/loop-control"} {
 		t.Run(module, func(t *testing.T) {
-			runtime.LockOSThread() // left locked, so the mount namespace ends with the goroutine
-			if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
-				t.Fatal(err)
-			}
-			if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
-				t.Fatal(err)
-			}
+			isolateMounts(t)
 			// A device on a nodev mount cannot be opened, like one without a driver.
 			if err := unix.Mount(device, device, "", unix.MS_BIND, ""); err != nil {
 				t.Fatal(err)
