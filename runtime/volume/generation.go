@@ -46,8 +46,13 @@ func (s *Store) find(ctx context.Context, v Persistent) error {
 		}
 		return err
 	}
+	record, moved, err := s.readMoved(v.ID, ident.Generation)
+	if err != nil {
+		return err
+	}
 	switch replica, err := s.ReplicaStore.Replica(v.ID); {
-	case err == nil && replica.Generation < v.Generation:
+	case err == nil && replica.Generation < v.Generation,
+		errors.Is(err, replication.ErrNoReplica) && moved && !record.Converted: // Yield creates the replica
 		if err := s.Yield(ctx, v.ID, v.Generation); err != nil {
 			return err
 		}
@@ -92,6 +97,16 @@ func (s *Store) recordMoved(id string, record moveRecord) error {
 	return atomicfile.Write(s.persistent(id, movedFile), body)
 }
 
+// readMoved returns the record written by Moved, if there is one for the given generation.
+func (s *Store) readMoved(id string, generation int64) (record moveRecord, ok bool, err error) {
+	body, err := os.ReadFile(s.persistent(id, movedFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return record, false, nil
+	}
+	ok = err == nil && json.Unmarshal(body, &record) == nil && record.Generation == generation
+	return record, ok, err
+}
+
 // clearMoved removes the record written by Moved, because a Pod is about to write to the volume.
 func (s *Store) clearMoved(id string) error {
 	if err := os.Remove(s.persistent(id, movedFile)); err != nil {
@@ -115,12 +130,11 @@ func (s *Store) Yield(ctx context.Context, id string, generation int64) error {
 	if err != nil {
 		return err
 	}
-	body, err := os.ReadFile(s.persistent(id, movedFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	record, moved, err := s.readMoved(id, ident.Generation)
+	if err != nil {
 		return err
 	}
-	var record moveRecord
-	if err == nil && json.Unmarshal(body, &record) == nil && record.Generation == ident.Generation {
+	if moved {
 		if record.Converted {
 			return s.ReplicaStore.Quarantine(ctx, id, fmt.Sprintf("converted-%d", ident.Generation))
 		}

@@ -216,3 +216,29 @@ func TestAdoptWithoutPod(t *testing.T) {
 		t.Errorf("files = %q, want %q", got, want)
 	}
 }
+
+// The leader counts a former owner's data as a replica as soon as a move ends, and may fail over to
+// it before that node has called Yield.
+func TestFailoverToFormerOwnerBeforeYield(t *testing.T) {
+	for name, tt := range map[string]struct {
+		after func(a *testNode) error
+		want  error
+	}{
+		"moved":         {after: func(*testNode) error { return nil }},
+		"written since": {func(a *testNode) error { return a.write(1, "later") }, ErrNoData},
+		"converted":     {func(a *testNode) error { return a.recordMoved("v1", moveRecord{Generation: 1, Converted: true}) }, ErrNoData},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newTestNode(t)
+			if err := errors.Join(a.write(1, "one"), a.Moved("v1", 1, time.Now()), tt.after(a)); err != nil {
+				t.Fatal(err)
+			}
+			if err := a.write(3, "three"); !errors.Is(err, tt.want) {
+				t.Fatalf("mount = %v, want %v", err, tt.want)
+			}
+			if got := fileNames(t, a.persistent("v1", dataDir)); tt.want == nil && got != "one three " {
+				t.Errorf("files = %q, want one and three", got)
+			}
+		})
+	}
+}

@@ -120,8 +120,9 @@ func (f *Store) find(p volume.Persistent) (*volumeDir, error) {
 	if own != nil && own.Generation >= p.Generation {
 		return own, nil
 	}
-	if replica != nil && replica.Generation < p.Generation {
+	if replica != nil && replica.Generation < p.Generation || replica == nil && own != nil && !own.moved.IsZero() {
 		f.yield(p.ID, p.Generation)
+		replica = f.replicas[p.ID]
 		replica.Generation = p.Generation
 		f.own[p.ID] = replica
 		delete(f.replicas, p.ID)

@@ -142,3 +142,17 @@ func TestDataIsPrefixOf(t *testing.T) {
 		}
 	}
 }
+
+func TestFailoverToFormerOwnerBeforeYield(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newTestNode(t)
+		if err := a.mount("one", 1, true); err != nil {
+			t.Fatal(err)
+		}
+		a.write("one", 3)
+		if err := errors.Join(a.Release("one", "main.0"), a.Moved("v", 1, time.Now()), a.mount("three", 3, false)); err != nil {
+			t.Fatal(err)
+		}
+		a.wantData(Range{1, 3})
+	})
+}
