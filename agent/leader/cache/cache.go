@@ -54,7 +54,7 @@ type Cache struct {
 	Claims           map[state.Key]*Claim
 	Volumes          map[string]*Volume
 	volumeStates     map[string]*storage.VolumeState // by name
-	VolumeGeneration uint64                          // incremented when Claims or Volumes change
+	VolumeGeneration uint64                          // incremented when Claims or Volumes change, or a Pod starts with a new volume
 	inventory        inventory
 	limits           map[string][]*corev1.LimitRange // by namespace
 	LimitGeneration  uint64                          // incremented when limits changes

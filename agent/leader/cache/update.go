@@ -182,6 +182,9 @@ func (c *Cache) nodeChanged(old, cur *Node) {
 }
 
 func (c *Cache) podChanged(old, cur *Pod) {
+	if cur != nil && cur.Phase != corev1.PodPending && (old == nil || old.Phase != cur.Phase) && c.usesNewVolume(cur) {
+		c.VolumeGeneration++
+	}
 	for _, w := range c.watches {
 		if w.OnPod != nil {
 			w.OnPod(old, cur)

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -107,6 +108,15 @@ func (p *Pod) addClaims(full *corev1.Pod) {
 	shape := *p.Shape
 	shape.Claims, p.lasting = ShapeFor(full).Claims, lasting
 	p.Shape = &shape
+}
+
+// usesNewVolume reports whether a volume that outlives the Pod is recorded as never used.
+func (c *Cache) usesNewVolume(p *Pod) bool {
+	return slices.ContainsFunc(p.Lasting(), func(key string) bool {
+		namespace, name, _ := strings.Cut(key, "/")
+		claim := c.Claims[state.Key{Kind: object.KindPersistentVolumeClaim, Namespace: namespace, Name: name}]
+		return claim != nil && c.Volumes[claim.Volume] != nil && c.Volumes[claim.Volume].New
+	})
 }
 
 func (c *Cache) putClaim(row *state.Row) error {

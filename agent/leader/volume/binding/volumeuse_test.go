@@ -32,3 +32,20 @@ func TestVolumeLastUsed(t *testing.T) {
 		}
 	})
 }
+
+// Conversions, drains and cluster backups treat a new volume as empty.
+func TestVolumeIsNotNewOnceItsPodRuns(t *testing.T) {
+	leadertest.Run(t, []string{"n1", "n2"}, func(w *leadertest.World) {
+		w.PutClaim("data", corev1.ReadWriteOnce)
+		w.Deploy("db", 1, "db:v1", leadertest.MountClaims("data"))
+		for start := time.Now(); w.ReadyPods("db") == 0; w.Advance(10 * time.Millisecond) {
+			if time.Since(start) > time.Minute {
+				t.Fatal("the Pod did not start")
+			}
+		}
+		w.Advance(100 * time.Millisecond)
+		if storage.OwnershipOf(w.VolumeOf("data")).New {
+			t.Error("the volume is still new")
+		}
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/skein-dev/skein/agent/leader/leadertest"
 	"github.com/skein-dev/skein/agent/leader/volume/replica"
@@ -19,7 +20,7 @@ func TestVolumeOnDiskIsNotNew(t *testing.T) {
 		w.Deploy("db", 0, "db:v1", leadertest.MountClaims("data"))
 		w.Settle()
 		v, owner := w.VolumeOf("data"), w.VolumeNode("data")
-		v.Annotations[storage.AnnotationVolumeNew] = "true"
+		metav1.SetMetaDataAnnotation(&v.ObjectMeta, storage.AnnotationVolumeNew, "true")
 		w.Put(v)
 		w.Settle()
 		if w.VolumeOf("data").Annotations[storage.AnnotationVolumeNew] == "" {
