@@ -199,14 +199,22 @@ func (d *drill) powerCycle(host string) {
 	})
 }
 
+// listServers prints the main processes of the shop and of PostgreSQL. It omits their children: a
+// new backend has its parent's command line at first. With -H, ps lists parents first.
+const listServers = `ps -eH -o pid=,ppid=,lstart=,args= |
+	awk '/[s]hop.py|[l]isten_addresses/ { seen[$1]; if (!($2 in seen)) { $2 = ""; print } }'`
+
 func (d *drill) upgrade(hosts []string) {
 	containers := func() (all []string) {
 		for _, host := range hosts {
-			all = append(all, d.ssh(host, "ps -eo pid=,lstart=,args= | awk '/[s]hop.py|[l]isten_addresses/'"))
+			all = append(all, d.ssh(host, listServers))
 		}
 		return all
 	}
 	before := containers()
+	if all := strings.Join(before, "\n"); strings.Count(all, "shop.py") != 2 || strings.Count(all, "listen_addresses") != 1 {
+		d.Fatalf("want two shops and one database, got:\n%s", all)
+	}
 	failures := d.customer.measure("upgrade", func() { d.cluster("upgrade", "--package", testPackages("next"), "--settle", "5s") })
 	// The address may move while its agent restarts, which resets the open connections.
 	if slices.ContainsFunc(failures, func(f failedOrder) bool { return errors.Is(f.err, errOrderStatus) }) {
