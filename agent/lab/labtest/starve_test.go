@@ -61,7 +61,7 @@ func TestStatusWarnsOfStarvedNode(t *testing.T) {
 			return ""
 		})
 	}
-	l.lab("starve", "n3")
+	l.lab("starve", "--cpu", "0.6%", "n3") // with much less, the node is lost
 	awaitWarning(true)
 	l.lab("heal")
 	awaitWarning(false)
