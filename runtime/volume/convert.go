@@ -122,7 +122,7 @@ func (s *Store) ToDirectory(ctx context.Context, c Conversion) error {
 		return err
 	}
 	defer s.lockVolume(c.ID)()
-	if err := s.Yield(ctx, c.ID, generation); err != nil {
+	if err := s.yield(ctx, c.ID, generation); err != nil {
 		return err
 	}
 	switch ident, err := s.readIdentity(c.ID); {

@@ -37,7 +37,7 @@ func (s *Store) find(ctx context.Context, v Persistent) error {
 		return err // local data of a later generation than requested is the newest
 	}
 	if v.Quarantined != "" {
-		err := s.Yield(ctx, v.ID, v.Generation)
+		err := s.yield(ctx, v.ID, v.Generation)
 		if err == nil {
 			err = s.ReplicaStore.PromoteQuarantined(ctx, v.ID, v.Quarantined, v.Generation)
 		}
@@ -52,8 +52,8 @@ func (s *Store) find(ctx context.Context, v Persistent) error {
 	}
 	switch replica, err := s.ReplicaStore.Replica(v.ID); {
 	case err == nil && replica.Generation < v.Generation,
-		errors.Is(err, replication.ErrNoReplica) && moved && !record.Converted: // Yield creates the replica
-		if err := s.Yield(ctx, v.ID, v.Generation); err != nil {
+		errors.Is(err, replication.ErrNoReplica) && moved && !record.Converted: // yield creates the replica
+		if err := s.yield(ctx, v.ID, v.Generation); err != nil {
 			return err
 		}
 		_, err := s.ReplicaStore.Promote(ctx, v.ID, v.Generation)
@@ -123,6 +123,12 @@ func (s *Store) clearMoved(id string) error {
 // contain writes that exist nowhere else. Yield does nothing if the local volume has that
 // generation or a later one. No Pod may have the volume mounted.
 func (s *Store) Yield(ctx context.Context, id string, generation int64) error {
+	defer s.lockVolume(id)()
+	return s.yield(ctx, id, generation)
+}
+
+// yield is Yield for callers that hold the volume's lock.
+func (s *Store) yield(ctx context.Context, id string, generation int64) error {
 	ident, err := s.readIdentity(id)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && ident.Generation >= generation {
 		return nil

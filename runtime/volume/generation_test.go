@@ -242,3 +242,23 @@ func TestFailoverToFormerOwnerBeforeYield(t *testing.T) {
 		})
 	}
 }
+
+func TestLateYieldKeepsPromotedVolume(t *testing.T) {
+	a := newTestNode(t)
+	if err := a.write(1, "one"); err != nil {
+		t.Fatal(err)
+	}
+	for generation := int64(1); generation < 400; generation += 2 {
+		if err := a.Moved("v1", generation, time.Now()); err != nil {
+			t.Fatal(err)
+		}
+		yielded := make(chan error)
+		go func() { yielded <- a.Yield(t.Context(), "v1", generation+1) }()
+		if err := errors.Join(a.Adopt(t.Context(), "v1", generation+2, ""), <-yielded); err != nil {
+			t.Fatal(err)
+		}
+		if owned, err := a.Owned(); err != nil || owned["v1"] != generation+2 {
+			t.Fatalf("Owned = %v, %v; want generation %d", owned, err, generation+2)
+		}
+	}
+}
