@@ -8,7 +8,7 @@ SHELL := /bin/bash
 
 GO ?= go
 # RELEASE is the version under development. Until it is tagged, builds are numbered by commit.
-RELEASE := 0.4.0
+RELEASE := 0.5.0
 ifndef VERSION
 VERSION := $(shell git describe --tags --dirty --match 'v$(RELEASE)' --match 'v$(RELEASE)-*' 2>/dev/null || \
 	{ n=$$(git rev-list --count HEAD) && echo "v$(RELEASE)-dev-$$n-g$$(git describe --always --dirty --exclude '*')"; } 2>/dev/null || \
