@@ -235,7 +235,7 @@ func (w dataPlaneReport) Inspect(ctx context.Context, pods map[string]netip.Addr
 		return nil, err
 	}
 	return &skeinv1.InspectResponse{
-		Index: r.Index, Names: r.Names, Services: int64(r.Services), Mtu: int32(r.MTU), //nolint:gosec // an MTU is small
+		Index: r.Index, Names: r.Names, Services: int64(r.Services), Mtu: int32(r.MTU),
 		Wrong: r.Wrong, Paths: r.Paths, Unreached: r.Unreached, Problems: problems,
 	}, nil
 }
@@ -248,7 +248,7 @@ func (w dataPlaneReport) Traffic(ctx context.Context, services ...string) ([]*sk
 	var out []*skeinv1.ServiceTraffic
 	for key, counts := range all {
 		if len(services) == 0 || slices.Contains(services, key.Namespace+"/"+key.Name) {
-			out = append(out, &skeinv1.ServiceTraffic{Namespace: key.Namespace, Name: key.Name, Begun: int64(counts.Total), Open: int64(counts.Open)}) //nolint:gosec // connection counts fit
+			out = append(out, &skeinv1.ServiceTraffic{Namespace: key.Namespace, Name: key.Name, Begun: int64(counts.Total), Open: int64(counts.Open)})
 		}
 	}
 	return out, nil
@@ -459,7 +459,7 @@ func (v activity) RouterRequests(ctx context.Context, req *skeinv1.RouterRequest
 	}
 	out := &skeinv1.RouterRequestsResponse{Started: map[string]int64{}}
 	for _, name := range req.GetObjects() {
-		out.Started[name] = int64(all[name]) //nolint:gosec // a count
+		out.Started[name] = int64(all[name])
 	}
 	return out, nil
 }
@@ -491,7 +491,7 @@ func (v activity) ServiceActivity(ctx context.Context, req *skeinv1.ServiceActiv
 		c, r := connections[state.Key{Kind: object.KindService, Namespace: namespace, Name: name}], requests[service]
 		out.Services[service] = &skeinv1.ServiceActivity{
 			Revision: fmt.Sprint(v.epoch, c.Total, c.Open, stats.Started.Unix(), r.Requests, r.LastUsed.UnixMicro()),
-			Open:     int64(c.Open) + r.Active, //nolint:gosec // a count
+			Open:     int64(c.Open) + r.Active,
 		}
 	}
 	return out, nil

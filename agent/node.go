@@ -277,7 +277,7 @@ func convertSizes(ctx context.Context, from <-chan *skeinv1.TerminalSize) <-chan
 }
 
 func convertSize(s *skeinv1.TerminalSize) container.Size {
-	return container.Size{Columns: uint16(min(s.GetColumns(), 1<<16-1)), Rows: uint16(min(s.GetRows(), 1<<16-1))} //nolint:gosec // clamped
+	return container.Size{Columns: uint16(min(s.GetColumns(), 1<<16-1)), Rows: uint16(min(s.GetRows(), 1<<16-1))}
 }
 
 // convertNotFound converts container.ErrNotFound to the API's error type.

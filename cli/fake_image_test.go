@@ -99,7 +99,7 @@ func (f *fake) PushImage(_ context.Context, stream skeinv1connect.ImageServicePu
 	needs := &skeinv1.PushNeeds{Node: "n1"}
 	for i, e := range first.GetStart().GetEntries() {
 		if e.GetDigest() != "" && len(e.GetData()) == 0 && !strings.HasPrefix(e.GetName(), "cached") {
-			needs.Entries = append(needs.Entries, int32(i)) //nolint:gosec // the index is small
+			needs.Entries = append(needs.Entries, int32(i))
 		}
 	}
 	if err := stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Needs{Needs: needs}}); err != nil {

@@ -72,7 +72,7 @@ func (n recordingStream) Receive(msg any) error {
 	if err := n.ServerStream.Receive(msg); err != nil {
 		return err
 	}
-	n.fake.record(n.name, msg.(proto.Message)) //nolint:forcetypeassert // every request is a proto.Message
+	n.fake.record(n.name, msg.(proto.Message))
 	return nil
 }
 

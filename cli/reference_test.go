@@ -93,7 +93,7 @@ func reference() string {
 	for _, f := range cmdutil.GlobalFlags() {
 		left, usage, _ := cmdline.DescribeFlag(f)
 		variable := ""
-		for _, name := range f.(cli.DocGenerationFlag).GetEnvVars() { //nolint:forcetypeassert // every global flag has this type
+		for _, name := range f.(cli.DocGenerationFlag).GetEnvVars() {
 			variable = "`" + name + "`"
 		}
 		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", strings.TrimSpace(left), variable, usage)

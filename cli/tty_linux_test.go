@@ -300,7 +300,7 @@ func TestPortForwardClosesConnections(t *testing.T) {
 	if _, err := io.WriteString(conn, "hello "); err != nil {
 		t.Fatal(err)
 	}
-	if err := conn.(*net.TCPConn).CloseWrite(); err != nil { //nolint:forcetypeassert // dialed as TCP
+	if err := conn.(*net.TCPConn).CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := io.ReadAll(conn); err != nil || string(got) != "HELLO bye" {
@@ -343,7 +343,7 @@ func TestPortForwardToService(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := conn.(*net.TCPConn).CloseWrite(); err != nil { //nolint:forcetypeassert // dialed as TCP
+		if err := conn.(*net.TCPConn).CloseWrite(); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := io.ReadAll(conn); err != nil || string(got) != "bye" {

@@ -52,11 +52,11 @@ func (l *logSize) limit() int64 { return max(minLogBytes, logPerState*l.snapshot
 func (l *logSize) measure(store raft.LogStore) error {
 	first, err := store.FirstIndex()
 	if err != nil {
-		return err //nolint:wrapcheck // wrapped by newLogStore
+		return err
 	}
 	last, err := store.LastIndex()
 	if err != nil || last == 0 {
-		return err //nolint:wrapcheck // wrapped by newLogStore
+		return err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -65,7 +65,7 @@ func (l *logSize) measure(store raft.LogStore) error {
 	for index := last; index >= first && index > 0 && size <= l.limit(); index-- {
 		var log raft.Log
 		if err := store.GetLog(index, &log); err != nil {
-			return err //nolint:wrapcheck // wrapped by newLogStore
+			return err
 		}
 		size += sizeOf(&log)
 		if l.marks[len(l.marks)-1].offset+size >= markBytes || size > l.limit() || index == first {
@@ -102,7 +102,7 @@ func (l *logSize) signal() {
 
 // remove accounts for deleted entries. They are a suffix of the log if last is set, and otherwise a
 // prefix.
-func (l *logSize) remove(from, to uint64, last bool) { //nolint:revive // last selects the end of the log
+func (l *logSize) remove(from, to uint64, last bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !last {

@@ -53,7 +53,7 @@ func TestLogCompactedBySize(t *testing.T) {
 		body, version := noise(900<<10), int64(0)
 		for i := range 120 {
 			body[i] ^= 1
-			version = int64(c.commit(n, put("big", string(body), version))) //nolint:gosec // small
+			version = int64(c.commit(n, put("big", string(body), version)))
 		}
 		time.Sleep(time.Minute) // virtual time
 		if bytes, entries := logUsage(t, disk); bytes > minLogBytes || entries < 5 {

@@ -74,7 +74,7 @@ func (l *logStore) StoreLogs(logs []*raft.Log) error {
 // GetLog also records configurations, because raft reads the whole log at startup.
 func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	if err := l.LogStore.GetLog(index, log); err != nil {
-		return err //nolint:wrapcheck // raft compares it with ErrLogNotFound
+		return err
 	}
 	l.recordConfig(log)
 	return nil
@@ -92,7 +92,7 @@ func (l *logStore) LastIndex() (uint64, error) {
 	l.configMu.Lock()
 	defer l.configMu.Unlock()
 	l.reportedLast = last
-	return last, err //nolint:wrapcheck // passes the store's error through to raft
+	return last, err
 }
 
 // DeleteRange deletes a prefix or a suffix of the log.
@@ -115,7 +115,7 @@ func (l *logStore) DeleteRange(from, to uint64) error {
 	}
 	last, err := l.LogStore.LastIndex()
 	if err != nil {
-		return err //nolint:wrapcheck // passes the store's error through to raft
+		return err
 	}
 	if err := l.writes.do(func() error { return l.LogStore.DeleteRange(from, to) }); err != nil {
 		return err
@@ -195,7 +195,7 @@ type snapshots struct {
 func (s snapshots) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink, err := s.SnapshotStore.Create(version, index, term, c, configIndex, t)
 	if err != nil {
-		return nil, err //nolint:wrapcheck // wrapped by raft
+		return nil, err
 	}
 	s.logs.recordSnapshotConfig(configuration{configIndex, c.Servers})
 	return &trackingSink{SnapshotSink: sink, logs: s.logs, end: entry{index, term}}, nil
@@ -212,7 +212,7 @@ type trackingSink struct {
 func (s *trackingSink) Write(b []byte) (int, error) {
 	n, err := s.SnapshotSink.Write(b)
 	s.bytes += int64(n)
-	return n, err //nolint:wrapcheck // wrapped by raft
+	return n, err
 }
 
 func (s *trackingSink) Close() error {
@@ -221,5 +221,5 @@ func (s *trackingSink) Close() error {
 		s.logs.size.snapshot(s.bytes)
 		s.logs.recordSnapshotEnd(s.end)
 	}
-	return err //nolint:wrapcheck // wrapped by raft
+	return err
 }

@@ -41,7 +41,7 @@ func (m *storeModel) clone() *storeModel {
 
 func powerEntry(index uint64, generation int) *raft.Log {
 	data := make([]byte, 100+index*577%1500)
-	rng := rand.New(rand.NewPCG(index, uint64(generation))) //nolint:gosec // test data
+	rng := rand.New(rand.NewPCG(index, uint64(generation)))
 	for i := range data {
 		data[i] = byte(1 + rng.IntN(255))
 	}

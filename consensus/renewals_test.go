@@ -63,7 +63,7 @@ func TestLeaseRenewalsGrowNeitherMemoryNorDisk(t *testing.T) {
 					body[0]++
 					txn.Ops = append(txn.Ops, put(fmt.Sprint("lease-", i), string(body), version).GetOps()...)
 				}
-				version = int64(c.commit(n, txn)) //nolint:gosec // small
+				version = int64(c.commit(n, txn))
 				time.Sleep(period)
 				if round%10 == 0 {
 					peakDisk = max(peakDisk, diskUsage(t, dir))
@@ -73,7 +73,7 @@ func TestLeaseRenewalsGrowNeitherMemoryNorDisk(t *testing.T) {
 			runtime.GC()
 			runtime.GC() // empties sync.Pools
 			runtime.ReadMemStats(&stats)
-			return peakDisk, int64(stats.HeapAlloc) //nolint:gosec // small
+			return peakDisk, int64(stats.HeapAlloc)
 		}
 		diskBefore, heapBefore := renewFor(30 * time.Minute)
 		diskAfter, heapAfter := renewFor(time.Hour)

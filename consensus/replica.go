@@ -160,7 +160,7 @@ func (r *Replica) Run(ctx context.Context) error {
 		if received {
 			retry = minRetry
 		}
-		delay := retry/2 + rand.N(retry/2) //nolint:gosec // jitter, not security-sensitive
+		delay := retry/2 + rand.N(retry/2)
 		r.log.DebugContext(ctx, "replication stream ended", "err", err, "pause", delay)
 		select {
 		case <-ctx.Done():

@@ -63,7 +63,7 @@ func (s *snapFiles) sweep() error {
 func (s *snapFiles) Create(version raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	sink, err := s.FileSnapshotStore.Create(version, index, term, c, configIndex, t)
 	if err != nil {
-		return nil, err //nolint:wrapcheck // wrapped by raft
+		return nil, err
 	}
 	if err := atomicfile.SyncDir(filepath.Join(s.dir, sink.ID()+tmpSuffix)); err != nil {
 		return nil, errors.Join(err, sink.Cancel())

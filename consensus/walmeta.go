@@ -74,8 +74,8 @@ func hasValidIndex(dir string, tail types.SegmentInfo, indexStart, last uint64) 
 		return false, fmt.Errorf("open log segment: %w", err)
 	}
 	defer file.Close()
-	var length [4]byte                                                     // index size in bytes, from the second half of its frame header
-	if _, err := file.ReadAt(length[:], int64(indexStart)-4); err != nil { //nolint:gosec // a file offset
+	var length [4]byte // index size in bytes, from the second half of its frame header
+	if _, err := file.ReadAt(length[:], int64(indexStart)-4); err != nil {
 		return false, fmt.Errorf("read log segment: %w", err)
 	}
 	const indexEntrySize = 4

@@ -332,7 +332,7 @@ func (c *Cluster) podsSettled(store *state.Store) string {
 	for _, d := range deployments {
 		want := *d.Spec.Replicas
 		if d.Name == crowded || d.Name == urgent {
-			want = int32(counts[d.Name]) //nolint:gosec // small
+			want = int32(counts[d.Name])
 		}
 		if d.Namespace == limited {
 			want = min(want, podQuota)

@@ -60,7 +60,7 @@ func (c *Cluster) newClient(number int, m *Machine) *apiClient {
 	transport := &http.Transport{Protocols: new(http.Protocols), TLSHandshakeTimeout: 3 * time.Second}
 	transport.Protocols.SetHTTP2(true)
 	transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: 2 * time.Second, PingTimeout: 2 * time.Second}
-	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS13, ServerName: "skein", InsecureSkipVerify: true} //nolint:gosec // simulated network
+	transport.TLSClientConfig = &tls.Config{MinVersion: tls.VersionTLS13, ServerName: "skein", InsecureSkipVerify: true}
 	transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()

@@ -56,14 +56,14 @@ var registers = porcupine.Model{
 	Partition: func(all []porcupine.Operation) [][]porcupine.Operation {
 		byRegister := map[string][]porcupine.Operation{}
 		for _, op := range all {
-			name := op.Input.(request).register //nolint:forcetypeassert // recorded by end
+			name := op.Input.(request).register
 			byRegister[name] = append(byRegister[name], op)
 		}
 		return slices.Collect(maps.Values(byRegister))
 	},
 	Init: func() any { return "" },
 	Step: func(state, input, output any) (bool, any) {
-		in, out := input.(request), output.(response) //nolint:forcetypeassert // recorded by end
+		in, out := input.(request), output.(response)
 		switch {
 		case !in.write:
 			return out.value == state, state
@@ -97,7 +97,7 @@ func bounded(ops []porcupine.Operation) []porcupine.Operation {
 		}
 	}
 	for _, op := range ops {
-		in, out := op.Input.(request), op.Output.(response) //nolint:forcetypeassert // recorded by end
+		in, out := op.Input.(request), op.Output.(response)
 		switch {
 		case !in.write:
 			observe(key{in.register, out.value}, op.Return)
@@ -107,7 +107,7 @@ func bounded(ops []porcupine.Operation) []porcupine.Operation {
 	}
 	var kept []porcupine.Operation
 	for _, op := range ops {
-		in, out := op.Input.(request), op.Output.(response) //nolint:forcetypeassert // recorded by end
+		in, out := op.Input.(request), op.Output.(response)
 		if in.write && out.unknown {
 			first, observed := seen[key{in.register, in.value}]
 			if !observed {

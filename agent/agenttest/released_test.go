@@ -192,7 +192,7 @@ func (r release) testDecode(t *testing.T, want int) {
 		kinds[want["kind"]] = true
 		got := printed(t, row)
 		if want["kind"] == object.KindNode { // these labels are computed, not stored
-			labels := want["metadata"].(document)["labels"].(document) //nolint:forcetypeassert // every Node has labels
+			labels := want["metadata"].(document)["labels"].(document)
 			delete(labels, object.LabelLeader)
 			delete(labels, object.LabelVoter)
 		}

@@ -37,7 +37,7 @@ func dialHandler(t *testing.T, h http.Handler) net.Conn {
 	conns := make(chan net.Conn, 1)
 	l := oneConn{conns, sync.OnceFunc(func() { close(conns) })}
 	conns <- serverConn
-	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Second} //nolint:gosec // test server
+	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Second}
 	done := make(chan struct{})
 	go func() { defer close(done); _ = server.Serve(l) }()
 	t.Cleanup(func() {

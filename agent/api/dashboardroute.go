@@ -68,7 +68,7 @@ func (s *Server) registerSessions(mux *http.ServeMux, api http.Handler) {
 			w.Header().Set("Content-Type", "application/json")
 			w.Header().Set("Cache-Control", "no-store")
 			path := s.browsers.NewLink(name, transport(r))
-			_ = json.NewEncoder(w).Encode(websession.Link{Address: s.Cfg.Cluster.Advertise().String(), Path: path}) //nolint:errchkjson // the client may have disconnected
+			_ = json.NewEncoder(w).Encode(websession.Link{Address: s.Cfg.Cluster.Advertise().String(), Path: path})
 		}
 	})
 }

@@ -16,7 +16,7 @@ type inProcess struct {
 }
 
 // withoutValues hides the values of a context, so that a call is served like one from the network.
-type withoutValues struct{ context.Context } //nolint:containedctx // it is a context
+type withoutValues struct{ context.Context }
 
 func (withoutValues) Value(any) any { return nil }
 

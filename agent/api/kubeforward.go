@@ -64,7 +64,7 @@ func (s *Server) kubeForward(w http.ResponseWriter, r *http.Request, node string
 	done = true
 	proxy := httputil.ReverseProxy{
 		Transport: upgradeTransport{s.Cfg.Peers.Transport()}, BufferPool: &proxyBuffers,
-		Rewrite: func(p *httputil.ProxyRequest) { //nolint:contextcheck // the caller is in the original request's context
+		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", node, node
 			p.Out.URL.Path, p.Out.URL.RawPath = pathKubernetes+r.URL.Path, pathKubernetes+r.URL.EscapedPath()
 			p.Out.URL.RawQuery = r.URL.RawQuery

@@ -104,7 +104,7 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, re
 	proxy := httputil.ReverseProxy{
 		Transport:     s.Cfg.Peers.Transport(),
 		FlushInterval: -1,
-		Rewrite: func(p *httputil.ProxyRequest) { //nolint:contextcheck // the caller is in the original request's context
+		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL.Scheme, p.Out.URL.Host, p.Out.Host = "http", node, node
 			p.Out.Header.Del(backend.HeaderLocal)
 			if backend.CallerFrom(r.Context()).Local {
@@ -130,14 +130,14 @@ func (s *Server) forward(w http.ResponseWriter, r *http.Request, node string, re
 				}
 			}
 			if body != nil && hops < maxHops && ctx.Err() != nil {
-				next := r.Clone(r.Context()) //nolint:contextcheck // ctx is done, but the client is still waiting
+				next := r.Clone(r.Context())
 				next.Body = io.NopCloser(bytes.NewReader(body))
 				next.Header.Set(backend.HeaderHops, strconv.Itoa(hops+1))
 				retry.ServeHTTP(w, next)
 				return
 			}
 			if body != nil && fallback != nil && !s.IsVoter() {
-				next := r.Clone(r.Context()) //nolint:contextcheck // ctx is done, but the client is still waiting
+				next := r.Clone(r.Context())
 				next.Body = io.NopCloser(bytes.NewReader(body))
 				fallback.ServeHTTP(w, next)
 				return

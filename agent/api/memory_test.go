@@ -176,7 +176,7 @@ func TestBusyNamespaceDoesNotStarveOthers(t *testing.T) {
 	root := w.Kube("")
 	root.Do("POST", "/api/v1/namespaces/shop/serviceaccounts/robot/token", "{}").Want(http.StatusCreated).Decode(&request)
 	claim := w.Server.Memory().Open("namespace shop", true)
-	for claim.Buffer(64<<10) == nil { //nolint:revive // fills the namespace's share
+	for claim.Buffer(64<<10) == nil {
 	}
 	large := "{metadata: {name: large, namespace: shop}, apiVersion: v1, kind: ConfigMap, data: {k: " + strings.Repeat("x", 200<<10) + "}}"
 	user := w.Kube(u.token)

@@ -40,7 +40,7 @@ func cluster(verb, group, resource string) procedure {
 // byRequest declares a procedure whose actions depend on its first message.
 func byRequest[T any](verb, resource string, targets func(p *planner, req *T)) procedure {
 	return procedure{action: authz.Action(verb, "", resource), targets: func(p *planner, msg any) {
-		targets(p, msg.(*T)) //nolint:forcetypeassert // a mismatch must fail the call
+		targets(p, msg.(*T))
 	}}
 }
 
@@ -297,7 +297,7 @@ const (
 
 // A planner collects the actions that one request needs.
 type planner struct {
-	ctx    context.Context //nolint:containedctx // a planner lives for one call
+	ctx    context.Context
 	server *backend.Server
 	action authz.Attributes // the procedure's action
 

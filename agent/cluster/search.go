@@ -56,7 +56,7 @@ func (c *Cluster) askVoters(ctx context.Context) (leader, last string, err error
 		select {
 		case <-ctx.Done():
 			return "", "", ctx.Err()
-		case <-time.After(rand.N(overloadedSearchDelay)): //nolint:gosec // jitter, not a secret
+		case <-time.After(rand.N(overloadedSearchDelay)):
 		}
 	}
 	var up, down []string

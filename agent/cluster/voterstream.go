@@ -28,7 +28,7 @@ func (c *Cluster) followVoter(ctx context.Context, name string, stream voterStre
 			retry = sourceRetry
 		}
 		c.log.DebugContext(ctx, "stream from voter ended", "stream", name, "err", err, "retry", retry)
-		timer := time.NewTimer(retry/2 + rand.N(retry/2)) //nolint:gosec // jitter, not a secret
+		timer := time.NewTimer(retry/2 + rand.N(retry/2))
 		select {
 		case <-ctx.Done():
 		case <-leaderChanged:

@@ -71,7 +71,7 @@ func mountBlockFile(file *os.File, path string, fault func() diskFault) (*blockF
 		_ = unix.Close(dev)
 		return nil, fmt.Errorf("mount disk at %s: %w", path, err)
 	}
-	return &blockFile{dev: dev, file: file, size: uint64(info.Size()), fault: fault}, nil //nolint:gosec // not negative
+	return &blockFile{dev: dev, file: file, size: uint64(info.Size()), fault: fault}, nil
 }
 
 // serve handles requests until the file is unmounted.
@@ -105,12 +105,12 @@ func (b *blockFile) handle(req []byte) {
 		out, code = nil, -int32(unix.EIO)
 		var errno unix.Errno
 		if errors.As(err, &errno) {
-			code = -int32(errno) //nolint:gosec // errno values are small
+			code = -int32(errno)
 		}
 	}
 	msg := make([]byte, 16, 16+len(out))
-	binary.NativeEndian.PutUint32(msg, uint32(16+len(out))) //nolint:gosec // 128 KB at most
-	binary.NativeEndian.PutUint32(msg[4:], uint32(code))    //nolint:gosec // two's complement
+	binary.NativeEndian.PutUint32(msg, uint32(16+len(out)))
+	binary.NativeEndian.PutUint32(msg[4:], uint32(code))
 	binary.NativeEndian.PutUint64(msg[8:], unique)
 	_, _ = unix.Write(b.dev, append(msg, out...)) // fails if the request was canceled
 }
@@ -128,7 +128,7 @@ func (b *blockFile) do(op uint32, in []byte) ([]byte, error) {
 	case fuseRead:
 		offset, size := binary.NativeEndian.Uint64(in[8:]), binary.NativeEndian.Uint32(in[16:])
 		out := make([]byte, min(size, fuseMaxWrite))
-		n, err := unix.Pread(int(b.file.Fd()), out, int64(offset)) //nolint:gosec // within the file
+		n, err := unix.Pread(int(b.file.Fd()), out, int64(offset))
 		return out[:max(n, 0)], err
 	case fuseWrite:
 		if err := b.injectFault(0); err != nil {
@@ -138,9 +138,9 @@ func (b *blockFile) do(op uint32, in []byte) ([]byte, error) {
 		if len(in) < 40+int(size) {
 			return nil, unix.EINVAL
 		}
-		n, err := unix.Pwrite(int(b.file.Fd()), in[40:40+size], int64(offset)) //nolint:gosec // within the file
+		n, err := unix.Pwrite(int(b.file.Fd()), in[40:40+size], int64(offset))
 		out := make([]byte, 8)
-		binary.NativeEndian.PutUint32(out, uint32(max(n, 0))) //nolint:gosec // not negative
+		binary.NativeEndian.PutUint32(out, uint32(max(n, 0)))
 		return out, err
 	case fuseFsync:
 		if err := b.injectFault(b.fault().Delay); err != nil {

@@ -152,7 +152,7 @@ func clearUsers(data string) error {
 func stopAgent(ctx context.Context, dir string, printf func(string, ...any)) error {
 	if p, ok := readPID(filepath.Join(dir, "keeper.pid"), ""); ok && isShim(p.PID, dir) {
 		if unit := systemdUnit(ctx, p.PID); unit != "" { // systemd would restart the shim
-			if out, err := exec.CommandContext(ctx, "systemctl", "stop", unit).CombinedOutput(); err != nil { //nolint:gosec // the unit name comes from the kernel
+			if out, err := exec.CommandContext(ctx, "systemctl", "stop", unit).CombinedOutput(); err != nil {
 				return fmt.Errorf("stop %s: %w: %s", unit, err, bytes.TrimSpace(out))
 			}
 			printf(`%s stopped; run "systemctl disable %s" to keep it from starting at boot`, unit, unit)
@@ -179,7 +179,7 @@ func stopAgent(ctx context.Context, dir string, printf func(string, ...any)) err
 		return err
 	}
 	defer lock.Close()
-	free := poll(ctx, killTimeout, func() bool { return unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil }) //nolint:gosec // file descriptors are small
+	free := poll(ctx, killTimeout, func() bool { return unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil })
 	if !free {
 		return hintError(`run "fuser -v `+lock.Name()+`" to find the process, and stop it manually`, "another shim is using %s, and the pid file does not identify it", dir)
 	}
@@ -225,7 +225,7 @@ func systemdUnit(ctx context.Context, pid int) string {
 		if !strings.HasSuffix(unit, ".service") {
 			continue
 		}
-		main, err := exec.CommandContext(ctx, "systemctl", "show", "--property=MainPID", "--value", unit).Output() //nolint:gosec // the unit name comes from the kernel
+		main, err := exec.CommandContext(ctx, "systemctl", "show", "--property=MainPID", "--value", unit).Output()
 		if err == nil && strings.TrimSpace(string(main)) == strconv.Itoa(pid) {
 			return unit
 		}

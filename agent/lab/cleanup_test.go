@@ -17,7 +17,7 @@ import (
 func runIdleShim(dir string) int {
 	lock, err := os.Create(filepath.Join(dir, "lock"))
 	if err == nil {
-		err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) //nolint:gosec // file descriptors are small
+		err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	}
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "keeper.pid"), []byte(strconv.Itoa(os.Getpid())+"\n"), 0o600)

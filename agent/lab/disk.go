@@ -80,7 +80,7 @@ func isMount(path string) bool {
 // format creates a disk image, or checks and repairs an existing one.
 func (l *Lab) format(image string) error {
 	if _, err := os.Stat(image); err == nil {
-		out, err := exec.Command("e2fsck", "-y", image).CombinedOutput() //nolint:gosec // the path is inside the lab's directory
+		out, err := exec.Command("e2fsck", "-y", image).CombinedOutput()
 		var exit *exec.ExitError
 		if errors.As(err, &exit) && exit.ExitCode() < 4 { // all errors were corrected
 			err = nil
@@ -97,7 +97,7 @@ func (l *Lab) format(image string) error {
 	if err := errors.Join(file.Truncate(l.Disk), file.Close()); err != nil {
 		return fmt.Errorf("create disk: %w", err)
 	}
-	out, err := exec.Command("mkfs.ext4", "-q", "-F", "-m", "0", image).CombinedOutput() //nolint:gosec // the path is inside the lab's directory
+	out, err := exec.Command("mkfs.ext4", "-q", "-F", "-m", "0", image).CombinedOutput()
 	if errors.Is(err, exec.ErrNotFound) {
 		_ = os.Remove(image)
 		return hintError("install e2fsprogs", "cannot format node disks: mkfs.ext4 not found")
@@ -125,7 +125,7 @@ func (l *Lab) serveDisk(ctx context.Context, n *node, image, device string) erro
 		return fmt.Errorf("open disk log: %w", err)
 	}
 	defer func() { _ = log.Close() }()
-	cmd := exec.Command(l.exe, "lab", "serve-disk", image, device, l.diskFile(n, diskMode)) //nolint:gosec // runs this executable
+	cmd := exec.Command(l.exe, "lab", "serve-disk", image, device, l.diskFile(n, diskMode))
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", childEnv(), log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
@@ -217,7 +217,7 @@ func attachLoop(path string) (*os.File, error) {
 		if err != nil {
 			return nil, err
 		}
-		cfg := unix.LoopConfig{Fd: uint32(file.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}} //nolint:gosec // file descriptors are small
+		cfg := unix.LoopConfig{Fd: uint32(file.Fd()), Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}}
 		if err = unix.IoctlLoopConfigure(int(loop.Fd()), &cfg); err == nil {
 			return loop, nil
 		}

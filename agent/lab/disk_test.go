@@ -47,7 +47,7 @@ func TestPowerLossDropsUnsyncedWrites(t *testing.T) {
 	}
 	defer l.Close()
 	dir := l.dataDir(l.Nodes[0])
-	write := func(name string, sync bool) { //nolint:revive // the flag is what the test varies
+	write := func(name string, sync bool) {
 		t.Helper()
 		f, err := os.Create(filepath.Join(dir, name))
 		if err != nil {

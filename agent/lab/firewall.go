@@ -115,7 +115,7 @@ func (l *Lab) loadFirewalls(ctx context.Context, n *node, f Firewalls) error {
 	defer cancel()
 	for _, loader := range f.loadersFrom(n.Env.Firewalls) {
 		var out bytes.Buffer
-		cmd := exec.CommandContext(ctx, loader.argv[0], loader.argv[1:]...) //nolint:gosec // constant arguments
+		cmd := exec.CommandContext(ctx, loader.argv[0], loader.argv[1:]...)
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(loader.rules), &out, &out
 		err := inNamespace(l.namespace(n), cmd.Start)
 		if err == nil {

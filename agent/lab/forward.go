@@ -95,7 +95,7 @@ func (l *Lab) ensureForward(ctx context.Context) error {
 		return fmt.Errorf("open forwarder log: %w", err)
 	}
 	defer func() { _ = log.Close() }()
-	cmd := exec.Command(l.exe, "lab", "forward", "--name", l.Name, "--port", strconv.Itoa(l.Port)) //nolint:gosec // runs this executable
+	cmd := exec.Command(l.exe, "lab", "forward", "--name", l.Name, "--port", strconv.Itoa(l.Port))
 	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = "/", childEnv(), log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {

@@ -113,7 +113,7 @@ func uncoverNetnsDir() error {
 		return err
 	}
 	defer dir.Close()
-	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil { //nolint:gosec // file descriptors are small
+	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil {
 		return fmt.Errorf("lock %s: %w", netnsDir, err) // ip takes the same lock
 	}
 	names, err := dir.Readdirnames(-1)

@@ -25,7 +25,7 @@ type launch struct {
 // start starts n's shim in n's namespace, and the shim starts the agent. The shim outlives this
 // process. bootstrapArgs are the flags that make a node without data create or join a cluster.
 func (l *Lab) start(n *node, bootstrapArgs ...string) (*launch, error) {
-	if err := l.attach(context.Background(), n); err != nil { //nolint:contextcheck // has its own timeouts, and must not be interrupted
+	if err := l.attach(context.Background(), n); err != nil {
 		return nil, err
 	}
 	if err := os.MkdirAll(l.shimDir(n), 0o700); err != nil {
@@ -44,7 +44,7 @@ func (l *Lab) start(n *node, bootstrapArgs ...string) (*launch, error) {
 		"--listen", fmt.Sprintf("0.0.0.0:%d", apiPort), "--advertise", l.advertise(n),
 		"--cgroup-parent", l.cgroup(n), "--demo-images", "--way-out", l.egress(),
 	}
-	cmd := exec.Command(l.exe, slices.Concat(args, l.AgentFlags, bootstrapArgs)...) //nolint:gosec // runs this executable
+	cmd := exec.Command(l.exe, slices.Concat(args, l.AgentFlags, bootstrapArgs)...)
 	cmd.Dir = "/"
 	cmd.Env = childEnv()
 	cmd.Stdout, cmd.Stderr = log, log

@@ -233,7 +233,7 @@ func (p *publisher) serve(ctx context.Context, ln net.Listener, o portForward) {
 		if o.addr != "" {
 			return o.addr
 		}
-		return netip.AddrPortFrom(n.addr(), uint16(o.nodePort)).String() //nolint:gosec // a valid port number
+		return netip.AddrPortFrom(n.addr(), uint16(o.nodePort)).String()
 	}}
 	go func() {
 		defer close(fwd.done)

@@ -286,7 +286,7 @@ func TestPublisherRetriesBusyPort(t *testing.T) {
 		}
 		return string(text)
 	}
-	web := portForward{Port: int32(port), Service: "default/web", addr: "10.96.0.7:80"} //nolint:gosec // a valid port number
+	web := portForward{Port: int32(port), Service: "default/web", addr: "10.96.0.7:80"}
 	for range 3 {
 		if got := set(web); !strings.Contains(got, "address already in use") {
 			t.Errorf("port is in use, but the recorded state is %s", got)

@@ -135,7 +135,7 @@ func (l *Lab) addPortRules(c *chain, n *node, port []expr.Any, ownAddr uint32) {
 			c.add(port, ipv4(), agentPort(tcpSource), accept())
 			c.add(port, ipv4(), agentPort(tcpDestination), accept())
 		}
-		size := binaryutil.BigEndian.PutUint16(uint16(hole.Above)) //nolint:gosec // at most defaultMTU
+		size := binaryutil.BigEndian.PutUint16(uint16(hole.Above))
 		c.add(port, ipv4(), field(expr.PayloadBaseNetworkHeader, ipLength, expr.CmpOpGt, size), drop())
 	}
 }
@@ -150,7 +150,7 @@ func ipv4() []expr.Any {
 // field compares a header field with value.
 func field(base expr.PayloadBase, offset uint32, op expr.CmpOp, value []byte) []expr.Any {
 	return []expr.Any{
-		&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: uint32(len(value))}, //nolint:gosec // a few bytes
+		&expr.Payload{DestRegister: 1, Base: base, Offset: offset, Len: uint32(len(value))},
 		&expr.Cmp{Op: op, Register: 1, Data: value},
 	}
 }

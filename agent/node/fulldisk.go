@@ -20,7 +20,7 @@ import (
 
 // makeRoom frees enough space to start a Pod that has persistent volumes, if the disk is full.
 // repeated is true if the node has tried that start before.
-func (w *podWorker) makeRoom(pod *corev1.Pod, repeated bool) { //nolint:revive // repeated is data, not a mode
+func (w *podWorker) makeRoom(pod *corev1.Pod, repeated bool) {
 	if w.node.cfg.MakeRoom == nil || len(core.PodVolumesOf(pod.Annotations)) == 0 {
 		return
 	}

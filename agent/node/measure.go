@@ -25,7 +25,7 @@ const (
 // measurement is one scan of a Pod's disk usage.
 type measurement struct {
 	w   *podWorker
-	ctx context.Context //nolint:containedctx // lives for one scan
+	ctx context.Context
 	pod *corev1.Pod
 }
 

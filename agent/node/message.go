@@ -103,8 +103,8 @@ const nodeShutDown = "its node was shut down"
 // if any, followed by the container's termination message.
 func (v view) terminated(s container.Status) *corev1.ContainerStateTerminated {
 	t := &corev1.ContainerStateTerminated{
-		ExitCode:    int32(s.ExitCode), //nolint:gosec // -1 to 255
-		Signal:      int32(s.Signal),   //nolint:gosec // 0 to 64
+		ExitCode:    int32(s.ExitCode),
+		Signal:      int32(s.Signal),
 		Reason:      "Completed",
 		StartedAt:   metav1.Time{Time: s.StartedAt.Truncate(time.Second)},
 		FinishedAt:  metav1.Time{Time: s.FinishedAt.Truncate(time.Second)},

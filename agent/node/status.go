@@ -117,7 +117,7 @@ func containerStatus(v view, m containerspec.Member) corev1.ContainerStatus {
 		return s
 	}
 	last := attempts[0]
-	s.RestartCount = int32(last.ID.Attempt) //nolint:gosec // each restart takes milliseconds, so this cannot overflow
+	s.RestartCount = int32(last.ID.Attempt)
 	s.ContainerID = "runc://" + last.ID.String()
 	s.ImageID = last.Labels[labelImage]
 	if len(attempts) > 1 {

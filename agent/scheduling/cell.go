@@ -23,7 +23,7 @@ func (c *chooser) divide(owner string) {
 	for i := range c.limits.all {
 		if a := c.limits.all[i].axis; !a.single && !slices.Contains(want.axes, a) {
 			want.axes = append(want.axes, a)
-			size *= uint64(a.size + 1) //nolint:gosec // not negative
+			size *= uint64(a.size + 1)
 		}
 	}
 	if c.cells.valid && c.cells.zoned == want.zoned && slices.Equal(c.cells.axes, want.axes) {
@@ -32,9 +32,9 @@ func (c *chooser) divide(owner string) {
 	c.cells = want
 	numbers := newNumbering(size)
 	for i, k := range c.shape.candidates {
-		key := uint64(c.zone(k.slot)) //nolint:gosec // not negative
+		key := uint64(c.zone(k.slot))
 		for _, a := range want.axes {
-			key = key*uint64(a.size+1) + uint64(a.domain[k.slot]+1) //nolint:gosec // not negative
+			key = key*uint64(a.size+1) + uint64(a.domain[k.slot]+1)
 		}
 		at := numbers.number(key)
 		if at == len(want.members) {

@@ -139,5 +139,5 @@ func sizeStep(bytes int64) uint8 {
 	if n > 1 {
 		half = int(mib>>(n-2)) & 1
 	}
-	return uint8(min(2*n+half, 31)) //nolint:gosec // bounded
+	return uint8(min(2*n+half, 31))
 }

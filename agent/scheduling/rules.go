@@ -130,5 +130,5 @@ func (s *Shape) penalty(n *Node) uint16 {
 			}
 		}
 	}
-	return uint16(min(sum, 0xffff)) //nolint:gosec // bounded
+	return uint16(min(sum, 0xffff))
 }

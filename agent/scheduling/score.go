@@ -43,8 +43,8 @@ func (c *chooser) rankBySize(slot int32) rank {
 	if memory > cpu { // the built-in max is slow for floats because it handles NaN
 		cpu = memory
 	}
-	exact := rank(min(max(int64((3*cpu+pods)/4*4095), 0), 4095))                     //nolint:gosec // bounded
-	busy := rank(min(int64(s.load)+max(int64(s.maxPods)-s.pods, 0)/podsPerStep, 31)) //nolint:gosec // bounded
+	exact := rank(min(max(int64((3*cpu+pods)/4*4095), 0), 4095))
+	busy := rank(min(int64(s.load)+max(int64(s.maxPods)-s.pods, 0)/podsPerStep, 31))
 	return exact>>8<<44 | busy<<39 | exact<<22
 }
 
@@ -140,7 +140,7 @@ type entry struct {
 
 // penalize adds to the node's penalty.
 func (e *entry) penalize(amount int64) {
-	e.penalty = uint16(min(int64(e.penalty)+amount, 0xffff)) //nolint:gosec // bounded
+	e.penalty = uint16(min(int64(e.penalty)+amount, 0xffff))
 }
 
 // heap holds the nodes of one cell that have room, with the best on top.
@@ -181,7 +181,7 @@ func (c *chooser) down(h *heap, i int) {
 			left, right := &e[child], &e[child+1]
 			_, less := bits.Sub64(uint64(right.rank), uint64(left.rank), 0)
 			_, less = bits.Sub64(uint64(right.penalty), uint64(left.penalty), less)
-			child += int(less) //nolint:gosec // 0 or 1
+			child += int(less)
 			if left.rank == right.rank && less == 0 && c.before(right, left) {
 				child++
 			}

@@ -77,7 +77,7 @@ func newTier(penalty uint16, zone int32) tier { return tier(penalty)<<32 | tier(
 func (t tier) plus(penalty int64) tier { return t + tier(min(penalty, 1<<30))<<32 }
 
 func (t tier) penalty() int { return int(t >> 32) }
-func (t tier) zone() int32  { return int32(t & 0x7fffffff) } //nolint:gosec // stored from an int32
+func (t tier) zone() int32  { return int32(t & 0x7fffffff) }
 
 // topNodes keeps the best nodes that were offered to it.
 type topNodes struct {
@@ -139,9 +139,9 @@ func (c *chooser) scores() (out [numBest]Score) {
 	for i := range c.topNodes.n {
 		e := &c.topNodes.entry[i]
 		out[i] = Score{
-			Node: c.view.nodes[e.slot].Name, Zone: c.topNodes.tier[i].zone(), Penalty: c.topNodes.tier[i].penalty(), Same: int32(e.rank >> 48), //nolint:gosec // 16 bits
-			Full: uint16(e.rank >> 22 & 4095),                                                     //nolint:gosec // 12 bits
-			Busy: uint8(e.rank >> 39 & 31), Load: uint8(int(c.view.slots[e.slot].load) * 100 / 7), //nolint:gosec // 5 bits, a percentage
+			Node: c.view.nodes[e.slot].Name, Zone: c.topNodes.tier[i].zone(), Penalty: c.topNodes.tier[i].penalty(), Same: int32(e.rank >> 48),
+			Full: uint16(e.rank >> 22 & 4095),
+			Busy: uint8(e.rank >> 39 & 31), Load: uint8(int(c.view.slots[e.slot].load) * 100 / 7),
 			Missing: e.missing, PeerPenalty: int(c.limits.peerPenalty(e.slot)),
 		}
 	}

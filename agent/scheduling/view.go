@@ -203,7 +203,7 @@ func (v *View) PutNode(n Node) {
 	old.Node, old.known = n, true
 	v.tally(&n, 1)
 	s.perCPU, s.perMemory, s.perPods = inverse(n.CPU), inverse(n.Memory), inverse(n.Pods)
-	s.maxPods = uint16(min(max(n.Pods, 0), 0xffff)) //nolint:gosec // bounded
+	s.maxPods = uint16(min(max(n.Pods, 0), 0xffff))
 	s.zone = v.zones.get(n.Zone)
 	s.load = loadStep(n.Load)
 	for _, image := range n.Images {

@@ -90,7 +90,7 @@ func reload(ctx context.Context, dir shim.Dir) error {
 	if err != nil {
 		return &agent.UsageError{Text: "no agent to reload: " + err.Error(), Hint: "start it with \"skeind run\""}
 	}
-	check := exec.CommandContext(ctx, argv[0], append(argv[1:], "--check")...) //nolint:gosec // the command line of the running agent
+	check := exec.CommandContext(ctx, argv[0], append(argv[1:], "--check")...)
 	if out, err := check.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s would fail to start; nothing was changed: %w\n%s", argv[0], err, strings.TrimSpace(string(out)))
 	}

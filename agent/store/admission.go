@@ -130,7 +130,7 @@ func (s *Store) trackFields(w *write) (err error) {
 	return ownership.Record(w.stored, old, w.requested, s.manager(w.by, w.manifest != nil || w.saved != nil))
 }
 
-func (s *Store) manager(by Writer, whole bool) ownership.Writer { //nolint:revive // whole describes the change; it is not a mode
+func (s *Store) manager(by Writer, whole bool) ownership.Writer {
 	mixed := s.format() < object.FormatAppliedBy
 	return ownership.Writer{Name: by.Name, Whole: whole, Time: s.cfg.Now(), Mixed: mixed}
 }

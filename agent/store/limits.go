@@ -32,7 +32,7 @@ func listWithSet[T any](s *Store, set []manifest.Manifest, kind, namespace strin
 		}
 		out = append(out, obj)
 	}
-	name := func(obj *T) string { return any(obj).(object.Object).GetName() } //nolint:forcetypeassert // T is always an object type
+	name := func(obj *T) string { return any(obj).(object.Object).GetName() }
 	slices.SortFunc(out, func(a, b *T) int { return strings.Compare(name(a), name(b)) })
 	return out, nil
 }

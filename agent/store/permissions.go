@@ -32,7 +32,7 @@ func (w Writer) can(a authz.Attributes) error {
 }
 
 // checkApply returns an error unless the writer may create an object, or change it if it exists.
-func checkApply(by Writer, key state.Key, exists bool) error { //nolint:revive // exists is a fact, not a mode
+func checkApply(by Writer, key state.Key, exists bool) error {
 	if exists {
 		return by.can(authz.OnKey("patch", key))
 	}

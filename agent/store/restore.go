@@ -33,7 +33,7 @@ func IsPrerequisite(saved *manifest.Saved) bool {
 // objects of the whole restore for which IsPrerequisite is true. They are treated as if they
 // existed, because they may be written in the same transaction, or not at all in a dry run. The
 // writer's Source determines which rules apply.
-func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved, prerequisites []manifest.Manifest, dryRun bool) ([]Result, error) { //nolint:revive // dryRun mirrors the request
+func (s *Store) Restore(ctx context.Context, by Writer, saved []*manifest.Saved, prerequisites []manifest.Manifest, dryRun bool) ([]Result, error) {
 	changes := make([]Change, len(saved))
 	for i, item := range saved {
 		changes[i] = Change{Key: item.Key(), draft: func(_ context.Context, w *write) error { return s.draftRestored(w, item) }}

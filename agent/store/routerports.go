@@ -36,7 +36,7 @@ func (a *serviceIPs) routerHolds(svc *corev1.Service, port int32, protocol corev
 	if !routernet.IsPort(port, protocol) || a.routerYields {
 		return false
 	}
-	number := uint16(port) //nolint:gosec // 80 or 443
+	number := uint16(port)
 	if row, ok := a.store().Get(object.KeyOf(svc)); ok {
 		old, err := object.Decode[corev1.Service](row)
 		if err == nil && slices.ContainsFunc(routernet.ServiceConflicts(old, false), func(c routernet.Conflict) bool { return c.Port == number }) {

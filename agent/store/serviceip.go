@@ -156,7 +156,7 @@ func (a *serviceIPs) freeAddress(self string) (string, error) {
 func (a *serviceIPs) freePort(self string, p *corev1.ServicePort) (int32, error) {
 	const n = object.NodePortLast - object.NodePortFirst + 1
 	for i := range uint32(n) {
-		port := int32((searchStart(fmt.Sprint(svcName(self), p.Port, p.Protocol), n)+i)%n) + object.NodePortFirst //nolint:gosec // within the node port range
+		port := int32((searchStart(fmt.Sprint(svcName(self), p.Port, p.Protocol), n)+i)%n) + object.NodePortFirst
 		key := portKey(port, p.Protocol)
 		if a.owner(key, self) == "" && a.pending[key] == "" {
 			return port, nil

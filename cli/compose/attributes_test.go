@@ -42,7 +42,7 @@ func TestReplicasSetOnlyIfSpecified(t *testing.T) {
 				if obj.Fields["kind"] != "Deployment" {
 					continue
 				}
-				if got := obj.Fields["spec"].(object)["replicas"]; got != want { //nolint:forcetypeassert // every Deployment has a spec
+				if got := obj.Fields["spec"].(object)["replicas"]; got != want {
 					t.Errorf("replicas = %v, want %v", got, want)
 				}
 				return

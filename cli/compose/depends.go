@@ -122,7 +122,7 @@ func annotate(metadata object, key, value string) {
 
 // hash returns a short digest of values that consist of maps, slices, strings and numbers.
 func hash(values ...any) string {
-	text, _ := json.Marshal(values) //nolint:errchkjson // such values always encode
+	text, _ := json.Marshal(values)
 	return fmt.Sprintf("%x", sha256.Sum256(text))[:8]
 }
 

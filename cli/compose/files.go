@@ -385,7 +385,7 @@ func (c *converter) fileObjectName(kind fileKind, key string) string {
 // parseID parses a numeric user or group ID. An empty string means root.
 func parseID(text string) (id uint32, ok bool) {
 	number, err := strconv.ParseUint(cmp.Or(text, "0"), 10, 31)
-	return uint32(number), err == nil //nolint:gosec // at most 31 bits
+	return uint32(number), err == nil
 }
 
 // contents returns the contents of a secret or config.

@@ -76,7 +76,7 @@ func TestResolverAddressNotRewritten(t *testing.T) {
 	if got, want := data["nginx.conf"], base64.StdEncoding.EncodeToString([]byte(text)); got != want {
 		t.Errorf("file content = %v, want %s", got, want)
 	}
-	if args := podContainers(objects["Deployment/web"])[0].(object)["args"]; !slices.Equal(args.([]any), []any{"ask", "127.0.0.11"}) { //nolint:forcetypeassert // the type is known
+	if args := podContainers(objects["Deployment/web"])[0].(object)["args"]; !slices.Equal(args.([]any), []any{"ask", "127.0.0.11"}) {
 		t.Errorf("args = %v, want [ask 127.0.0.11]", args)
 	}
 }
@@ -109,15 +109,15 @@ secrets: {password: {file: ./server.key}, other: {file: ./server.key}}
 		if o.Fields["kind"] != "Deployment" {
 			continue
 		}
-		template := o.Fields["spec"].(object)["template"].(object)                 //nolint:forcetypeassert // the type is known
-		owners = template["metadata"].(object)["annotations"].(object)[fileOwners] //nolint:forcetypeassert // the type is known
-		for _, v := range template["spec"].(object)["volumes"].([]any) {           //nolint:forcetypeassert // the type is known
-			source := v.(object)["secret"].(object)                                            //nolint:forcetypeassert // all volumes are Secrets
-			got = append(got, fmt.Sprintf("%s %o", v.(object)["name"], source["defaultMode"])) //nolint:forcetypeassert // the type is known
+		template := o.Fields["spec"].(object)["template"].(object)
+		owners = template["metadata"].(object)["annotations"].(object)[fileOwners]
+		for _, v := range template["spec"].(object)["volumes"].([]any) {
+			source := v.(object)["secret"].(object)
+			got = append(got, fmt.Sprintf("%s %o", v.(object)["name"], source["defaultMode"]))
 			list, _ := source["items"].([]any)
 			for _, item := range list {
-				if mode := item.(object)["mode"]; mode != nil { //nolint:forcetypeassert // the type is known
-					got = append(got, fmt.Sprintf("%s %o", item.(object)["path"], mode)) //nolint:forcetypeassert // the type is known
+				if mode := item.(object)["mode"]; mode != nil {
+					got = append(got, fmt.Sprintf("%s %o", item.(object)["path"], mode))
 				}
 			}
 		}
@@ -162,7 +162,7 @@ func TestSharedNetworkWaitsForHealthySidecar(t *testing.T) {
 `
 	objects := convertObjects(t, map[string]string{"compose.yaml": strings.Replace(file, "%s", ", healthcheck: {test: [CMD, up]}", 1)})
 	spec, _ := objects["Deployment/vpn"]["spec"].(object)
-	pod, _ := spec["template"].(object)["spec"].(object) //nolint:forcetypeassert // every Deployment has a spec
+	pod, _ := spec["template"].(object)["spec"].(object)
 	initContainers, _ := pod["initContainers"].([]any)
 	if len(initContainers) != 1 || len(podContainers(objects["Deployment/vpn"])) != 1 {
 		t.Fatalf("got init containers %v and containers %v, want one of each", initContainers, pod["containers"])

@@ -120,7 +120,7 @@ func (p *pod) pinImage(s types.ServiceConfig, container object) {
 		for _, member := range p.group[:slices.IndexFunc(p.group, func(m types.ServiceConfig) bool { return m.Name == s.Name })+1] {
 			digests[member.Image] = p.c.image(member).Digest
 		}
-		text, _ := json.Marshal(digests) //nolint:errchkjson // a map of strings
+		text, _ := json.Marshal(digests)
 		p.annotations[imageDigestsAnnotation] = string(text)
 	case policy == types.PullPolicyAlways:
 		container["imagePullPolicy"] = "Always"

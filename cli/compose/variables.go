@@ -28,7 +28,7 @@ type unsetVariable struct {
 
 // findUnset returns the references in text to variables that are not set. In an env file,
 // single-quoted values are literal, and each line defines a variable.
-func findUnset(text string, isEnvFile bool, isSet func(string) bool) []unsetVariable { //nolint:revive // isEnvFile selects a slightly different syntax
+func findUnset(text string, isEnvFile bool, isSet func(string) bool) []unsetVariable {
 	var out []unsetVariable
 	defined := map[string]bool{}
 	number := 0

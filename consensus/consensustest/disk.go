@@ -52,7 +52,7 @@ type file struct {
 // NewDisk returns an empty disk. The seed determines how writes are torn.
 func NewDisk(seed uint64) *Disk {
 	return &Disk{
-		random: rand.New(rand.NewPCG(seed, 0xd15c)), //nolint:gosec // must be reproducible
+		random: rand.New(rand.NewPCG(seed, 0xd15c)),
 		names:  map[string]*file{}, durable: map[string]*file{}, dead: map[int]map[string]*file{}, released: make(chan struct{}),
 	}
 }

@@ -46,7 +46,7 @@ func (j journal) open(each func(record []byte) error) error {
 // overwrites it.
 func (j journal) write(record []byte) error {
 	out := make([]byte, recordHeaderSize, recordHeaderSize+len(record))
-	binary.LittleEndian.PutUint32(out, uint32(len(record))) //nolint:gosec // records are small
+	binary.LittleEndian.PutUint32(out, uint32(len(record)))
 	binary.LittleEndian.PutUint32(out[4:], crc32.ChecksumIEEE(record))
 	before, err := j.process.add(j.name, append(out, record...))
 	if err != nil {

@@ -28,7 +28,7 @@ type Network struct {
 // NewNetwork returns an empty network. The seed determines packet loss and latency.
 func NewNetwork(seed uint64) *Network {
 	return &Network{
-		random: rand.New(rand.NewPCG(seed, 0x7e7)), //nolint:gosec // must be reproducible
+		random: rand.New(rand.NewPCG(seed, 0x7e7)),
 		hosts:  map[string]*Host{}, cut: map[[2]string]bool{}, changed: make(chan struct{}),
 	}
 }

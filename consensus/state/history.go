@@ -96,7 +96,7 @@ func (c *Cursor) Next() (Step, error) {
 		if index >= c.from {
 			step.Changes = appendNet(step.Changes, rest[:n], c.watch.selectors)
 		}
-		rest, at = rest[n:], at+uint64(n) //nolint:gosec // a length
+		rest, at = rest[n:], at+uint64(n)
 	}
 	return step, nil
 }

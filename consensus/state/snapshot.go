@@ -56,7 +56,7 @@ func (s *Snapshot) Write(w io.Writer) error {
 	for _, row := range s.rows {
 		o := row.Object()
 		var err error
-		record = binary.AppendUvarint(record[:0], uint64(proto.Size(o))) //nolint:gosec // a length
+		record = binary.AppendUvarint(record[:0], uint64(proto.Size(o)))
 		if record, err = (proto.MarshalOptions{UseCachedSize: true}).MarshalAppend(record, o); err == nil {
 			_, err = out.Write(record)
 		}

@@ -31,7 +31,7 @@ func Executable(path string) bool {
 }
 
 func (p *program) Route(ctx context.Context, req Request) (Result, error) {
-	cmd := exec.CommandContext(ctx, p.path, req.Address.String(), req.Node.Name) //nolint:gosec // a setting of the node
+	cmd := exec.CommandContext(ctx, p.path, req.Address.String(), req.Node.Name)
 	cmd.Dir = "/"
 	cmd.Env = []string{ // not the agent's environment, which may hold the join token
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",

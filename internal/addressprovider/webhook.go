@@ -47,8 +47,8 @@ func (w *webhook) Route(ctx context.Context, req Request) (Result, error) {
 	case http.StatusOK, http.StatusCreated, http.StatusNoContent: // 202 would not mean that the route exists
 		return Result{}, nil
 	case http.StatusTooManyRequests:
-		seconds, _ := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 16)            // 0 selects the usual backoff
-		return Result{}, &RateLimitError{RetryAfter: time.Duration(seconds) * time.Second} //nolint:gosec // 16 bits
+		seconds, _ := strconv.ParseUint(resp.Header.Get("Retry-After"), 10, 16) // 0 selects the usual backoff
+		return Result{}, &RateLimitError{RetryAfter: time.Duration(seconds) * time.Second}
 	}
 	var message []byte
 	if strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain") {

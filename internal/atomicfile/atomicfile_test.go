@@ -87,7 +87,7 @@ func TestFailedWriteKeepsOldContent(t *testing.T) {
 	if err := WriteUnsynced(path, []byte("old")); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(TempPath(path), []byte("half"), 0o644); err != nil { //nolint:gosec // the test needs a world-readable file
+	if err := os.WriteFile(TempPath(path), []byte("half"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	full := errors.New("full")

@@ -149,7 +149,7 @@ type loginAuth []string
 
 func (*loginAuth) Start(*smtp.ServerInfo) (string, []byte, error) { return "LOGIN", nil, nil }
 
-func (a *loginAuth) Next(_ []byte, more bool) ([]byte, error) { //nolint:revive // the signature of smtp.Auth
+func (a *loginAuth) Next(_ []byte, more bool) ([]byte, error) {
 	if !more {
 		return nil, nil
 	}

@@ -43,7 +43,7 @@ const needsForwardAuth = "forward authentication requires a newer release"
 type plainRule Rule
 
 // MarshalJSON encodes the rule so that a reader that does not implement ForwardAuth fails closed.
-func (r Rule) MarshalJSON() ([]byte, error) { //nolint:gocritic // a pointer receiver would miss rules that are not addressable
+func (r Rule) MarshalJSON() ([]byte, error) {
 	if r.Options.ForwardAuth != nil && r.Problem == "" {
 		r.Problem = needsForwardAuth
 	}

@@ -91,7 +91,7 @@ func (g *Gate) signIn(w http.ResponseWriter, r *http.Request) {
 
 // cookie returns the cookie of a session, without a value.
 func cookie(r *http.Request, id string) *http.Cookie {
-	c := &http.Cookie{Name: "skein", Path: PathBrowser + id + "/", HttpOnly: true, SameSite: http.SameSiteStrictMode} //nolint:gosec // plain HTTP is loopback only
+	c := &http.Cookie{Name: "skein", Path: PathBrowser + id + "/", HttpOnly: true, SameSite: http.SameSiteStrictMode}
 	if r.TLS != nil {
 		c.Name, c.Secure = "__Secure-skein", true
 	}
@@ -108,7 +108,7 @@ func (g *Gate) serveSession(w http.ResponseWriter, r *http.Request, id, path str
 	defer g.release(s)
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	defer context.AfterFunc(s.ctx, cancel)() //nolint:contextcheck // the request ends with its session
+	defer context.AfterFunc(s.ctx, cancel)()
 	r = r.WithContext(ctx)
 	switch {
 	case path == "signout" && r.Method == http.MethodPost:

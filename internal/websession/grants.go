@@ -27,7 +27,7 @@ type grant struct {
 	owner     string
 	transport http.RoundTripper
 	created   time.Time
-	ctx       context.Context //nolint:containedctx // done when the grant ends
+	ctx       context.Context
 	cancel    context.CancelFunc
 
 	cookie   digest

@@ -117,7 +117,7 @@ func (s *Writer) flush() error {
 }
 
 func (s *Writer) frame(kind byte, payload []byte) error {
-	head := binary.BigEndian.AppendUint32([]byte{kind}, uint32(len(payload))) //nolint:gosec // chunks are small
+	head := binary.BigEndian.AppendUint32([]byte{kind}, uint32(len(payload)))
 	head = binary.BigEndian.AppendUint32(head, crc32.Checksum(payload, castagnoli))
 	return s.write(append(head, payload...))
 }

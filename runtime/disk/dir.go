@@ -49,14 +49,14 @@ func reserveSize(stat *unix.Statfs_t) uint64 {
 	if kind := int64(stat.Type); kind == unix.TMPFS_MAGIC || kind == unix.RAMFS_MAGIC { //nolint:unconvert // int32 on some platforms
 		return 0
 	}
-	return min(DefaultReserve, stat.Blocks*uint64(stat.Bsize)/reserveShare) //nolint:gosec // block sizes are positive
+	return min(DefaultReserve, stat.Blocks*uint64(stat.Bsize)/reserveShare)
 }
 
 // measureReserve reads the size of the reserve, which MakeRoom may have changed.
 func (f *dirMedium) measureReserve() {
 	var size uint64
 	if info, err := os.Stat(f.path(reserveFile)); err == nil {
-		size = min(uint64(info.Size()), f.want.Load()) //nolint:gosec // file sizes are not negative
+		size = min(uint64(info.Size()), f.want.Load())
 	}
 	f.size.Store(size)
 }
@@ -69,7 +69,7 @@ func (f *dirMedium) Space() (free uint64, readOnly bool, err error) {
 	if err := unix.Statfs(f.dir, &stat); err != nil {
 		return 0, false, fmt.Errorf("stat file system of %s: %w", f.dir, err)
 	}
-	return stat.Bavail * uint64(stat.Bsize), stat.Flags&unix.ST_RDONLY != 0, nil //nolint:gosec // block sizes are positive
+	return stat.Bavail * uint64(stat.Bsize), stat.Flags&unix.ST_RDONLY != 0, nil
 }
 
 // Probe exercises a complete write: it creates, writes, syncs and removes a file.
@@ -98,7 +98,7 @@ func touch(path string) error {
 		return fmt.Errorf("touch disk: %w", err)
 	}
 	_, err = file.WriteAt([]byte("skein\n"), 0)
-	if err = errors.Join(err, unix.Fdatasync(int(file.Fd())), file.Close()); err != nil { //nolint:gosec // file descriptors fit in an int
+	if err = errors.Join(err, unix.Fdatasync(int(file.Fd())), file.Close()); err != nil {
 		return fmt.Errorf("touch disk: %w", err)
 	}
 	return nil
@@ -119,7 +119,7 @@ func (f *dirMedium) CreateReserve() error {
 	if err != nil {
 		return fmt.Errorf("create disk reserve: %w", err)
 	}
-	err = unix.Fallocate(int(file.Fd()), 0, 0, int64(want)) //nolint:gosec // at most 64 MiB
+	err = unix.Fallocate(int(file.Fd()), 0, 0, int64(want))
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		f.want.Store(0)
 	}
@@ -133,5 +133,5 @@ func (f *dirMedium) CreateReserve() error {
 // FreeReserve releases the reserve, except for the part that it keeps for MakeRoom.
 func (f *dirMedium) FreeReserve() error {
 	defer f.measureReserve()
-	return shrinkReserve(f.dir, func(int64) int64 { return int64(f.want.Load() / rescueShare) }) //nolint:gosec // at most DefaultReserve
+	return shrinkReserve(f.dir, func(int64) int64 { return int64(f.want.Load() / rescueShare) })
 }

@@ -37,12 +37,12 @@ func MakeRoom(dir string, urgency Urgency) error {
 	if err := unix.Statfs(dir, &stat); err != nil {
 		return fmt.Errorf("stat file system of %s: %w", dir, err)
 	}
-	if stat.Bavail*uint64(stat.Bsize) >= roomNeeded || hasRoom(dir) { //nolint:gosec // block sizes are positive
+	if stat.Bavail*uint64(stat.Bsize) >= roomNeeded || hasRoom(dir) {
 		return nil
 	}
 	var keep int64
 	if urgency == Routine {
-		keep = int64(reserveSize(&stat) / rescueShare / 2) //nolint:gosec // at most DefaultReserve
+		keep = int64(reserveSize(&stat) / rescueShare / 2)
 	}
 	return shrinkReserve(dir, func(size int64) int64 { return max(size-rescueSlice, keep) })
 }

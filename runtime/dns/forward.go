@@ -136,7 +136,7 @@ func (k cacheEntry) response(now time.Time, name string) *dns.Msg {
 		return nil
 	}
 	out := k.msg.Copy()
-	age := uint32(max(0, now.Sub(k.created)/time.Second)) //nolint:gosec // at most 30 seconds
+	age := uint32(max(0, now.Sub(k.created)/time.Second))
 	for _, list := range [][]dns.RR{out.Answer, out.Ns, out.Extra} {
 		for _, rr := range list {
 			h := rr.Header()

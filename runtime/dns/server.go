@@ -101,8 +101,8 @@ func (s *Server) listen(ctx context.Context) (udpConns []net.PacketConn, tcpList
 		var errs error
 		err := c.Control(func(fd uintptr) {
 			errs = errors.Join(
-				unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1), //nolint:gosec // a file descriptor fits in an int
-				unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1),      //nolint:gosec // a file descriptor fits in an int
+				unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1),
+				unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_FREEBIND, 1),
 			)
 		})
 		return errors.Join(err, errs)

@@ -70,7 +70,7 @@ func legacyChains() ([]chain, error) {
 
 func queryFilterTable(fd, option int, buf []byte) error {
 	copy(buf, "filter")
-	n := uint32(len(buf)) //nolint:gosec // the kernel reported the size in 32 bits
+	n := uint32(len(buf))
 	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_IP, uintptr(option), uintptr(unsafe.Pointer(&buf[0])), uintptr(unsafe.Pointer(&n)), 0)
 	if errno != 0 {
 		return fmt.Errorf("read iptables: %w", errno)

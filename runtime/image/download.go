@@ -114,7 +114,7 @@ func (s *Store) FollowBlob(ctx context.Context, ref string, offset int64) (_ io.
 	case !errors.Is(err, ErrNotFound) || inFlight == nil:
 		return nil, 0, err
 	}
-	g := inFlight.(*download) //nolint:forcetypeassert // the map holds no other type
+	g := inFlight.(*download)
 	if g.mu.Lock(); offset < 0 || offset > g.n {
 		defer g.mu.Unlock()
 		return nil, 0, fmt.Errorf("blob %s: %w", d, ErrNotFound)

@@ -78,7 +78,7 @@ func (l Limits) checkSpace(dir string, need int64) error {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return fmt.Errorf("check free space in %s: %w", dir, err)
 	}
-	free := int64(min(st.Bavail, 1<<40)) * st.Bsize //nolint:gosec // bounded by min
+	free := int64(min(st.Bavail, 1<<40)) * st.Bsize
 	if need+l.KeepFree > free {
 		return &SpaceError{Need: need, Free: free, Keep: l.KeepFree}
 	}

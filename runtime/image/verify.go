@@ -314,7 +314,7 @@ func (s *Store) repairLayer(ctx context.Context, job layerJob, upper string, low
 	if err := errors.Join(os.RemoveAll(fresh), os.RemoveAll(old)); err != nil {
 		return err
 	}
-	if err := os.Mkdir(fresh, 0o755); err != nil { //nolint:gosec // the root of a container's filesystem
+	if err := os.Mkdir(fresh, 0o755); err != nil {
 		return err
 	}
 	res, err := s.spawn(ctx, job, fresh, lower)

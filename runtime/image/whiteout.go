@@ -88,7 +88,7 @@ func hide(dir string, h hiddenPath) error {
 	if err := unix.Mknod(h.path, unix.S_IFCHR, 0); err != nil {
 		return err
 	}
-	st := before.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // always true on Linux
+	st := before.Sys().(*syscall.Stat_t)
 	return errors.Join(os.Lchown(h.path, h.uid, h.gid), unix.UtimesNanoAt(unix.AT_FDCWD, dir, []unix.Timespec{
 		{Sec: st.Atim.Sec, Nsec: st.Atim.Nsec}, {Sec: st.Mtim.Sec, Nsec: st.Mtim.Nsec},
 	}, 0))

@@ -111,7 +111,7 @@ func (in *Installer) Status(ctx context.Context) Status {
 	}
 	var disk unix.Statfs_t
 	if program, err := os.Stat(in.cfg.Program); err == nil && unix.Statfs(in.cfg.Program, &disk) == nil {
-		s.Spare = int64(disk.Bavail)*disk.Bsize - workingCopies*program.Size() //nolint:gosec // less than 8 EiB
+		s.Spare = int64(disk.Bavail)*disk.Bsize - workingCopies*program.Size()
 	}
 	if j, err := in.staged().read(); err == nil && j.From == in.cfg.Version {
 		s.Staged = j.To

@@ -244,7 +244,7 @@ func equal(b ...byte) expr.Any { return &expr.Cmp{Op: expr.CmpOpEq, Register: re
 func notEqual(b ...byte) expr.Any { return &expr.Cmp{Op: expr.CmpOpNeq, Register: reg0, Data: b} }
 
 func mask(n int, bits []byte) expr.Any {
-	return &expr.Bitwise{SourceRegister: reg0, DestRegister: reg0, Len: uint32(n), Mask: bits, Xor: make([]byte, n)} //nolint:gosec // the value is small
+	return &expr.Bitwise{SourceRegister: reg0, DestRegister: reg0, Len: uint32(n), Mask: bits, Xor: make([]byte, n)}
 }
 
 func inSet(s *nftables.Set) expr.Any {

@@ -100,7 +100,7 @@ func TestInvalidPacketsAreDropped(t *testing.T) {
 
 // checksum returns the TCP checksum of a segment from 10.64.0.1 to 192.0.2.9.
 func checksum(segment []byte) uint16 {
-	sum := uint32(unix.IPPROTO_TCP) + uint32(len(segment)) //nolint:gosec // the value is small
+	sum := uint32(unix.IPPROTO_TCP) + uint32(len(segment))
 	for _, b := range [][]byte{{10, 64, 0, 1, 192, 0, 2, 9}, segment} {
 		for i := 0; i < len(b); i += 2 {
 			sum += uint32(binary.BigEndian.Uint16(b[i:]))
@@ -109,5 +109,5 @@ func checksum(segment []byte) uint16 {
 	for sum > 0xffff {
 		sum = sum>>16 + sum&0xffff
 	}
-	return ^uint16(sum) //nolint:gosec // folded to 16 bits
+	return ^uint16(sum)
 }

@@ -266,7 +266,7 @@ func subtractPorts(own, others []PortRange) []PortRange {
 		for n+1 < len(in) && in[n+1] == 1 {
 			n++
 		}
-		out = append(out, PortRange{own[0].Protocol, uint16(first), uint16(n)}) //nolint:gosec // ports fit in 16 bits
+		out = append(out, PortRange{own[0].Protocol, uint16(first), uint16(n)})
 	}
 	return out
 }
@@ -275,5 +275,5 @@ func subtractPorts(own, others []PortRange) []PortRange {
 func bounds(p netip.Prefix) (first, last []byte) {
 	a := p.Masked().Addr().As4()
 	n := binary.BigEndian.Uint32(a[:])
-	return a[:], binary.BigEndian.AppendUint32(nil, n|uint32(1<<(32-p.Bits())-1)) //nolint:gosec // an IPv4 prefix has at most 32 bits
+	return a[:], binary.BigEndian.AppendUint32(nil, n|uint32(1<<(32-p.Bits())-1))
 }

@@ -75,7 +75,7 @@ func dumpFrontends(out *tableDump, l *layout, all map[*nftables.Set][]nftables.S
 			id := string(e.Val)
 			count, known := counts[id]
 			var to []string
-			for i := range uint32(len(slots[id])) { //nolint:gosec // the number is small
+			for i := range uint32(len(slots[id])) {
 				to = append(to, slots[id][i]) // empty for a missing slot
 			}
 			if count != countSticky {

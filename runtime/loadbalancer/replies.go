@@ -95,7 +95,7 @@ func (t *Table) ReturnsReplies() bool {
 func (t *Table) peerSets(want map[*nftables.Set]map[string][]byte, peers []Peer) {
 	l := t.layout
 	for i, p := range peers {
-		id := number(markPeer | uint32(i)) //nolint:gosec // the number is small
+		id := number(markPeer | uint32(i))
 		want[l.peerRoutes][string(id)] = addrKey(p.Via)
 		for _, mac := range p.MACs {
 			want[l.macs][string(mac[:])] = id

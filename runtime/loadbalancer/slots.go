@@ -56,7 +56,7 @@ func sticky(endpoints []netip.AddrPort) []netip.AddrPort {
 		for _, e := range endpoints {
 			h := fnv.New64a()
 			b, _ := e.MarshalBinary()
-			_, _ = h.Write(binary.BigEndian.AppendUint32(b, uint32(slot))) //nolint:gosec // the value is small
+			_, _ = h.Write(binary.BigEndian.AppendUint32(b, uint32(slot)))
 			if w := mix(h.Sum64()); w > best || !out[slot].IsValid() {
 				best, out[slot] = w, e
 			}

@@ -286,7 +286,7 @@ func (t *Table) put(b *batch, f Frontend, s Service) error {
 			b.put(t.slot(f, fe.id, i, e))
 		}
 	}
-	count := uint32(len(slots)) //nolint:gosec // bounded by MaxEndpoints
+	count := uint32(len(slots))
 	switch {
 	case s.Hold:
 		var err error
@@ -388,7 +388,7 @@ func (t *Table) frontendKey(f Frontend) (*nftables.Set, []byte) {
 	return t.layout.nodeport, join(protoKey(f.Protocol), portKey(f.Port))
 }
 
-func slotKey(id uint32, slot int) []byte { return join(number(id), number(uint32(slot))) } //nolint:gosec // bounded by MaxEndpoints
+func slotKey(id uint32, slot int) []byte { return join(number(id), number(uint32(slot))) }
 
 func endpoint(e netip.AddrPort) []byte { return join(addrKey(e.Addr()), portKey(e.Port())) }
 

@@ -83,7 +83,7 @@ func portID(c *netlink.Conn) (port uint32, err error) {
 		return 0, err
 	}
 	var name unix.Sockaddr
-	if controlErr := raw.Control(func(fd uintptr) { name, err = unix.Getsockname(int(fd)) }); controlErr != nil { //nolint:gosec // a file descriptor fits in an int
+	if controlErr := raw.Control(func(fd uintptr) { name, err = unix.Getsockname(int(fd)) }); controlErr != nil {
 		return 0, controlErr
 	}
 	if name, ok := name.(*unix.SockaddrNetlink); ok {

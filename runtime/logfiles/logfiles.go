@@ -148,7 +148,7 @@ func (f *Files) Wait() { f.wg.Wait() }
 // redirect our writes with symlinks.
 func (f *Files) open() (*os.Root, error) {
 	for _, dir := range []string{f.cfg.Records, f.cfg.Root} {
-		if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // same mode as /var/log
+		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return nil, err
 		}
 	}

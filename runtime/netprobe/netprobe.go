@@ -74,7 +74,7 @@ type Prober struct {
 
 // New returns a Prober that pins its namespaces below dir.
 func New(dir string) *Prober {
-	return &Prober{dir: dir, port: uint16(rand.N(sourcePorts))} //nolint:gosec // fits, and need not be secret
+	return &Prober{dir: dir, port: uint16(rand.N(sourcePorts))}
 }
 
 // Setup creates or repairs the namespaces. It reuses namespaces that an earlier process created.
@@ -112,7 +112,7 @@ func (p *Prober) Send(probe Probe) (uint32, error) {
 	if p.sockets == nil {
 		return 0, errors.New("the probe namespaces are not set up")
 	}
-	id := rand.Uint32() //nolint:gosec // the runtime's generator is unpredictable
+	id := rand.Uint32()
 	if probe.DNS {
 		id &= 0xffff
 		p.query[0], p.query[1] = byte(id>>8), byte(id)

@@ -53,12 +53,12 @@ func putSYN(segment []byte, from netip.AddrPort, to netip.Addr, id uint32) {
 	for sum > 0xffff {
 		sum = sum&0xffff + sum>>16
 	}
-	binary.BigEndian.PutUint16(segment[16:], ^uint16(sum)) //nolint:gosec // folded to 16 bits
+	binary.BigEndian.PutUint16(segment[16:], ^uint16(sum))
 }
 
 // sequenceLen returns how many sequence numbers a SYN segment of the given length consumes.
 func sequenceLen(segmentLen int) uint32 {
-	return uint32(segmentLen - tcpHeaderLen + 1) //nolint:gosec // sequence numbers wrap
+	return uint32(segmentLen - tcpHeaderLen + 1)
 }
 
 // ipPayload returns the payload of an IPv4 packet, or nil if the packet is malformed or has a

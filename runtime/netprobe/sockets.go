@@ -89,6 +89,6 @@ func acceptOnly(fd int, offset, mask, want uint32) error {
 		{Code: unix.BPF_RET | unix.BPF_K, K: 256}, // keep the headers
 		{Code: unix.BPF_RET | unix.BPF_K},
 	}
-	filter := &unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]} //nolint:gosec // six instructions
+	filter := &unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]}
 	return os.NewSyscallError("attach filter", unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, filter))
 }

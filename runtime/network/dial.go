@@ -48,7 +48,7 @@ func (p *Namespaces) dial(ctx context.Context, name, network, address string) (n
 		return nil, err
 	}
 	defer hostNS.Close()
-	if err := unix.Setns(int(target.Fd()), unix.CLONE_NEWNET); err != nil { //nolint:gosec // a file descriptor fits in an int
+	if err := unix.Setns(int(target.Fd()), unix.CLONE_NEWNET); err != nil {
 		runtime.UnlockOSThread()
 		return nil, fmt.Errorf("enter network namespace of %s: %w", name, err)
 	}
@@ -57,7 +57,7 @@ func (p *Namespaces) dial(ctx context.Context, name, network, address string) (n
 		if !inPodNS {
 			return nil
 		}
-		if err := unix.Setns(int(hostNS.Fd()), unix.CLONE_NEWNET); err != nil { //nolint:gosec // a file descriptor fits in an int
+		if err := unix.Setns(int(hostNS.Fd()), unix.CLONE_NEWNET); err != nil {
 			return err // stay locked, so that the thread exits with its goroutine
 		}
 		inPodNS = false
@@ -89,7 +89,7 @@ func (p *Namespaces) Do(name string, f func() error) error {
 	}
 	defer ns.Close()
 	return onThrowawayThread(func() error {
-		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil { //nolint:gosec // a file descriptor fits in an int
+		if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("enter network namespace %s: %w", name, err)
 		}
 		return f()

@@ -102,7 +102,7 @@ func (p *Namespaces) createPair(host *netlink.Handle, s Spec, name string) (netl
 	}
 	defer func() { _ = ns.Close() }() // closes the descriptor, not the namespace
 	veth := netlink.NewVeth(netlink.LinkAttrs{Name: name, MTU: s.MTU, HardwareAddr: gatewayMAC})
-	veth.PeerName, veth.PeerNamespace, veth.PeerHardwareAddr, veth.PeerMTU = podLinkName, netlink.NsFd(ns), podMAC(s.Address), uint32(s.MTU) //nolint:gosec // an MTU is small
+	veth.PeerName, veth.PeerNamespace, veth.PeerHardwareAddr, veth.PeerMTU = podLinkName, netlink.NsFd(ns), podMAC(s.Address), uint32(s.MTU)
 	if err := host.LinkAdd(veth); err != nil {
 		return nil, fmt.Errorf("add link %s: %w", name, err)
 	}

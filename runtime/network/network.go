@@ -237,7 +237,7 @@ func loopbackUp() error {
 }
 
 func ioctl(fd int, request uintptr, req *unix.Ifreq) error {
-	_, _, e := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, uintptr(unsafe.Pointer(req))) //nolint:gosec // required by ioctl
+	_, _, e := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), request, uintptr(unsafe.Pointer(req)))
 	if e != 0 {
 		return e
 	}

@@ -96,7 +96,7 @@ func writeResolverTable(conn *nftables.Conn, redirect container.Redirect) {
 // addressBytes matches the leading bytes of the address at the given offset in the IP header.
 func addressBytes(offset uint32, first ...byte) []expr.Any {
 	return []expr.Any{
-		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: uint32(len(first))}, //nolint:gosec // at most four bytes
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: uint32(len(first))},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: first},
 	}
 }

@@ -52,7 +52,7 @@ func TestLoopbackDNSRedirect(t *testing.T) {
 				if err != nil {
 					return
 				}
-				_, _ = udpConn.WriteTo(append(buf[:n], []byte(" "+from.(*net.UDPAddr).IP.String())...), from) //nolint:forcetypeassert // a UDP socket
+				_, _ = udpConn.WriteTo(append(buf[:n], []byte(" "+from.(*net.UDPAddr).IP.String())...), from)
 			}
 		}()
 		go func() { // exits when the socket is closed
@@ -61,7 +61,7 @@ func TestLoopbackDNSRedirect(t *testing.T) {
 				if err != nil {
 					return
 				}
-				_, _ = c.Write([]byte("hello " + c.RemoteAddr().(*net.TCPAddr).IP.String())) //nolint:forcetypeassert // a TCP socket
+				_, _ = c.Write([]byte("hello " + c.RemoteAddr().(*net.TCPAddr).IP.String()))
 				_ = c.Close()
 			}
 		}()

@@ -112,7 +112,7 @@ func tunnelFromLink(link netlink.Link) *tunnel {
 	}
 	local, _ := netip.AddrFromSlice(v.SrcAddr)
 	return &tunnel{
-		network: uint32(v.VxlanId), port: uint16(v.Port), //nolint:gosec // 24 and 16 bits in the kernel
+		network: uint32(v.VxlanId), port: uint16(v.Port),
 		local: local.Unmap(), mac: mac(v.HardwareAddr), mtu: v.MTU,
 	}
 }

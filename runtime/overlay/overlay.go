@@ -124,7 +124,7 @@ func Open(log *slog.Logger) (*Fabric, error) {
 
 // OpenAt is like Open for another network namespace. The caller keeps ownership of ns.
 func OpenAt(ns netns.NsHandle, log *slog.Logger) (*Fabric, error) {
-	own, err := unix.FcntlInt(uintptr(ns), unix.F_DUPFD_CLOEXEC, 0) //nolint:gosec // a file descriptor is small and not negative
+	own, err := unix.FcntlInt(uintptr(ns), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, fmt.Errorf("duplicate network namespace handle: %w", err)
 	}

@@ -272,7 +272,7 @@ func (f *Fabric) readKernelWireGuard(mtu int) (*wgDevice, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read link %s: %w", WireGuardLink, err)
 	}
-	w := &wgDevice{private: d.PrivateKey, port: uint16(d.ListenPort), mtu: mtu, peers: map[key]wgPeer{}} //nolint:gosec // 16 bits in the kernel
+	w := &wgDevice{private: d.PrivateKey, port: uint16(d.ListenPort), mtu: mtu, peers: map[key]wgPeer{}}
 	for _, p := range d.Peers {
 		var peer wgPeer
 		if p.Endpoint != nil {

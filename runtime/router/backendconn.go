@@ -48,7 +48,7 @@ func (c *backendConn) Write(p []byte) (int, error) {
 		c.checkPeer.Store(false)
 	}
 	n, err := c.Conn.Write(p)
-	written := c.written.Add(uint64(n)) //nolint:gosec // not negative
+	written := c.written.Add(uint64(n))
 	if err != nil && !errors.Is(err, syscall.EPIPE) && !errors.Is(err, net.ErrClosed) {
 		c.reset.Store(true)
 	}
@@ -70,7 +70,7 @@ func (c *backendConn) Close() error {
 // peerClosed reports whether the kernel has received the end of the peer's stream.
 func peerClosed(conn net.Conn) (closed bool) {
 	withDescriptor(conn, func(fd int) {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0) //nolint:gosec // a descriptor
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
 		closed = err == nil && n > 0
 	})
 	return closed

@@ -15,7 +15,7 @@ func (x *exchange) selectMirrors(out *http.Request) {
 	}
 	for _, f := range x.filters() {
 		for _, m := range f.Mirrors {
-			if rand.Float64() < m.Fraction { //nolint:gosec // a sample
+			if rand.Float64() < m.Fraction {
 				x.mirrors = append(x.mirrors, m.Target)
 			}
 		}

@@ -48,7 +48,7 @@ func (s *split) init(r *route.Rule, countersFor func(routeKey) *counters) {
 	if len(s.shares) == 0 {
 		add(route.Share{Target: route.Target{Namespace: r.Namespace, Service: r.Service, Port: r.Port}})
 	}
-	s.next.Store(rand.Uint64()) //nolint:gosec // only keeps the nodes from being in step
+	s.next.Store(rand.Uint64())
 }
 
 // goldenStep is 2^64 divided by the golden ratio.

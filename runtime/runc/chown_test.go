@@ -46,7 +46,7 @@ func TestChownMounts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			st := info.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // Linux only
+			st := info.Sys().(*syscall.Stat_t)
 			got = append(got, fmt.Sprintf("%s %d:%d", name, st.Uid, st.Gid))
 		}
 		if !slices.Equal(got, want) {

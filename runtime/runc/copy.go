@@ -68,7 +68,7 @@ func (d *Driver) runTransfer(ctx context.Context, req transfer.Request, namespac
 	if len(d.cfg.CopyCommand) == 0 {
 		return res, errors.New("no copy command is configured")
 	}
-	cmd := exec.CommandContext(ctx, d.cfg.CopyCommand[0], append(d.cfg.CopyCommand[1:], string(arg))...) //nolint:gosec // our own binary
+	cmd := exec.CommandContext(ctx, d.cfg.CopyCommand[0], append(d.cfg.CopyCommand[1:], string(arg))...)
 	cmd.Env = []string{"GOMAXPROCS=2", "GOMEMLIMIT=64MiB"}
 	cmd.Dir = "/"
 	cmd.ExtraFiles = []*os.File{namespace}

@@ -17,7 +17,7 @@ import (
 // stallingReader closes empty once its data is exhausted, and then blocks until ctx is done.
 type stallingReader struct {
 	io.Reader
-	ctx   context.Context //nolint:containedctx // the context of the call under test
+	ctx   context.Context
 	empty chan struct{}
 }
 

@@ -243,7 +243,7 @@ func TestCopyUsesContainerCredentials(t *testing.T) {
 	s.must(in("/data/x"))
 	info, err := os.Stat(filepath.Join(up, "data/x"))
 	s.must(err)
-	st := info.Sys().(*syscall.Stat_t) //nolint:forcetypeassert // Linux only
+	st := info.Sys().(*syscall.Stat_t)
 	if st.Uid != 999 || st.Gid != 998 || info.Mode() != 0o755 {
 		t.Errorf("got %d:%d %s, want 999:998 and mode 0755", st.Uid, st.Gid, info.Mode())
 	}

@@ -12,7 +12,7 @@ import (
 // scripts check for the file to detect that they run in a container.
 func createDockerEnv(root string) error {
 	// O_EXCL does not follow a symbolic link in the image.
-	file, err := os.OpenFile(filepath.Join(root, ".dockerenv"), os.O_CREATE|os.O_EXCL, 0o755) //nolint:gosec // Docker's mode
+	file, err := os.OpenFile(filepath.Join(root, ".dockerenv"), os.O_CREATE|os.O_EXCL, 0o755)
 	if errors.Is(err, fs.ErrExist) {
 		return nil
 	}

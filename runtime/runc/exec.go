@@ -296,7 +296,7 @@ func ticks() (uint64, error) {
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &t); err != nil {
 		return 0, err
 	}
-	return uint64(t.Nano()) / uint64(10*time.Millisecond), nil //nolint:gosec // the time since boot is positive
+	return uint64(t.Nano()) / uint64(10*time.Millisecond), nil
 }
 
 // awaitOrphan waits for a command whose parent has exited, and gets its exit status from the shim.

@@ -66,8 +66,8 @@ func openPidfd(p shim.Process) (*os.File, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("pidfd_open", err)
 	}
-	f := os.NewFile(uintptr(fd), "pidfd") //nolint:gosec // descriptors are not negative
-	if _, err := p.Stat(); err != nil {   // the PID was reused
+	f := os.NewFile(uintptr(fd), "pidfd")
+	if _, err := p.Stat(); err != nil { // the PID was reused
 		_ = f.Close()
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func duplicate(f *os.File) (*os.File, error) {
 	if e := raw.Control(func(old uintptr) { fd, err = unix.FcntlInt(old, unix.F_DUPFD_CLOEXEC, 3) }); e != nil || err != nil {
 		return nil, errors.Join(e, err)
 	}
-	return os.NewFile(uintptr(fd), f.Name()), nil //nolint:gosec // descriptors are not negative
+	return os.NewFile(uintptr(fd), f.Name()), nil
 }
 
 // awaitPidfd waits until a process has exited. The process need not have been reaped.
@@ -114,7 +114,7 @@ func awaitPidfd(ctx context.Context, f *os.File) error {
 // pidfdExited reports whether a pidfd's process has exited, reaped or not. It also returns true if
 // poll fails.
 func pidfdExited(fd uintptr) bool {
-	n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) //nolint:gosec // descriptors are small
+	n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
 	return n > 0 || (err != nil && !errors.Is(err, unix.EINTR))
 }
 
@@ -141,7 +141,7 @@ func (b *instance) signal(sig syscall.Signal) error {
 		return err
 	}
 	var sendErr error
-	if err := raw.Control(func(fd uintptr) { sendErr = unix.PidfdSendSignal(int(fd), sig, nil, 0) }); err != nil { //nolint:gosec // descriptors are small
+	if err := raw.Control(func(fd uintptr) { sendErr = unix.PidfdSendSignal(int(fd), sig, nil, 0) }); err != nil {
 		return err
 	}
 	if errors.Is(sendErr, unix.ESRCH) {
@@ -268,13 +268,13 @@ func exitInfo(f *os.File) (syscall.WaitStatus, bool) {
 		return 0, false
 	}
 	info := unix.PidfdInfo{Mask: unix.PIDFD_INFO_EXIT}
-	if e := raw.Control(func(fd uintptr) { err = unix.IoctlPidfdInfo(int(fd), &info) }); e != nil || err != nil { //nolint:gosec // descriptors are small
+	if e := raw.Control(func(fd uintptr) { err = unix.IoctlPidfdInfo(int(fd), &info) }); e != nil || err != nil {
 		return 0, false
 	}
 	if info.Mask&unix.PIDFD_INFO_EXIT == 0 {
 		return 0, false
 	}
-	return syscall.WaitStatus(info.Exit_code), true //nolint:gosec // a wait status
+	return syscall.WaitStatus(info.Exit_code), true
 }
 
 // sweepExits removes exit files older than age that belong to no container.

@@ -123,7 +123,7 @@ func (d *Driver) createPauseRoot() error {
 		return nil
 	}
 	for _, dir := range []string{"", "proc", "dev"} {
-		if err := os.MkdirAll(filepath.Join(d.pauseRoot(), dir), 0o755); err != nil { //nolint:gosec // the parent directory is accessible only to root
+		if err := os.MkdirAll(filepath.Join(d.pauseRoot(), dir), 0o755); err != nil {
 			return err
 		}
 	}
@@ -135,7 +135,7 @@ func (d *Driver) createPauseRoot() error {
 		return err
 	}
 	d.pauseInstalled.Store(true)
-	return os.Chmod(path, 0o111) //nolint:gosec // execute-only
+	return os.Chmod(path, 0o111)
 }
 
 func (d *Driver) pauseSpec(s container.Sandbox) (*specs.Spec, error) {

@@ -66,7 +66,7 @@ func readProfile(dir, name string) ([]byte, error) {
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: filepath.Join(dir, name), Err: err}
 	}
-	f := os.NewFile(uintptr(fd), name) //nolint:gosec // descriptors are not negative
+	f := os.NewFile(uintptr(fd), name)
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {

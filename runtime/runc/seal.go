@@ -20,7 +20,7 @@ func Seal(name string, data []byte) (_ *os.File, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("create memory file: %w", err)
 	}
-	f := os.NewFile(uintptr(fd), name) //nolint:gosec // descriptors are not negative
+	f := os.NewFile(uintptr(fd), name)
 	defer func() {
 		if err != nil {
 			_ = f.Close()

@@ -199,7 +199,7 @@ func cpuQuota(milli int64) int64 { return max(milli*cpuPeriod/1000, minCPUQuota)
 // cpuShares converts millicores to cgroup v1 shares, 1024 per core. A container without a CPU
 // request gets the minimum, because the kernel's default weight equals a full core.
 func cpuShares(milli int64) uint64 {
-	return uint64(min(max(milli*1024/1000, minShares), maxShares)) //nolint:gosec // positive
+	return uint64(min(max(milli*1024/1000, minShares), maxShares))
 }
 
 // makeSysctls lets unprivileged users bind any port and use ping in a Pod with its own network, as

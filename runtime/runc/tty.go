@@ -88,7 +88,7 @@ func readable(f *os.File) bool {
 	}
 	n := 0
 	err = raw.Control(func(fd uintptr) {
-		n, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0) //nolint:gosec // descriptors are small
+		n, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
 	})
 	return err == nil && n > 0
 }
@@ -114,7 +114,7 @@ func setSize(terminal *os.File, size container.Size) {
 		return
 	}
 	_ = raw.Control(func(fd uintptr) {
-		_ = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: size.Rows, Col: size.Columns}) //nolint:gosec // descriptors are small
+		_ = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: size.Rows, Col: size.Columns})
 	})
 }
 
@@ -190,5 +190,5 @@ func receiveTerminal(conn *net.UnixConn) (*os.File, error) {
 	if err := unix.SetNonblock(fds[0], true); err != nil {
 		return nil, err
 	}
-	return os.NewFile(uintptr(fds[0]), "terminal"), nil //nolint:gosec // descriptors are not negative
+	return os.NewFile(uintptr(fds[0]), "terminal"), nil
 }

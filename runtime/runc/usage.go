@@ -85,7 +85,7 @@ func (m *meter) read(i int) (string, error) {
 	}
 	var n int
 	// File.ReadAt would issue a second read after the kernel's short read.
-	if e := raw.Control(func(fd uintptr) { n, err = unix.Pread(int(fd), m.buf[:], 0) }); e != nil || err != nil { //nolint:gosec // descriptors are small
+	if e := raw.Control(func(fd uintptr) { n, err = unix.Pread(int(fd), m.buf[:], 0) }); e != nil || err != nil {
 		return "", errors.Join(e, err)
 	}
 	return string(m.buf[:n]), nil

@@ -156,9 +156,9 @@ func (d *Driver) createUsersDir(pod string, base uint32) error {
 	d.users.mu.Lock()
 	defer d.users.mu.Unlock()
 	for _, target := range []string{filepath.Dir(d.cfg.UsersDir), d.cfg.UsersDir} {
-		err := os.Mkdir(target, 0o711) //nolint:gosec // must be traversable
+		err := os.Mkdir(target, 0o711)
 		if err == nil {
-			err = os.Chmod(target, 0o711) //nolint:gosec // regardless of the umask
+			err = os.Chmod(target, 0o711)
 		}
 		if err != nil && !errors.Is(err, fs.ErrExist) {
 			return err

@@ -44,10 +44,10 @@ func (h Header) Put(b []byte) {
 	_ = b[HeaderLen-1]
 	b[0], b[1], b[2], b[3] = magic0, magic1, magic2, h.Stream
 	for i := range 4 {
-		b[4+i] = byte(h.Len >> (8 * i)) //nolint:gosec // truncation is intended
+		b[4+i] = byte(h.Len >> (8 * i))
 	}
 	for i := range 8 {
-		b[8+i] = byte(h.Time >> (8 * i)) //nolint:gosec // truncation is intended
+		b[8+i] = byte(h.Time >> (8 * i))
 	}
 }
 

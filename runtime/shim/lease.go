@@ -41,7 +41,7 @@ func (d Dir) MemoryLeases() string { return filepath.Join(d.Memory(), "leases") 
 func SinceBoot() time.Duration {
 	const bootTime = 7
 	var ts syscall.Timespec
-	_, _, _ = syscall.Syscall(syscall.SYS_CLOCK_GETTIME, bootTime, uintptr(unsafe.Pointer(&ts)), 0) //nolint:gosec // written by the kernel; never fails
+	_, _, _ = syscall.Syscall(syscall.SYS_CLOCK_GETTIME, bootTime, uintptr(unsafe.Pointer(&ts)), 0)
 	return time.Duration(ts.Nano())
 }
 

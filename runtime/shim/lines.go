@@ -62,7 +62,7 @@ func (a *assembler) cut(gap byte) error {
 	for i := range a.part {
 		p := &a.part[i]
 		if p.emitted || len(p.text) > 0 && gap == Lost {
-			if err := a.each(Line{Time: p.time, Stream: byte(i + 1), Text: p.text}); err != nil { //nolint:gosec // 1 or 2
+			if err := a.each(Line{Time: p.time, Stream: byte(i + 1), Text: p.text}); err != nil {
 				return err
 			}
 		}
@@ -78,7 +78,7 @@ func (a *assembler) flush(more bool) error {
 		if len(p.text) == 0 {
 			continue
 		}
-		if err := a.each(Line{Time: p.time, Stream: byte(i + 1), Partial: more, Text: p.text}); err != nil { //nolint:gosec // 1 or 2
+		if err := a.each(Line{Time: p.time, Stream: byte(i + 1), Partial: more, Text: p.text}); err != nil {
 			return err
 		}
 		p.text = p.text[:0]

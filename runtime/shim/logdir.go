@@ -125,7 +125,7 @@ func (d Dir) OpenLog(id string, opt LogOptions) (s Streams, err error) {
 		if s[0], err = createPipe(filepath.Join(pipes, Input), syscall.O_RDONLY|syscall.O_NONBLOCK); err != nil {
 			return s, err
 		}
-		if err := syscall.SetNonblock(int(s[0].Fd()), false); err != nil { //nolint:gosec // file descriptors fit in an int
+		if err := syscall.SetNonblock(int(s[0].Fd()), false); err != nil {
 			return s, err
 		}
 	}
@@ -151,7 +151,7 @@ func createPipe(path string, flags int) (*os.File, error) {
 	if err != nil {
 		return nil, &os.PathError{Op: "open", Path: path, Err: err}
 	}
-	return os.NewFile(uintptr(fd), path), nil //nolint:gosec // descriptors are not negative
+	return os.NewFile(uintptr(fd), path), nil
 }
 
 // AwaitLog waits until the shim is reading a container's output.

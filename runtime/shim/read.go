@@ -97,7 +97,7 @@ func (d Dir) FollowLog(ctx context.Context, id string, from LogStart, each func(
 	emit := func(stream byte, t time.Time, data []byte) error {
 		for i, open := range r.progress.pos.Open {
 			if stream == Rotated && open { // terminate the line, because the following output belongs to a different line
-				if err := each(byte(i+1), t, []byte{'\n'}); err != nil { //nolint:gosec // 1 or 2
+				if err := each(byte(i+1), t, []byte{'\n'}); err != nil {
 					return err
 				}
 			}
@@ -136,7 +136,7 @@ const watchMask = syscall.IN_MODIFY | syscall.IN_CREATE | syscall.IN_MOVED_TO | 
 
 // A reader reads the two files of a container's log.
 type reader struct {
-	ctx      context.Context //nolint:containedctx // scoped to one call of ReadLog or FollowLog
+	ctx      context.Context
 	dir      string
 	since    time.Time
 	watch    *Watch

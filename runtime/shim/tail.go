@@ -92,7 +92,7 @@ func (d Dir) WatchLogs() (*LogWatch, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("inotify_init", err)
 	}
-	return &LogWatch{dir: d, fd: fd, file: os.NewFile(uintptr(fd), "inotify"), armed: map[int32]string{}}, nil //nolint:gosec // descriptors are not negative
+	return &LogWatch{dir: d, fd: fd, file: os.NewFile(uintptr(fd), "inotify"), armed: map[int32]string{}}, nil
 }
 
 // Arm requests one report of the next change to a container's log. Reporting only once keeps a
@@ -104,7 +104,7 @@ func (w *LogWatch) Arm(id string) error {
 	if err != nil {
 		return &os.PathError{Op: "watch", Path: w.dir.LogDir(id), Err: err}
 	}
-	w.armed[int32(watch)] = id //nolint:gosec // the kernel's type is int32
+	w.armed[int32(watch)] = id
 	return nil
 }
 

@@ -25,7 +25,7 @@ func NewWatch(path string, mask uint32) (*Watch, error) {
 		_ = syscall.Close(fd)
 		return nil, &os.PathError{Op: "watch", Path: path, Err: err}
 	}
-	return &Watch{file: os.NewFile(uintptr(fd), "inotify")}, nil //nolint:gosec // descriptors are not negative
+	return &Watch{file: os.NewFile(uintptr(fd), "inotify")}, nil
 }
 
 // Wait blocks until an event has occurred since the previous call, or until ctx is done.
@@ -46,7 +46,7 @@ func (w *Watch) Close() error { return w.file.Close() }
 // Events calls the function each for every inotify event in buf.
 func Events(buf []byte, each func(watch int32, mask uint32, name string)) {
 	for len(buf) >= syscall.SizeofInotifyEvent {
-		e := (*syscall.InotifyEvent)(unsafe.Pointer(&buf[0])) //nolint:gosec // layout written by the kernel
+		e := (*syscall.InotifyEvent)(unsafe.Pointer(&buf[0]))
 		end := syscall.SizeofInotifyEvent + int(e.Len)
 		if end > len(buf) {
 			return

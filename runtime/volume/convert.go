@@ -164,7 +164,7 @@ func (s *Store) copyVolume(ctx context.Context, c Conversion, dir string, target
 	}
 	used, _, _ := disk.Used(filepath.Join(dir, dataDir), maxFiles) // only for the progress
 	g := replication.Group{Members: []replication.Member{{ID: c.ID, Generation: 1}}, Progress: func(p replication.Progress) {
-		c.Progress(int32(min(100, p.Read*100/max(1, used)))) //nolint:gosec // at most 100
+		c.Progress(int32(min(100, p.Read*100/max(1, used))))
 	}}
 	for range maxLivePasses {
 		reports, err := target.ReplicateFrom(ctx, source, g)

@@ -47,7 +47,7 @@ func (s *Store) Files(pod, name string, files []File, owner Owner) (string, erro
 		return "", err
 	}
 	if created {
-		if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // the file modes control access
+		if err := os.Chmod(dir, 0o755); err != nil {
 			return "", err
 		}
 	}
@@ -88,7 +88,7 @@ func versionOf(files []File, owner Owner) string {
 }
 
 func writeFiles(dir string, files []File, owner Owner) error {
-	if err := os.Mkdir(dir, 0o755); err != nil { //nolint:gosec // the file modes control access
+	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
 	}
 	for _, f := range files {
@@ -96,7 +96,7 @@ func writeFiles(dir string, files []File, owner Owner) error {
 			return fmt.Errorf("%q is not a valid path within a volume", f.Path)
 		}
 		path := filepath.Join(dir, f.Path)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // as above
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}
 		if err := os.WriteFile(path, f.Data, 0o600); err != nil {

@@ -69,7 +69,7 @@ func availableBytes(dir string) (int64, error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return 0, &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	return max(0, int64(st.Bavail)-int64(st.Blocks)/reserveDivisor) * st.Bsize, nil //nolint:gosec // block counts fit in int64
+	return max(0, int64(st.Bavail)-int64(st.Blocks)/reserveDivisor) * st.Bsize, nil
 }
 
 // syncAll syncs the file system that contains path.

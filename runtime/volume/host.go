@@ -111,11 +111,11 @@ func createHost(path string, kind HostType) error {
 		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
-		return os.MkdirAll(path, 0o755) //nolint:gosec // same mode as Docker and containerd
+		return os.MkdirAll(path, 0o755)
 	case HostDirectoryOrCreate:
-		return os.MkdirAll(path, 0o755) //nolint:gosec // same mode as Kubernetes
+		return os.MkdirAll(path, 0o755)
 	case HostFileOrCreate:
-		f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDONLY, 0o644) //nolint:gosec // same mode as Kubernetes
+		f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDONLY, 0o644)
 		if errors.Is(err, fs.ErrExist) {
 			return nil
 		}

@@ -102,7 +102,7 @@ func (projects) Used(dir string, project uint32) (bytes, files, limit int64, err
 	var block quotaBlock
 	err = quotaControl(dir, getQuota, project, unsafe.Pointer(&block))
 	runtime.KeepAlive(&block)
-	return int64(block.Used), int64(block.Files), int64(block.HardBytes * limitUnit), err //nolint:gosec // less than 8 EiB
+	return int64(block.Used), int64(block.Files), int64(block.HardBytes * limitUnit), err
 }
 
 func (projects) Project(dir string) (uint32, error) {

@@ -68,11 +68,11 @@ func testQuota(t *testing.T, q quota, dir string) {
 	at := filepath.Join(dir, "volume")
 	for name, size := range map[string]int{"a": 100 << 10, "sub/b": 200 << 10} {
 		name = filepath.Join(at, name)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o777), os.WriteFile(name, make([]byte, size), 0o600)); err != nil { //nolint:gosec // a volume
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o777), os.WriteFile(name, make([]byte, size), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(os.Chmod(at, 0o777), os.Symlink("/etc/passwd", filepath.Join(at, "link")), unix.Mkfifo(filepath.Join(at, "pipe"), 0o600)); err != nil { //nolint:gosec // a volume
+	if err := errors.Join(os.Chmod(at, 0o777), os.Symlink("/etc/passwd", filepath.Join(at, "link")), unix.Mkfifo(filepath.Join(at, "pipe"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	const project = firstProject + 7

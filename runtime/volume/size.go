@@ -185,5 +185,5 @@ func (s *Store) Disk() (size, free int64, err error) {
 		return 0, 0, &fs.PathError{Op: "statfs", Path: s.cfg.KeepDir, Err: err}
 	}
 	used, total := disk.InUse(&st)
-	return int64(total), int64(total - used), nil //nolint:gosec // less than 8 EiB
+	return int64(total), int64(total - used), nil
 }

@@ -74,7 +74,7 @@ func Open(cfg Config) (*Store, error) {
 			return nil, err
 		}
 	}
-	if err := os.Chmod(cfg.StateDir, 0o700); err != nil { //nolint:gosec // a directory
+	if err := os.Chmod(cfg.StateDir, 0o700); err != nil {
 		return nil, err
 	}
 	if err := MountMemory(cfg.RunDir, "mode=700"); err != nil {
@@ -178,7 +178,7 @@ func (s *Store) Empty(pod, name string, e Empty) (string, error) {
 		created = true
 	}
 	if created { // the umask may have cleared some bits
-		if err := os.Chmod(dir, 0o777); err != nil { //nolint:gosec // as in Kubernetes, writable by any user in the Pod
+		if err := os.Chmod(dir, 0o777); err != nil {
 			return "", err
 		}
 	}
@@ -199,7 +199,7 @@ func makeDir(dir string) (created bool, err error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return false, err
 	}
-	err = os.Mkdir(dir, 0o777) //nolint:gosec // the volume belongs to the Pod
+	err = os.Mkdir(dir, 0o777)
 	if errors.Is(err, fs.ErrExist) {
 		return false, nil
 	}

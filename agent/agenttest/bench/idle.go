@@ -95,7 +95,7 @@ func (b *bench) sampleAgents(ctx context.Context, l *lab, leader string) error {
 func cpuTime(pid int) (time.Duration, error) {
 	const scheduled = 2 // CPUCLOCK_SCHED, as in clock_getcpuclockid(3)
 	var t unix.Timespec
-	err := unix.ClockGettime(int32(^pid<<3|scheduled), &t) //nolint:gosec // a PID fits in an int32
+	err := unix.ClockGettime(int32(^pid<<3|scheduled), &t)
 	return time.Duration(t.Nano()), os.NewSyscallError("clock_gettime", err)
 }
 

@@ -19,7 +19,7 @@ const labName = "bench"
 // A lab is a cluster on this host.
 type lab struct {
 	b   *bench
-	ctx context.Context //nolint:containedctx // cancels every command of the run
+	ctx context.Context
 	env []string
 }
 

@@ -118,7 +118,7 @@ func (k *ledger) missing() (lost []time.Time, err error) {
 
 // command returns the command for the database's client.
 func (k *ledger) command(ctx context.Context) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, k.db.client[0], k.db.client[1:]...) //nolint:gosec // constant in this package
+	cmd := exec.CommandContext(ctx, k.db.client[0], k.db.client[1:]...)
 	cmd.Env = append(os.Environ(), "PGCONNECT_TIMEOUT=2")
 	return cmd
 }

@@ -184,10 +184,10 @@ func (b *bench) root() (string, error) {
 		return "", err
 	}
 	dir := filepath.Join(b.dir, "root")
-	if err := os.MkdirAll(filepath.Join(dir, "bin"), 0o755); err != nil { //nolint:gosec // must be accessible to container users
+	if err := os.MkdirAll(filepath.Join(dir, "bin"), 0o755); err != nil {
 		return "", err
 	}
-	return dir, os.WriteFile(filepath.Join(dir, "bin", "demo"), program, 0o755) //nolint:gosec // as above
+	return dir, os.WriteFile(filepath.Join(dir, "bin", "demo"), program, 0o755)
 }
 
 // raw starts n containers with the given parallelism, deletes them, and returns the start rate.
@@ -214,15 +214,15 @@ func (b *bench) raw(ctx context.Context, spec map[string]any, parallel, n int) (
 	}
 	defer func() {
 		inParallel(parallel, n, func(i int) {
-			_ = exec.CommandContext(context.WithoutCancel(ctx), runc, "--root", root, "delete", "-f", name(i)).Run() //nolint:gosec // trusted arguments
+			_ = exec.CommandContext(context.WithoutCancel(ctx), runc, "--root", root, "delete", "-f", name(i)).Run()
 		})
 		removeGroups()
 	}()
 	var failed atomic.Pointer[error]
 	start := time.Now()
 	inParallel(parallel, n, func(i int) {
-		cmd := exec.CommandContext(ctx, runc, "--root", root, "run", "-d", "--bundle", filepath.Join(b.dir, "bundles", name(i)), name(i)) //nolint:gosec // trusted arguments
-		if err := cmd.Run(); err != nil {                                                                                                 // no output capture: the container would keep the pipe open
+		cmd := exec.CommandContext(ctx, runc, "--root", root, "run", "-d", "--bundle", filepath.Join(b.dir, "bundles", name(i)), name(i))
+		if err := cmd.Run(); err != nil { // no output capture: the container would keep the pipe open
 			err = fmt.Errorf("%s: %w", cmd, err)
 			failed.Store(&err)
 		}

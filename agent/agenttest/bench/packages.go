@@ -56,7 +56,6 @@ func packages(ctx context.Context, b *bench) error {
 	for _, q := range packageBenches {
 		key := q.pkg + " " + q.bench
 		if _, done := outputs[key]; !done {
-			//nolint:gosec // constant arguments
 			cmd := exec.CommandContext(ctx, "go", "test", "-tags", "kernel", "-run", "^$", "-bench", q.bench, "-benchtime", q.time, "-count", fmt.Sprint(q.count), q.pkg)
 			cmd.Stderr = os.Stderr
 			out, err := cmd.Output()

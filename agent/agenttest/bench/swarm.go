@@ -25,7 +25,6 @@ type swarmState struct {
 // swarm joins simulated agents to three real ones and measures the idle leader's resource usage.
 func swarm(ctx context.Context, b *bench) error {
 	program := filepath.Join(b.dir, "swarm")
-	//nolint:gosec // trusted arguments
 	if out, err := exec.CommandContext(ctx, "go", "build", "-o", program, "./agent/agenttest/swarm").CombinedOutput(); err != nil {
 		return fmt.Errorf("build the swarm: %w\n%s", err, out)
 	}
@@ -130,7 +129,7 @@ const (
 // and connects it to the lab's switch.
 func (l *lab) createSwarmNetns() (cleanup func(), err error) {
 	ip := func(args ...string) error {
-		out, err := exec.CommandContext(context.WithoutCancel(l.ctx), "ip", args...).CombinedOutput() //nolint:gosec // trusted arguments
+		out, err := exec.CommandContext(context.WithoutCancel(l.ctx), "ip", args...).CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("ip %s: %w: %s", strings.Join(args, " "), err, out)
 		}
@@ -171,7 +170,6 @@ type swarmProcess struct {
 
 func (b *bench) startSwarm(ctx context.Context, program, token string) (*swarmProcess, error) {
 	join := "10.213.0.1:7373,10.213.0.2:7373,10.213.0.3:7373"
-	//nolint:gosec // trusted arguments
 	cmd := exec.CommandContext(ctx, "ip", "netns", "exec", swarmNetns, program, "-join", join, "-token", token, "-nodes", fmt.Sprint(b.machines))
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()

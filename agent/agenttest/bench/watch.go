@@ -30,7 +30,7 @@ type podWatch struct {
 func (l *lab) followPods(node string) (*podWatch, error) {
 	ctx, cancel := context.WithCancel(l.ctx)
 	socket := filepath.Join("/run/skein/lab", labName, node, "skein.sock")
-	cmd := exec.CommandContext(ctx, filepath.Join(l.b.bin, "skein"), "--socket", socket, "get", "pods", "-w", "-o", "wide", "--no-headers") //nolint:gosec // trusted arguments
+	cmd := exec.CommandContext(ctx, filepath.Join(l.b.bin, "skein"), "--socket", socket, "get", "pods", "-w", "-o", "wide", "--no-headers")
 	cmd.Env, cmd.Stderr = l.env, os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err == nil {

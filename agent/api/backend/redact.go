@@ -68,7 +68,7 @@ func redactFields(m protoreflect.Message, redact func(string) string) {
 }
 
 func redactValue(field protoreflect.FieldDescriptor, value protoreflect.Value, redact func(string) string) protoreflect.Value {
-	switch field.Kind() { //nolint:exhaustive // other kinds hold no text
+	switch field.Kind() {
 	case protoreflect.StringKind:
 		return protoreflect.ValueOfString(redact(value.String()))
 	case protoreflect.BytesKind:

@@ -86,7 +86,7 @@ func (r *restore) run(ctx context.Context) error {
 		late = len(saved)
 	}
 	steps := stepsOf(saved[late:])
-	r.out.Steps = int32(len(steps)) //nolint:gosec // at most the number of objects
+	r.out.Steps = int32(len(steps))
 	switch phase {
 	case skeinv1.RestorePhase_RESTORE_PHASE_PLAN:
 		return r.plan(ctx, saved)

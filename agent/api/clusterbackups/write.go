@@ -16,7 +16,7 @@ import (
 // RestoreObjects restores a snapshot, which is a backup without data that overwrites existing
 // objects. Secrets must already be decrypted. It returns one result for each object that a restore
 // uses, and can be repeated after a failure.
-func (s *Server) RestoreObjects(ctx context.Context, list []object.Object, dryRun bool) ([]store.Result, error) { //nolint:revive // dryRun mirrors the request
+func (s *Server) RestoreObjects(ctx context.Context, list []object.Object, dryRun bool) ([]store.Result, error) {
 	r := &restore{Server: s, req: &skeinv1.RestoreClusterStart{Replace: true}, objects: objects(list).withoutTerminating(), dryRun: dryRun}
 	r.objects.clearStops()
 	saved, err := r.objects.restorable()

@@ -112,7 +112,7 @@ func (s *Server) hasOtherNode(name string) bool {
 // checkAllManaged returns an error if the node runs a Pod that no controller would recreate. If
 // volumes is set, a Pod that moves together with its volumes is accepted, because the move
 // recreates it.
-func (c *ClusterHandler) checkAllManaged(node string, volumes bool) error { //nolint:revive // volumes mirrors the request
+func (c *ClusterHandler) checkAllManaged(node string, volumes bool) error {
 	pods, err := c.Pods("", object.NodeIndex(node), nil)
 	if err != nil {
 		return err

@@ -135,7 +135,7 @@ func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*ske
 	if isTable(req.GetFormat()) {
 		total := len(rows)
 		rows = sel.withoutCopies(rows)
-		out.Copies = int32(total - len(rows)) //nolint:gosec // the count fits in an int32
+		out.Copies = int32(total - len(rows))
 		out.Table, err = c.table(ctx, sel, rows)
 		return out, err
 	}

@@ -116,7 +116,7 @@ func (c *ClusterHandler) fewNodesWarning() string {
 
 // removeLeaderError explains how to remove the node that is the leader. If that node is the only
 // voter, another node must take over first, or the cluster could no longer commit changes.
-func (c *ClusterHandler) removeLeaderError(name string, otherVoters bool) error { //nolint:revive // otherVoters is data, not a mode flag
+func (c *ClusterHandler) removeLeaderError(name string, otherVoters bool) error {
 	hint, text := "stop its agent first, so that another node becomes the leader", "node %s is the leader; nothing was changed"
 	switch nodes := len(c.Cfg.Consensus.Store().List(object.KindNode, "", "")); {
 	case otherVoters:

@@ -166,7 +166,7 @@ func (p compressor) Compress(dst io.Writer) (io.WriteCloser, error) {
 	w, err := p.Compressor.Compress(dst)
 	if err != nil {
 		<-p.renderer.Slots
-		return nil, err //nolint:wrapcheck // passed through to the library
+		return nil, err
 	}
 	return compressWriter{w, p.renderer}, nil
 }
@@ -178,5 +178,5 @@ type compressWriter struct {
 
 func (p compressWriter) Close() error {
 	defer func() { <-p.renderer.Slots }()
-	return p.WriteCloser.Close() //nolint:wrapcheck // passed through to the library
+	return p.WriteCloser.Close()
 }

@@ -44,7 +44,7 @@ func (c *ClusterHandler) dryRunPatch(ctx context.Context, req *skeinv1.PatchRequ
 	return out, err
 }
 
-func (c *ClusterHandler) patch(ctx context.Context, req *skeinv1.PatchRequest, dry bool) (store.Result, []store.Result, error) { //nolint:revive // dry mirrors the request
+func (c *ClusterHandler) patch(ctx context.Context, req *skeinv1.PatchRequest, dry bool) (store.Result, []store.Result, error) {
 	ref, kind, err := c.Resolve(req.GetObject())
 	if err != nil {
 		return store.Result{}, nil, err

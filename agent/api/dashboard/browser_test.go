@@ -28,7 +28,7 @@ var axePath = flag.String("axe", "", "path of axe-core's axe.min.js")
 // A browser is a headless Chromium that is signed in to the dashboard.
 type browser struct {
 	tb   testing.TB
-	ctx  context.Context //nolint:containedctx // chromedp identifies a tab by its context
+	ctx  context.Context
 	base string
 }
 
@@ -37,7 +37,7 @@ func newBrowser(tb testing.TB, u *user) *browser {
 	options := append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]), chromedp.DisableGPU, chromedp.WindowSize(1280, 900),
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
 		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"), chromedp.WSURLReadTimeout(time.Minute))
-	allocator, cancelAllocator := chromedp.NewExecAllocator(context.Background(), options...) //nolint:usetesting // the browser must outlive the test's context to exit cleanly
+	allocator, cancelAllocator := chromedp.NewExecAllocator(context.Background(), options...)
 	tb.Cleanup(cancelAllocator)
 	ctx, cancel := chromedp.NewContext(allocator, chromedp.WithListener(func(event any) {
 		if thrown, ok := event.(*runtime.EventExceptionThrown); ok {

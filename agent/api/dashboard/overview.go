@@ -42,7 +42,7 @@ type problem struct {
 func (s *server) status(ctx context.Context) (*diagnose.Overview, error) {
 	resp, err := s.cluster.Status(ctx, &skeinv1.StatusRequest{Json: true})
 	if connect.CodeOf(err) == connect.CodePermissionDenied {
-		return nil, nil //nolint:nilnil // the rest of the page does not need the status
+		return nil, nil
 	} else if err != nil {
 		return nil, err
 	}

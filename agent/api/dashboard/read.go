@@ -90,7 +90,7 @@ func (s *server) staleness(ctx context.Context) string {
 }
 
 // A failure is an error as the CLI would print it.
-type failure struct { //nolint:errname // templates use it as data
+type failure struct {
 	Message string `json:"message"`
 	Hint    string `json:"hint,omitempty"`
 	status  int

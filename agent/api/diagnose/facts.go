@@ -22,7 +22,7 @@ import (
 // the leader and the nodes. The first read error is kept in err.
 type facts struct {
 	*Diagnoser
-	ctx context.Context //nolint:containedctx // a facts value is used for only one explanation
+	ctx context.Context
 	err error
 }
 

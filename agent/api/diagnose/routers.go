@@ -110,7 +110,7 @@ func (dg *Diagnoser) ListRouters(ctx context.Context) (*skeinv1.ListRoutersRespo
 	if err != nil {
 		return nil, err
 	}
-	resp := &skeinv1.ListRoutersResponse{Sites: int32(len(dg.Cfg.Consensus.Store().List(object.KindSite, "", "")))} //nolint:gosec // a count
+	resp := &skeinv1.ListRoutersResponse{Sites: int32(len(dg.Cfg.Consensus.Store().List(object.KindSite, "", "")))}
 	for _, r := range set.nodes {
 		out := &skeinv1.NodeRouter{
 			Node: r.node.Name, Status: cmp.Or(r.status.GetReason(), "Stopped"), Pid: r.status.GetPid(), Connections: r.stats.Connections,
@@ -141,7 +141,7 @@ func (dg *Diagnoser) ListRouters(ctx context.Context) (*skeinv1.ListRoutersRespo
 	return resp, nil
 }
 
-func publicPort(tls bool) uint16 { //nolint:revive // tls selects the port
+func publicPort(tls bool) uint16 {
 	if tls {
 		return routernet.HTTPSPort
 	}
@@ -189,7 +189,7 @@ func (r *nodeRouter) listens(tls bool) bool {
 
 // checkPorts checks that the routers listen on a target's port and have applied the target's
 // configuration.
-func (s *routerSet) checkPorts(t *siteTarget, thorough bool) { //nolint:revive // thorough mirrors a field of the request
+func (s *routerSet) checkPorts(t *siteTarget, thorough bool) {
 	s.checkRoute(t)
 	var serving, waiting, messages []string
 	nodesBy := map[string][]string{}

@@ -107,7 +107,7 @@ func (dg *Diagnoser) CheckSites(ctx context.Context, req *skeinv1.CheckSitesRequ
 		limit = maxThoroughReport
 	}
 	if len(targets) > limit {
-		targets, resp.Omitted = targets[:limit], int32(len(targets)-limit) //nolint:gosec // bounded by the limits of an Ingress
+		targets, resp.Omitted = targets[:limit], int32(len(targets)-limit)
 	}
 	var lookups sync.WaitGroup
 	for _, t := range targets {

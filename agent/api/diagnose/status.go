@@ -241,7 +241,7 @@ func (dg *Diagnoser) NamespaceOverview(ctx context.Context, namespaces []string)
 
 // checkVoter reports whether a voter counts toward the quorum. If the voter does not count,
 // checkVoter adds the cause to o, unless the node is simply down.
-func (dg *Diagnoser) checkVoter(o *Overview, node *corev1.Node, up bool) bool { //nolint:revive // up is data, not a mode flag
+func (dg *Diagnoser) checkVoter(o *Overview, node *corev1.Node, up bool) bool {
 	fault, unresponsive := writeFault(dg.withPressure(node)), dg.Unresponsive(node.Name)
 	switch {
 	case fault != "":

@@ -59,7 +59,7 @@ func apply(z *dnszone.DNSZone, set *skeinv1.ZoneSettings) (err error) {
 	if least := dnsprovider.MinTTL(spec.Provider); spec.TTL.Duration < least || spec.TTL.Duration > zones.MaxTTL {
 		return backend.BadRequest("the TTL must be between %.0f and %.0f seconds for %s", least.Seconds(), zones.MaxTTL.Seconds(), spec.Provider)
 	}
-	spec.CertificatesOnly, spec.Private = *cmp.Or(set.CertificatesOnly, &spec.CertificatesOnly), *cmp.Or(set.Private, &spec.Private) //nolint:protogetter // unset differs from false
+	spec.CertificatesOnly, spec.Private = *cmp.Or(set.CertificatesOnly, &spec.CertificatesOnly), *cmp.Or(set.Private, &spec.Private)
 	if set.ApiName != nil {
 		if spec.APIName, err = idn.ToASCII(set.GetApiName()); err != nil {
 			return backend.BadRequest("%v", err)

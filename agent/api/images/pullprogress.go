@@ -86,7 +86,7 @@ func samePulls(a, b *skeinv1.FollowPullsResponse) bool {
 // pullWatcher follows the image pulls of a set of Pods on their nodes.
 type pullWatcher struct {
 	server     *Server
-	ctx        context.Context //nolint:containedctx // the Await's context; canceling it stops all listeners
+	ctx        context.Context
 	stop       context.CancelFunc
 	done       sync.WaitGroup
 	updated    notify.Signal

@@ -147,7 +147,7 @@ func (s *Server) pushLocal(ctx context.Context, start *skeinv1.PushStart, stream
 		if s.fetchFromPeers(ctx, push, i, start.GetEntries()[i].GetDigest()) {
 			continue
 		}
-		needs.Entries = append(needs.Entries, int32(i)) //nolint:gosec // the image store limits the number of entries
+		needs.Entries = append(needs.Entries, int32(i))
 	}
 	if err := stream.Send(&skeinv1.PushImageResponse{Message: &skeinv1.PushImageResponse_Needs{Needs: needs}}); err != nil {
 		return nil, err

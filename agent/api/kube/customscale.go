@@ -57,5 +57,5 @@ func scaleOfCustom(paths *apiextensionsv1.CustomResourceSubresourceScale, obj *u
 	if err := errors.Join(specErr, statusErr, selectorErr); err != nil {
 		return nil, apierrors.NewInternalError(err)
 	}
-	return newScale(obj, int32(desired), int32(current), selector), nil //nolint:gosec // validation limits both counts
+	return newScale(obj, int32(desired), int32(current), selector), nil
 }

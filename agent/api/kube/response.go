@@ -29,7 +29,7 @@ const (
 // and discards the error for a missing leader so that the request can be repeated.
 type response struct {
 	http.ResponseWriter
-	ctx     context.Context //nolint:containedctx // the methods of a ResponseWriter have no parameter for it
+	ctx     context.Context
 	backend *backend.Server
 	route   *Route
 

@@ -65,7 +65,7 @@ func (c tableConvertor) bookmark([]runtime.Object) (*metav1.Table, error) {
 	return table, nil
 }
 
-func namesAndAges(objs []runtime.Object) (*metav1.Table, error) { //nolint:unparam // it is a Stored.Table
+func namesAndAges(objs []runtime.Object) (*metav1.Table, error) {
 	table := &metav1.Table{ColumnDefinitions: []metav1.TableColumnDefinition{
 		{Name: "Name", Type: "string", Format: "name", Description: "The name of the object."},
 		{Name: "Age", Type: "string", Description: "The time since the object was created."},

@@ -67,7 +67,7 @@ func versionOf(live *reader.Found) uint64 {
 func (g *registry) live(ctx context.Context, name string) (*reader.Found, error) {
 	found, err := g.server.reader.Lookup(ctx, g.res, g.namespace(ctx), name)
 	if apierrors.IsNotFound(err) {
-		return nil, nil //nolint:nilnil // a missing object is a normal result
+		return nil, nil
 	} else if err != nil {
 		return nil, err
 	}

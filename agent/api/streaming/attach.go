@@ -221,5 +221,5 @@ func (t *terminal) stderr() io.Writer {
 
 // exit sends the exit code.
 func (t *terminal) exit(code int) error {
-	return t.send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_ExitCode{ExitCode: int32(code)}}) //nolint:gosec // exit codes are small
+	return t.send(&skeinv1.ExecResponse{Message: &skeinv1.ExecResponse_ExitCode{ExitCode: int32(code)}})
 }

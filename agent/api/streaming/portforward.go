@@ -173,7 +173,7 @@ func (s *Server) ForwardTarget(ctx context.Context, ref *skeinv1.ObjectRef, port
 		return nil, 0, backend.Errorf(connect.CodeFailedPrecondition, backend.ExitFailed, `for details, run "skein describe `+kind.Singular+"/"+row.Key.Name+backend.NamespaceFlag(row.Key.Namespace)+"\"",
 			"%s %q has no ready Pods", kind.Singular, row.Key.Name)
 	}
-	pod := pods[rand.IntN(len(pods))] //nolint:gosec // not security-sensitive
+	pod := pods[rand.IntN(len(pods))]
 	return pod, targetPort(pod), nil
 }
 
@@ -185,12 +185,12 @@ func targetPortFunc(svc *corev1.Service, port uint32) (func(*corev1.Pod) uint32,
 		if p.Protocol != corev1.ProtocolTCP {
 			continue
 		}
-		if uint32(p.Port) != port { //nolint:gosec // a validated port number
+		if uint32(p.Port) != port {
 			known = append(known, fmt.Sprint(p.Port))
 			continue
 		}
 		if p.TargetPort.Type == intstr.Int {
-			return func(*corev1.Pod) uint32 { return uint32(p.TargetPort.IntVal) }, nil //nolint:gosec // a validated port number
+			return func(*corev1.Pod) uint32 { return uint32(p.TargetPort.IntVal) }, nil
 		}
 		return func(pod *corev1.Pod) uint32 { return namedPort(pod, p.TargetPort.StrVal) }, nil
 	}
@@ -205,7 +205,7 @@ func namedPort(pod *corev1.Pod, name string) uint32 {
 	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		for _, p := range c.Ports {
 			if p.Name == name && p.Protocol != corev1.ProtocolUDP && p.Protocol != corev1.ProtocolSCTP {
-				return uint32(p.ContainerPort) //nolint:gosec // a validated port number
+				return uint32(p.ContainerPort)
 			}
 		}
 	}

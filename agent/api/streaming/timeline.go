@@ -37,7 +37,7 @@ const (
 	maxMergeBytes = 256 << 10              // approximate bytes per message
 )
 
-func newTimeline(follow bool) *timeline { //nolint:revive // follow mirrors the request
+func newTimeline(follow bool) *timeline {
 	return &timeline{follow: follow, changed: notify.New()}
 }
 

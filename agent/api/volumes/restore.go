@@ -133,7 +133,7 @@ func (s *Server) fillAll(ctx context.Context, restore *store.Restore, sources []
 		if err != nil {
 			return filled, backupError(err)
 		}
-		start := &skeinv1.FillVolumeStart{Volume: v.ID, Target: src.target, From: src.id, Archives: int32(len(archives))} //nolint:gosec // at most maxArchives
+		start := &skeinv1.FillVolumeStart{Volume: v.ID, Target: src.target, From: src.id, Archives: int32(len(archives))}
 		result, err := s.fillOn(ctx, restore.Node, start, archives)
 		if err != nil {
 			return filled, err

@@ -140,7 +140,7 @@ func (l *Log) open() (files []*os.File, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, path := range []string{l.path + ".1", l.path} {
-		f, err := os.Open(path) //nolint:gosec // the path is in the data directory
+		f, err := os.Open(path)
 		if err == nil {
 			files = append(files, f)
 		} else if !errors.Is(err, fs.ErrNotExist) {

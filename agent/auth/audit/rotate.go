@@ -61,7 +61,7 @@ func (l *Log) rotate() error {
 // eachLine calls visit for each complete line of both files, oldest first.
 func (l *Log) eachLine(visit func(line []byte) error) error {
 	for _, path := range []string{l.path + ".1", l.path} {
-		f, err := os.Open(path) //nolint:gosec // the path is in the data directory
+		f, err := os.Open(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		} else if err != nil {

@@ -150,7 +150,7 @@ func (id *Identity) CA() []byte { return id.ca.Raw }
 
 // Public returns the public key that identifies the node to the cluster.
 func (id *Identity) Public() ed25519.PublicKey {
-	return id.key.Public().(ed25519.PublicKey) //nolint:forcetypeassert // guaranteed by crypto/ed25519
+	return id.key.Public().(ed25519.PublicKey)
 }
 
 // Expires returns the expiry time of the current certificate.

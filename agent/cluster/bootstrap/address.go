@@ -17,8 +17,8 @@ func LocalAddress(ctx context.Context, join []string) (netip.Addr, error) {
 		if err != nil {
 			continue
 		}
-		local := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr() //nolint:forcetypeassert // always a UDP socket
-		_ = conn.Close()                                           // nothing was sent
+		local := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr()
+		_ = conn.Close() // nothing was sent
 		return local.Unmap(), nil
 	}
 	addrs, err := net.InterfaceAddrs()

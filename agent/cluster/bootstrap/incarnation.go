@@ -25,6 +25,6 @@ func NextIncarnation(dir string, now time.Time) (uint64, error) {
 	case !errors.Is(err, os.ErrNotExist):
 		return 0, err
 	}
-	next := max(last+1, uint64(now.UnixMilli())) //nolint:gosec // after 1970
+	next := max(last+1, uint64(now.UnixMilli()))
 	return next, atomicfile.Write(path, []byte(strconv.FormatUint(next, 10)))
 }

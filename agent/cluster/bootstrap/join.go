@@ -136,7 +136,7 @@ func (e *Enrollment) retryJoin(ctx context.Context, request joinFunc) (*skeinv1.
 			return nil, fmt.Errorf("join: %w", ctx.Err())
 		}
 		// Jitter spreads out nodes that started together.
-		delay := backoff/2 + mathrand.N(backoff/2) //nolint:gosec // not a secret
+		delay := backoff/2 + mathrand.N(backoff/2)
 		e.Logger.Warn("join failed, retrying", "attempt", attempt, "delay", delay.Round(time.Millisecond), "err", err)
 		select {
 		case <-time.After(delay):

@@ -142,7 +142,7 @@ func messageIf(present bool, text func() string) string {
 func (l *lab) handshake(protocols ...string) (received string, err error) {
 	l.Helper()
 	c, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", fmt.Sprintf("127.0.0.1:%d", l.port),
-		&tls.Config{InsecureSkipVerify: true, NextProtos: protocols, MinVersion: tls.VersionTLS13}) //nolint:gosec // the test acts as an unauthenticated client
+		&tls.Config{InsecureSkipVerify: true, NextProtos: protocols, MinVersion: tls.VersionTLS13})
 	if err != nil {
 		return "", err
 	}

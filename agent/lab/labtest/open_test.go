@@ -24,7 +24,7 @@ import (
 // A tab is a page in headless Chromium.
 type tab struct {
 	*testing.T
-	ctx context.Context //nolint:containedctx // chromedp identifies a tab by its context
+	ctx context.Context
 }
 
 func newTab(t *testing.T) tab {

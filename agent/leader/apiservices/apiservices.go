@@ -55,7 +55,7 @@ func Run(ctx context.Context, t *controller.Term, checker Checker) error {
 			}
 			key := spec{row.UID, api.Generation}
 			if current[key] = running[key]; current[key] == nil {
-				ctx, cancel := context.WithCancel(ctx) //nolint:gosec // canceled below, or with its parent
+				ctx, cancel := context.WithCancel(ctx)
 				current[key] = cancel
 				workers.Go(func() { follow(ctx, t, checker, api) })
 			}

@@ -208,7 +208,7 @@ func readValue(target *autoscalingv2.MetricTarget, value float64, ready int, rep
 		return r, status
 	}
 	share := value / target.Value.AsApproximateFloat64()
-	r.Load, r.MaxLoad = share*float64(min(int32(ready), replicas)), share*float64(replicas) //nolint:gosec // Pod counts are small
+	r.Load, r.MaxLoad = share*float64(min(int32(ready), replicas)), share*float64(replicas)
 	status.Value = rounded(value)
 	r.Summary = autoscaling.DescribeCount(&status, target)
 	return r, status

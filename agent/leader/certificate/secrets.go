@@ -169,7 +169,7 @@ func (m *Manager) accountKey(ctx context.Context, binding ingress.AccountBinding
 // binding returns the credentials of an external account, or nil if b is the zero value.
 func (m *Manager) binding(b ingress.AccountBinding) (*acmeclient.Binding, error) {
 	if b.KeyID == "" {
-		return nil, nil //nolint:nilnil // a binding is optional
+		return nil, nil
 	}
 	subject := "secret " + ingress.SystemNamespace + "/" + b.SecretName + " of the external account binding"
 	row, ok := m.Store.Get(secretKey(b.SecretName))

@@ -160,7 +160,7 @@ func (ds *drafts) admit(ctx context.Context, o *draftOwner, d *draft, r request)
 	for _, limit := range []chan struct{}{o.calls, ds.calls} {
 		select {
 		case limit <- struct{}{}:
-			defer func() { <-limit }() //nolint:gocritic,revive // both slots are held until admit returns
+			defer func() { <-limit }()
 		case <-ctx.Done():
 			return
 		}

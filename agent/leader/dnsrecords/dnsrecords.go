@@ -34,7 +34,7 @@ func Run(ctx context.Context, t *controller.Term, cfg Config) error {
 		current := map[string]context.CancelFunc{}
 		for _, row := range t.Store.List(dnszone.KindName, "", "") {
 			if current[row.UID] = running[row.UID]; current[row.UID] == nil {
-				ctx, cancel := context.WithCancel(ctx) //nolint:gosec // canceled below, or with its parent
+				ctx, cancel := context.WithCancel(ctx)
 				current[row.UID] = cancel
 				workers.Go(func() { newWorker(t, cfg, row).run(ctx) })
 			}

@@ -81,8 +81,8 @@ func (c *Monitor) replaceSome(ctx context.Context, evidence map[string]string) (
 			return more, err
 		}
 		exempt, unreserve := c.Consensus.Reserve(ctx, append(l.dependencies(), conflict.Key))
-		defer unreserve() //nolint:revive,gocritic // reservations accumulate until the last attempt
-		ctx = exempt      //nolint:fatcontext // at most ten levels
+		defer unreserve()
+		ctx = exempt
 		c.Cache.AwaitChange(ctx)
 	}
 }

@@ -93,7 +93,7 @@ func priorityOf(w *leadertest.World, p *corev1.Pod) int32 {
 	if p.Spec.Priority != nil {
 		return *p.Spec.Priority
 	}
-	return int32(slices.Index(priorityClasses, p.Spec.PriorityClassName)) //nolint:gosec // small
+	return int32(slices.Index(priorityClasses, p.Spec.PriorityClassName))
 }
 
 // priorityClasses lists the class names. Each class's value is its index.
@@ -134,7 +134,7 @@ func TestNoUnnecessaryPreemption(t *testing.T) {
 						w.Advance(time.Second)
 						c.minAvailable[app] = n
 					}
-					w.Deploy(app, int32(r.IntN(7)), "web:v1", shape[i], slow[i]) //nolint:gosec // small
+					w.Deploy(app, int32(r.IntN(7)), "web:v1", shape[i], slow[i])
 					w.Advance(time.Duration(r.IntN(8000)) * time.Millisecond)
 					if r.IntN(5) == 0 {
 						w.StopLeader()

@@ -16,7 +16,7 @@ import (
 
 // hostFrontend returns the frontend for a Service port on all of this node's addresses.
 func hostFrontend(p *corev1.ServicePort) loadbalancer.Frontend {
-	return loadbalancer.Frontend{Protocol: toProtocol(p.Protocol), Port: uint16(p.Port)} //nolint:gosec // validated
+	return loadbalancer.Frontend{Protocol: toProtocol(p.Protocol), Port: uint16(p.Port)}
 }
 
 // addExternalFrontends adds the external frontends of a Service port, other than its node port.

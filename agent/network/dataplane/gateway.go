@@ -57,7 +57,7 @@ func (m *model) gatewayRules(r *object.ResolvedRule) []loadbalancer.Rule {
 		addrs := routernet.GatewayAddrs(g, m.nodes[m.self].addr)
 		for _, p := range g.Status.Ports {
 			allowed := func(addr netip.Addr) bool {
-				return routernet.AllowsEgress(r, netip.AddrPortFrom(addr, uint16(p.Port))) //nolint:gosec // a port
+				return routernet.AllowsEgress(r, netip.AddrPortFrom(addr, uint16(p.Port)))
 			}
 			if slices.ContainsFunc(addrs, allowed) {
 				out = append(out, loadbalancer.Rule{

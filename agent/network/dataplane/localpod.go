@@ -32,12 +32,12 @@ func newLocalPod(pod *corev1.Pod, addr netip.Addr) localPod {
 	for _, list := range [][]corev1.Container{pod.Spec.InitContainers, pod.Spec.Containers} {
 		for i := range list {
 			for _, p := range list[i].Ports {
-				number := uint16(p.ContainerPort) //nolint:gosec // validated
+				number := uint16(p.ContainerPort)
 				if p.Name != "" {
 					l.ports[p.Name] = loadbalancer.PortRange{Protocol: toProtocol(p.Protocol), First: number, Last: number}
 				}
 				if p.HostPort > 0 {
-					f := loadbalancer.Frontend{Protocol: toProtocol(p.Protocol), Port: uint16(p.HostPort)} //nolint:gosec // validated
+					f := loadbalancer.Frontend{Protocol: toProtocol(p.Protocol), Port: uint16(p.HostPort)}
 					if host, err := netip.ParseAddr(p.HostIP); err == nil && !host.IsUnspecified() {
 						f.Addr = host
 					}

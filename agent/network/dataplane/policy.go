@@ -85,7 +85,7 @@ func (m *model) policyClass(cache map[string]loadbalancer.Class, l localPod, lis
 func (m *model) convertRule(r object.ResolvedRule, l localPod) []loadbalancer.Rule {
 	var out []loadbalancer.Rule
 	for _, n := range r.Named {
-		port := uint16(n.Port) //nolint:gosec // validated
+		port := uint16(n.Port)
 		out = append(out, loadbalancer.Rule{Peers: parseAddrs(n.Peers), Ports: []loadbalancer.PortRange{{Protocol: toProtocol(corev1.Protocol(n.Protocol)), First: port, Last: port}}})
 	}
 	rule := loadbalancer.Rule{Peers: parseAddrs(r.Peers)}
@@ -110,7 +110,7 @@ func (m *model) convertRule(r object.ResolvedRule, l localPod) []loadbalancer.Ru
 		case p.Port == 0:
 			rule.Ports = append(rule.Ports, loadbalancer.PortRange{Protocol: protocol, First: 0, Last: 65535})
 		default:
-			rule.Ports = append(rule.Ports, loadbalancer.PortRange{Protocol: protocol, First: uint16(p.Port), Last: uint16(cmp.Or(p.EndPort, p.Port))}) //nolint:gosec // validated
+			rule.Ports = append(rule.Ports, loadbalancer.PortRange{Protocol: protocol, First: uint16(p.Port), Last: uint16(cmp.Or(p.EndPort, p.Port))})
 		}
 	}
 	if len(r.Ports) > 0 && len(rule.Ports) == 0 {

@@ -84,7 +84,7 @@ func (t *DataPlane) nodePorts() []nodePort {
 		s := t.model.services[key]
 		for i := range s.Spec.Ports {
 			if p := &s.Spec.Ports[i]; p.NodePort > 0 {
-				out = append(out, nodePort{Frontend: loadbalancer.Frontend{Protocol: toProtocol(p.Protocol), Port: uint16(p.NodePort)}, service: key}) //nolint:gosec // validated
+				out = append(out, nodePort{Frontend: loadbalancer.Frontend{Protocol: toProtocol(p.Protocol), Port: uint16(p.NodePort)}, service: key})
 			}
 			if p := &s.Spec.Ports[i]; networking.Balanced(s.Service) {
 				f := hostFrontend(p)

@@ -27,7 +27,7 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 	for i := range s.Spec.Ports {
 		p := &s.Spec.Ports[i]
 		protocol := toProtocol(p.Protocol)
-		port := uint16(p.Port) //nolint:gosec // validated
+		port := uint16(p.Port)
 		all, local := t.endpoints(list, p)
 		fallbackAll, fallbackLocal := t.endpoints(fallback, p)
 		all, local = orFallback(all, fallbackAll), orFallback(local, fallbackLocal)
@@ -49,7 +49,7 @@ func (t *DataPlane) frontends(s *service) map[loadbalancer.Frontend]loadbalancer
 		if !headless {
 			t.addExternalFrontends(out, s, p, svc, local)
 		}
-		if nodeFrontend := (loadbalancer.Frontend{Protocol: protocol, Port: uint16(p.NodePort)}); p.NodePort > 0 && !t.isAgentPort(nodeFrontend) { //nolint:gosec // validated
+		if nodeFrontend := (loadbalancer.Frontend{Protocol: protocol, Port: uint16(p.NodePort)}); p.NodePort > 0 && !t.isAgentPort(nodeFrontend) {
 			external := svc
 			if networking.Balanced(s.Service) { // a third-party load balancer would connect from its own addresses
 				external.Sources = networking.SourceRanges(s.Service)
@@ -126,7 +126,7 @@ func (t *DataPlane) endpoints(list []candidate, p *corev1.ServicePort) (all, loc
 		if at < 0 {
 			continue
 		}
-		target := netip.AddrPortFrom(c.addr, uint16(*c.slice.Ports[at].Port)) //nolint:gosec // a valid port
+		target := netip.AddrPortFrom(c.addr, uint16(*c.slice.Ports[at].Port))
 		all = append(all, target)
 		if nodeName(c.Endpoint) == t.cfg.Node {
 			local = append(local, target)
@@ -165,7 +165,7 @@ func (t *DataPlane) entry(s *service) dns.Entry {
 		e.Addrs = []netip.Addr{addr}
 		for i := range s.Spec.Ports {
 			p := &s.Spec.Ports[i]
-			e.Ports = append(e.Ports, dns.Port{Name: p.Name, Protocol: toProtocol(p.Protocol).String(), Number: uint16(p.Port)}) //nolint:gosec // validated
+			e.Ports = append(e.Ports, dns.Port{Name: p.Name, Protocol: toProtocol(p.Protocol).String(), Number: uint16(p.Port)})
 		}
 	}
 	if networking.AllPorts(s.Service) {
@@ -182,7 +182,7 @@ func (t *DataPlane) entry(s *service) dns.Entry {
 		}
 		for _, p := range c.slice.Ports {
 			if p.Port != nil && p.Name != nil {
-				host.Ports = append(host.Ports, dns.Port{Name: *p.Name, Protocol: toProtocol(portProtocol(p)).String(), Number: uint16(*p.Port)}) //nolint:gosec // a valid port
+				host.Ports = append(host.Ports, dns.Port{Name: *p.Name, Protocol: toProtocol(portProtocol(p)).String(), Number: uint16(*p.Port)})
 			}
 		}
 		e.Addrs = append(e.Addrs, c.addr)

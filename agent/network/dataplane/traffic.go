@@ -48,7 +48,7 @@ func (t *DataPlane) OpenByEndpoint(ctx context.Context, addresses []string) (map
 		if err != nil {
 			return nil, fmt.Errorf("parse endpoint address: %w", err)
 		}
-		out[text] = int64(open[addr]) //nolint:gosec // a count
+		out[text] = int64(open[addr])
 	}
 	return out, nil
 }

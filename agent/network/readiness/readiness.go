@@ -69,13 +69,13 @@ func (r Report) encode(at time.Time, sign func([]byte) []byte, limit int) []byte
 	capacity := (limit - claimLength - 9) / len(podHash{})
 	unready := r.unready[:min(len(r.unready), capacity, 255)]
 	ready := r.ready[:min(len(r.ready), capacity-len(unready))]
-	b := binary.BigEndian.AppendUint64(nil, uint64(at.UnixNano())) //nolint:gosec // only used for ordering
-	b = append(b, byte(len(unready)))                              //nolint:gosec // at most 255
+	b := binary.BigEndian.AppendUint64(nil, uint64(at.UnixNano()))
+	b = append(b, byte(len(unready)))
 	for _, m := range slices.Concat(unready, ready) {
 		b = append(b, m[:]...)
 	}
 	claim := sign(append([]byte(domain), b...))
-	return append(append(b, claim...), byte(len(claim))) //nolint:gosec // at most claimLength
+	return append(append(b, claim...), byte(len(claim)))
 }
 
 var errInvalidReport = errors.New("invalid readiness report")

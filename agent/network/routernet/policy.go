@@ -73,7 +73,7 @@ var reserved = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/8"), netip.MustPars
 
 // Check returns nil if the router may use an endpoint. selected is true if the endpoint comes from
 // the Service's selector, and false if it comes from a user-managed EndpointSlice.
-func (a Access) Check(endpoint netip.AddrPort, selected bool) *Denial { //nolint:revive // selected describes the input; it is not a mode switch
+func (a Access) Check(endpoint netip.AddrPort, selected bool) *Denial {
 	addr := endpoint.Addr()
 	if !addr.IsGlobalUnicast() || a.ranges.Services().Contains(addr) || slices.ContainsFunc(reserved, func(p netip.Prefix) bool { return p.Contains(addr) }) {
 		return &Denial{Endpoint: endpoint}

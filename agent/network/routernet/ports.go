@@ -76,7 +76,7 @@ func IsPort(port int32, protocol corev1.Protocol) bool {
 
 // ServiceConflicts returns the router ports that a Service holds on the nodes or is next in line
 // for. pools is true if an AddressPool exists.
-func ServiceConflicts(s *corev1.Service, pools bool) []Conflict { //nolint:revive // pools describes the input; it is not a mode switch
+func ServiceConflicts(s *corev1.Service, pools bool) []Conflict {
 	kind := Service
 	if networking.ComposePorts(s) {
 		kind = Compose
@@ -84,7 +84,7 @@ func ServiceConflicts(s *corev1.Service, pools bool) []Conflict { //nolint:reviv
 	var out []Conflict
 	add := func(port int32, protocol corev1.Protocol) {
 		if IsPort(port, protocol) {
-			out = append(out, Conflict{Port: uint16(port), Kind: kind, Owner: s.Namespace + "/" + s.Name}) //nolint:gosec // 80 or 443
+			out = append(out, Conflict{Port: uint16(port), Kind: kind, Owner: s.Namespace + "/" + s.Name})
 		}
 	}
 	for i := range s.Spec.Ports {
@@ -109,7 +109,7 @@ func HostPorts(spec *corev1.PodSpec) []uint16 {
 					port = p.ContainerPort
 				}
 				if IsPort(port, p.Protocol) {
-					out = append(out, uint16(port)) //nolint:gosec // 80 or 443
+					out = append(out, uint16(port))
 				}
 			}
 		}
@@ -160,7 +160,7 @@ func conflictsOn(r Reader, nodes []*corev1.Node) []Conflict {
 			local = append(local, PodConflicts(p)...)
 		}
 		for _, l := range networking.Listeners(n) {
-			port := uint16(l.Port) //nolint:gosec // a port
+			port := uint16(l.Port)
 			if IsPort(l.Port, l.Protocol) && !slices.ContainsFunc(local, func(c Conflict) bool { return c.Port == port }) {
 				c := Conflict{Port: port, Kind: Program, Owner: l.Program, Nodes: []string{n.Name}}
 				if pod, ok := strings.CutPrefix(l.Program, "pod "); ok {

@@ -85,7 +85,7 @@ func targetPort(svc *corev1.Service, slice *discoveryv1.EndpointSlice, port stri
 	})
 	for _, p := range slice.Ports {
 		if i >= 0 && p.Name != nil && *p.Name == svc.Spec.Ports[i].Name && p.Port != nil {
-			return uint16(*p.Port), true //nolint:gosec // a valid port
+			return uint16(*p.Port), true
 		}
 	}
 	return 0, false

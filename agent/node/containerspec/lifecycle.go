@@ -84,7 +84,7 @@ func Restarts(pod *corev1.Pod, m Member, last container.Status) bool {
 
 // matchesExitCodes reports whether an attempt's exit code matches a restart rule.
 func matchesExitCodes(codes *corev1.ContainerRestartRuleOnExitCodes, last container.Status) bool {
-	code := int32(last.ExitCode) //nolint:gosec // -1 to 255
+	code := int32(last.ExitCode)
 	if code < 0 {
 		code = UnknownCode
 	}

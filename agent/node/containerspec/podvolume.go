@@ -26,7 +26,7 @@ func (s fileSet) add(path string, data []byte, mode, fallback *int32) {
 	perm := fs.FileMode(0o644)
 	for _, m := range []*int32{fallback, mode} {
 		if m != nil {
-			perm = fs.FileMode(*m) & fs.ModePerm //nolint:gosec // validated
+			perm = fs.FileMode(*m) & fs.ModePerm
 		}
 	}
 	s[path] = volume.File{Path: path, Data: data, Mode: perm}

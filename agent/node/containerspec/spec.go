@@ -64,7 +64,7 @@ func ContainerSpec(pod *corev1.Pod, c *corev1.Container, img image.Config, node 
 		spec.Ulimits = append(spec.Ulimits, container.Ulimit(u))
 	}
 	if o := VolumeOwner(pod); o.Group > 0 {
-		spec.Groups = append(spec.Groups, uint32(o.Group)) //nolint:gosec // validated to fit when the Pod was accepted
+		spec.Groups = append(spec.Groups, uint32(o.Group))
 	}
 	if err := checkSELinux(pod, c, &node); err != nil {
 		return spec, err
@@ -344,7 +344,7 @@ func applySecurity(spec *container.Spec, pod *corev1.Pod, c *corev1.Container) e
 	}
 	if p := pod.Spec.SecurityContext; p != nil {
 		for _, g := range p.SupplementalGroups {
-			spec.Groups = append(spec.Groups, uint32(g)) //nolint:gosec // validated to fit when the Pod was accepted
+			spec.Groups = append(spec.Groups, uint32(g))
 		}
 	}
 	spec.Security.Privileged = isTrue(sc.Privileged)

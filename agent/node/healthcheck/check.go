@@ -164,7 +164,7 @@ func (t Target) httpGet(ctx context.Context, get *corev1.HTTPGetAction) error {
 		DisableKeepAlives: true,
 		// As in Kubernetes, a probe checks only that the container responds. Verifying the
 		// container's certificate is up to its clients.
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // see above
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 	}
 	if get.Scheme == corev1.URISchemeHTTPS {
 		u.Scheme = "https"
@@ -224,7 +224,7 @@ func (t Target) grpc(ctx context.Context, g *corev1.GRPCAction) error {
 	if g.Service != nil && *g.Service != "" {
 		msg = protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), *g.Service)
 	}
-	frame := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(msg))) //nolint:gosec // a service name is short
+	frame := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(msg)))
 	frame = append(frame, msg...)
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)

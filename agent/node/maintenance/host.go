@@ -71,7 +71,7 @@ const notAService = `its agent does not run as the systemd service "skein"`
 // A Host runs the leader's commands.
 type Host struct {
 	cfg     Config
-	ctx     context.Context //nolint:containedctx // staging outlives the call that starts it
+	ctx     context.Context
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
 	// turn is held during a report or a command, so that no report misses a command that has been

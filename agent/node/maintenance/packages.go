@@ -53,7 +53,7 @@ func (h *Host) freeBytes() int64 {
 	if unix.Statfs(filepath.Dir(h.cfg.Dir), &fs) != nil {
 		return 0
 	}
-	return int64(fs.Bavail) * fs.Bsize //nolint:gosec // less than 8 EiB
+	return int64(fs.Bavail) * fs.Bsize
 }
 
 // OpenPackage opens a stored package.

@@ -44,7 +44,7 @@ func Read(cfg Config) (containerspec.Machine, error) {
 	return containerspec.Machine{
 		CPUMilli:    int64(runtime.NumCPU()) * 1000,
 		MemoryBytes: memory,
-		DiskBytes:   int64(fs.Blocks) * fs.Bsize, //nolint:gosec // less than 8 EiB
+		DiskBytes:   int64(fs.Blocks) * fs.Bsize,
 		Pods:        cfg.Pods,
 		Labels:      withPlatform(cfg.Labels),
 		Info: corev1.NodeSystemInfo{

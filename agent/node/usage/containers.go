@@ -46,7 +46,7 @@ func (m *Meter) Samples(ctx context.Context, pods ...string) ([]*skeinv1.Contain
 	out := make([]*skeinv1.ContainerSample, 0, len(list))
 	for _, u := range list {
 		out = append(out, &skeinv1.ContainerSample{
-			PodUid: u.ID.Pod, Container: u.ID.Name, Attempt: int32(u.ID.Attempt), AgeNs: time.Since(u.At).Nanoseconds(), //nolint:gosec // the restart count is small
+			PodUid: u.ID.Pod, Container: u.ID.Name, Attempt: int32(u.ID.Attempt), AgeNs: time.Since(u.At).Nanoseconds(),
 			CpuNs: u.CPU.Nanoseconds(), Periods: u.Periods, Throttled: u.Throttled, ThrottledNs: u.ThrottledTime.Nanoseconds(),
 			WorkingSetBytes: u.MemoryBytes, ChargedBytes: u.ChargedBytes, AnonymousBytes: u.AnonymousBytes,
 			FileBytes: u.FileBytes, UnreclaimedBytes: u.UnreclaimedBytes, Pids: u.PIDs, Processes: u.Processes,

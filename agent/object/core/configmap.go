@@ -89,7 +89,7 @@ func immutableConfigMap(next, old *corev1.ConfigMap, p *schema.Problems) {
 var configMapColumns = []kind.ColumnOf[corev1.ConfigMap]{
 	kind.NameColumn[corev1.ConfigMap](),
 	{Name: "Data", Type: kind.Integer, Cell: func(c *corev1.ConfigMap, _ *kind.TableOptions) string {
-		return kind.Itoa(int32(len(c.Data) + len(c.BinaryData))) //nolint:gosec // bounded by maxData
+		return kind.Itoa(int32(len(c.Data) + len(c.BinaryData)))
 	}},
 	kind.AgeColumn[corev1.ConfigMap](),
 }

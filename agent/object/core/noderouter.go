@@ -34,7 +34,7 @@ func RouterProblem(n *corev1.Node) string {
 }
 
 // RouterServes reports whether a node's router serves HTTPS, or plain HTTP if tls is false.
-func RouterServes(n *corev1.Node, tls bool) bool { //nolint:revive // tls selects the port
+func RouterServes(n *corev1.Node, tls bool) bool {
 	c := NodeCondition(n, NodeRouterReady)
 	return c.Status == corev1.ConditionTrue || tls && c.Reason == ReasonRouterHTTPSOnly || !tls && c.Reason == ReasonRouterHTTPOnly
 }

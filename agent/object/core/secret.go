@@ -146,6 +146,6 @@ func immutableSecret(next, old *corev1.Secret, p *schema.Problems) {
 var secretColumns = []kind.ColumnOf[corev1.Secret]{
 	kind.NameColumn[corev1.Secret](),
 	{Name: "Type", Cell: func(s *corev1.Secret, _ *kind.TableOptions) string { return string(s.Type) }},
-	{Name: "Data", Type: kind.Integer, Cell: func(s *corev1.Secret, _ *kind.TableOptions) string { return kind.Itoa(int32(len(s.Data))) }}, //nolint:gosec // bounded by maxData
+	{Name: "Data", Type: kind.Integer, Cell: func(s *corev1.Secret, _ *kind.TableOptions) string { return kind.Itoa(int32(len(s.Data))) }},
 	kind.AgeColumn[corev1.Secret](),
 }

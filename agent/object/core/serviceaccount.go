@@ -21,7 +21,7 @@ const DefaultAccount = "default"
 // default for automountServiceAccountToken. It is set on the workload rather than on its template,
 // so that changing it replaces no Pod.
 const (
-	AnnotationAPIToken = "skein.dev/api-token" //nolint:gosec // a name, not a credential
+	AnnotationAPIToken = "skein.dev/api-token"
 	APITokenMount      = "mount"
 )
 

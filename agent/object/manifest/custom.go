@@ -164,7 +164,7 @@ func (d *decoder) metadata(v *value, obj object.Object) map[string]any {
 	if d.value(v, field.Type(), object.Schemas()[object.KindConfigMap].Child("metadata"), "metadata"); len(d.List) > 0 {
 		return nil
 	}
-	meta := field.Addr().Interface().(*metav1.ObjectMeta) //nolint:forcetypeassert // every kind embeds it
+	meta := field.Addr().Interface().(*metav1.ObjectMeta)
 	var out map[string]any
 	err := json.Unmarshal(d.out, meta)
 	if err == nil {

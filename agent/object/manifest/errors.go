@@ -60,7 +60,7 @@ func (e *Error) summary() string {
 }
 
 // Join combines errors into one. all must not be empty.
-func Join(all []*Error) *Error { return join(all).(*Error) } //nolint:errorlint,forcetypeassert // join always returns an *Error
+func Join(all []*Error) *Error { return join(all).(*Error) } //nolint:errorlint // join always returns an *Error
 
 // join combines errors into one. It returns nil if there are none.
 func join(all []*Error) error {

@@ -30,7 +30,7 @@ func swaggerDoc(t reflect.Type) map[string]string {
 
 // ExplainFields describes a field of a kind like "kubectl explain", and marks how skein supports
 // each of its subfields. If all is set, it lists the subfields recursively without descriptions.
-func ExplainFields(kind object.Kind, path []string, all bool) (string, error) { //nolint:revive // all is a user-facing flag
+func ExplainFields(kind object.Kind, path []string, all bool) (string, error) {
 	typ, rules := kind.Type, object.Schemas()[kind.Name]
 	header, description := "", swaggerDoc(typ)[""]
 	for i, name := range path {
@@ -74,7 +74,7 @@ func ExplainFields(kind object.Kind, path []string, all bool) (string, error) { 
 
 // fieldList lists the fields of a struct, each followed by its description or, if all is set, by
 // its subfields. It does not expand a type inside itself, such as a nested JSON schema.
-func fieldList(t reflect.Type, rules *schema.Field, all bool, parents []reflect.Type) string { //nolint:revive // see ExplainFields
+func fieldList(t reflect.Type, rules *schema.Field, all bool, parents []reflect.Type) string {
 	if t.Kind() != reflect.Struct || isLeaf(t) || slices.Contains(parents, t) {
 		return ""
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // ExplainCustomFields is like [ExplainFields] for one version of a custom kind.
-func ExplainCustomFields(gvk kubeschema.GroupVersionKind, root *apiextensionsv1.JSONSchemaProps, path []string, all bool) (string, error) { //nolint:revive // all is a user-facing flag
+func ExplainCustomFields(gvk kubeschema.GroupVersionKind, root *apiextensionsv1.JSONSchemaProps, path []string, all bool) (string, error) {
 	if len(path) > 0 && path[0] == "metadata" { // a schema does not describe it
 		kind := *object.KindsByName[object.KindConfigMap]
 		kind.Name, kind.APIVersion, kind.Singular = gvk.Kind, gvk.GroupVersion().String(), strings.ToLower(gvk.Kind)
@@ -49,7 +49,7 @@ func ExplainCustomFields(gvk kubeschema.GroupVersionKind, root *apiextensionsv1.
 }
 
 // writeProperties is like fieldList for a schema.
-func writeProperties(b *strings.Builder, s *apiextensionsv1.JSONSchemaProps, all bool, indent string) { //nolint:revive // see ExplainFields
+func writeProperties(b *strings.Builder, s *apiextensionsv1.JSONSchemaProps, all bool, indent string) {
 	for _, name := range slices.Sorted(maps.Keys(s.Properties)) {
 		field, mark := s.Properties[name], ""
 		if slices.Contains(s.Required, name) {

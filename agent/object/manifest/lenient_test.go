@@ -157,7 +157,7 @@ func TestFilesAreRepairedSeparately(t *testing.T) {
 			text, starts := "", []int32(nil)
 			for _, file := range tt.files {
 				text += "---\n"
-				starts = append(starts, int32(strings.Count(text, "\n"))+1) //nolint:gosec // few lines
+				starts = append(starts, int32(strings.Count(text, "\n"))+1)
 				text += file
 			}
 			got, _, err := ParseFiles("m.yaml", []byte(text), starts, "")

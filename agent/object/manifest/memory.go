@@ -13,7 +13,7 @@ import (
 // A meter reserves the memory for a file as its documents are read. A file may be read several
 // times, so only the largest amounts count. A nil meter has no limits.
 type meter struct {
-	ctx context.Context //nolint:containedctx // a meter lives for one call
+	ctx context.Context
 
 	parser, objects int   // the bytes that have been reserved for each
 	err             error // the first refusal

@@ -211,7 +211,7 @@ func parseRange(text string) (first, last netip.Addr, err error) {
 			return first, last, errNotIPv4
 		}
 		b := p.Masked().Addr().As4()
-		end := binary.BigEndian.Uint32(b[:]) | uint32(1<<(32-p.Bits())-1) //nolint:gosec // the prefix is IPv4
+		end := binary.BigEndian.Uint32(b[:]) | uint32(1<<(32-p.Bits())-1)
 		return p.Masked().Addr(), netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, end))), nil
 	}
 	from, to, isRange := strings.Cut(text, "-")

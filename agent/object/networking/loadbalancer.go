@@ -131,7 +131,7 @@ func RequestedPoolAddresses(s *corev1.Service) []netip.Addr {
 // OnNodes reports whether a Service is exposed on the nodes' own addresses. That is the case if no
 // AddressPool exists, or none existed when the Service was created. pools is whether an AddressPool
 // exists.
-func OnNodes(s *corev1.Service, pools bool) bool { //nolint:revive // pools is a fact, not a mode
+func OnNodes(s *corev1.Service, pools bool) bool {
 	return Balanced(s) && s.Spec.LoadBalancerIP == "" &&
 		(!pools || len(s.Status.LoadBalancer.Ingress) > 0 || s.Annotations[AnnotationGatewayPorts] == GatewayPortsOnNodes)
 }

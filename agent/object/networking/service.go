@@ -259,7 +259,7 @@ func Published(s *corev1.Service) ([]Publication, error) {
 		if err != nil || n == 0 {
 			return nil, fmt.Errorf("%q is not a valid port", schema.Clip(host))
 		}
-		if slices.ContainsFunc(out, func(p Publication) bool { return uint64(p.Host) == n }) { //nolint:gosec // 16 bits
+		if slices.ContainsFunc(out, func(p Publication) bool { return uint64(p.Host) == n }) {
 			return nil, fmt.Errorf("duplicate port %d", n)
 		}
 		i := slices.IndexFunc(s.Spec.Ports, func(p corev1.ServicePort) bool {

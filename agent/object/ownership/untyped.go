@@ -39,7 +39,7 @@ func (k *UntypedKind) fieldManager() (*managedfields.FieldManager, error) {
 
 // Create returns desired with the managedFields of a new object. An object that is created alone
 // belongs to no set of manifests; see [DeclaredLabels].
-func (k *UntypedKind) Create(desired *unstructured.Unstructured, alone bool) (*unstructured.Unstructured, error) { //nolint:revive // alone is a property of the object
+func (k *UntypedKind) Create(desired *unstructured.Unstructured, alone bool) (*unstructured.Unstructured, error) {
 	empty := &unstructured.Unstructured{}
 	empty.SetGroupVersionKind(k.Kind)
 	if alone {

@@ -40,7 +40,7 @@ func AwaitsActivation(ns *corev1.Namespace) bool {
 
 // SetActive activates or deactivates the enforce label. It replaces the annotation map, which may be
 // shared.
-func SetActive(ns *corev1.Namespace, active bool) { //nolint:revive // active is the value to set
+func SetActive(ns *corev1.Namespace, active bool) {
 	level := ""
 	if active {
 		level = ns.Labels[LabelEnforce]

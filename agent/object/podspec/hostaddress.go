@@ -17,7 +17,7 @@ func BoundPorts(s *corev1.PodSpec) (out []netip.AddrPort) {
 					continue
 				}
 				addr, err := netip.ParseAddr(p.HostIP)
-				port := netip.AddrPortFrom(addr, uint16(p.HostPort)) //nolint:gosec // validated
+				port := netip.AddrPortFrom(addr, uint16(p.HostPort))
 				if err == nil && !addr.IsUnspecified() && !addr.IsLoopback() && !slices.Contains(out, port) {
 					out = append(out, port)
 				}

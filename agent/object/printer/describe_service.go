@@ -125,7 +125,7 @@ func (d *description) externalAccess(s *corev1.Service) {
 func (d *description) endpoints(found [endpointDraining + 1][]string) {
 	for state, title := range []string{"Endpoints", "Not ready", "Draining"} {
 		list := found[state]
-		if len(list) == 0 && endpointState(state) != endpointReady { //nolint:gosec // only three states
+		if len(list) == 0 && endpointState(state) != endpointReady {
 			continue
 		}
 		text := kind.OrNone(strings.Join(list[:min(len(list), maxEndpoints)], ", "))

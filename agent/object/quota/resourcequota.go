@@ -251,7 +251,7 @@ var quotaColumns = []kind.ColumnOf[corev1.ResourceQuota]{
 
 // usedText formats usage and hard limits as kubectl does, either for the limits.* resources or for
 // all others.
-func usedText(q *corev1.ResourceQuota, limits bool) string { //nolint:revive // limits chooses a column
+func usedText(q *corev1.ResourceQuota, limits bool) string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
 		if strings.HasPrefix(string(name), "limits.") == limits {

@@ -18,7 +18,7 @@ const AnnotationActive = "skein.dev/active"
 func IsActive(binding kind.Object) bool { return binding.GetAnnotations()[AnnotationActive] == "true" }
 
 // SetActive activates or deactivates a binding. It replaces the annotation map, which may be shared.
-func SetActive(binding kind.Object, active bool) { //nolint:revive // active is the value to set
+func SetActive(binding kind.Object, active bool) {
 	if IsActive(binding) == active {
 		return
 	}

@@ -44,7 +44,7 @@ var ruleRules = []schema.Rule{
 
 // validateRules applies Kubernetes' validation to policy rules. urls allows non-resource URLs,
 // which only ClusterRoles may have.
-func validateRules(p *schema.Problems, rules []rbacv1.PolicyRule, urls bool) { //nolint:revive // urls is a fact, not a mode
+func validateRules(p *schema.Problems, rules []rbacv1.PolicyRule, urls bool) {
 	for i := range rules {
 		r, at := &rules[i], schema.Indexed("rules", i)
 		if len(r.Verbs) == 0 {

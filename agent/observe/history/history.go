@@ -71,7 +71,7 @@ func (h *History) space() (total, free int64, err error) {
 	if err = syscall.Statfs(h.cfg.Dir, &st); err != nil { // the directory is created with the first line
 		err = syscall.Statfs(filepath.Dir(h.cfg.Dir), &st)
 	}
-	return int64(st.Blocks) * int64(st.Bsize), int64(st.Bavail) * int64(st.Bsize), err //nolint:gosec,unconvert // the types depend on the architecture
+	return int64(st.Blocks) * int64(st.Bsize), int64(st.Bavail) * int64(st.Bsize), err //nolint:unconvert // the types depend on the architecture
 }
 
 // Run archives, replicates and expires lines until ctx is done.

@@ -123,7 +123,7 @@ func (f finder) runc(ctx context.Context, override string) (program func() ([]by
 func runcVersion(ctx context.Context, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, path, "--version").Output() //nolint:gosec // the path comes from root's flags or PATH
+	out, err := exec.CommandContext(ctx, path, "--version").Output()
 	if err != nil {
 		return "", &MissingError{text: fmt.Sprintf("cannot get the version of %s: %v", path, err), hint: "pass a runc-compatible program with --runc FILE"}
 	}

@@ -13,7 +13,7 @@ import (
 func script(t *testing.T, dir, name, text string) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
-	if err := os.WriteFile(path, []byte("#!/bin/sh\necho '"+text+"'\n"), 0o755); err != nil { //nolint:gosec // must be executable
+	if err := os.WriteFile(path, []byte("#!/bin/sh\necho '"+text+"'\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	return path
@@ -112,7 +112,7 @@ func TestFindRejectsForeignShim(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "skeeper"), self, 0o755); err != nil { //nolint:gosec // must be executable
+	if err := os.WriteFile(filepath.Join(dir, "skeeper"), self, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	wantError("is not skein's skeeper")

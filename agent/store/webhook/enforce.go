@@ -125,7 +125,7 @@ func deny(b *binding, r *request, f celpolicy.Failure) error {
 		return err
 	}
 	status := &out.ErrStatus
-	switch status.Reason = cmp.Or(f.Reason, metav1.StatusReasonInvalid); status.Reason { //nolint:exhaustive // validation allows three reasons
+	switch status.Reason = cmp.Or(f.Reason, metav1.StatusReasonInvalid); status.Reason {
 	case metav1.StatusReasonForbidden:
 		status.Code = http.StatusForbidden
 	case metav1.StatusReasonRequestEntityTooLarge:

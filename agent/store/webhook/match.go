@@ -97,7 +97,7 @@ func (a *Admitter) matchNamespace(h selectors, r *request) bool {
 func (a *Admitter) prepare(ctx context.Context, h *hook, r *request) (*call, error) {
 	as, ok := a.matchRules(h, r)
 	if !ok || !a.matchSelectors(h.selectors, r) {
-		return nil, nil //nolint:nilnil // most webhooks do not match
+		return nil, nil
 	}
 	c := &call{hook: h, request: r, as: as}
 	if err := a.convertObjects(ctx, c); err != nil {
@@ -111,7 +111,7 @@ func (a *Admitter) prepare(ctx context.Context, h *hook, r *request) (*call, err
 	case result.Error != nil:
 		return nil, apierrors.NewForbidden(r.GetResource().GroupResource(), r.GetName(), fmt.Errorf("match conditions of webhook %q: %w", h.Name, result.Error))
 	case !result.Matches:
-		return nil, nil //nolint:nilnil // see above
+		return nil, nil
 	}
 	return c, nil
 }

@@ -110,7 +110,7 @@ func isNamespace(r *request) bool {
 func (a *Admitter) namespaceOf(ctx context.Context, r *request) (*corev1.Namespace, error) {
 	name := r.GetNamespace()
 	if name == "" || isNamespace(r) {
-		return nil, nil //nolint:nilnil // the variable is null
+		return nil, nil
 	}
 	found, err := a.find(ctx, r, corev1.SchemeGroupVersion.WithKind(object.KindNamespace), state.Key{Kind: object.KindNamespace, Name: name}, labels.Everything())
 	if err != nil {

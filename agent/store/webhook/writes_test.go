@@ -35,7 +35,7 @@ import (
 type admin struct {
 	*fixture
 	rpc.ClusterServiceClient
-	ctx      context.Context //nolint:containedctx // that of the test
+	ctx      context.Context
 	conn     *connect.Client
 	kube     *apitest.KubeClient
 	token    string // ID of another token

@@ -54,7 +54,7 @@ func printAudit(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	req := &skeinv1.AuditLogRequest{SinceMs: since.Milliseconds(), User: c.String("user"), Limit: int32(min(c.Int("tail"), math.MaxInt32))} //nolint:gosec // bounded
+	req := &skeinv1.AuditLogRequest{SinceMs: since.Milliseconds(), User: c.String("user"), Limit: int32(min(c.Int("tail"), math.MaxInt32))}
 	if s.NamespaceSet {
 		req.Namespace = cluster.Namespace
 	}

@@ -24,7 +24,7 @@ const completeFiles = ":files"
 // so far.
 type completer struct {
 	session *cmdutil.Session
-	ctx     context.Context //nolint:containedctx // a completer lives for a single call
+	ctx     context.Context
 	inv     *cmdline.Invocation
 	word    string // the word being completed
 }

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	tokenVariable = "SKEIN_DNS_TOKEN" //nolint:gosec // the name of a variable
+	tokenVariable = "SKEIN_DNS_TOKEN"
 	// maxToken is above the server's limit, which gives a better message.
 	maxToken = 64 << 10
 )

@@ -171,10 +171,10 @@ func openEditor(ctx context.Context, s *cmdutil.Session, file string, text []byt
 		return nil, fmt.Errorf("write temporary file: %w", err)
 	}
 	cmdline := editor()
-	command := exec.CommandContext(ctx, "sh", "-c", cmdline+` "$@"`, cmdline, file) //nolint:gosec // the user's own editor command, which may have quotes and flags
+	command := exec.CommandContext(ctx, "sh", "-c", cmdline+` "$@"`, cmdline, file)
 	if runtime.GOOS == "windows" {
 		fields := strings.Fields(cmdline)
-		command = exec.CommandContext(ctx, fields[0], append(fields[1:], file)...) //nolint:gosec // the user's own editor command
+		command = exec.CommandContext(ctx, fields[0], append(fields[1:], file)...)
 	}
 	command.Stdin, command.Stdout, command.Stderr = s.Stdin, s.OutFile, s.ErrFile
 	if err := command.Run(); err != nil {

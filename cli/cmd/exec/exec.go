@@ -76,7 +76,7 @@ func runExec(s *cmdutil.Session, c *cli.Context) error {
 	start := &skeinv1.ExecStart{
 		Pod: &skeinv1.ObjectRef{Kind: "pod", Namespace: cluster.Namespace, Name: name}, Container: c.String("container"),
 		Command: s.Trailing, Stdin: c.Bool("stdin"), Tty: c.Bool("tty"),
-		User: c.String("user"), Workdir: c.String("workdir"), Index: int32(c.Int("index")), //nolint:gosec // the server checks the range
+		User: c.String("user"), Workdir: c.String("workdir"), Index: int32(c.Int("index")),
 	}
 	composeExec(s, c, cluster, name, start)
 	for _, v := range variables {

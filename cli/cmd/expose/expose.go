@@ -182,7 +182,7 @@ func checkPortOwner(owners map[string]string, host, self string) error {
 // isTaken reports whether a program listens on a port of this host's loopback address.
 func isTaken(port string) bool {
 	address := net.JoinHostPort("127.0.0.1", port)
-	l, err := net.Listen("tcp4", address) //nolint:noctx // closed immediately
+	l, err := net.Listen("tcp4", address)
 	switch {
 	case err == nil:
 		_ = l.Close() // it has no connections
@@ -191,7 +191,7 @@ func isTaken(port string) bool {
 		return true
 	}
 	// Only root can listen on ports below 1024, so test with a connection instead.
-	conn, err := net.DialTimeout("tcp4", address, time.Second) //nolint:noctx // it has a timeout
+	conn, err := net.DialTimeout("tcp4", address, time.Second)
 	if err == nil {
 		_ = conn.Close() // nothing was sent
 	}

@@ -251,7 +251,7 @@ func resolveTarget(ctx context.Context, cluster *client.Cluster, arg string) (*s
 	ports := map[string]uint16{}
 	list, _ := output.Field(object, "spec", "ports").([]any)
 	for _, p := range list {
-		number := uint16(resource.PortNumber(output.Field(p, "port"))) //nolint:gosec // validated by the server
+		number := uint16(resource.PortNumber(output.Field(p, "port")))
 		ports[strconv.Itoa(int(number))] = number
 		if name, _ := output.Field(p, "name").(string); name != "" {
 			ports[name] = number

@@ -36,7 +36,7 @@ func startBrowser(ctx context.Context, link string) (cleanUp func(), err error) 
 	cleanUp = func() { _ = os.Remove(f.Name()) } // the link expires regardless
 	_, err = fmt.Fprintf(f, `<!doctype html><title>skein</title><meta http-equiv="refresh" content="0;url=%s">`, html.EscapeString(link))
 	// The browser outlives this command.
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), command[0], append(command[1:], f.Name())...) //nolint:gosec // the user's own browser
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), command[0], append(command[1:], f.Name())...)
 	detach(cmd)
 	if err = errors.Join(err, f.Close()); err == nil {
 		err = cmd.Start()

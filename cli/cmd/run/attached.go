@@ -49,7 +49,7 @@ func runAttached(s *cmdutil.Session, c *cli.Context) error {
 }
 
 // podManifest builds a standalone Pod from the run flags.
-func podManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume, restart string, tty bool) ([]byte, error) { //nolint:revive // tty is a Pod field, not a control flag
+func podManifest(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedVolume, restart string, tty bool) ([]byte, error) {
 	main, err := runContainer(s, c)
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func useTTY(s *cmdutil.Session, c *cli.Context) bool {
 }
 
 // runPod creates a Pod, attaches to it and returns its exit code.
-func runPod(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name string, document []byte, tty bool) error { //nolint:revive // tty is a Pod field, not a control flag
+func runPod(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name string, document []byte, tty bool) error {
 	resp, err := cluster.Apply(c.Context, &skeinv1.ApplyRequest{
 		Manifest: document, Filename: "run " + name, Namespace: cluster.Namespace, CreateOnly: true, DryRun: c.Bool("dry-run"),
 	})

@@ -112,7 +112,7 @@ func rejectTemplateFlags(c *cli.Context, workload string) error {
 
 // overridesFromFlags returns the overrides that the flags specify. For a Compose service, the
 // streams and the command are handled as in "docker compose run".
-func overridesFromFlags(s *cmdutil.Session, c *cli.Context, command []string, service bool) (*podOverrides, error) { //nolint:revive // service is the kind of target, not a control flag
+func overridesFromFlags(s *cmdutil.Session, c *cli.Context, command []string, service bool) (*podOverrides, error) {
 	p := &podOverrides{
 		tty: useTTY(s, c), stdin: c.Bool("stdin"), replaceEntrypoint: c.Bool("command"), command: slices.Clone(command), user: c.String("user"), workdir: c.String("workdir"),
 	}

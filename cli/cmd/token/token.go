@@ -85,7 +85,7 @@ func createToken(s *cmdutil.Session, c *cli.Context) error {
 	}
 	response, err := cluster.CreateToken(c.Context, &skeinv1.CreateTokenRequest{
 		Namespace: namespace,
-		Role:      c.String("role"), TtlMs: ttl.Milliseconds(), Description: c.String("description"), Uses: int32(c.Int("uses")), //nolint:gosec // checked by the server
+		Role:      c.String("role"), TtlMs: ttl.Milliseconds(), Description: c.String("description"), Uses: int32(c.Int("uses")),
 	})
 	if err != nil {
 		return err

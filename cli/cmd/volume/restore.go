@@ -82,7 +82,7 @@ func restoreVolume(s *cmdutil.Session, c *cli.Context) error {
 		archives[0], groupFile = file.File(), len(file.Others) > 0
 	}
 	start := &skeinv1.RestoreVolumeStart{
-		Namespace: ns, Claim: c.Args().First(), From: from, Replace: c.Bool("replace"), Node: c.String("node"), Archives: int32(len(archives)), //nolint:gosec // at most two
+		Namespace: ns, Claim: c.Args().First(), From: from, Replace: c.Bool("replace"), Node: c.String("node"), Archives: int32(len(archives)),
 		WaitMs: wait.Timeout.Milliseconds(), Group: !c.Bool("only"), NodeIsOff: new(c.Bool("node-is-off")),
 	}
 	if wait.Disabled {

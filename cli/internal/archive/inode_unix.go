@@ -13,5 +13,5 @@ func fileInode(info fs.FileInfo) (inode Inode, linked bool) {
 	if !ok {
 		return Inode{}, false
 	}
-	return Inode{uint64(st.Dev), st.Ino}, st.Nlink > 1 //nolint:gosec,unconvert // the type of Dev varies by platform
+	return Inode{uint64(st.Dev), st.Ino}, st.Nlink > 1 //nolint:unconvert // the type of Dev varies by platform
 }

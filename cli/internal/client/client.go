@@ -230,7 +230,7 @@ func explainTransport(server func() string) connect.ClientInterceptor {
 
 type explainedStream struct {
 	connect.ClientStream
-	ctx    context.Context //nolint:containedctx // a stream lives as long as the context of its call
+	ctx    context.Context
 	server func() string
 }
 

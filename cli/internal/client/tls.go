@@ -86,7 +86,7 @@ func TLSConfig(server, caPEM, token string) (*tls.Config, error) {
 		hint := fmt.Sprintf("a user token starts with %q and identifies the CA; copy the whole token, or add --ca FILE", userTokenPrefix)
 		return nil, clierr.Failed(hint, "cannot verify %s: the cluster's CA is unknown", server)
 	}
-	config.InsecureSkipVerify = true //nolint:gosec // VerifyConnection checks against the pinned CA
+	config.InsecureSkipVerify = true
 	config.VerifyConnection = pinned.verify
 	return config, nil
 }

@@ -438,7 +438,7 @@ func lacksLabels(columns []string, request *skeinv1.GetRequest) bool {
 // stalest returns the oldest response. An unknown age counts as oldest.
 func stalest(responses []*skeinv1.GetResponse) *skeinv1.GetResponse {
 	return slices.MaxFunc(responses, func(a, b *skeinv1.GetResponse) int {
-		return cmp.Compare(uint64(a.GetAgeMs()), uint64(b.GetAgeMs())) //nolint:gosec // a negative age deliberately wraps to the maximum
+		return cmp.Compare(uint64(a.GetAgeMs()), uint64(b.GetAgeMs()))
 	})
 }
 

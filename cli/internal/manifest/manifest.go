@@ -53,7 +53,7 @@ var multiFileLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCom
 func (m *Manifest) FileLines() []int32 {
 	var lines []int32
 	for _, p := range m.Parts {
-		lines = append(lines, int32(p.Line)) //nolint:gosec // bounded by the manifest size limit
+		lines = append(lines, int32(p.Line))
 	}
 	return lines
 }

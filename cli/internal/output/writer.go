@@ -14,7 +14,7 @@ const writeGrace = time.Second
 // writer wraps a command's output file. It records the first error, so that the command fails if
 // its output was lost. It also abandons a blocked write after the command is canceled.
 type writer struct {
-	ctx context.Context //nolint:containedctx // a writer serves one command
+	ctx context.Context
 	w   io.Writer
 
 	mu  sync.Mutex // serializes writes

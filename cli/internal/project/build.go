@@ -171,7 +171,7 @@ var builderDefaults = []string{
 }
 
 func (b *builder) run(ctx context.Context, env []string, args ...string) error {
-	cmd := exec.CommandContext(ctx, b.path, args...) //nolint:gosec // the user chose the program
+	cmd := exec.CommandContext(ctx, b.path, args...)
 	cmd.Env = slices.Concat(builderDefaults, os.Environ(), env)
 	cmd.Stdout, cmd.Stderr = b.output, b.output
 	return cmd.Run()

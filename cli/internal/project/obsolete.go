@@ -77,9 +77,9 @@ type obsoleteSet struct {
 // findObsolete selects the obsolete objects among those that a dry run would prune. It keeps
 // objects that a user created separately. It also keeps objects that an orphan service uses, unless
 // orphans are being pruned too.
-func findObsolete(project *compose.Manifest, checked []*skeinv1.Applied, existing []workload, prune bool) obsoleteSet { //nolint:revive // prune is the value of --prune
+func findObsolete(project *compose.Manifest, checked []*skeinv1.Applied, existing []workload, prune bool) obsoleteSet {
 	var out obsoleteSet
-	uses := func(name string, inFile bool) bool { //nolint:revive // inFile selects a set of workloads
+	uses := func(name string, inFile bool) bool {
 		return slices.ContainsFunc(existing, func(w workload) bool {
 			return project.HasActive(w.name) == inFile && strings.Contains(w.text, `"`+name+`"`)
 		})

@@ -147,7 +147,7 @@ func (l *launch) run(c *cli.Context, pending []string) error {
 // ready returns the pending services whose dependencies are met. When several services share a Pod,
 // their combined dependencies can form a cycle with another Pod. If nothing else can make progress,
 // ready therefore considers only the dependencies of the Pod's first service.
-func (l *launch) ready(pending []string, idle bool) []string { //nolint:revive // idle is a state, not a control flag
+func (l *launch) ready(pending []string, idle bool) []string {
 	blocked := func(d compose.Dependency) bool {
 		_, done := l.results[newGoal(d)]
 		return !done && !l.wait.Disabled

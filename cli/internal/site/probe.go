@@ -138,7 +138,7 @@ func (p *prober) presentsCertificate(ctx context.Context, report *skeinv1.SiteRe
 	if err != nil {
 		return false
 	}
-	conn := tls.Client(raw, &tls.Config{ServerName: report.GetHost(), InsecureSkipVerify: true}) //nolint:gosec // compared below
+	conn := tls.Client(raw, &tls.Config{ServerName: report.GetHost(), InsecureSkipVerify: true})
 	defer conn.Close()
 	return conn.HandshakeContext(ctx) == nil && isExpected(report, conn.ConnectionState().PeerCertificates[0])
 }
@@ -161,7 +161,7 @@ func (p *prober) request(ctx context.Context, report *skeinv1.SiteReport, u *url
 				_, port, _ := net.SplitHostPort(address) // the transport always adds one
 				return p.dial(ctx, network, net.JoinHostPort(addr.String(), port))
 			},
-			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // see checkTrust
+			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
 			DisableKeepAlives: true,
 		},
 		CheckRedirect: func(req *http.Request, via []*http.Request) error {

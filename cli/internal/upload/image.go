@@ -240,7 +240,7 @@ func sendParts(s *cmdutil.Session, archive io.ReadSeeker, entries []*skeinv1.Pus
 				return err
 			}
 			if n > 0 {
-				part := &skeinv1.PushPart{Entry: int32(i), Chunk: buffer[:n]} //nolint:gosec // the index came from the server
+				part := &skeinv1.PushPart{Entry: int32(i), Chunk: buffer[:n]}
 				if err := stream.Send(&skeinv1.PushImageRequest{Message: &skeinv1.PushImageRequest_Part{Part: part}}); err != nil {
 					return err
 				}

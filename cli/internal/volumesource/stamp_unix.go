@@ -14,7 +14,7 @@ func stampOf(file string) (stamp, error) {
 		return stamp{}, &fs.PathError{Op: "lstat", Path: file, Err: err}
 	}
 	return stamp{
-		inode: inode{uint64(st.Dev), st.Ino}, //nolint:gosec,unconvert // the type of Dev varies by platform
+		inode: inode{uint64(st.Dev), st.Ino}, //nolint:unconvert // the type of Dev varies by platform
 		size:  st.Size, modified: st.Mtim.Nano(), changed: st.Ctim.Nano(), linked: st.Nlink > 1,
 	}, nil
 }

@@ -121,8 +121,8 @@ func (r *Registers) Check(timeout time.Duration) error {
 	return nil
 }
 
-func request(in any) Request    { return in.(Request) }   //nolint:forcetypeassert // set by End
-func response(out any) Response { return out.(Response) } //nolint:forcetypeassert // set by End
+func request(in any) Request    { return in.(Request) }
+func response(out any) Response { return out.(Response) }
 
 // model describes one object, whose state is its value.
 var model = porcupine.Model{

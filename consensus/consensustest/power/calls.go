@@ -31,7 +31,7 @@ func (t *tracer) decodeCall(pid int, number uint64, args [6]uint64) (*call, erro
 	case unix.SYS_OPENAT, unix.SYS_MKDIRAT, unix.SYS_UNLINKAT, unix.SYS_RENAMEAT, unix.SYS_RENAMEAT2:
 		return t.dirCall(pid, number, args)
 	case unix.SYS_MMAP:
-		if args[2]&unix.PROT_WRITE == 0 || args[3]&unix.MAP_SHARED == 0 || int32(args[4]) < 0 { //nolint:gosec // a descriptor is an int
+		if args[2]&unix.PROT_WRITE == 0 || args[3]&unix.MAP_SHARED == 0 || int32(args[4]) < 0 {
 			return nil, nil
 		}
 		return t.unsupported(pid, number, args[4])
@@ -44,7 +44,7 @@ func (t *tracer) decodeCall(pid int, number uint64, args [6]uint64) (*call, erro
 	case unix.SYS_LINKAT, unix.SYS_SYMLINKAT, unix.SYS_TRUNCATE:
 		return nil, fmt.Errorf("system call %d is not modeled", number)
 	}
-	return nil, nil //nolint:nilnil // most calls are irrelevant
+	return nil, nil
 }
 
 func (t *tracer) unsupported(pid int, number, fd uint64) (*call, error) {
@@ -58,7 +58,7 @@ func (t *tracer) unsupported(pid int, number, fd uint64) (*call, error) {
 // file returns the path of an open file relative to the root, or "" if it is outside the root or
 // deleted.
 func (t *tracer) file(pid int, fd uint64) (string, error) {
-	path, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", pid, int32(fd))) //nolint:gosec // a descriptor is an int
+	path, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", pid, int32(fd)))
 	if errors.Is(err, os.ErrNotExist) {
 		return "", nil // the call will fail
 	}
@@ -102,11 +102,11 @@ func (t *tracer) writeCall(pid int, number uint64, args [6]uint64) (*call, error
 	if n == nil {
 		return nil, fmt.Errorf("write to unknown file %s", path)
 	}
-	off := int64(args[3]) //nolint:gosec // a file offset
+	off := int64(args[3])
 	switch number {
 	case unix.SYS_FTRUNCATE:
 		return &call{path: path, done: func(int64) error {
-			t.disk.resize(n, int64(args[1]), true) //nolint:gosec // a file size
+			t.disk.resize(n, int64(args[1]), true)
 			return nil
 		}}, nil
 	case unix.SYS_FALLOCATE:
@@ -114,7 +114,7 @@ func (t *tracer) writeCall(pid int, number uint64, args [6]uint64) (*call, error
 			return nil, fmt.Errorf("fallocate of %s with mode %#x is not modeled", path, args[1])
 		}
 		return &call{path: path, done: func(int64) error {
-			t.disk.resize(n, int64(args[2]+args[3]), false) //nolint:gosec // a file size
+			t.disk.resize(n, int64(args[2]+args[3]), false)
 			return nil
 		}}, nil
 	case unix.SYS_WRITE:
@@ -198,7 +198,7 @@ func (t *tracer) path(pid int, dir, addr uint64) (string, error) {
 		return "", errors.New("path of " + strconv.Itoa(len(raw)) + " bytes is not NUL-terminated")
 	}
 	path := string(raw)
-	if filepath.IsAbs(path) || int32(dir) == unix.AT_FDCWD { //nolint:gosec // a descriptor is an int
+	if filepath.IsAbs(path) || int32(dir) == unix.AT_FDCWD {
 		return t.relative(path), nil // the working directory is outside the root
 	}
 	base, err := t.file(pid, dir)
@@ -216,7 +216,7 @@ func readMemory(pid int, addr uint64, limit int) ([]byte, error) {
 	}
 	// Read paths one page at a time, because the next page may not be mapped.
 	for got := 0; got < limit; {
-		length := min(limit-got, 4096-int((addr+uint64(got))%4096)) //nolint:gosec // small
+		length := min(limit-got, 4096-int((addr+uint64(got))%4096))
 		if limit != unix.PathMax {
 			length = limit - got
 		}

@@ -174,7 +174,7 @@ func (n *node) put(path string, renames func(total int) int, each func() func() 
 		return writeSparse(path, content)
 	}
 	if err := os.MkdirAll(path, 0o700); err != nil {
-		return err //nolint:wrapcheck // test helper; the caller adds context
+		return err
 	}
 	names := maps.Clone(n.durableNames)
 	for _, change := range n.renamed[:renames(len(n.renamed))] {
@@ -196,9 +196,9 @@ func writeSparse(path string, content []byte) error {
 		end -= len(zeros)
 	}
 	if err := os.WriteFile(path, content[:end], 0o600); err != nil || end == len(content) {
-		return err //nolint:wrapcheck // test helper; the caller adds context
+		return err
 	}
-	return os.Truncate(path, int64(len(content))) //nolint:wrapcheck // as above
+	return os.Truncate(path, int64(len(content)))
 }
 
 var zeros [4096]byte

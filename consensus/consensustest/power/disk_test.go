@@ -71,7 +71,7 @@ func TestTornWriteKeepsSectorsIntact(t *testing.T) {
 	file.sync(d.seq)
 	d.root.sync(d.seq)
 	d.write(file, sector/2, bytes.Repeat([]byte("n"), 3*sector))
-	rng := rand.New(rand.NewPCG(1, 1)) //nolint:gosec // test data
+	rng := rand.New(rand.NewPCG(1, 1))
 	mixed := 0
 	for range 50 {
 		got := content(t, func(dir string) error { return d.Torn(dir, rng) }, "a")

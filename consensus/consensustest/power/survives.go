@@ -68,7 +68,7 @@ type diskState struct {
 
 func (d *Crash) states(torn int) []diskState {
 	all := []diskState{{d, "lost", d.Disk.Lost}, {d, "kept", d.Disk.Kept}}
-	rng := rand.New(rand.NewPCG(uint64(d.Cut), 1)) //nolint:gosec // test data
+	rng := rand.New(rand.NewPCG(uint64(d.Cut), 1))
 	for range torn {
 		all = append(all, diskState{d, "torn", func(dir string) error { return d.Disk.Torn(dir, rng) }})
 	}
@@ -78,7 +78,7 @@ func (d *Crash) states(torn int) []diskState {
 // put writes the state to a new temporary directory.
 func (r diskState) put() (dir string, err error) {
 	if dir, err = os.MkdirTemp("", "power-"); err != nil {
-		return "", err //nolint:wrapcheck // test helper; the caller adds context
+		return "", err
 	}
 	return dir, r.write(filepath.Join(dir, "left"))
 }

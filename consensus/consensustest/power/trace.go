@@ -165,7 +165,7 @@ type syscallInfo struct {
 func (t *tracer) syscall(pid, tid int) error {
 	var info syscallInfo
 	_, _, errno := unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_GET_SYSCALL_INFO, uintptr(tid),
-		unsafe.Sizeof(info), uintptr(unsafe.Pointer(&info)), 0, 0) //nolint:gosec // required by the ptrace ABI
+		unsafe.Sizeof(info), uintptr(unsafe.Pointer(&info)), 0, 0)
 	if errno != 0 {
 		return errno
 	}
@@ -181,7 +181,7 @@ func (t *tracer) syscall(pid, tid int) error {
 	}
 	c := t.calls[tid]
 	t.calls[tid] = nil
-	result := int64(info.number) //nolint:gosec // negative values are errors
+	result := int64(info.number)
 	if c == nil || result < 0 {
 		return nil
 	}

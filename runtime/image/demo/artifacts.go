@@ -54,7 +54,7 @@ func newArtifacts(args []string, l *log.Logger) (*role, error) {
 	if len(args) > 0 {
 		a.dir = args[0]
 	}
-	if err := os.MkdirAll(a.dir, 0o755); err != nil { //nolint:gosec // the contents are not secret
+	if err := os.MkdirAll(a.dir, 0o755); err != nil {
 		return nil, err
 	}
 	return a.role(), nil

@@ -35,10 +35,10 @@ func newLines(args []string) (*role, error) {
 
 // open reads the existing file. It truncates a partial last line, which was never acknowledged.
 func (l *lines) open() error {
-	if err := os.MkdirAll(l.dir, 0o755); err != nil { //nolint:gosec // the contents are not secret
+	if err := os.MkdirAll(l.dir, 0o755); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(filepath.Join(l.dir, "lines"), os.O_RDWR|os.O_CREATE, 0o644) //nolint:gosec // the contents are not secret
+	f, err := os.OpenFile(filepath.Join(l.dir, "lines"), os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (l *lines) fill(w http.ResponseWriter, r *http.Request) {
 	for i := 0; i < n && r.Context().Err() == nil; i += max(1, every) {
 		_, _ = rand.Read(body) // never fails
 		name := filepath.Join(l.dir, "files", strconv.Itoa(i%100), strconv.Itoa(i))
-		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, body, 0o600)); err != nil { //nolint:gosec // the contents are not secret
+		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, body, 0o600)); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}

@@ -158,7 +158,7 @@ func clean(s string) string {
 func retryAfter(s string) time.Duration {
 	var after time.Duration
 	if n, err := strconv.ParseUint(s, 10, 32); err == nil {
-		after = time.Duration(n) * time.Second //nolint:gosec // parsed as 32 bits
+		after = time.Duration(n) * time.Second
 	} else if at, err := http.ParseTime(s); err == nil {
 		after = max(0, time.Until(at))
 	}

@@ -409,8 +409,8 @@ func blackholeAddr(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := fmt.Sprintf("127.0.0.1:%d", sa.(*syscall.SockaddrInet4).Port) //nolint:forcetypeassert // bound as IPv4 above
-	for range 4 {                                                         // fill the listen backlog
+	addr := fmt.Sprintf("127.0.0.1:%d", sa.(*syscall.SockaddrInet4).Port)
+	for range 4 { // fill the listen backlog
 		if c, err := net.DialTimeout("tcp", addr, 100*time.Millisecond); err == nil {
 			t.Cleanup(func() { _ = c.Close() })
 		}

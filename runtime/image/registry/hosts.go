@@ -60,7 +60,7 @@ func (h *host) session(i int) (*session, error) {
 			Headers: http.Header{"User-Agent": {"skein"}},
 		})}
 		var err error
-		if e.fetcher, err = e.resolver.Fetcher(context.Background(), h.source.name.String()); err != nil { //nolint:contextcheck // sends no request
+		if e.fetcher, err = e.resolver.Fetcher(context.Background(), h.source.name.String()); err != nil {
 			return nil, err
 		}
 		h.sessions = append(h.sessions, e)

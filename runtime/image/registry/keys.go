@@ -239,7 +239,7 @@ func runHelper(ctx context.Context, name, host string) (user, secret string, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, helperTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "docker-credential-"+name, "get") //nolint:gosec // configured by the administrator
+	cmd := exec.CommandContext(ctx, "docker-credential-"+name, "get")
 	cmd.Stdin = strings.NewReader(host)
 	cmd.WaitDelay = time.Second
 	out := &limitedBuffer{}

@@ -77,7 +77,7 @@ func slow(rw http.ResponseWriter, r *http.Request) bool {
 	}
 	rw.Header().Set("Content-Length", "100000")
 	_, _ = io.WriteString(rw, "{")
-	rw.(http.Flusher).Flush() //nolint:forcetypeassert // the server's writer implements Flusher
+	rw.(http.Flusher).Flush()
 	<-r.Context().Done()
 	return true
 }

@@ -72,7 +72,7 @@ func closeInherited() error {
 	entries, err := os.ReadDir("/proc/self/fd")
 	for _, e := range entries {
 		fd, _ := strconv.Atoi(e.Name())
-		flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0) //nolint:gosec // descriptors are not negative
+		flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0)
 		if err == nil && fd > unix.Stderr && flags&unix.FD_CLOEXEC == 0 {
 			unix.Close(fd)
 		}
@@ -98,7 +98,7 @@ func tune(cgroup string, log *slog.Logger) {
 	debug.SetGCPercent(gcPercent)
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err == nil {
-		debug.SetMemoryLimit(int64(info.Totalram) * int64(info.Unit) / memoryShare) //nolint:gosec // memory sizes fit
+		debug.SetMemoryLimit(int64(info.Totalram) * int64(info.Unit) / memoryShare)
 	}
 }
 
@@ -109,7 +109,7 @@ func connectionLimit() int {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		return router.MaxConnections
 	}
-	return int(min(limit.Cur/2, router.MaxConnections)) //nolint:gosec // bounded by min
+	return int(min(limit.Cur/2, router.MaxConnections))
 }
 
 // confine restricts this process to an empty file system and an otherwise unused user ID, and drops

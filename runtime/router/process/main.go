@@ -137,7 +137,7 @@ func run(build, cgroup string) error {
 
 // unixConn converts a descriptor to a connection, and closes the descriptor.
 func unixConn(fd int) (*net.UnixConn, error) {
-	f := os.NewFile(uintptr(fd), "control") //nolint:gosec // descriptors are not negative
+	f := os.NewFile(uintptr(fd), "control")
 	defer f.Close()
 	conn, err := net.FileConn(f)
 	if err != nil {
@@ -164,7 +164,7 @@ func (s *service) awaitDrain(terminated context.Context) {
 	context.AfterFunc(terminated, func() { time.AfterFunc(stopTimeout, cancel) })
 	go s.currentPeer().send(encode(response{Event: true, Draining: true})) //nolint:errcheck // the agent may be gone
 	s.log.Info("router is draining", "connections", s.server.Stats().Connections)
-	err := s.server.Drain(ctx) //nolint:contextcheck // outlasts terminated
+	err := s.server.Drain(ctx)
 	stats := s.server.Stats()
 	if err != nil {
 		s.log.Warn("router stopped with open connections", "connections", stats.Connections, "err", err)
@@ -321,11 +321,11 @@ func (s *service) listen(keys []Listener, fds []int) error {
 
 // tcpListener returns a listener for a duplicate of fd.
 func tcpListener(fd int) (*net.TCPListener, error) {
-	dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0) //nolint:gosec // descriptors are not negative
+	dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
-	f := os.NewFile(uintptr(dup), "listener") //nolint:gosec // descriptors are not negative
+	f := os.NewFile(uintptr(dup), "listener")
 	defer f.Close()
 	l, err := net.FileListener(f)
 	if err != nil {

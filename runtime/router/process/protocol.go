@@ -87,7 +87,7 @@ func writeFrame(conn *net.UnixConn, f frame) error {
 	if len(f.fds) > 0 {
 		rights = unix.UnixRights(f.fds...)
 	}
-	header := binary.BigEndian.AppendUint32(nil, uint32(len(f.body))) //nolint:gosec // the reader enforces maxFrame
+	header := binary.BigEndian.AppendUint32(nil, uint32(len(f.body)))
 	n, _, err := conn.WriteMsgUnix(header, rights, nil)
 	if err != nil {
 		return err

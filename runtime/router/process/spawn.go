@@ -54,7 +54,7 @@ func (s *Supervisor) spawn() (*client, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("socketpair", err)
 	}
-	remote := os.NewFile(uintptr(pair[1]), "control") //nolint:gosec // descriptors are not negative
+	remote := os.NewFile(uintptr(pair[1]), "control")
 	defer remote.Close()
 	conn, err := unixConn(pair[0])
 	if err != nil {

@@ -101,7 +101,7 @@ func (c *Client) Call(stdio [3]*os.File, args []string) (*Call, error) {
 			}
 			defer f.Close()
 		}
-		fds = append(fds, int(f.Fd())) //nolint:gosec // descriptors are small
+		fds = append(fds, int(f.Fd()))
 	}
 	_, _, err = c.current.requests.WriteMsgUnix([]byte(strings.Join(args, "\x00")), unix.UnixRights(fds...), nil)
 	runtime.KeepAlive(stdio)
@@ -119,13 +119,13 @@ func socketPair() (*net.UnixConn, *os.File, error) {
 	if err != nil {
 		return nil, nil, os.NewSyscallError("socketpair", err)
 	}
-	local, remote := os.NewFile(uintptr(fds[0]), "server"), os.NewFile(uintptr(fds[1]), "server") //nolint:gosec // descriptors are not negative
+	local, remote := os.NewFile(uintptr(fds[0]), "server"), os.NewFile(uintptr(fds[1]), "server")
 	defer local.Close()
 	conn, err := net.FileConn(local)
 	if err != nil {
 		return nil, nil, errors.Join(err, remote.Close())
 	}
-	return conn.(*net.UnixConn), remote, nil //nolint:forcetypeassert // always a Unix socket
+	return conn.(*net.UnixConn), remote, nil
 }
 
 // start starts a resident process. The caller must hold mu.
@@ -135,7 +135,7 @@ func (c *Client) start() error {
 		return err
 	}
 	defer remote.Close()
-	cmd := exec.Command(c.cfg.Program, "--root", c.cfg.Root, "serve") //nolint:gosec // our own binary
+	cmd := exec.Command(c.cfg.Program, "--root", c.cfg.Root, "serve")
 	ConfigureCommand(cmd)
 	cmd.ExtraFiles = []*os.File{remote}
 	stderr := &prefixBuffer{}

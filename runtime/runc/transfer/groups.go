@@ -10,7 +10,7 @@ import (
 func setgroups(gids []uint32) error {
 	var first unsafe.Pointer
 	if len(gids) > 0 {
-		first = unsafe.Pointer(&gids[0]) //nolint:gosec // read by the kernel
+		first = unsafe.Pointer(&gids[0])
 	}
 	if _, _, e := unix.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(gids)), uintptr(first), 0); e != 0 {
 		return e

@@ -153,23 +153,23 @@ func dropPrivileges(req Request) error {
 	}
 	gids := make([]uint32, len(req.Groups))
 	for i, g := range req.Groups {
-		gids[i] = uint32(g) //nolint:gosec // IDs come from the kernel
+		gids[i] = uint32(g)
 	}
 	// Use raw system calls. Package syscall would change the credentials of all threads, including
 	// the Go runtime's threads, which are still in the host's mount namespace.
 	if err := setgroups(gids); err != nil {
 		return fmt.Errorf("setgroups: %w", err)
 	}
-	if _, _, e := unix.RawSyscall(unix.SYS_SETRESGID, uintptr(req.GID), uintptr(req.GID), uintptr(req.GID)); e != 0 { //nolint:gosec // IDs come from the kernel
+	if _, _, e := unix.RawSyscall(unix.SYS_SETRESGID, uintptr(req.GID), uintptr(req.GID), uintptr(req.GID)); e != 0 {
 		return fmt.Errorf("setresgid: %w", e)
 	}
-	if _, _, e := unix.RawSyscall(unix.SYS_SETRESUID, uintptr(req.UID), uintptr(req.UID), uintptr(req.UID)); e != 0 { //nolint:gosec // IDs come from the kernel
+	if _, _, e := unix.RawSyscall(unix.SYS_SETRESUID, uintptr(req.UID), uintptr(req.UID), uintptr(req.UID)); e != 0 {
 		return fmt.Errorf("setresuid: %w", e)
 	}
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	data := [2]unix.CapUserData{
-		{Effective: uint32(req.Caps), Permitted: uint32(req.Caps)},             //nolint:gosec // the lower half
-		{Effective: uint32(req.Caps >> 32), Permitted: uint32(req.Caps >> 32)}, //nolint:gosec // the upper half
+		{Effective: uint32(req.Caps), Permitted: uint32(req.Caps)},
+		{Effective: uint32(req.Caps >> 32), Permitted: uint32(req.Caps >> 32)},
 	}
 	if err := unix.Capset(&header, &data[0]); err != nil {
 		return fmt.Errorf("set capabilities: %w", err)

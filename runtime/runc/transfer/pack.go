@@ -94,7 +94,7 @@ func (c *copier) addDir(out *tar.Writer, h *tar.Header, dir int, name string, de
 	if err != nil {
 		return c.skip(h.Name, err, depth == 0)
 	}
-	f := os.NewFile(uintptr(fd), h.Name) //nolint:gosec // descriptors are not negative
+	f := os.NewFile(uintptr(fd), h.Name)
 	defer f.Close()
 	entryName := h.Name
 	h.Typeflag, h.Name = tar.TypeDir, entryName+"/"
@@ -145,7 +145,7 @@ func (c *copier) addFile(out *tar.Writer, h *tar.Header, dir int, name string, s
 	if err != nil {
 		return c.skip(h.Name, err, !strings.Contains(h.Name, "/"))
 	}
-	f := os.NewFile(uintptr(fd), h.Name) //nolint:gosec // descriptors are not negative
+	f := os.NewFile(uintptr(fd), h.Name)
 	defer f.Close()
 	if err := unix.Fstat(fd, st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFREG {
 		c.notice("%s: the file type changed during the copy", h.Name)

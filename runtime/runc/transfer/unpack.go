@@ -30,7 +30,7 @@ func (c *copier) unpack(r io.Reader, dst string, archive bool) error {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
 	case archive && err != nil:
-		if err := os.MkdirAll(dst, 0o755); err != nil { //nolint:gosec // a directory in the container
+		if err := os.MkdirAll(dst, 0o755); err != nil {
 			return err
 		}
 	case archive:

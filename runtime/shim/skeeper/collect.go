@@ -69,7 +69,7 @@ func newCollector(dir shim.Dir, terminals map[string]int) (*collector, error) {
 }
 
 func (c *collector) addToPoll(fd int) error {
-	return syscall.EpollCtl(c.poll, syscall.EPOLL_CTL_ADD, fd, &syscall.EpollEvent{Events: syscall.EPOLLIN, Fd: int32(fd)}) //nolint:gosec // descriptors are small
+	return syscall.EpollCtl(c.poll, syscall.EPOLL_CTL_ADD, fd, &syscall.EpollEvent{Events: syscall.EPOLLIN, Fd: int32(fd)})
 }
 
 // run processes events until stop is called.
@@ -217,7 +217,7 @@ func (c *collector) open(id string) {
 	for i, name := range []string{shim.PipeOut, shim.PipeErr} {
 		fd, err := syscall.Open(c.dir.Pipe(id, name), syscall.O_RDWR|syscall.O_NONBLOCK|syscall.O_CLOEXEC|syscall.O_NOFOLLOW, 0)
 		if err == nil {
-			_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), setPipeSize, pipeSize) //nolint:gosec // best effort
+			_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), setPipeSize, pipeSize)
 			s.pipes[i] = fd
 			err = c.addToPoll(fd)
 		}
@@ -231,7 +231,7 @@ func (c *collector) open(id string) {
 			c.close(s)
 			return
 		}
-		c.pipes[int32(fd)] = s //nolint:gosec // descriptors are small
+		c.pipes[int32(fd)] = s
 	}
 	c.sinks[id] = s
 	touch(dir + "/" + shim.OpenedFile)
@@ -270,7 +270,7 @@ func (c *collector) forget(id string) {
 func (c *collector) close(s *sink) {
 	for _, fd := range s.pipes {
 		if fd >= 0 {
-			delete(c.pipes, int32(fd)) //nolint:gosec // descriptors are small
+			delete(c.pipes, int32(fd))
 			_ = syscall.Close(fd)
 		}
 	}

@@ -187,7 +187,7 @@ func TestSilentAgentIsKilled(t *testing.T) {
 				_ = cmd.Process.Signal(syscall.SIGCONT)
 			}
 			_ = cmd.Wait()
-			got := cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL //nolint:forcetypeassert // Linux only
+			got := cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL
 			if got != c.wantKilled {
 				t.Errorf("killed: %v, want %v", got, c.wantKilled)
 			}

@@ -21,7 +21,7 @@ func pause() {
 		if syscall.Signal(n) == syscall.SIGCHLD {
 			act[0] = ignore // the kernel reaps children automatically
 		}
-		_, _, _ = syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(n), uintptr(unsafe.Pointer(&act)), 0, maskBytes, 0, 0) //nolint:gosec // required by the system call
+		_, _, _ = syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(n), uintptr(unsafe.Pointer(&act)), 0, maskBytes, 0, 0)
 	}
 	for {
 		_ = syscall.Pause()

@@ -111,7 +111,7 @@ func (s *supervisor) start() {
 		return
 	}
 	pid, err := syscall.ForkExec(s.argv[0], s.argv, &syscall.ProcAttr{
-		Env: agentEnv(), Files: []uintptr{0, 1, 2, uintptr(s.health.fd)}, //nolint:gosec // file descriptors fit in an int
+		Env: agentEnv(), Files: []uintptr{0, 1, 2, uintptr(s.health.fd)},
 		Sys: &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM},
 	})
 	s.startedAt = time.Now()

@@ -45,7 +45,7 @@ func takeInherited() (fds []int, terminals map[string]int) {
 }
 
 func keepOnExec(fd int) {
-	_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), syscall.F_SETFD, 0) //nolint:gosec // descriptors are not negative
+	_, _, _ = syscall.Syscall(syscall.SYS_FCNTL, uintptr(fd), syscall.F_SETFD, 0)
 }
 
 func becomeSubreaper() error {
@@ -62,7 +62,7 @@ func lockFile(path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil { //nolint:gosec // file descriptors fit in an int
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		_ = f.Close()
 		return nil, errors.New("another shim is using this directory: lock " + path + ": " + err.Error())
 	}
@@ -73,7 +73,7 @@ func lockFile(path string) (*os.File, error) {
 func peekExited() (pid int, status syscall.WaitStatus) {
 	var info [128]byte // siginfo_t
 	for {
-		_, _, e := syscall.Syscall6(syscall.SYS_WAITID, idAll, 0, uintptr(unsafe.Pointer(&info)), //nolint:gosec // written by the kernel
+		_, _, e := syscall.Syscall6(syscall.SYS_WAITID, idAll, 0, uintptr(unsafe.Pointer(&info)),
 			waitExited|syscall.WNOHANG|syscall.WNOWAIT, 0, 0)
 		if e == syscall.EINTR {
 			continue
@@ -83,8 +83,8 @@ func peekExited() (pid int, status syscall.WaitStatus) {
 		}
 		break
 	}
-	field := func(offset int) int32 { return *(*int32)(unsafe.Pointer(&info[offset])) } //nolint:gosec // offset is within info
-	code, value := field(8), uint32(field(24))                                          //nolint:gosec // an exit code or a signal
+	field := func(offset int) int32 { return *(*int32)(unsafe.Pointer(&info[offset])) }
+	code, value := field(8), uint32(field(24))
 	switch code {
 	case codeExited:
 		return int(field(16)), syscall.WaitStatus(value << 8)

@@ -32,7 +32,7 @@ func (c *collector) openInput(s *sink, id string) error {
 	if s.console, err = listenIn(s.dir, shim.Console); err != nil {
 		return err
 	}
-	c.consoles[int32(s.console)] = s //nolint:gosec // descriptors are small
+	c.consoles[int32(s.console)] = s
 	if err := c.addToPoll(s.console); err != nil {
 		return err
 	}
@@ -104,12 +104,12 @@ func (c *collector) handleConsole(s *sink, fd int) {
 		return
 	}
 	s.conns = append(s.conns, conn)
-	c.consoles[int32(conn)] = s //nolint:gosec // descriptors are small
+	c.consoles[int32(conn)] = s
 }
 
 // closeConn closes a console connection.
 func (c *collector) closeConn(s *sink, fd int) {
-	delete(c.consoles, int32(fd)) //nolint:gosec // descriptors are small
+	delete(c.consoles, int32(fd))
 	_ = syscall.Close(fd)
 	for i, conn := range s.conns {
 		if conn == fd {
@@ -149,7 +149,7 @@ func (c *collector) addTerminal(s *sink, fd int) error {
 		return err
 	}
 	s.pipes[0] = fd
-	c.pipes[int32(fd)] = s //nolint:gosec // descriptors are small
+	c.pipes[int32(fd)] = s
 	return nil
 }
 
@@ -163,7 +163,7 @@ func (c *collector) updateTerminalPoll(s *sink, fd int, gotData bool) {
 	if !gotData {
 		events |= 1 << 31 // EPOLLET, which package syscall defines as a negative number
 	}
-	event := syscall.EpollEvent{Events: events, Fd: int32(fd)} //nolint:gosec // descriptors are small
+	event := syscall.EpollEvent{Events: events, Fd: int32(fd)}
 	if err := syscall.EpollCtl(c.poll, syscall.EPOLL_CTL_MOD, fd, &event); err != nil {
 		logLine("poll terminal: " + err.Error())
 		return
@@ -190,7 +190,7 @@ func (c *collector) closeInput(s *sink) {
 		c.closeConn(s, s.conns[0])
 	}
 	if s.console >= 0 {
-		delete(c.consoles, int32(s.console)) //nolint:gosec // descriptors are small
+		delete(c.consoles, int32(s.console))
 		_ = syscall.Close(s.console)
 		s.console = -1
 	}

@@ -215,7 +215,7 @@ func (t *tree) special(name string, h *tar.Header) error {
 		if h.Devmajor < 0 || h.Devmajor > 1<<12-1 || h.Devminor < 0 || h.Devminor > 1<<20-1 {
 			return damaged("invalid device number %d:%d", h.Devmajor, h.Devminor)
 		}
-		err = unix.Mknodat(dirFD, base, fileTypes[h.Typeflag]|0o600, int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor)))) //nolint:gosec // bounded above
+		err = unix.Mknodat(dirFD, base, fileTypes[h.Typeflag]|0o600, int(unix.Mkdev(uint32(h.Devmajor), uint32(h.Devminor))))
 	}
 	if err != nil {
 		return localErr("create", name, err)
@@ -230,7 +230,7 @@ func (t *tree) finish(dirFD int, base, name string, h *tar.Header) error {
 		return localErr("chown", name, err)
 	}
 	if h.Typeflag != tar.TypeSymlink {
-		if err := unix.Fchmodat(dirFD, base, uint32(h.Mode&0o7777), 0); err != nil { //nolint:gosec // twelve bits
+		if err := unix.Fchmodat(dirFD, base, uint32(h.Mode&0o7777), 0); err != nil {
 			return localErr("chmod", name, err)
 		}
 	}

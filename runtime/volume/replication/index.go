@@ -183,7 +183,7 @@ func (e *entry) appendTo(b []byte, blocks bool) []byte {
 	b = appendString(b, e.xattrs)
 	switch e.kind() {
 	case unix.S_IFREG:
-		b = binary.AppendUvarint(b, uint64(e.size)) //nolint:gosec // sizes are not negative
+		b = binary.AppendUvarint(b, uint64(e.size))
 		if !blocks {
 			break
 		}
@@ -235,26 +235,26 @@ func (p *parser) string() string { return string(p.bytes(p.uvarint())) }
 func (p *parser) timestamp() timestamp {
 	sec, n := binary.Varint(p.b)
 	p.advance(0, n)
-	return timestamp{sec: sec, nsec: uint32(p.uvarint())} //nolint:gosec // below 1e9 unless corrupt
+	return timestamp{sec: sec, nsec: uint32(p.uvarint())}
 }
 
 // entry decodes the output of appendTo.
 func (p *parser) entry(blocks bool) *entry {
-	e := &entry{path: p.string(), mode: uint32(p.uvarint()), link: p.string()} //nolint:gosec // reverses the conversion in the encoder
+	e := &entry{path: p.string(), mode: uint32(p.uvarint()), link: p.string()}
 	if e.link != "" {
 		return e
 	}
-	e.uid, e.gid = uint32(p.uvarint()), uint32(p.uvarint()) //nolint:gosec // reverses the conversion in the encoder
+	e.uid, e.gid = uint32(p.uvarint()), uint32(p.uvarint())
 	e.mtime, e.xattrs = p.timestamp(), p.string()
 	switch e.kind() {
 	case unix.S_IFREG:
-		e.size = int64(p.uvarint()) //nolint:gosec // checked below
+		e.size = int64(p.uvarint())
 		if e.size < 0 || e.size > maxFileSize {
 			p.failed = true
 			return e
 		}
 		if blocks {
-			n := uint64(numBlocks(e.size)) //nolint:gosec // not negative
+			n := uint64(numBlocks(e.size))
 			raw := p.bytes(n * uint64(len(sum{})))
 			e.blocks = make([]sum, len(raw)/len(sum{}))
 			for i := range e.blocks {
@@ -292,29 +292,29 @@ func (e *entry) trustedFlag() uint64 {
 func load(path string) (*index, error) {
 	body, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil //nolint:nilnil // nil means no index
+		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	tail := len(body) - len(sum{})
 	if tail < len(indexMagic) || string(body[:len(indexMagic)]) != indexMagic || xxh3.Hash128(body[:tail]).Bytes() != [16]byte(body[tail:]) {
-		return nil, nil //nolint:nilnil // nil means no index
+		return nil, nil
 	}
 	p := &parser{b: body[len(indexMagic):tail]}
-	sameClock := clock{boot: p.string(), bootTime: int64(p.uvarint())}.unchanged() //nolint:gosec // reverses the conversion in the encoder
+	sameClock := clock{boot: p.string(), bootTime: int64(p.uvarint())}.unchanged()
 	var sum digest
 	copy(sum[:], p.bytes(uint64(len(sum))))
 	entries := make([]*entry, 0, min(p.uvarint(), uint64(len(body))))
 	for len(p.b) > 0 {
 		e := p.entry(true)
-		e.seen = stamp{inode: p.uvarint(), ctime: p.timestamp(), mtime: p.timestamp(), size: int64(p.uvarint())} //nolint:gosec // reverses the conversion in the encoder
+		e.seen = stamp{inode: p.uvarint(), ctime: p.timestamp(), mtime: p.timestamp(), size: int64(p.uvarint())}
 		flags := p.uvarint()
 		e.trusted, e.dropped = sameClock && flags&e.trustedFlag() != 0, attrSet(flags>>flagBits)
 		entries = append(entries, e)
 	}
 	if p.failed {
-		return nil, nil //nolint:nilnil // nil means no index
+		return nil, nil
 	}
 	x := newIndex(entries)
 	x.sum = &sum
@@ -325,7 +325,7 @@ func load(path string) (*index, error) {
 func (x *index) save(path string, durability atomicfile.Durability) error {
 	now := readClock()
 	b := appendString([]byte(indexMagic), now.boot)
-	b = binary.AppendUvarint(b, uint64(now.bootTime)) //nolint:gosec // load reverses the conversion
+	b = binary.AppendUvarint(b, uint64(now.bootTime))
 	sum := x.digest()
 	b = append(b, sum[:]...)
 	b = binary.AppendUvarint(b, uint64(len(x.entries)))
@@ -333,7 +333,7 @@ func (x *index) save(path string, durability atomicfile.Durability) error {
 		b = e.appendTo(b, true)
 		b = binary.AppendUvarint(b, e.seen.inode)
 		b = appendTimestamp(appendTimestamp(b, e.seen.ctime), e.seen.mtime)
-		b = binary.AppendUvarint(b, uint64(e.seen.size)) //nolint:gosec // not negative
+		b = binary.AppendUvarint(b, uint64(e.seen.size))
 		flags := uint64(e.dropped) << flagBits
 		if e.trusted {
 			flags |= e.trustedFlag()

@@ -179,7 +179,7 @@ func sendWelcome(out io.Writer, same bool, base *index) error {
 // files unless the stored index belongs to the replica and still matches them.
 func (s *Store) currentIndex(ctx context.Context, c Replica, id string) (*index, error) {
 	if _, err := os.Lstat(s.replicaPath(id, dataDir)); err != nil {
-		return nil, ignoreMissing(err) //nolint:nilnil // nil means no index
+		return nil, ignoreMissing(err)
 	}
 	x, err := load(s.replicaPath(id, indexFile))
 	if err != nil || x != nil && c.Index == x.digest() && x.matchesTree(s.replicaPath(id, dataDir)) {
@@ -481,8 +481,8 @@ func (s *Store) checkSpace(need int64) error {
 	if err := unix.Statfs(s.dir, &st); err != nil {
 		return &fs.PathError{Op: "statfs", Path: s.dir, Err: err}
 	}
-	free := int64(st.Bavail) * st.Bsize                                       //nolint:gosec // disk sizes fit in int64
-	reserve := min(int64(st.Blocks)*st.Bsize/reserveDivisor, maxReserveBytes) //nolint:gosec // as above
+	free := int64(st.Bavail) * st.Bsize
+	reserve := min(int64(st.Blocks)*st.Bsize/reserveDivisor, maxReserveBytes)
 	if s.NoReserve {
 		reserve = 0
 	}

@@ -92,7 +92,7 @@ func (s *scan) run(ctx context.Context, dir string) (*index, error) {
 
 // walkDir scans the contents of a directory and closes fd.
 func (s *scan) walkDir(fd int, dirPath string) error {
-	dir := os.NewFile(uintptr(fd), dirPath) //nolint:gosec // a descriptor
+	dir := os.NewFile(uintptr(fd), dirPath)
 	defer dir.Close()
 	now := time.Now()
 	names, err := dir.Readdirnames(-1)

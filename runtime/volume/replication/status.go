@@ -34,7 +34,7 @@ func statAt(fd int, name string, flags int) (status, error) {
 		}
 		return status{
 			stamp: stamp{
-				inode: st.Ino, size: int64(st.Size), //nolint:gosec // file sizes fit in int64
+				inode: st.Ino, size: int64(st.Size),
 				ctime: timestamp{st.Ctime.Sec, st.Ctime.Nsec}, mtime: timestamp{st.Mtime.Sec, st.Mtime.Nsec},
 			},
 			mode: uint32(st.Mode), uid: st.Uid, gid: st.Gid, links: st.Nlink,

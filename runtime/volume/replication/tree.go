@@ -218,7 +218,7 @@ func (t *tree) create(e *entry) error {
 	case unix.S_IFLNK:
 		err = os.Symlink(e.target, name)
 	case unix.S_IFIFO, unix.S_IFCHR, unix.S_IFBLK:
-		err = unix.Mknod(name, e.kind()|0o600, int(e.device)) //nolint:gosec // from the sender's kernel
+		err = unix.Mknod(name, e.kind()|0o600, int(e.device))
 	default:
 		err = fmt.Errorf("file content is missing: %w", errMalformed)
 	}

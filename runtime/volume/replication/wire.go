@@ -135,7 +135,7 @@ func (in inbox) next(ctx context.Context) (kind byte, body []byte, err error) {
 // frame returns a frame with its header.
 func frame(kind byte, body []byte) []byte {
 	out := make([]byte, 0, 5+len(body))
-	out = binary.BigEndian.AppendUint32(append(out, kind), uint32(len(body))) //nolint:gosec // below maxFrame
+	out = binary.BigEndian.AppendUint32(append(out, kind), uint32(len(body)))
 	return append(out, body...)
 }
 
@@ -188,7 +188,7 @@ type recordWriter struct {
 
 func (p *recordWriter) file(path string, size int64, fresh bool) error {
 	p.buf = appendString(append(p.buf, recordFile), path)
-	p.buf = binary.AppendUvarint(p.buf, uint64(size)) //nolint:gosec // not negative
+	p.buf = binary.AppendUvarint(p.buf, uint64(size))
 	flag := byte(0)
 	if fresh {
 		flag = 1
@@ -198,15 +198,15 @@ func (p *recordWriter) file(path string, size int64, fresh bool) error {
 }
 
 func (p *recordWriter) data(offset int64, b []byte) error {
-	p.buf = binary.AppendUvarint(append(p.buf, recordData), uint64(offset)) //nolint:gosec // not negative
+	p.buf = binary.AppendUvarint(append(p.buf, recordData), uint64(offset))
 	p.buf = binary.AppendUvarint(p.buf, uint64(len(b)))
 	p.buf = append(p.buf, b...)
 	return p.flushFull()
 }
 
 func (p *recordWriter) zero(offset, n int64) error {
-	p.buf = binary.AppendUvarint(append(p.buf, recordZero), uint64(offset)) //nolint:gosec // not negative
-	p.buf = binary.AppendUvarint(p.buf, uint64(n))                          //nolint:gosec // not negative
+	p.buf = binary.AppendUvarint(append(p.buf, recordZero), uint64(offset))
+	p.buf = binary.AppendUvarint(p.buf, uint64(n))
 	return p.flushFull()
 }
 
@@ -233,18 +233,18 @@ func replay(body []byte, dst sink) error {
 		var err error
 		switch p.bytes(1)[0] {
 		case recordFile:
-			path, size, fresh := p.string(), int64(p.uvarint()), p.bytes(1) //nolint:gosec // checked below
+			path, size, fresh := p.string(), int64(p.uvarint()), p.bytes(1)
 			if p.failed || size < 0 || size > maxFileSize || path == "" || !isCleanPath(path) {
 				return errProtocol
 			}
 			err = dst.file(path, size, fresh[0] == 1)
 		case recordData:
-			offset, b := int64(p.uvarint()), p.bytes(p.uvarint()) //nolint:gosec // checked by the sink
+			offset, b := int64(p.uvarint()), p.bytes(p.uvarint())
 			if !p.failed {
 				err = dst.data(offset, b)
 			}
 		case recordZero:
-			offset, n := int64(p.uvarint()), int64(p.uvarint()) //nolint:gosec // checked by the sink
+			offset, n := int64(p.uvarint()), int64(p.uvarint())
 			if !p.failed {
 				err = dst.zero(offset, n)
 			}

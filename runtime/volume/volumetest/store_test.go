@@ -25,7 +25,7 @@ func newTestNode(t *testing.T) *testNode {
 }
 
 // mount mounts the volume at the given generation in a Pod.
-func (s *testNode) mount(pod string, generation int64, fresh bool) error { //nolint:revive // mirrors Persistent.New
+func (s *testNode) mount(pod string, generation int64, fresh bool) error {
 	_, err := s.Persistent(s.t.Context(), pod, "main.0", 0, volume.Persistent{ID: "v", Generation: generation, New: fresh}, "")
 	return err
 }

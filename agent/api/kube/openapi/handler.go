@@ -105,7 +105,7 @@ func (h *handler) document(path, contentType string) (*document, error) {
 	case h.v3[path] != nil:
 		return h.v3[path].document(new(schemas.Loader))
 	}
-	return nil, nil //nolint:nilnil // a missing document is a normal result
+	return nil, nil
 }
 
 func (d *document) serve(w http.ResponseWriter, r *http.Request) {

@@ -54,7 +54,7 @@ func join(contentType string, blocks ...block) (*document, error) {
 		return nil, err
 	}
 	d.hash = fmt.Sprintf("%X", hash.Sum(nil))
-	d.trailer = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(nil, checksum.Sum32()), uint32(size)) //nolint:gosec // modulo 2^32
+	d.trailer = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(nil, checksum.Sum32()), uint32(size))
 	return d, nil
 }
 

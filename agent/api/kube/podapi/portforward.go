@@ -113,7 +113,7 @@ func (f forwarder) limited(limit int32) forwarder {
 func (s *server) relayPort(ctx context.Context, pod *corev1.Pod, port int32, stream io.ReadWriteCloser) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	first := &skeinv1.PortForwardRequest{Port: uint32(port)} //nolint:gosec // the library has checked the range
+	first := &skeinv1.PortForwardRequest{Port: uint32(port)}
 	err := s.RelayPort(ctx, pod, first, &portStream{stream: stream})
 	if ctx.Err() != nil {
 		return nil // the client has disconnected

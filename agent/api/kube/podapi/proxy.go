@@ -69,7 +69,7 @@ func (s *server) proxyService(w http.ResponseWriter, r *http.Request, req resour
 	}
 	if i := slices.IndexFunc(svc.Spec.Ports, func(p corev1.ServicePort) bool { return p.Name == port || strconv.Itoa(int(p.Port)) == port }); i >= 0 {
 		ref := &skeinv1.ObjectRef{Kind: "service", Namespace: req.Namespace, Name: name}
-		if pod, target, err := s.ForwardTarget(r.Context(), ref, uint32(svc.Spec.Ports[i].Port)); err == nil { //nolint:gosec // a validated port number
+		if pod, target, err := s.ForwardTarget(r.Context(), ref, uint32(svc.Spec.Ports[i].Port)); err == nil {
 			return s.proxy(w, r, req, scheme, pod, target)
 		}
 	}
@@ -98,7 +98,7 @@ func (s *server) proxy(w http.ResponseWriter, r *http.Request, req resource.Requ
 	proxy := httputil.ReverseProxy{
 		Transport: &http.Transport{
 			DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSHandshakeTimeout: connectTimeout,
-			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // as in Kubernetes: no CA is known for a Pod
+			TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
 			DisableKeepAlives: true, DisableCompression: true,
 		},
 		Rewrite: func(p *httputil.ProxyRequest) {

@@ -127,7 +127,7 @@ func (c *cachedObject) CacheEncode(id runtime.Identifier, encode func(runtime.Ob
 			return b.Bytes(), err
 		}))
 	}
-	data, err := encoding.(func() ([]byte, error))() //nolint:forcetypeassert // the only type in the map
+	data, err := encoding.(func() ([]byte, error))()
 	if err != nil {
 		return err
 	}

@@ -82,7 +82,7 @@ func (r *Reader) List(ctx context.Context, res *resource.Resource, namespace str
 	if len(rows) == 0 {
 		return list, nil
 	}
-	token, err := storage.EncodeContinue(pathOf(last)+"\x00", "/", int64(index)) //nolint:gosec // a Raft index
+	token, err := storage.EncodeContinue(pathOf(last)+"\x00", "/", int64(index))
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ type Stall struct {
 // StallLengths. The same seed gives the same sequence.
 func Stalls(seed uint64, nodes int, every time.Duration) iter.Seq[Stall] {
 	return func(yield func(Stall) bool) {
-		random := rand.New(rand.NewPCG(seed, 0x57a11)) //nolint:gosec // must be reproducible
+		random := rand.New(rand.NewPCG(seed, 0x57a11))
 		for at := time.Duration(0); ; {
 			at += time.Duration(random.ExpFloat64() * float64(every) / float64(nodes))
 			s := Stall{At: at, Node: random.IntN(nodes), For: StallLengths[random.IntN(len(StallLengths))]}

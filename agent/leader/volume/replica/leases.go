@@ -14,7 +14,7 @@ import (
 // recordLeased records whether all Pods that may write to a volume run under leases, and requests
 // a lease for those that have none. The answer is recorded in advance because it cannot be
 // determined while the node is down.
-func (p *pass) recordLeased(v *volume, automatic bool) error { //nolint:revive // automatic is data, not a mode
+func (p *pass) recordLeased(v *volume, automatic bool) error {
 	if !automatic {
 		v.own.Leased = false
 		return nil

@@ -176,7 +176,7 @@ func (p *pass) drained(node string) bool {
 // drainsVolumes reports whether a node's drain request includes its volumes.
 func drainsVolumes(n *cache.Node) bool { return n.Drain.Leaving != nil && n.Drain.Leaving.Volumes }
 
-func (p *pass) moveState(g *group, requested bool) *moveState { //nolint:revive // automatic is data, not a mode
+func (p *pass) moveState(g *group, requested bool) *moveState {
 	first := g.volumes[0]
 	s := &moveState{from: p.nodes[first.owner()], to: p.nodes[first.Move.To], requested: requested, stopping: first.Move.Stopping, pods: len(g.localPods())}
 	s.stuck = p.stuckDisk(first)

@@ -11,7 +11,7 @@ import (
 	"github.com/skein-dev/skein/agent/object"
 )
 
-func paused(value bool) func(*appsv1.Deployment) { //nolint:unparam // call sites read better with the argument
+func paused(value bool) func(*appsv1.Deployment) {
 	return func(d *appsv1.Deployment) { d.Spec.Paused = value }
 }
 

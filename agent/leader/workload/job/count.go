@@ -17,7 +17,7 @@ import (
 // outcomeOf returns how a finished Pod ended. It returns nil if the cluster or a user terminated
 // the Pod, because the Pod's program did not cause the exit. finishedFirst is true if the Pod had
 // finished before it was deleted.
-func outcomeOf(p *corev1.Pod, finishedFirst bool) *outcome { //nolint:revive // an input, not a mode switch
+func outcomeOf(p *corev1.Pod, finishedFirst bool) *outcome {
 	if p.DeletionTimestamp != nil && !finishedFirst {
 		return nil
 	}
@@ -133,8 +133,8 @@ func (p *plan) countSuccess(w *worker) {
 		return
 	}
 	if n := p.job.Spec.Completions; n != nil && w.index < int(*n) && !p.failed.Has(w.index) { // otherwise the Pod was created before completions was lowered
-		p.done = p.done.With(w.index)                // this marks the Pod as counted
-		p.job.Status.Succeeded = int32(p.done.Len()) //nolint:gosec // bounded by completions
+		p.done = p.done.With(w.index) // this marks the Pod as counted
+		p.job.Status.Succeeded = int32(p.done.Len())
 	}
 	delete(p.record.Indexes, w.index)
 }

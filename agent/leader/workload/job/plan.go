@@ -221,7 +221,7 @@ func (p *plan) writeStatus() {
 			ready--
 		}
 	}
-	s.Active, s.Ready, s.Terminating = active+int32(len(p.create)), &ready, &terminating //nolint:gosec // bounded by parallelism
+	s.Active, s.Ready, s.Terminating = active+int32(len(p.create)), &ready, &terminating
 	p.writeIndexes()
 }
 

@@ -68,7 +68,7 @@ func (u *update) write() error {
 		return err
 	}
 	if u.out.Admission.Waiting { // the plan has counted all new Pods as active
-		u.job.Status.Active -= int32(planned - len(u.create)) //nolint:gosec // bounded by parallelism
+		u.job.Status.Active -= int32(planned - len(u.create))
 	}
 	if err := u.markCounted(); err != nil {
 		return err

@@ -210,7 +210,7 @@ func (p *Planner) compute(cluster *clusterState, owners *owners) *Plan {
 		}
 		for _, port := range g.Status.Ports {
 			plan.Listeners = append(plan.Listeners, Listener{
-				Addr: routernet.GatewayListener(port), Port: uint16(port.Port), //nolint:gosec // a port
+				Addr: routernet.GatewayListener(port), Port: uint16(port.Port),
 				TLS: port.TLS, Scope: g.Spec.Scope(port.Port), Public: public,
 			})
 		}

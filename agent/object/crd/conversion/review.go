@@ -119,7 +119,7 @@ func changedStrings(obj *unstructured.Unstructured, name string, old map[string]
 	validate func(map[string]string, *field.Path) field.ErrorList,
 ) (map[string]string, error) {
 	if value, _, _ := unstructured.NestedFieldNoCopy(obj.Object, "metadata", name); value == nil {
-		return nil, nil //nolint:nilnil // a nil map removes the field
+		return nil, nil
 	}
 	values, _, err := unstructured.NestedStringMap(obj.Object, "metadata", name)
 	if err != nil || maps.Equal(values, old) {

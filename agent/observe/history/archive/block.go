@@ -33,13 +33,13 @@ var ErrInvalid = errors.New("invalid history block")
 
 // NewBlock returns an empty block that follows the line with the given time.
 func NewBlock(previous int64) Block {
-	b := binary.BigEndian.AppendUint64(make(Block, 0, 256), uint64(previous)) //nolint:gosec // times are not negative
+	b := binary.BigEndian.AppendUint64(make(Block, 0, 256), uint64(previous))
 	return append(b, b...)
 }
 
-func (b Block) previous() int64 { return int64(binary.BigEndian.Uint64(b)) } //nolint:gosec // checked by first
+func (b Block) previous() int64 { return int64(binary.BigEndian.Uint64(b)) }
 
-func (b Block) last() int64 { return int64(binary.BigEndian.Uint64(b[8:])) } //nolint:gosec // checked by first
+func (b Block) last() int64 { return int64(binary.BigEndian.Uint64(b[8:])) }
 
 // Append adds a line, which must be newer than the block's last line.
 func (b Block) Append(l Line) Block {
@@ -50,8 +50,8 @@ func (b Block) Append(l Line) Block {
 	if l.Partial {
 		head |= 1
 	}
-	b = binary.AppendUvarint(b, uint64(l.Time-b.last())) //nolint:gosec // positive
-	binary.BigEndian.PutUint64(b[8:], uint64(l.Time))    //nolint:gosec // positive
+	b = binary.AppendUvarint(b, uint64(l.Time-b.last()))
+	binary.BigEndian.PutUint64(b[8:], uint64(l.Time))
 	return append(binary.AppendUvarint(b, head), l.Text...)
 }
 
@@ -62,12 +62,12 @@ func nextLine(data []byte, previous int64) (l Line, rest []byte, ok bool) {
 		return l, nil, false
 	}
 	head, m := binary.Uvarint(data[n:])
-	if m <= 0 || head>>2 > uint64(len(data)-n-m) { //nolint:gosec // not negative
+	if m <= 0 || head>>2 > uint64(len(data)-n-m) {
 		return l, nil, false
 	}
 	data = data[n+m:]
 	size := head >> 2
-	return Line{Time: previous + int64(delta), Stderr: head&2 != 0, Partial: head&1 != 0, Text: data[:size:size]}, data[size:], true //nolint:gosec // checked above
+	return Line{Time: previous + int64(delta), Stderr: head&2 != 0, Partial: head&1 != 0, Text: data[:size:size]}, data[size:], true
 }
 
 // first validates the block and returns the time of its first line.
@@ -96,6 +96,6 @@ func (b Block) first() (int64, error) {
 const frameHeader = 8
 
 func appendFrame(out, data []byte) []byte {
-	out = binary.BigEndian.AppendUint32(out, uint32(len(data))) //nolint:gosec // at most maxFrame
+	out = binary.BigEndian.AppendUint32(out, uint32(len(data)))
 	return append(binary.BigEndian.AppendUint32(out, crc32.ChecksumIEEE(data)), data...)
 }

@@ -160,7 +160,7 @@ type cursorHeap []*cursor
 func (h *cursorHeap) Len() int           { return len(*h) }
 func (h *cursorHeap) Less(i, j int) bool { return (*h)[i].record.Time < (*h)[j].record.Time }
 func (h *cursorHeap) Swap(i, j int)      { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
-func (h *cursorHeap) Push(c any)         { *h = append(*h, c.(*cursor)) } //nolint:forcetypeassert // the only element type
+func (h *cursorHeap) Push(c any)         { *h = append(*h, c.(*cursor)) }
 
 func (h *cursorHeap) Pop() any {
 	last := (*h)[len(*h)-1]

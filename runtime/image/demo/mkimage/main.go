@@ -28,5 +28,5 @@ func write(program, arch, out string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(out, images, 0o644) //nolint:gosec // the contents are not secret
+	return os.WriteFile(out, images, 0o644)
 }
