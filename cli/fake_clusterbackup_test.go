@@ -52,7 +52,9 @@ func (f fakeClusterBackups) RestoreCluster(_ context.Context, stream skeinv1conn
 	if first.GetStart().GetPhase() != skeinv1.RestorePhase_RESTORE_PHASE_PREPARE {
 		out.Applied = []*skeinv1.Applied{{Object: web, Action: "created", Awaitable: true}}
 	}
-	if start := first.GetStart(); f.fake.currentMode() == "current" {
+
+	start := first.GetStart()
+	if f.fake.currentMode() == "current" {
 		out.Into, out.Steps, out.PausedSchedules, out.PausedTargets = start.GetInto(), 2, []string{"nightly"}, []string{"ops"}
 		if start.GetInto() != "" {
 			out.Notes = []string{"left out ingress/web of " + start.GetNamespace()}

@@ -181,7 +181,8 @@ func commonFlags(app *cli.App) []string {
 		}
 		for _, f := range c.Flags {
 			row, name := flagRow(f), f.Names()[0]
-			if uses[row]++; uses[row] < 4 || uses[row] <= uses[rows[name]] {
+			uses[row]++
+			if uses[row] < 4 || uses[row] <= uses[rows[name]] {
 				continue
 			}
 			if rows[name] == "" {

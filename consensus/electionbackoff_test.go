@@ -33,7 +33,9 @@ func TestElectionBackoff(t *testing.T) {
 		if p.decay(now.Add(p.next(now) - time.Second)) {
 			t.Error("factor decayed too early")
 		}
-		if now = now.Add(p.next(now)); !p.decay(now) || p.factor != want {
+
+		now = now.Add(p.next(now))
+		if !p.decay(now) || p.factor != want {
 			t.Errorf("after a minute without elections: factor = %d, want %d", p.factor, want)
 		}
 	}

@@ -75,7 +75,8 @@ func (n *Node) followLeadership(ctx context.Context, r *raft.Raft, notifications
 			n.setTimeouts(r, leading, backoff)
 		case won := <-notifications:
 			n.endLeadership()
-			if leading = won; !won {
+			leading = won
+			if !won {
 				backoff.stepDowns++
 			}
 			n.setTimeouts(r, leading, backoff)
@@ -278,7 +279,8 @@ func (n *Node) updateLeader(r *raft.Raft) {
 	name := ""
 	if r != nil && !n.gate.closed() {
 		_, id := r.LeaderWithID()
-		if name = string(id); name != "" {
+		name = string(id)
+		if name != "" {
 			n.firstLeaderTerm.CompareAndSwap(0, r.CurrentTerm())
 		}
 	}

@@ -170,7 +170,8 @@ func (n *Node) limitLogSize(ctx context.Context, r *raft.Raft) {
 		}
 		over, trailing := n.logs.size.surplus(first, last)
 		rc := r.ReloadableConfig()
-		if rc.TrailingLogs = min(n.cfg.TrailingLogs, max(trailing, 1)); r.ReloadConfig(rc) != nil || !over {
+		rc.TrailingLogs = min(n.cfg.TrailingLogs, max(trailing, 1))
+		if r.ReloadConfig(rc) != nil || !over {
 			continue
 		}
 		if err := r.Snapshot().Error(); err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) && ctx.Err() == nil {

@@ -82,7 +82,8 @@ func (s *simulation) injectFaults(faults int) {
 	for range faults {
 		n := s.random.IntN(sum)
 		for _, f := range simFaults {
-			if n -= f.weight; n < 0 {
+			n -= f.weight
+			if n < 0 {
 				f.inject(s)
 				break
 			}

@@ -178,7 +178,9 @@ func (c *Cluster) verifyDamaged(claim, id string, deleted bool) (problem string)
 	}) || res.GetBackup().GetId() != id { // a scheduled backup was taken since
 		return ""
 	}
-	if problem = res.GetProblem(); problem == "" {
+
+	problem = res.GetProblem()
+	if problem == "" {
 		c.fail("the damaged backup %s of %s passes verification", id, claim)
 	}
 	problems, reason := c.backupProblems()

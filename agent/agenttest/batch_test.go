@@ -38,7 +38,8 @@ func TestCronRunGaps(t *testing.T) {
 	} {
 		recorded, gap := recordedMinutes{}, ""
 		for _, runs := range c.steps {
-			if gap = recorded.findGap(runs); gap != "" {
+			gap = recorded.findGap(runs)
+			if gap != "" {
 				break
 			}
 		}
@@ -105,7 +106,8 @@ func TestJobSucceedsOnceAcrossPowerLoss(t *testing.T) {
 					return
 				}
 				moved := batch.RecordOf(j).Moved
-				if moves[moved] = true; batch.FinishedCondition(j).Type != batchv1.JobComplete || j.Status.Succeeded != 1 || j.Status.Failed != 0 || moved > 1 || offset == time.Second && moved > 0 {
+				moves[moved] = true
+				if batch.FinishedCondition(j).Type != batchv1.JobComplete || j.Status.Succeeded != 1 || j.Status.Failed != 0 || moved > 1 || offset == time.Second && moved > 0 {
 					t.Errorf("powered off for %s, starting %s after the exit: got %d moves and status %+v, want one "+
 						"success, no failure and at most one move (none after 1s)", downtime, offset, moved, j.Status)
 				}

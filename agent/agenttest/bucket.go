@@ -171,7 +171,9 @@ func (b *bucket) damage(claim, volume, id string, kind damage, position float64)
 	if err != nil {
 		return err
 	}
-	if at := int(position * float64(len(data))); kind == truncated {
+
+	at := int(position * float64(len(data)))
+	if kind == truncated {
 		data = data[:at]
 	} else {
 		data[at] ^= 0xff

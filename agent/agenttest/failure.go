@@ -72,7 +72,9 @@ func (c *Cluster) eventually(timeout time.Duration, desc string, cond func() str
 		if !c.violated() {
 			c.run(checks)
 		}
-		if reason = cond(); reason == "" {
+
+		reason = cond()
+		if reason == "" {
 			return true
 		}
 	}
@@ -90,7 +92,9 @@ func (c *Cluster) within(timeout time.Duration, desc string, cond func() string)
 			c.failDeadline("timed out after %s waiting until %s: %s", timeout, desc, reason)
 			break
 		}
-		if reason = cond(); reason == "" {
+
+		reason = cond()
+		if reason == "" {
 			return true
 		}
 	}
@@ -111,7 +115,9 @@ func (c *Cluster) converges(desc string, cond func() string) bool {
 			c.trace.goroutines()
 			break
 		}
-		if reason = cond(); reason == "" {
+
+		reason = cond()
+		if reason == "" {
 			return true
 		}
 	}

@@ -92,7 +92,8 @@ func (c *Cluster) injectFault(random *rand.Rand) {
 	}
 	n := random.IntN(sum)
 	for _, f := range faults {
-		if n -= f.weight; n < 0 {
+		n -= f.weight
+		if n < 0 {
 			f.inject(c, random)
 			return
 		}

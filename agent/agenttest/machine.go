@@ -154,7 +154,8 @@ func (m *Machine) start(first bool, join []string, token string) {
 		}
 		proc.mu.Lock()
 		defer proc.mu.Unlock()
-		if proc.err = err; err != nil && !proc.dead {
+		proc.err = err
+		if err != nil && !proc.dead {
 			m.cluster.trace.add(m.Name, "agent exited: %v", err)
 			proc.crashed, proc.exitedAt = true, time.Now()
 		}

@@ -70,7 +70,8 @@ func (f *fleet) change(m *Machine, change func(*fleetHost)) {
 func (f *fleet) configure(cfg *agent.Config, proc *process) {
 	var h fleetHost
 	f.change(proc.machine, func(current *fleetHost) { h = *current })
-	if cfg.Version, cfg.ForbidUpgrades = h.version, h.forbidden; h.version == nextBuild {
+	cfg.Version, cfg.ForbidUpgrades = h.version, h.forbidden
+	if h.version == nextBuild {
 		cfg.Format = nextFormat
 	}
 	describe := cfg.Host.Machine
@@ -110,7 +111,8 @@ func (a hostActions) begin(action, ticket string) error {
 			}
 		}
 		h.action, h.began, h.stopped = action, time.Now(), false
-		if a.fleet.actions = append(a.fleet.actions, action+" "+a.proc.machine.Name); action != "reboot" {
+		a.fleet.actions = append(a.fleet.actions, action+" "+a.proc.machine.Name)
+		if action != "reboot" {
 			h.status.Busy, h.status.Ticket, h.status.Failure = true, ticket, ""
 		}
 	})

@@ -88,7 +88,8 @@ func (f *fleet) reach(phase cluster.OperationPhase, each ...func()) {
 // wantActions checks the actions since the last call, in any order.
 func (f *fleet) wantActions(want string) {
 	got := strings.Split(f.takeActions(), ", ")
-	if slices.Sort(got); strings.Join(got, ", ") != want {
+	slices.Sort(got)
+	if strings.Join(got, ", ") != want {
 		f.fail("got the actions %q, want %q", got, want)
 	}
 }
@@ -168,11 +169,13 @@ func TestClusterUpgrade(t *testing.T) {
 		f.upgrade()
 		f.reach(cluster.PhaseDone)
 		f.wantActions("install n1, install n2, install n3")
-		if time.Sleep(20 * time.Second); len(f.raisedFormats()) != 3 {
+		time.Sleep(20 * time.Second)
+		if len(f.raisedFormats()) != 3 {
 			f.fail("the format was raised only on %v", f.raisedFormats())
 		}
 		f.refused("is final", abort)
-		if f.wantStatus("No problems found"); len(pods) != 3 || !slices.Equal(pods, f.runningPods()) {
+		f.wantStatus("No problems found")
+		if len(pods) != 3 || !slices.Equal(pods, f.runningPods()) {
 			f.fail("the Pods changed from %v to %v", pods, f.runningPods())
 		}
 	})
@@ -222,7 +225,8 @@ func TestMaintenanceWindow(t *testing.T) {
 		req := &skeinv1.SetRebootWindowRequest{Window: "daily " + opens.Format("15:04-") + opens.Add(time.Hour).Format("15:04")}
 		f.change(f.machines[0], func(h *fleetHost) { h.rebootRequired = true })
 		f.callAPI(func(ctx context.Context, p *apiClient) error { return errOf(p.SetRebootWindow(ctx, req)) })
-		if time.Sleep(90 * time.Second); f.operation().Spec.ID != "" {
+		time.Sleep(90 * time.Second)
+		if f.operation().Spec.ID != "" {
 			f.fail("a reboot started before the window")
 		}
 		f.reach(cluster.PhaseDone)
@@ -251,7 +255,8 @@ func TestSmallClusters(t *testing.T) {
 	t.Parallel()
 	for size, want := range map[int]string{1: "install n1, reboot n1", 2: "install n1, install n2, reboot n1, reboot n2"} {
 		inFleet(t, 1, size, func(f *fleet) {
-			if f.deploy(unmovable()); len(f.runningPods()) != 8 {
+			f.deploy(unmovable())
+			if len(f.runningPods()) != 8 {
 				f.fail("the running Pods are %v", f.runningPods())
 			}
 			f.upgrade()
@@ -305,7 +310,9 @@ func TestOperationsSurviveFaults(t *testing.T) {
 				} else {
 					f.reboot()
 				}
-				if f.reach(cluster.PhaseDone, inject); undo != nil {
+
+				f.reach(cluster.PhaseDone, inject)
+				if undo != nil {
 					undo()
 					undo = nil
 				}
@@ -339,7 +346,8 @@ func (f *fleet) fault() (undo func()) {
 	f.Kill(m)
 	return func() {
 		var stopped bool
-		if f.change(m, func(h *fleetHost) { stopped = h.action != "" && h.stopped }); !stopped {
+		f.change(m, func(h *fleetHost) { stopped = h.action != "" && h.stopped })
+		if !stopped {
 			f.Start(m)
 		}
 	}

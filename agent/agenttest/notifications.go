@@ -39,7 +39,8 @@ func notifiesOnce() check {
 			seen++
 			c.trace.add("CHECK", "notification %s: %s %s", m.ID, m.Status, m.Problem)
 			previous, known := last[m.ID]
-			switch last[m.ID] = m; {
+			last[m.ID] = m
+			switch {
 			case known && previous.Problem != m.Problem:
 				c.fail("incident %s is about both %s and %s", m.ID, previous.Problem, m.Problem)
 			case m.Problem == quorumProblem && known:
@@ -82,7 +83,8 @@ func (c *Cluster) incidentsAreRecorded() string {
 		}
 	}
 	slices.Sort(open)
-	if slices.Sort(stored); !slices.Equal(open, stored) {
+	slices.Sort(stored)
+	if !slices.Equal(open, stored) {
 		return fmt.Sprintf("the webhook has the open incidents %q, but %q are stored", open, stored)
 	}
 	return ""

@@ -28,7 +28,9 @@ func TestOneNotificationPerIncident(t *testing.T) {
 					c.fail("the resolution of %s has ID %s, want %s", m.Problem, m.ID, all[seen-1].ID)
 				}
 			}
-			if seen = len(all); !slices.Equal(got, want) {
+
+			seen = len(all)
+			if !slices.Equal(got, want) {
 				c.fail("got the notifications %q, want %q", got, want)
 			}
 		}

@@ -158,7 +158,8 @@ func daemonsSettled(store *state.Store) string {
 		}
 	}
 	slices.Sort(got)
-	if slices.Sort(want); !slices.Equal(got, want) {
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
 		return fmt.Sprintf("the DaemonSet has Pods on %q, want %q", got, want)
 	}
 	return ""

@@ -177,7 +177,9 @@ func scalesByLoad() check {
 		if store == nil || load == nil {
 			return
 		}
-		if now := time.Now(); store.Index() != index { // users write continuously
+
+		now := time.Now()
+		if store.Index() != index { // users write continuously
 			if index > 0 && now.Sub(lastGrowth) > time.Second {
 				stallStart, stallEnd = lastGrowth, now
 			}

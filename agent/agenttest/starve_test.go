@@ -57,7 +57,8 @@ func TestStarvedClusterDoesLessWorkAndRecovers(t *testing.T) {
 			c.fail("the starved cluster kept its leader")
 		}
 		starved := c.datagrams(func() { c.starve(period, random) })
-		if t.Logf("datagrams: %d idle, %d starved", idle, starved); starved > idle {
+		t.Logf("datagrams: %d idle, %d starved", idle, starved)
+		if starved > idle {
 			c.fail("the starved cluster sent %d datagrams, more than the %d of the idle one", starved, idle)
 		}
 		if !c.eventually(30*time.Second, "the cluster has recovered", c.settled) {

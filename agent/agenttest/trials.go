@@ -185,7 +185,8 @@ func (c *Cluster) replaceVoter(random *rand.Rand) {
 			}
 		}
 	case 1:
-		if next = c.leader(); next == nil {
+		next = c.leader()
+		if next == nil {
 			break
 		}
 		c.PowerOff(next)

@@ -84,12 +84,14 @@ func (g *guardedStream) Receive(msg any) error {
 	}
 	g.checked = true
 	if g.proc.targets != nil {
-		if g.proc.targets(&g.plan, msg); g.plan.err != nil {
+		g.proc.targets(&g.plan, msg)
+		if g.plan.err != nil {
 			g.denial = g.plan.err
 			return g.denial
 		}
 		for _, a := range g.plan.actions {
-			if g.denial = g.plan.server.Authorize(g.plan.ctx, a); g.denial != nil {
+			g.denial = g.plan.server.Authorize(g.plan.ctx, a)
+			if g.denial != nil {
 				g.record(a, g.denial)
 				return g.denial
 			}

@@ -41,7 +41,8 @@ func (c *callLimit) acquire(caller string) bool {
 func (c *callLimit) release(caller string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.open[caller]--; c.open[caller] <= 0 {
+	c.open[caller]--
+	if c.open[caller] <= 0 {
 		delete(c.open, caller)
 	}
 }

@@ -89,7 +89,8 @@ func (b *browserSession) shell() (await func(text string)) {
 		b.t.Helper()
 		for !strings.Contains(string(output), text) {
 			_, data, err := conn.ReadMessage()
-			if output = append(output, data...); err != nil {
+			output = append(output, data...)
+			if err != nil {
 				b.t.Fatalf("the output %q lacks %q: %v", output, text, err)
 			}
 		}
@@ -140,7 +141,8 @@ func TestLinkCannotImpersonate(t *testing.T) {
 	r, response := httptest.NewRequestWithContext(t.Context(), http.MethodPost, websession.PathSession, http.NoBody), httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer "+createToken(w, "admin").GetToken())
 	r.Header.Set("Impersonate-User", "guest")
-	if w.Server.ClientHandler().ServeHTTP(response, r); response.Code != http.StatusBadRequest {
+	w.Server.ClientHandler().ServeHTTP(response, r)
+	if response.Code != http.StatusBadRequest {
 		t.Errorf("status %d, want %d", response.Code, http.StatusBadRequest)
 	}
 }

@@ -30,7 +30,9 @@ func (s *Server) impersonate(ctx context.Context, header http.Header, c backend.
 	for _, group := range groups {
 		actions = append(actions, authz.Action("impersonate", "", "groups").In("", group))
 	}
-	if user.UID = uid; uid != "" {
+
+	user.UID = uid
+	if uid != "" {
 		actions = append(actions, authz.Action("impersonate", "authentication.k8s.io", "uids").In("", uid))
 	}
 	if len(groups) > 0 {

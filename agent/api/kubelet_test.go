@@ -22,10 +22,13 @@ func sendAs(w *apitest.World, token, request, body string) string {
 	method, path, _ := strings.Cut(request, " ")
 	r, resp := httptest.NewRequestWithContext(w.T.Context(), method, path, strings.NewReader(body)), httptest.NewRecorder()
 	r.Header.Set("Authorization", "Bearer "+token)
-	if r.Header.Set("Content-Type", "application/json"); method == http.MethodPatch {
+	r.Header.Set("Content-Type", "application/json")
+	if method == http.MethodPatch {
 		r.Header.Set("Content-Type", "application/merge-patch+json")
 	}
-	if w.Server.ClientHandler().ServeHTTP(resp, r); resp.Code >= http.StatusMultipleChoices {
+
+	w.Server.ClientHandler().ServeHTTP(resp, r)
+	if resp.Code >= http.StatusMultipleChoices {
 		w.T.Fatalf("%s: %d %s", request, resp.Code, resp.Body)
 	}
 	return resp.Body.String()

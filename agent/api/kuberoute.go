@@ -51,7 +51,9 @@ func (s *Server) kubeRouted(wait time.Duration) http.Handler {
 			if done {
 				return
 			}
-			if failed = node; !body.replayable() || !time.Now().Before(deadline) {
+
+			failed = node
+			if !body.replayable() || !time.Now().Before(deadline) {
 				break
 			}
 			select {

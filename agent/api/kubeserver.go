@@ -113,7 +113,9 @@ func moveWebSocketToken(h http.Header) {
 			h.Set("Authorization", "Bearer "+string(token))
 		}
 	}
-	if h.Del(name); len(others) > 0 {
+
+	h.Del(name)
+	if len(others) > 0 {
 		h.Set(name, strings.Join(others, ", "))
 	}
 }

@@ -106,7 +106,8 @@ func (b *messageBody) hold(bytes int) error {
 
 func (b *messageBody) Read(p []byte) (int, error) {
 	for len(b.pending) == 0 {
-		if b.pending = nil; b.err != nil {
+		b.pending = nil
+		if b.err != nil {
 			return 0, b.err
 		}
 		if b.enveloped {
@@ -168,7 +169,8 @@ func (b *messageBody) admit(data []byte, compressed bool) error {
 	size, procedure := len(data), b.request.URL.Path
 	if compressed {
 		limit := messageLimit(procedure)
-		if size = expandedSize(data, limit+1); size > limit {
+		size = expandedSize(data, limit+1)
+		if size > limit {
 			return inflight.TooLarge(limit)
 		}
 	}

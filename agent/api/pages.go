@@ -177,7 +177,8 @@ var errNoVoter = backend.Errorf(connect.CodeUnavailable, backend.ExitNoLeader, `
 func (s *Server) askVoter(ctx context.Context, header, path string) (bool, error) {
 	voter := s.Cfg.Consensus.Leader()
 	if voter == "" || voter == s.Cfg.Name {
-		if voter = s.AnyVoter(); voter == "" {
+		voter = s.AnyVoter()
+		if voter == "" {
 			return false, errNoVoter
 		}
 	}

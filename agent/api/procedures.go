@@ -103,7 +103,8 @@ var procedures = map[string]procedure{
 		p.diagnose(p.ref(req.GetObject()))
 	}).redacted(),
 	rpc.ClusterServiceAwaitProcedure: byKind("get", func(p *planner, req *skeinv1.AwaitRequest) {
-		if key := p.ref(req.GetObject()); req.GetGone() {
+		key := p.ref(req.GetObject())
+		if req.GetGone() {
 			p.summary("get", key)
 		} else {
 			p.diagnose(key)
@@ -123,7 +124,8 @@ var procedures = map[string]procedure{
 	}),
 
 	rpc.ClusterServiceStatusProcedure: byKind("get", func(p *planner, _ *skeinv1.StatusRequest) {
-		if p.redact = len(p.server.StatusScope(p.ctx)) > 0; !p.redact {
+		p.redact = len(p.server.StatusScope(p.ctx)) > 0
+		if !p.redact {
 			p.add(readStatus.action)
 		}
 	}),
@@ -165,7 +167,8 @@ var procedures = map[string]procedure{
 	rpc.InsideServiceCopyInProcedure:  byRequest("create", "pods/exec", func(p *planner, req *skeinv1.CopyInRequest) { p.pod(req.GetStart().GetPod()) }),
 	rpc.InsideServiceCopyOutProcedure: byRequest("create", "pods/exec", func(p *planner, req *skeinv1.CopyOutRequest) { p.pod(req.GetPod()) }),
 	rpc.InsideServiceAttachProcedure: byRequest("create", "pods/attach", func(p *planner, req *skeinv1.AttachRequest) {
-		if a := p.pod(req.GetStart().GetPod()); req.GetStart().GetRemove() {
+		a := p.pod(req.GetStart().GetPod())
+		if req.GetStart().GetRemove() {
 			p.add(authz.Action("delete", "", "pods").In(a.Namespace, a.Name))
 		}
 	}),
@@ -392,7 +395,8 @@ func (p *planner) summary(verb string, key state.Key) {
 	a := authz.OnKey(verb, key)
 	if key.Kind == object.KindSecret {
 		metadata := a
-		if metadata.Subresource = "metadata"; p.server.Allowed(p.ctx, metadata) || !p.server.Allowed(p.ctx, a) {
+		metadata.Subresource = "metadata"
+		if p.server.Allowed(p.ctx, metadata) || !p.server.Allowed(p.ctx, a) {
 			a = metadata
 		}
 	}

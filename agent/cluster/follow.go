@@ -88,7 +88,9 @@ func (r remote) Follow(ctx context.Context, since uint64, epoch string, sels []s
 				if !accepted && connect.CodeOf(err) == connect.CodePermissionDenied {
 					break
 				}
-				if accepted = true; err != nil && r.failed != nil {
+
+				accepted = true
+				if err != nil && r.failed != nil {
 					r.failed(err)
 				}
 				if !yield(b, err) {

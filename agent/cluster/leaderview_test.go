@@ -43,7 +43,9 @@ func TestLeaderViewDetectsRemoval(t *testing.T) {
 	default:
 		t.Error("removal from Raft did not notify followers")
 	}
-	if c.setRaftLeader("n2"); c.isRemoved() {
+
+	c.setRaftLeader("n2")
+	if c.isRemoved() {
 		t.Error("node is still marked as removed although Raft has a leader")
 	}
 }

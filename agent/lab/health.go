@@ -74,7 +74,8 @@ func (h *healthChecker) monitor(ctx context.Context, l *Lab, n *node, conn net.C
 		}
 		healthy, before := h.healthy(ctx, l, n), received
 		received = bytesReceived(conn)
-		if missed++; healthy || received > before {
+		missed++
+		if healthy || received > before {
 			missed = 0
 		}
 	}

@@ -37,7 +37,8 @@ func (l *Lab) joinTogether(ctx context.Context, nodes []*node, args []string) er
 		l.printf("joining %s", n.Name)
 		w := &launch{node: n, done: make(chan struct{})}
 		if _, running := l.shim(n); !running { // already running if an earlier "up" was interrupted
-			if w, errs[i] = l.start(n, args...); errs[i] != nil {
+			w, errs[i] = l.start(n, args...)
+			if errs[i] != nil {
 				continue
 			}
 		}

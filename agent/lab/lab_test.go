@@ -92,7 +92,9 @@ func listResources(t *testing.T, lab string) []string {
 		if strings.Contains(m.point, "skein-"+lab+"-") || strings.Contains(m.point, "/lab/"+lab) {
 			out = append(out, "mount "+m.point)
 		}
-		if dir := filepath.Join(m.point, "skein-lab", lab); m.kind == "cgroup" || m.kind == "cgroup2" {
+
+		dir := filepath.Join(m.point, "skein-lab", lab)
+		if m.kind == "cgroup" || m.kind == "cgroup2" {
 			if _, err := os.Stat(dir); err == nil {
 				out = append(out, "cgroup "+dir)
 			}

@@ -207,7 +207,8 @@ func (p *publisher) set(ctx context.Context, dir string, want []portForward) err
 			}
 		}
 		if o.Error != "" {
-			if errs[key] = o.Error; p.loggedErrors[key] != o.Error { // retry every time, but log once
+			errs[key] = o.Error
+			if p.loggedErrors[key] != o.Error { // retry every time, but log once
 				p.log.Warn("cannot publish port", "port", o.Port, "service", o.Service, "err", o.Error)
 			}
 		}

@@ -88,7 +88,8 @@ func (l *Lab) configure(o Options) error {
 		}
 	}
 	if port == 0 {
-		if port = l.Port; port == 0 {
+		port = l.Port
+		if port == 0 {
 			port = defaultPort
 		}
 	}
@@ -126,7 +127,8 @@ func (l *Lab) configure(o Options) error {
 	}
 	prefix := cmp.Or(o.NodePrefix, defaultNodePrefix)
 	if len(l.Nodes) > 0 {
-		if prefix = l.Nodes[0].prefix(); o.NodePrefix != "" && o.NodePrefix != prefix {
+		prefix = l.Nodes[0].prefix()
+		if o.NodePrefix != "" && o.NodePrefix != prefix {
 			return usageError(`delete it first with "skeind lab down`+l.nameFlag()+"\"", "lab %q already exists with different node names", l.Name)
 		}
 	}

@@ -42,7 +42,8 @@ func (f *fakeAPI) Endpoints(*v1.APIService) string {
 func (f *fakeAPI) Check(context.Context, *v1.APIService) v1.APIServiceCondition {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.checks++; f.endpoints == "" {
+	f.checks++
+	if f.endpoints == "" {
 		return v1.APIServiceCondition{Type: v1.Available, Status: v1.ConditionFalse, Reason: "MissingEndpoints", Message: fmt.Sprint("attempt ", f.checks)}
 	}
 	return v1.APIServiceCondition{Type: v1.Available, Status: v1.ConditionTrue, Reason: "Passed"}
@@ -91,7 +92,8 @@ func TestAPIServiceAvailability(t *testing.T) {
 			return row.Version
 		}
 		version := want("MissingEndpoints")
-		if w.Sleep(50 * time.Second); want("MissingEndpoints") != version {
+		w.Sleep(50 * time.Second)
+		if want("MissingEndpoints") != version {
 			t.Error("each failed check causes a write")
 		}
 
@@ -99,7 +101,8 @@ func TestAPIServiceAvailability(t *testing.T) {
 		w.Put(&discoveryv1.EndpointSlice{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "things", UID: "slice"}})
 		w.Sleep(time.Millisecond)
 		version = want("Passed")
-		if w.Sleep(5 * time.Minute); want("Passed") != version {
+		w.Sleep(5 * time.Minute)
+		if want("Passed") != version {
 			t.Error("a successful check causes a write")
 		}
 
@@ -139,7 +142,8 @@ func TestNamespaceDeletionIncludesAggregatedAPIs(t *testing.T) {
 				t.Errorf("the server emptied %q, and the namespace exists: %t", f.emptied, second())
 			}
 		})
-		if w.Sleep(time.Minute); first() || w.Events(f.api.Name)["NamespaceNotEmptied"] != 1 {
+		w.Sleep(time.Minute)
+		if first() || w.Events(f.api.Name)["NamespaceNotEmptied"] != 1 {
 			t.Errorf("after the timeout, the namespace exists: %t, and the Events are %v", first(), w.Events(f.api.Name))
 		}
 	})

@@ -43,7 +43,9 @@ func TestNextKeys(t *testing.T) {
 		for _, k := range next {
 			got += fmt.Sprintf(" %d", k.Key[0])
 		}
-		if got = got[min(1, len(got)):]; got != s.want {
+
+		got = got[min(1, len(got)):]
+		if got != s.want {
 			t.Fatalf("step %d: keys %q, want %q", i, got, s.want)
 		}
 		if requeueAfter <= 0 || requeueAfter > leader.KeyLife {

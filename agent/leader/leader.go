@@ -219,7 +219,9 @@ func (l *Leader) newLeadership(log *slog.Logger) *leadership {
 		}
 		r.controllers = append(r.controllers, autoscalers.Controller())
 	}
-	if r.sleep = sleep.New(t, l.cfg.Activity); l.cfg.Activity != nil {
+
+	r.sleep = sleep.New(t, l.cfg.Activity)
+	if l.cfg.Activity != nil {
 		r.controllers = append(r.controllers, r.sleep.Controller())
 	}
 	if l.cfg.VolumeUsage != nil {
@@ -331,7 +333,8 @@ func (l *Leader) StreamOpened(node string) {
 func (l *Leader) StreamClosed(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.streams[node]--; l.streams[node] > 0 {
+	l.streams[node]--
+	if l.streams[node] > 0 {
 		return
 	}
 	delete(l.streams, node)
@@ -454,7 +457,9 @@ func (l *Leader) Refusal(key state.Key) (refusal *scheduling.Refusal, ok bool) {
 	if p == nil {
 		return nil, false
 	}
-	if refusal = r.Cache.View.Explain(p.Placed()); refusal != nil && refusal.Nodes > 0 {
+
+	refusal = r.Cache.View.Explain(p.Placed())
+	if refusal != nil && refusal.Nodes > 0 {
 		refusal.Outlook = r.preemption.Outlook(p)
 	}
 	return refusal, true

@@ -48,7 +48,8 @@ func (n *Node) claimHostPorts(pod *corev1.Pod) error {
 	present := map[types.UID]bool{}
 	for _, row := range n.cfg.Replica.Store().List(object.KindPod, "", object.NodeIndex(n.cfg.Name)) {
 		uid := types.UID(row.UID)
-		if present[uid] = true; uid == pod.UID || !c.granted[uid] && len(n.statuses(uid)) == 0 {
+		present[uid] = true
+		if uid == pod.UID || !c.granted[uid] && len(n.statuses(uid)) == 0 {
 			continue
 		}
 		other, err := object.Decode[corev1.Pod](row)

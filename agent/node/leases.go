@@ -100,7 +100,8 @@ func (l *leases) hold(pod *corev1.Pod) (done func()) {
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.starts[uid]--; l.starts[uid] == 0 {
+		l.starts[uid]--
+		if l.starts[uid] == 0 {
 			delete(l.starts, uid)
 		}
 		l.renewUntil[uid] = time.Now().Add(leaseStartWindow) // covers the time until the container is listed
@@ -121,7 +122,8 @@ func (l *leases) run(ctx context.Context) error {
 		next := time.Hour
 		if len(pods) > 0 {
 			request, now := pods, time.Now()
-			if next = lease.Renew - now.Sub(renewed); next > 0 {
+			next = lease.Renew - now.Sub(renewed)
+			if next > 0 {
 				request = l.unheld(pods) // the other leases are not due for renewal yet
 			} else {
 				renewed, next = now, lease.Renew

@@ -107,7 +107,8 @@ func TestLateLeaseIsConfirmedOnceEnforced(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, func(container.Spec) containertest.Process { return containertest.Process{Runs: containertest.Forever} })
 			n := w.newNode()
-			if n.cfg.Lessor = w; !enforced {
+			n.cfg.Lessor = w
+			if !enforced {
 				n.cfg.Driver = leaseFailingDriver{n.cfg.Driver}
 			}
 			stop := w.runNode(n)

@@ -30,7 +30,8 @@ func (n *Node) watchLogNotices(ctx context.Context, pod, last string, put func(*
 	for {
 		changed := n.cfg.PressureChanged()
 		if notice := n.logNotice(); notice != last {
-			if last = notice; notice != "" {
+			last = notice
+			if notice != "" {
 				put(&skeinv1.LogsResponse{Pod: pod, Notice: notice})
 			}
 		}

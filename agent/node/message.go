@@ -80,7 +80,8 @@ func (w *podWorker) lastLines(ctx context.Context, id container.ID, tail int64) 
 	defer cancel()
 	var out []byte
 	err := w.node.cfg.Driver.Logs(ctx, id, container.LogOptions{Tail: tail, Follow: true}, func(l container.LogLine) error {
-		if out = append(out, l.Text...); !l.Partial {
+		out = append(out, l.Text...)
+		if !l.Partial {
 			out = append(out, '\n')
 		}
 		out = out[max(0, len(out)-maxLogBytes):]

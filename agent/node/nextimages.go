@@ -43,7 +43,8 @@ func (w *podWorker) pullNextImages(ctx context.Context, pod *corev1.Pod) (again 
 		p.tries, p.prevReason = last.tries+1, last.reason()
 	}
 	var err error
-	if p.keys, again, err = w.pullCredentials(successor); !again.IsZero() {
+	p.keys, again, err = w.pullCredentials(successor)
+	if !again.IsZero() {
 		return again
 	}
 	if err != nil {

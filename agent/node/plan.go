@@ -86,7 +86,8 @@ func backoff(n int) time.Duration {
 	}
 	d := backoffBase
 	for range n - 2 {
-		if d *= 2; d >= backoffMax {
+		d *= 2
+		if d >= backoffMax {
 			return backoffMax
 		}
 	}

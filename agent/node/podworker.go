@@ -203,7 +203,8 @@ func (w *podWorker) ensure(ctx context.Context, pod *corev1.Pod) (time.Time, boo
 	w.terminal = false
 	w.node.volumeImages.record(pod)
 	statuses := w.relist(ctx, w.node.statuses(w.uid)) // the cached list may predate this worker's last start
-	if w.hasSandbox = w.hasSandbox || slices.ContainsFunc(statuses, func(s container.Status) bool { return s.State == container.Running }); w.hasSandbox {
+	w.hasSandbox = w.hasSandbox || slices.ContainsFunc(statuses, func(s container.Status) bool { return s.State == container.Running })
+	if w.hasSandbox {
 		if err := w.ensureSandbox(ctx, pod, addr); err != nil {
 			return time.Time{}, false, err
 		}

@@ -34,7 +34,8 @@ func TestReplacementWaitsForRemovedPod(t *testing.T) {
 					stop = w.run()
 				}
 				for range 1000 {
-					if advance(10 * time.Millisecond); len(w.running("db")) > 0 && len(w.running("next")) > 0 {
+					advance(10 * time.Millisecond)
+					if len(w.running("db")) > 0 && len(w.running("next")) > 0 {
 						t.Fatal("both Pods run on the volume")
 					}
 				}

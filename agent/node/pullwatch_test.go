@@ -38,11 +38,13 @@ func TestPullProgress(t *testing.T) {
 		close(unblock)
 		<-changed
 		synctest.Wait()
-		if list, _ = w.node.Pulls(); len(list) != 1 || !list[0].Finished || list[0].Took != 2*time.Second {
+		list, _ = w.node.Pulls()
+		if len(list) != 1 || !list[0].Finished || list[0].Took != 2*time.Second {
 			t.Fatalf("pulls %+v, want one that finished after 2s", list)
 		}
 		advance(10 * time.Second)
-		if list, _ = w.node.Pulls(); len(list) != 0 {
+		list, _ = w.node.Pulls()
+		if len(list) != 0 {
 			t.Errorf("pulls %+v, want none after a while", list)
 		}
 		for _, pod := range []string{"a", "b"} {

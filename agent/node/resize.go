@@ -58,7 +58,9 @@ func (w *podWorker) allocate(pod *corev1.Pod) *corev1.Pod {
 		w.allocated.Store(&pod.Spec)
 		return pod
 	}
-	if w.resize.pending = why; why.reason != before.reason {
+
+	w.resize.pending = why
+	if why.reason != before.reason {
 		w.event(pod, corev1.EventTypeWarning, "Resize"+why.reason, why.message)
 	}
 	pod = pod.DeepCopy()
@@ -154,7 +156,9 @@ func (w *podWorker) resizeInPlace(ctx context.Context, pod *corev1.Pod, statuses
 	if failure != "" && failure != w.resize.failure {
 		w.event(pod, corev1.EventTypeWarning, "ResizeError", failure)
 	}
-	if w.resize.failure = failure; failure != "" || w.resize.pending.reason == corev1.PodReasonDeferred {
+
+	w.resize.failure = failure
+	if failure != "" || w.resize.pending.reason == corev1.PodReasonDeferred {
 		again = time.Now().Add(resizeRetry)
 	}
 	return statuses, again
@@ -217,7 +221,8 @@ func (v view) resizeConditions() (out []corev1.PodCondition) {
 	}
 	if slices.ContainsFunc(containerspec.Members(v.pod), func(m containerspec.Member) bool { _, ok := staleAttempt(v.pod, m, v.statuses); return ok }) {
 		c := corev1.PodCondition{Type: corev1.PodResizeInProgress, Status: corev1.ConditionTrue, ObservedGeneration: v.resize.granted}
-		if c.Message = v.resize.failure; c.Message != "" {
+		c.Message = v.resize.failure
+		if c.Message != "" {
 			c.Reason = corev1.PodReasonError
 		}
 		out = append(out, c)

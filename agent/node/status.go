@@ -58,7 +58,9 @@ func podStatus(v view) corev1.PodStatus {
 	if out.StartTime == nil {
 		out.StartTime = &metav1.Time{Time: v.now.Truncate(time.Second)}
 	}
-	if out.PodIP = v.podIP; v.pod.Spec.HostNetwork {
+
+	out.PodIP = v.podIP
+	if v.pod.Spec.HostNetwork {
 		out.PodIP = v.hostIP
 	}
 	if containerspec.AllStopped(v.pod, v.statuses) {

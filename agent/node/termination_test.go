@@ -146,7 +146,8 @@ func TestRestarts(t *testing.T) {
 	for name, tt := range tests {
 		pod := &corev1.Pod{Spec: corev1.PodSpec{RestartPolicy: tt.pod}}
 		c := []corev1.Container{{Name: "c", RestartPolicy: tt.own, RestartPolicyRules: tt.rules}}
-		if pod.Spec.Containers = c; tt.isInit {
+		pod.Spec.Containers = c
+		if tt.isInit {
 			pod.Spec.InitContainers, pod.Spec.Containers = c, nil
 		}
 		var got []string

@@ -27,13 +27,16 @@ func (n *Node) watchPods(ctx context.Context) error {
 	defer due.Stop()
 	for all := true; ; {
 		var err error
-		if changed := containers.Take(); all {
+		changed := containers.Take()
+		if all {
 			err = n.syncAll(ctx, rows)
 			due.Reset(resync)
 		} else {
 			err = n.syncChanged(ctx, rows, changed)
 		}
-		if all = err != nil; all {
+
+		all = err != nil
+		if all {
 			n.log.Warn("cannot list containers", "err", err)
 			due.Reset(time.Second)
 		}
@@ -118,7 +121,9 @@ func (n *Node) updateLocked(ctx context.Context, rows *state.Mirror, pods []stri
 		if w := n.workers[types.UID(pod)]; w != nil && !sameStatuses(n.containers[pod], list) {
 			w.wake()
 		}
-		if n.containers[pod] = list; list == nil {
+
+		n.containers[pod] = list
+		if list == nil {
 			delete(n.containers, pod)
 		}
 	}

@@ -114,7 +114,8 @@ func ClaimFromBackup(manifest []byte, namespace, name string) *corev1.Persistent
 	out.Namespace, out.Name = namespace, name
 	var p schema.Problems
 	Default(out)
-	if Validate(out, &p); len(p.List) > 0 {
+	Validate(out, &p)
+	if len(p.List) > 0 {
 		return nil
 	}
 	return out

@@ -49,7 +49,9 @@ func (h *Hold) Problem() string {
 	if h.Key.Namespace != "" {
 		text += " in namespace " + h.Key.Namespace
 	}
-	if text += " waits for the finalizer"; len(h.Finalizers) > 1 {
+
+	text += " waits for the finalizer"
+	if len(h.Finalizers) > 1 {
 		text += "s"
 	}
 	text += " " + strings.Join(h.Finalizers, ", ")

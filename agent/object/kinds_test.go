@@ -84,7 +84,8 @@ func TestConfinedKindsAreNotReferenced(t *testing.T) {
 		}
 		for n := range ast.Preorder(file) {
 			if kind := namedKind(n); kind != "" {
-				if used[allowed] = true; allowed == "." {
+				used[allowed] = true
+				if allowed == "." {
 					t.Errorf("%s references the kind %s: use a field of its descriptor instead; see DESIGN.md", files.Position(n.Pos()), kind)
 				}
 			}

@@ -83,7 +83,8 @@ func parseFields(kind string, selectable []string, selector string) (fields.Sele
 	// Unlike Kubernetes, skein allows spaces around fields and values.
 	var unknown error
 	sel, err := fields.ParseAndTransformSelector(strings.TrimSpace(selector), func(field, value string) (string, string, error) {
-		if field = strings.TrimSpace(field); slices.Contains(known, field) {
+		field = strings.TrimSpace(field)
+		if slices.Contains(known, field) {
 			return field, strings.TrimSpace(value), nil
 		}
 		unknown = fmt.Errorf("%s is not supported for %s; supported fields: %s", field, strings.ToLower(kind), strings.Join(known, ", "))

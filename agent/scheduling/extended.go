@@ -55,7 +55,9 @@ func (n *node) useExtended(requests []Request, sign int64) {
 		if n.extendedUsed == nil {
 			n.extendedUsed = map[string]int64{}
 		}
-		if n.extendedUsed[r.Name] += sign * r.Count; n.extendedUsed[r.Name] == 0 {
+
+		n.extendedUsed[r.Name] += sign * r.Count
+		if n.extendedUsed[r.Name] == 0 {
 			delete(n.extendedUsed, r.Name)
 		}
 	}

@@ -193,7 +193,8 @@ func (s *limits) placed(slot int32) {
 		}
 		l.counts[domain] += l.self
 		if f := &l.minCount; l.spread != nil && f.eligible[domain] && l.counts[domain] == f.count+1 {
-			if f.domains--; f.domains == 0 {
+			f.domains--
+			if f.domains == 0 {
 				f.find(l.counts)
 				s.raised = true
 			}

@@ -29,7 +29,9 @@ func (n *interner) drop(name string) {
 	if !ok {
 		return
 	}
-	if n.uses[id]--; n.uses[id] == 0 {
+
+	n.uses[id]--
+	if n.uses[id] == 0 {
 		delete(n.ids, name)
 		n.free = append(n.free, id)
 	}

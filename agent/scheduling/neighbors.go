@@ -185,7 +185,8 @@ const hardAffinityWeight = 1
 
 // PutNamespace sets a namespace's labels. nil removes the namespace.
 func (v *View) PutNamespace(name string, labels map[string]string) {
-	if v.namespaces[name] = labels; labels == nil {
+	v.namespaces[name] = labels
+	if labels == nil {
 		delete(v.namespaces, name)
 	}
 	if slices.ContainsFunc(v.groups, func(g *group) bool {

@@ -158,7 +158,8 @@ func (v *View) HasLowerPriority(value int32) bool {
 }
 
 func (v *View) countPriority(at *placed, delta int) {
-	if v.priorities[at.priority] += delta; v.priorities[at.priority] == 0 {
+	v.priorities[at.priority] += delta
+	if v.priorities[at.priority] == 0 {
 		delete(v.priorities, at.priority)
 	}
 }

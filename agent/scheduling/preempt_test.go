@@ -82,7 +82,8 @@ func TestPreemptionConverges(t *testing.T) {
 			}
 			var plan *Preemption
 			for i, c := range Choose(v, pending) {
-				if p := pending[i]; c.Node != "" {
+				p := pending[i]
+				if c.Node != "" {
 					p.Node = c.Node
 					pods[p.Key] = p
 					v.PutPod(p)
@@ -91,7 +92,8 @@ func TestPreemptionConverges(t *testing.T) {
 			slices.SortStableFunc(pending, func(a, b Pod) int { return int(*b.Shape.Priority - *a.Shape.Priority) })
 			for _, p := range pending {
 				if pods[p.Key].Node == "" && plan == nil {
-					if plan = v.Preempt(p, allowAll); plan != nil {
+					plan = v.Preempt(p, allowAll)
+					if plan != nil {
 						for _, key := range plan.Pods {
 							if *pods[key].Shape.Priority >= *p.Shape.Priority {
 								t.Fatalf("%s was preempted for %s, which has no higher priority", key, p.Key)

@@ -126,7 +126,8 @@ func TestRefusedPodsFitNowhere(t *testing.T) {
 		nodes, running, waiting := drawCluster(t)
 		v := build(nodes, running)
 		for i, c := range Choose(v, waiting) {
-			if p := waiting[i]; c.Node != "" {
+			p := waiting[i]
+			if c.Node != "" {
 				p.Node = c.Node
 				v.PutPod(p)
 			} else if c.Refused.Nodes != len(nodes) {

@@ -42,7 +42,8 @@ const (
 
 func (e *changeFinder) consider(slot int32, failed filterSet) {
 	n := &e.view.nodes[slot]
-	switch at := &e.view.slots[slot]; {
+	at := &e.view.slots[slot]
+	switch {
 	case failed.only(Absent):
 		e.offer(dropRequest, 0, slot)
 	case failed.only(Extended):

@@ -300,7 +300,8 @@ func (v *View) deallocate(at placed) {
 	v.use(at.claims, -1)
 	n.useExtended(at.extended, -1)
 	for _, port := range at.ports {
-		if n.ports[port]--; n.ports[port] == 0 {
+		n.ports[port]--
+		if n.ports[port] == 0 {
 			delete(n.ports, port)
 		}
 	}
@@ -315,7 +316,9 @@ func (v *View) countOwned(owner string, slot, delta int32) {
 		counts = map[int32]int32{}
 		v.owners[owner] = counts
 	}
-	if counts[slot] += delta; counts[slot] == 0 {
+
+	counts[slot] += delta
+	if counts[slot] == 0 {
 		delete(counts, slot)
 	}
 	if len(counts) == 0 {

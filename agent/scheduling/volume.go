@@ -64,7 +64,8 @@ func (v *View) inUse(claims []string) bool {
 // use adds delta to the user count of each claim.
 func (v *View) use(claims []string, delta int32) {
 	for _, key := range claims {
-		if v.users[key] += delta; v.users[key] == 0 {
+		v.users[key] += delta
+		if v.users[key] == 0 {
 			delete(v.users, key)
 		}
 	}

@@ -36,7 +36,8 @@ func TestReleasedCommandsAndFlags(t *testing.T) {
 			t.Fatal(err)
 		}
 		for fact := range strings.Lines(string(text)) {
-			if fact = strings.TrimSpace(fact); !slices.Contains(now, fact) {
+			fact = strings.TrimSpace(fact)
+			if !slices.Contains(now, fact) {
 				t.Errorf("changed since %s was recorded: %s", release.Name(), fact)
 			}
 		}

@@ -293,7 +293,8 @@ func config(c *cli.Context) (agent.Config, error) {
 	cfg.RegistryConfig, cfg.RegistryKeys = c.String("registry-config"), c.String("docker-config")
 	cfg.AddressProgram = c.String("address-program")
 	cfg.SeccompDir, cfg.ForbidUpgrades = c.String("seccomp-dir"), c.Bool("forbid-upgrades")
-	if cfg.PodLimit = c.Int64("max-pods"); cfg.PodLimit == 0 {
+	cfg.PodLimit = c.Int64("max-pods")
+	if cfg.PodLimit == 0 {
 		return cfg, &agent.UsageError{Text: "--max-pods must be at least 1", Hint: `to keep Pods off a node, use "skein node cordon"`}
 	}
 	cfg.ImageGC = imagegc.Policy{

@@ -75,7 +75,8 @@ func (c *allocations) applyBatch(batch state.Batch) error {
 func (c *allocations) drop(key state.Key) {
 	for _, k := range c.held[key].keys {
 		remaining := slices.DeleteFunc(c.owners[k], func(name string) bool { return name == ownerName(key) })
-		if c.owners[k] = remaining; len(remaining) == 0 {
+		c.owners[k] = remaining
+		if len(remaining) == 0 {
 			delete(c.owners, k)
 		}
 	}

@@ -161,7 +161,8 @@ func (s *Store) pruneChanges(set *changeSet) (out []Change, err error) {
 	named, namespaces := make(map[state.Key]bool), make(map[string]bool)
 	for i := range set.manifests {
 		key := set.manifests[i].Key()
-		if named[key] = true; key.Namespace != "" {
+		named[key] = true
+		if key.Namespace != "" {
 			namespaces[key.Namespace] = true
 		}
 	}

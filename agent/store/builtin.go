@@ -135,7 +135,8 @@ func (s builtinRules) claimFields(w *write) (err error) {
 		w.result.Action, w.dirty = manifest.Created, true
 	}
 	claimed, err := w.manifest.Confirm(w.next, s.manager(w.by, true))
-	if w.dirty = w.dirty || claimed; !w.dirty || err != nil {
+	w.dirty = w.dirty || claimed
+	if !w.dirty || err != nil {
 		return err
 	}
 	return w.checkMayApply()

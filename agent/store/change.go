@@ -189,7 +189,8 @@ func (s *Store) prepare(ctx context.Context, set *changeSet, c Change) *write {
 	}
 	w := &write{Change: c, by: set.by, batch: set, before: row, rules: s.rulesFor(c.Key.Kind)}
 	w.result = Result{Key: c.Key, Action: manifest.Unchanged, Version: versionOf(row), Settles: settles(c.Key.Kind)}
-	if w.err = s.read(w); w.err != nil {
+	w.err = s.read(w)
+	if w.err != nil {
 		return w
 	}
 	if c.draft != nil {

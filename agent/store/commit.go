@@ -127,7 +127,9 @@ func (s *Store) planWrite(w *write) (ops []*logv1.Op, err error) {
 		}
 		ops, w.result.Gone = []*logv1.Op{op}, op.GetDelete()
 	}
-	if w.result.Object = w.next; w.next != nil {
+
+	w.result.Object = w.next
+	if w.next != nil {
 		w.result.Generation = w.next.GetGeneration()
 		w.result.Settles = w.result.Settles && w.next.GetDeletionTimestamp() == nil // a deleted object never becomes ready
 	}

@@ -31,7 +31,8 @@ func checkCustomMetadata(w *write) error {
 		return nil // the validation of a definition reports all problems at once
 	}
 	var p schema.Problems
-	if object.Validate(w.next, &p); w.old != nil {
+	object.Validate(w.next, &p)
+	if w.old != nil {
 		object.ValidateUpdate(w.next, w.old, &p)
 	}
 	if len(p.List) == 0 {

@@ -70,7 +70,9 @@ func (s *Store) planDeletion(w *write) (ops []*logv1.Op, err error) {
 	if row == nil {
 		return nil, nil
 	}
-	if out.UID = row.UID; out.Action != Pruned {
+
+	out.UID = row.UID
+	if out.Action != Pruned {
 		out.Action = Deleted
 	}
 	if row.Key.Kind == object.KindNamespace {
@@ -94,7 +96,9 @@ func (s *Store) planDeletion(w *write) (ops []*logv1.Op, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if w.dirty = len(ops) > 0; w.dirty {
+
+	w.dirty = len(ops) > 0
+	if w.dirty {
 		out.Gone, row = ops[0].GetDelete(), cmp.Or(object.Written(ops[0]), row)
 	}
 	out.Object, err = s.decodeDeleted(row)
@@ -129,7 +133,8 @@ func (s *Store) PlanRemoval(row *state.Row, opt DeleteOptions) ([]*logv1.Op, err
 		return nil, err
 	}
 	if op == nil || op.GetCheck() {
-		if op = policy; op == nil {
+		op = policy
+		if op == nil {
 			return nil, nil
 		}
 	}

@@ -83,7 +83,8 @@ func (e *extensionRules) merge(ctx context.Context, w *write) error {
 	m, desired := w.manifest, w.manifest.Desired()
 	version := desired.GroupVersionKind().Version
 	if object.IsCustom(w.Key.Kind) {
-		if e.def = w.batch.definitions[w.Key.Kind]; e.def == nil {
+		e.def = w.batch.definitions[w.Key.Kind]
+		if e.def == nil {
 			e.def = e.definitions.Current().Named(w.Key.Kind)
 		}
 		if e.def == nil {
@@ -98,7 +99,9 @@ func (e *extensionRules) merge(ctx context.Context, w *write) error {
 	if err := m.CheckPreconditions(w.old); err != nil {
 		return err
 	}
-	if e.locate = m.RejectAll; e.ownsStatus() {
+
+	e.locate = m.RejectAll
+	if e.ownsStatus() {
 		delete(desired.Object, "status")
 	}
 	unknown, err := e.dropUnknown(desired)
@@ -117,7 +120,8 @@ func (e *extensionRules) merge(ctx context.Context, w *write) error {
 
 func (e *extensionRules) patch(ctx context.Context, w *write, version string, req *skeinv1.PatchRequest) error {
 	if object.IsCustom(w.Key.Kind) {
-		if e.def = e.definitions.Current().Named(w.Key.Kind); e.def == nil || e.def.Version(version) == nil {
+		e.def = e.definitions.Current().Named(w.Key.Kind)
+		if e.def == nil || e.def.Version(version) == nil {
 			return errorf(Conflict, "try again", "the definition of this kind has just changed%s", nothingChanged)
 		}
 	}
@@ -182,7 +186,9 @@ func (e *extensionRules) admit(ctx context.Context, w *write) (err error) {
 	if err != nil {
 		return err
 	}
-	if w.reviewed = true; !w.dirty {
+
+	w.reviewed = true
+	if !w.dirty {
 		return nil
 	}
 	if err := w.checkMayApply(); err != nil {
@@ -208,7 +214,8 @@ func (e *extensionRules) admitDraft(ctx context.Context, w *write) (err error) {
 			return err
 		}
 		old, _ := w.old.(*apiextensionsv1.CustomResourceDefinition)
-		if next = mergeDefinition(given, old, ""); mayWrite {
+		next = mergeDefinition(given, old, "")
+		if mayWrite {
 			if next, err = e.callWebhooks(ctx, w, w.old, next); err != nil {
 				return err
 			}

@@ -36,7 +36,8 @@ func TestUsersCannotChangeGatewayClaims(t *testing.T) {
 func TestUsersCannotMarkClassAsBuiltin(t *testing.T) {
 	class := &object.Custom{Definition: builtin.GatewayClasses}
 	class.Annotations = map[string]string{object.AnnotationBuiltin: "true"}
-	if keepGatewayAnnotations(class, nil); len(class.Annotations) > 0 {
+	keepGatewayAnnotations(class, nil)
+	if len(class.Annotations) > 0 {
 		t.Errorf("got the annotations %v, want none", class.Annotations)
 	}
 }

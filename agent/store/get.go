@@ -71,7 +71,8 @@ func (s *Store) List(kind object.Kind, namespace, name string, view View) (rows 
 		all = slices.Concat(s.builtinStorageClass(name), all)
 	}
 	for _, row := range all {
-		if row = view(row); row != nil {
+		row = view(row)
+		if row != nil {
 			rows = append(rows, row)
 		}
 	}

@@ -69,7 +69,8 @@ func hasAuthURL(r *sites.Resolver, ing *networkingv1.Ingress) bool {
 // the Ingress must be rejected. Errors that the stored Ingress already has do not block other
 // changes.
 func (s *Store) admitIngress(r *sites.Resolver, ing *networkingv1.Ingress) []schema.Problem {
-	if r.RecordClaims(ing, s.cfg.Now()); !r.Accepts(ing) {
+	r.RecordClaims(ing, s.cfg.Now())
+	if !r.Accepts(ing) {
 		return nil
 	}
 	errs := ingress.Errors(ing)

@@ -43,7 +43,8 @@ func (s *Store) markRolloutSource(w *write) error {
 		return nil
 	}
 	annotations := maps.Clone(w.next.GetAnnotations())
-	if delete(annotations, apps.AnnotationKubernetesRollout); w.by.KubernetesRollouts {
+	delete(annotations, apps.AnnotationKubernetesRollout)
+	if w.by.KubernetesRollouts {
 		if annotations == nil {
 			annotations = map[string]string{}
 		}

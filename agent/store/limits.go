@@ -135,7 +135,9 @@ func (s *Store) warnBlockedWorkloads(set *changeSet, r *corev1.LimitRange) (out 
 			if reason == "" || set.contains(row.Key) || object.Generated(obj) {
 				continue
 			}
-			if count++; count <= maxListed {
+
+			count++
+			if count <= maxListed {
 				out = append(out, k.Singular+"/"+row.Key.Name+": new Pods will not start: "+reason)
 			}
 		}

@@ -76,7 +76,9 @@ func (s *Store) loadPodQuotas(namespace string, ops []*logv1.Op) (_ *usage.Ledge
 		if len(quota.ForPods(q).Bounds) == 0 {
 			continue
 		}
-		if quotas = append(quotas, q); written[row.Key] {
+
+		quotas = append(quotas, q)
+		if written[row.Key] {
 			continue
 		}
 		op, err := object.Put(q, row.Version)

@@ -249,7 +249,8 @@ func (s *Store) warnPodSecurityLabels(set *changeSet, i int) (warnings []string,
 // reject if it were active. It returns "" if there are none.
 func (s *Store) ViolatingPods(ns *corev1.Namespace) string {
 	ns = ns.DeepCopy()
-	if podsecurity.SetActive(ns, true); !podsecurity.IsActive(ns) || podsecurity.GrantsHostAccess(ns) {
+	podsecurity.SetActive(ns, true)
+	if !podsecurity.IsActive(ns) || podsecurity.GrantsHostAccess(ns) {
 		return ""
 	}
 	var names []string

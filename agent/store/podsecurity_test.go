@@ -164,7 +164,9 @@ func restoreAll(t *testing.T, from, to *Store) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if saved = append(saved, item); IsPrerequisite(item) {
+
+		saved = append(saved, item)
+		if IsPrerequisite(item) {
 			prerequisites = append(prerequisites, item.Manifest)
 		}
 	}

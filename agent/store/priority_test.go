@@ -31,7 +31,9 @@ func TestListSystemPriorityClasses(t *testing.T) {
 	if len(values) != 3 || values["high"] != 10 || values["system-cluster-critical"] != 2000000000 || values["system-node-critical"] != 2000001000 {
 		t.Errorf("List() = %v, want high and the two system classes", values)
 	}
-	if rows, _ = s.List(k, "", "system-node-critical", all); len(rows) != 1 || rows[0].Key.Name != "system-node-critical" {
+
+	rows, _ = s.List(k, "", "system-node-critical", all)
+	if len(rows) != 1 || rows[0].Key.Name != "system-node-critical" {
 		t.Errorf("List() by name = %v, want only system-node-critical", rows)
 	}
 }

@@ -44,7 +44,8 @@ func includes(all, some map[string]string) bool {
 // administrator's manifest has set.
 func markProject(w *write, m *manifest.Manifest) error {
 	next := w.old.(*corev1.Namespace).DeepCopy()
-	if w.next = next; includes(next.Annotations, m.Object.GetAnnotations()) {
+	w.next = next
+	if includes(next.Annotations, m.Object.GetAnnotations()) {
 		return nil
 	}
 	for key, value := range m.Object.GetAnnotations() {

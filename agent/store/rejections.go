@@ -228,7 +228,8 @@ func withPrivileges(ns *corev1.Namespace, violations []violation) *corev1.Namesp
 			continue
 		}
 		caps := strings.FieldsFunc(out.Annotations[l.Policy], func(r rune) bool { return r == ',' || r == ' ' })
-		if caps = append(caps, l.Value); l.Value != "" {
+		caps = append(caps, l.Value)
+		if l.Value != "" {
 			slices.Sort(caps)
 			out.Annotations[l.Policy] = strings.Join(slices.Compact(caps), ",")
 		}

@@ -25,7 +25,8 @@ func (s *Store) commitResize(ctx context.Context, set *changeSet) (done bool, er
 		return s.commit(ctx, set)
 	}
 	err = s.cfg.Resize(ctx, func() (index uint64, err error) {
-		if done, err = s.commit(ctx, set); done {
+		done, err = s.commit(ctx, set)
+		if done {
 			index = set.writes[0].result.Version
 		}
 		return index, err

@@ -107,7 +107,8 @@ func (s *Store) reclaim(w *write) error {
 	}
 	if pool, ok := w.next.(*object.AddressPool); ok {
 		old, _ := w.old.(*object.AddressPool)
-		if networking.PauseRestored(pool, old); pool.Status.Paused {
+		networking.PauseRestored(pool, old)
+		if pool.Status.Paused {
 			w.result.Warnings = append(w.result.Warnings, fmt.Sprintf("%s is paused; to take its addresses from the original cluster, run %q", describeKey(w.Key), pool.ResumeCommand()))
 		}
 	}

@@ -30,7 +30,8 @@ func (s *Store) linkRestored(ops []*logv1.Op, saved []*manifest.Saved) ([]*logv1
 	position, pending := map[state.Key]int{}, map[state.Key]types.UID{}
 	for i, op := range ops {
 		key := state.KeyOf(op.GetKey())
-		if position[key] = i; op.GetPut() != nil && op.GetExpect() == 0 {
+		position[key] = i
+		if op.GetPut() != nil && op.GetExpect() == 0 {
 			pending[key] = types.UID(op.GetPut().GetUid())
 		}
 	}

@@ -81,7 +81,9 @@ func SharedWrites(stored *state.Store, workload object.Object, pending []object.
 		if err != nil {
 			return nil, err
 		}
-		if found.Claim, _ = obj.(*corev1.PersistentVolumeClaim); found.Claim != nil && (found.Blocked() || !storage.SharedOnPurpose(found.Claim)) {
+
+		found.Claim, _ = obj.(*corev1.PersistentVolumeClaim)
+		if found.Claim != nil && (found.Blocked() || !storage.SharedOnPurpose(found.Claim)) {
 			out = append(out, found)
 		}
 	}

@@ -147,7 +147,8 @@ func keepVolumeAnnotations(obj object.Object, before *state.Row) error {
 		annotations = map[string]string{}
 	}
 	for _, key := range keys {
-		if delete(annotations, key); oldAnnotations[key] != "" {
+		delete(annotations, key)
+		if oldAnnotations[key] != "" {
 			annotations[key] = oldAnnotations[key]
 		}
 	}

@@ -35,7 +35,9 @@ func TestWatchDerivedEndpoints(t *testing.T) {
 		if len(events.Put)+len(events.Deleted) == 0 {
 			continue
 		}
-		switch step++; step {
+
+		step++
+		switch step {
 		case 1:
 			if len(events.Put) != 1 || events.Put[0].Key.Name != "web" || len(endpointAddresses(t, events.Put[0])) > 0 {
 				t.Fatalf("initial event has %d puts, want 1 without addresses", len(events.Put))

@@ -104,7 +104,9 @@ func (c *converter) annotateDependencies() {
 			}
 			entries = append(entries, entry)
 		}
-		if slices.Sort(entries); len(entries) > 0 {
+
+		slices.Sort(entries)
+		if len(entries) > 0 {
 			annotate(nestedObject(o.Fields, "metadata"), DependsOnAnnotation, strings.Join(slices.Compact(entries), ","))
 		}
 		if len(restartWith) > 0 && !o.IsJob() {

@@ -147,7 +147,8 @@ func smallFiles(dir string, nested []Nested) (files []configFile, ok bool) {
 			return err
 		}
 		rel, err := filepath.Rel(dir, at)
-		if size += len(file.text); size > maxConfig || len(files) == maxConfigFiles {
+		size += len(file.text)
+		if size > maxConfig || len(files) == maxConfigFiles {
 			return fs.ErrInvalid
 		}
 		file.path, file.key = filepath.ToSlash(rel), fileKey(strings.ReplaceAll(filepath.ToSlash(rel), "/", "_"))

@@ -57,7 +57,9 @@ func TestFindMatchesDockerCompose(t *testing.T) {
 				spec := o.Fields["spec"].(object)["template"].(object)["spec"].(object)
 				images = append(images, spec["containers"].([]any)[0].(object)["image"].(string))
 			}
-			if slices.Sort(images); !slices.Equal(images, test.images) {
+
+			slices.Sort(images)
+			if !slices.Equal(images, test.images) {
 				t.Errorf("images = %q, want %q", images, test.images)
 			}
 			if name, err := ProjectName(options); err != nil || name != test.project || manifest.Project != test.project {

@@ -105,7 +105,8 @@ func (p *pod) pinImage(s types.ServiceConfig, container object) {
 		Always: policy == types.PullPolicyAlways || policy == types.PullPolicyRefresh, Never: policy == types.PullPolicyNever,
 	}
 	request.Architecture, _ = architectureOf(s.Platform)
-	if request.Build = p.serviceBuild(s); request.Build != nil && request.At == p.at(s) {
+	request.Build = p.serviceBuild(s)
+	if request.Build != nil && request.At == p.at(s) {
 		request.At = request.Build.At
 	}
 	p.c.out.Images = append(p.c.out.Images, request)

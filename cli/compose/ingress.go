@@ -144,7 +144,8 @@ func (c *converter) labelRoute(s types.ServiceConfig, labels map[string]string, 
 		c.refuse(c.labelLine(s, tlsLabel+suffix), `use auto, acme, local, "off" or secret/NAME`, "%s: %s is not valid", tlsLabel+suffix, quote(r.tls))
 	}
 	for _, host := range strings.FieldsFunc(strings.ToLower(labels[hostLabel+suffix]), func(r rune) bool { return r == ',' || r <= ' ' }) {
-		if host = strings.TrimSuffix(host, "."); !isHost(host) {
+		host = strings.TrimSuffix(host, ".")
+		if !isHost(host) {
 			c.refuse(r.at, "use a DNS name such as shop.example.com; "+portLabel+" and "+pathLabel+" set the port and the path",
 				"%s: %s is not a host name", hostLabel+suffix, quote(host))
 		}
@@ -176,7 +177,9 @@ func (c *converter) ingress(owner, s types.ServiceConfig, r route) {
 		if m.exact {
 			path["pathType"] = "Exact"
 		}
-		if rules = append(rules, object{"host": m.host, "http": object{"paths": []any{path}}}); !slices.Contains(hosts, any(m.host)) {
+
+		rules = append(rules, object{"host": m.host, "http": object{"paths": []any{path}}})
+		if !slices.Contains(hosts, any(m.host)) {
 			hosts = append(hosts, m.host)
 		}
 	}

@@ -109,7 +109,8 @@ func (c *converter) checkKeys() {
 // checkValue checks the keys nested in v. pattern is the key of v as written in decisions, and path
 // is the location of v in the file.
 func (c *converter) checkValue(v reflect.Value, pattern string, path []string) {
-	switch v = reflect.Indirect(v); v.Kind() {
+	v = reflect.Indirect(v)
+	switch v.Kind() {
 	case reflect.Slice:
 		for i := range v.Len() {
 			c.checkValue(v.Index(i), pattern, append(slices.Clip(path), strconv.Itoa(i)))
@@ -157,7 +158,8 @@ func (c *converter) isSet(v reflect.Value, path []string) bool {
 func (c *converter) report(d decision, v reflect.Value, key string, path []string) {
 	emit := func(subject string, path []string, values ...string) {
 		matches := func(value string) bool { return slices.Contains(values, value) }
-		switch at := c.sources.at(path...); {
+		at := c.sources.at(path...)
+		switch {
 		case slices.ContainsFunc(d.accepted, matches):
 		case d.verdict == keyRefused:
 			c.refuse(at, d.text, "%s is not supported", subject)

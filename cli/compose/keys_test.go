@@ -70,7 +70,9 @@ func TestEveryKeyHasOneDecision(t *testing.T) {
 			if seen[key] {
 				t.Errorf("%s has two decisions", key)
 			}
-			if seen[key] = true; !slices.Contains(keys, key) {
+
+			seen[key] = true
+			if !slices.Contains(keys, key) {
 				t.Errorf("%s has a decision, but is not a key", key)
 			}
 		}
@@ -162,7 +164,8 @@ func TestUnsupportedKeysReportedWithLine(t *testing.T) {
 				}
 				check(t, key, value, kind, d.text)
 				asYAML := func(entry string) string {
-					if name, setting, _ := strings.Cut(entry, "="); strings.HasPrefix(value, "{") {
+					name, setting, _ := strings.Cut(entry, "=")
+					if strings.HasPrefix(value, "{") {
 						return fmt.Sprintf("{%s: %q}", name, setting)
 					}
 					return entry

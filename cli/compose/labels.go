@@ -141,7 +141,9 @@ func (c *converter) warnLabels(s types.ServiceConfig, deployLabels types.Labels,
 		}
 		c.warn(at, "labels for %s have no effect: skein has no Docker API through which programs can read labels%s", strings.Join(sortedKeys(readers), ", "), advice)
 	}
-	if dropped = slices.DeleteFunc(dropped, isMisspelledHostLabel); len(dropped) > 0 { // labelRoutes reports those
+
+	dropped = slices.DeleteFunc(dropped, isMisspelledHostLabel)
+	if len(dropped) > 0 { // labelRoutes reports those
 		c.warn(at, "labels are ignored because Kubernetes does not allow their names: %s", strings.Join(dropped, ", "))
 	}
 }

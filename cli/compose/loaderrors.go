@@ -40,7 +40,8 @@ func (s *sources) loadErrors(ctx context.Context, settings *project.ProjectOptio
 	var found Refusals
 	remaining := maxIsolatedLoads
 	try := func(service, attribute string, value any, path ...string) {
-		if remaining--; remaining < 0 {
+		remaining--
+		if remaining < 0 {
 			return
 		}
 		isolated := object{"image": "none"}

@@ -138,7 +138,9 @@ func (c *converter) localRootOf(source string) (localRoot, bool) {
 		base, _ = os.UserHomeDir() // the source is relative to the home directory
 		name = rest
 	}
-	if name = filepath.FromSlash(name); !filepath.IsAbs(name) {
+
+	name = filepath.FromSlash(name)
+	if !filepath.IsAbs(name) {
 		name = filepath.Join(base, name)
 	}
 	return localRoot{source: source, path: name, file: kind+":" == sourceFile}, true

@@ -57,7 +57,9 @@ func resolveName(input *projectFiles, sources *sources, settings *project.Projec
 	if name, err = template.Substitute(name, settings.Environment.Resolve); err != nil {
 		return "", sources.explain(err)
 	}
-	if name = loader.NormalizeProjectName(name); name == "" {
+
+	name = loader.NormalizeProjectName(name)
+	if name == "" {
 		if input.fetched { // without a name, files from different URLs would share a project
 			return "", Refusals{{At: sources.files[0].displayName, Text: "the file does not set a project name", Hint: "set a project name with -p"}}
 		}

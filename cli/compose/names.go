@@ -246,7 +246,9 @@ func (p *pod) links(s types.ServiceConfig) map[string]string {
 			links[alias] = target
 		}
 	}
-	switch at := p.at(s, "external_links"); {
+
+	at := p.at(s, "external_links")
+	switch {
 	case len(s.ExternalLinks) == 0:
 	case !p.resolvesNetworks():
 		p.c.refuse(at, "configure the application to connect to SERVICE.PROJECT instead", "external_links is not supported with network_mode: host, or while some nodes run an older build")

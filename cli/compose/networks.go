@@ -122,7 +122,8 @@ func (c *converter) policies() {
 // checkNetworks warns about or refuses the network settings that behave differently than in Docker.
 func (c *converter) checkNetworks() {
 	for _, key := range sortedKeys(c.project.Networks) {
-		switch at := c.sources.at("networks", key); {
+		at := c.sources.at("networks", key)
+		switch {
 		case !bool(c.project.Networks[key].External) || !c.used(key):
 		case c.oldCluster:
 			c.warn(at, "use NAME.PROJECT to reach services of other projects on the network %s", key)

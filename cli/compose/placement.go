@@ -27,7 +27,8 @@ var architectures = map[string]string{
 // architectureOf returns the architecture of a platform such as "linux/x86_64" or "arm64". arch is
 // "" if the platform does not specify one. ok is false if no Linux node can have the platform.
 func architectureOf(platform string) (arch string, ok bool) {
-	if platform = strings.ToLower(platform); platform == "" || platform == "linux" {
+	platform = strings.ToLower(platform)
+	if platform == "" || platform == "linux" {
 		return "", true
 	}
 	name, _, _ := strings.Cut(strings.TrimPrefix(platform, "linux/"), "/")

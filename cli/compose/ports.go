@@ -73,7 +73,9 @@ func (p *pod) bindPort(s types.ServiceConfig, port types.ServicePortConfig, at s
 		p.bindEphemeral(b)
 		return true
 	}
-	if b.port = p.c.choosePort(b, port.Published); b.port == 0 || !p.c.reserve(b) {
+
+	b.port = p.c.choosePort(b, port.Published)
+	if b.port == 0 || !p.c.reserve(b) {
 		return false
 	}
 	if !b.addr.IsValid() && !p.c.runsOnce(p.group[0]) {

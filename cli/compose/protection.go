@@ -85,7 +85,8 @@ func (c *converter) protection(volume string) *protection {
 	c.protections[volume] = p
 	if raw, present := c.project.Volumes[volume].Extensions[extensionKey]; present {
 		before := len(c.refused)
-		if p.read("", raw); len(c.refused) == before { // a misspelled option is not also a missing one
+		p.read("", raw)
+		if len(c.refused) == before { // a misspelled option is not also a missing one
 			p.checkValues()
 			p.checkCombination()
 		}
@@ -222,7 +223,8 @@ func (p *protection) apply(claim *claimSpec) {
 // annotations returns the claim's annotations, and records the Secret that they refer to.
 func (p *protection) annotations() object {
 	values := maps.Clone(p.options)
-	if delete(values, optionFailover); p.failsOver() {
+	delete(values, optionFailover)
+	if p.failsOver() {
 		values[optionFailover] = "copy-after=" + p.options[optionFailover]
 	} else if p.options[optionFailover] == never {
 		values[optionFailover] = "wait"

@@ -45,7 +45,8 @@ func TestMirroredVolume(t *testing.T) {
 		}
 		got := ""
 		for _, o := range m.Objects {
-			if spec := nestedObject(o.Fields, "spec"); o.Fields["kind"] == "PersistentVolumeClaim" {
+			spec := nestedObject(o.Fields, "spec")
+			if o.Fields["kind"] == "PersistentVolumeClaim" {
 				got = fmt.Sprintf("%v %v", spec["storageClassName"], nestedObject(spec, "resources", "requests")["storage"])
 			}
 		}

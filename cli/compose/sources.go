@@ -84,7 +84,8 @@ func (s *sources) index(displayName string, text []byte) map[string]string {
 // walk calls add for every key and list item below node. A scalar list item is added both by index
 // and as "=VALUE".
 func (s *sources) walk(path []string, node *yaml.Node, add func(path []string, line int)) {
-	if s.visitsLeft--; s.visitsLeft < 0 || len(path) > 20 {
+	s.visitsLeft--
+	if s.visitsLeft < 0 || len(path) > 20 {
 		return
 	}
 	switch node.Kind {

@@ -92,7 +92,8 @@ func plainYAML(displayName string, data []byte) ([]byte, error) {
 	documents, _ := parseYAML(text) // the loader reports syntax errors
 	for len(documents) > 0 {
 		node := documents[0]
-		if documents = append(documents[1:], node.Content...); strings.Contains(node.Value, marker) {
+		documents = append(documents[1:], node.Content...)
+		if strings.Contains(node.Value, marker) {
 			line := node.Line + max(0, slices.IndexFunc(lines[min(node.Line-1, len(lines)):], func(l []byte) bool { return !utf8.Valid(l) }))
 			return nil, Refusals{{At: lineAt(displayName, line), Text: notUTF8, Hint: saveAsUTF8}}
 		}

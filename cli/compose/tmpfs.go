@@ -51,7 +51,8 @@ func (p *pod) tmpfsLine(s types.ServiceConfig, i int) object {
 				p.c.refuse(at, "use an octal mode and a numeric uid and gid", "tmpfs: %s", err)
 			}
 		case "size":
-			if size = sizeToQuantity(value); size == "" {
+			size = sizeToQuantity(value)
+			if size == "" {
 				p.c.warn(at, "tmpfs: %s is ignored; use a size such as 64m", option)
 			}
 		default:

@@ -55,7 +55,8 @@ func (p *ruleParser) and() []match {
 	matches := p.term()
 	for p.accept("&&") {
 		right := p.term()
-		if p.require(len(matches)*len(right) <= maxMatches); p.failed {
+		p.require(len(matches)*len(right) <= maxMatches)
+		if p.failed {
 			return nil
 		}
 		var product []match

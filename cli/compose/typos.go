@@ -69,7 +69,8 @@ func repeatedVariables(file source) []Note {
 			continue
 		}
 		for _, item := range list.Content {
-			if name, value, _ := strings.Cut(item.Value, "="); item.Kind == yaml.ScalarNode {
+			name, value, _ := strings.Cut(item.Value, "=")
+			if item.Kind == yaml.ScalarNode {
 				notes = append(notes, seen.add(lineAt(file.displayName, item.Line), name, value)...)
 			}
 		}
@@ -101,7 +102,8 @@ func envFileWarnings(displayName, text, format string) []Note {
 			openQuote = value[:1]
 		}
 		extends := format != "raw" && (strings.Contains(value, "$"+name) || strings.Contains(value, "${"+name))
-		if found := seen.add(lineAt(displayName, i+1), name, value); !extends {
+		found := seen.add(lineAt(displayName, i+1), name, value)
+		if !extends {
 			notes = append(notes, found...)
 		}
 	}

@@ -68,7 +68,9 @@ func (c *converter) ownMounts(s types.ServiceConfig) []volumeMount {
 				m.relative = m.inHome || strings.HasPrefix(raw.Source, ".")
 			}
 		}
-		if m.Target = cleanTarget(v.Target); v.Type == types.VolumeTypeBind {
+
+		m.Target = cleanTarget(v.Target)
+		if v.Type == types.VolumeTypeBind {
 			m.Source = filepath.Clean(v.Source)
 		}
 		out = append(out, m)

@@ -142,7 +142,8 @@ func (h *half) take(b []byte, linkUp bool) (n int, err error, due time.Time, upd
 		return 0, os.ErrDeadlineExceeded, due, nil
 	case linkUp && len(h.queue) > 0 && !now.Before(h.queue[0].at):
 		n = copy(b, h.queue[0].data)
-		if h.queue[0].data = h.queue[0].data[n:]; len(h.queue[0].data) == 0 {
+		h.queue[0].data = h.queue[0].data[n:]
+		if len(h.queue[0].data) == 0 {
 			h.queue[0] = segment{}
 			h.queue = h.queue[1:]
 		}

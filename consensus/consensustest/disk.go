@@ -330,7 +330,8 @@ func (p *process) rename(from, to string) error {
 	op := func(dir map[string]*file) {
 		for _, name := range slices.Sorted(maps.Keys(dir)) {
 			if rest, ok := strings.CutPrefix(name, from); ok {
-				if f := dir[name]; to != "" {
+				f := dir[name]
+				if to != "" {
 					dir[to+rest] = f
 				}
 				delete(dir, name)

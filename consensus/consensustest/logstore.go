@@ -128,7 +128,8 @@ func (s *logStore) cutHead(first uint64) {
 }
 
 func (s *logStore) cutTail(last uint64) {
-	if s.logs = s.logs[:last+1-s.first]; len(s.logs) == 0 {
+	s.logs = s.logs[:last+1-s.first]
+	if len(s.logs) == 0 {
 		s.first = 0
 	}
 }

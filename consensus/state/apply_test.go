@@ -41,7 +41,8 @@ func TestApplyPreconditions(t *testing.T) {
 			}
 			err := s.Apply(2, tt.txn)
 			var got *ConflictError
-			if errors.As(err, &got); !cmp.Equal(got, tt.want) {
+			errors.As(err, &got)
+			if !cmp.Equal(got, tt.want) {
 				t.Errorf("Apply = %v, want %v", err, tt.want)
 			}
 			if diff := cmp.Diff(tt.rows, keys(s.List("Pod", "", ""))); diff != "" {
@@ -168,7 +169,8 @@ func TestCheckedDetectsModifiedRow(t *testing.T) {
 			s := New(Checked(func(string) { problems++ }))
 			_ = s.Apply(1, txn(put(pod("a"), "body")))
 			row, _ := s.Get(pod("a"))
-			if read(s); problems != 0 {
+			read(s)
+			if problems != 0 {
 				t.Fatal("an unmodified row was reported")
 			}
 			if name == "on overwrite" { // the original row has been replaced

@@ -71,7 +71,9 @@ func BenchmarkFollow(b *testing.B) {
 				if n == 0 {
 					b.ResetTimer()
 				}
-				if n++; n > b.N {
+
+				n++
+				if n > b.N {
 					return
 				}
 				index++

@@ -140,7 +140,8 @@ func (f *stream) step() (Batch, bool) {
 	defer s.mu.RUnlock()
 	b := Batch{Index: s.index, StoreID: s.storeID}
 	at := f.at
-	if pending := f.watch.take(); f.started {
+	pending := f.watch.take()
+	if f.started {
 		switch {
 		case pending == 0:
 			at = s.ring.next() // woken by a lap, with no relevant changes
@@ -200,7 +201,8 @@ func (b Batch) parts() iter.Seq[Batch] {
 		part := Batch{Index: b.Index, StoreID: b.StoreID, Reset: b.Reset}
 		size := 0
 		reserve := func(n int) bool { // flushes part if n more bytes do not fit
-			if size += n; size == n || size <= partBytes {
+			size += n
+			if size == n || size <= partBytes {
 				return true
 			}
 			part.More = true

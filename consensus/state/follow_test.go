@@ -209,7 +209,8 @@ func TestFollowSplitsSnapshots(t *testing.T) {
 			t.Errorf("part %d has Reset = %v, want it set only on the first part", parts, b.Reset)
 		}
 		parts++
-		if rows += len(b.Puts); !b.More {
+		rows += len(b.Puts)
+		if !b.More {
 			break
 		}
 	}
@@ -280,7 +281,9 @@ func TestWatchSelectors(t *testing.T) {
 			if got := len(w.C()) == 1; got != tt.want {
 				t.Errorf("woken: %v, want %v", got, tt.want)
 			}
-			if w.Close(); len(s.watches) != 0 {
+
+			w.Close()
+			if len(s.watches) != 0 {
 				t.Errorf("%d kinds are still watched, want 0", len(s.watches))
 			}
 		})
@@ -295,7 +298,8 @@ func TestWait(t *testing.T) {
 		go func() { reached <- s.Wait(t.Context(), 2) }()
 		go func() { reached <- s.Wait(ctx, 9) }()
 		_ = s.Apply(1, txn())
-		if synctest.Wait(); len(reached) != 0 {
+		synctest.Wait()
+		if len(reached) != 0 {
 			t.Fatal("Wait returned before its index was applied")
 		}
 		_ = s.Apply(2, txn())
@@ -303,7 +307,8 @@ func TestWait(t *testing.T) {
 			t.Error(err)
 		}
 		s.ApplyEntry(3, &logv1.Entry{Epoch: "new"}) // must not end the other wait
-		if synctest.Wait(); len(reached) != 0 {
+		synctest.Wait()
+		if len(reached) != 0 {
 			t.Fatal("Wait returned before its index was applied")
 		}
 		cancel()

@@ -50,7 +50,8 @@ func TestHistoryReproducesEveryState(t *testing.T) {
 	for range entries {
 		var ops []*logv1.Op
 		for range 1 + random.IntN(4) {
-			if key := pod(fmt.Sprint(random.IntN(5))); random.IntN(4) == 0 {
+			key := pod(fmt.Sprint(random.IntN(5)))
+			if random.IntN(4) == 0 {
 				ops = append(ops, del(key))
 			} else {
 				ops = append(ops, put(key, fmt.Sprint(random.Int()), fmt.Sprint("node=", random.IntN(2))))

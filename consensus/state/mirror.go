@@ -38,7 +38,9 @@ func (m *Mirror) Update() (removed, put []*Row) {
 		if old != nil && old.UID != row.UID {
 			removed = append(removed, old)
 		}
-		if m.rows[row.Key] = row; old != row {
+
+		m.rows[row.Key] = row
+		if old != row {
 			put = append(put, row)
 		}
 	}

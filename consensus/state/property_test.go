@@ -215,7 +215,9 @@ func followFor(t *rapid.T, dst, src *Store, selectors []Selector, rounds int) {
 		if b.Index < src.Index() {
 			t.Fatalf("stream reached index %d, want %d", b.Index, src.Index())
 		}
-		if rounds--; rounds < 0 {
+
+		rounds--
+		if rounds < 0 {
 			return
 		}
 		fill(t, src, 4)

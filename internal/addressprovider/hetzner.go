@@ -63,7 +63,9 @@ func (h *hetzner) Route(ctx context.Context, req Request) (out Result, _ error) 
 	if server == nil {
 		return out, fmt.Errorf("the Hetzner project has no server that matches node %s", req.Node.Name)
 	}
-	if out.Elsewhere = ip.Server == nil || ip.Server.ID != server.ID; out.Elsewhere {
+
+	out.Elsewhere = ip.Server == nil || ip.Server.ID != server.ID
+	if out.Elsewhere {
 		if err := h.assign(ctx, ip, server); err != nil {
 			return out, h.describe("assign the Floating IP", err)
 		}

@@ -89,7 +89,8 @@ func (c Credentials) client(dial DialFunc) (*http.Client, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if len(c.CA) > 0 {
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(c.CA) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(c.CA) {
 			return nil, errors.New("the key ca.crt holds no PEM certificate")
 		}
 	}

@@ -94,7 +94,8 @@ func (c *collector) mark(ctx context.Context, l *listing) error {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.read[b.ID] = b.Record != nil; b.Record != nil && b.Record.Packs != nil {
+		c.read[b.ID] = b.Record != nil
+		if b.Record != nil && b.Record.Packs != nil {
 			c.usedSets[b.Record.Packs.Set] = true
 		}
 		for _, p := range packs {

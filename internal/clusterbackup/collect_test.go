@@ -53,7 +53,8 @@ func TestFaultAtEveryOperation(t *testing.T) {
 				store, reached := faulty(c.mem, kind, at)
 				kept, err := operation(c, store)
 				ids := c.restoreAll()
-				if more = reached(); !slices.Contains(ids, second.ID) || err == nil && !slices.Contains(ids, kept.ID) || err != nil && !more {
+				more = reached()
+				if !slices.Contains(ids, second.ID) || err == nil && !slices.Contains(ids, kept.ID) || err != nil && !more {
 					t.Fatalf("%s with fault %d at operation %d returned %v and left %v", name, kind, at, err, ids)
 				}
 				c.checkNoGarbage()
@@ -72,7 +73,8 @@ func pause(store Store, at int, f func(Store)) (paused bool, finish func()) {
 		f(hookedStore{store, func(_, _ string, run func() error) error {
 			mu.Lock()
 			defer mu.Unlock()
-			if at--; at == -1 {
+			at--
+			if at == -1 {
 				close(reached)
 				<-resume
 			}
@@ -116,7 +118,9 @@ func TestBackupDuringRemoval(t *testing.T) {
 				if ids := c.restoreAll(); (err == nil) != (len(ids) == 1) {
 					t.Fatalf("removal paused at %d, backup at %d: the backup returned %v, and %v remain", i, j, err, ids)
 				}
-				if succeeded++; err != nil {
+
+				succeeded++
+				if err != nil {
 					succeeded, failed = succeeded-1, failed+1
 				}
 			}

@@ -179,7 +179,8 @@ func (w *writer) endPart(end *skeinv1.ExportPartEnd) error {
 		return fmt.Errorf("%s was damaged in transit", w.part.File)
 	}
 	f, err := w.upload.finish()
-	if w.upload = nil; err != nil {
+	w.upload = nil
+	if err != nil {
 		return err
 	}
 	w.part.Namespace, w.part.Claims, w.part.SHA256 = end.GetNamespace(), end.GetClaims(), hex.EncodeToString(sum)

@@ -118,7 +118,8 @@ func (c *chain) begin(store Store) (*Writer, error) {
 func (c *chain) export(w *Writer, edit func([]*message) []*message) (*Record, error) {
 	r, _, err := w.Export(func(ctx context.Context, key *blocks.Key, known iter.Seq[blocks.ID], send func(*message) error) error {
 		var messages []*message
-		if messages, c.sent = blockMessages(key, known, c.saved[w.files.record.ID]); edit != nil {
+		messages, c.sent = blockMessages(key, known, c.saved[w.files.record.ID])
+		if edit != nil {
 			messages = edit(messages)
 		}
 		return fakeSource(messages, nil)(ctx, send)
@@ -307,7 +308,9 @@ func TestChangedKeyStartsFreshSet(t *testing.T) {
 		if !c.fresh || second.Packs.Set == first.Packs.Set || c.sent < len(c.volume) {
 			t.Errorf("%s: the backup shares packs, or does not report a fresh set", name)
 		}
-		if c.backUp(); c.fresh || c.sent > 0 {
+
+		c.backUp()
+		if c.fresh || c.sent > 0 {
 			t.Errorf("%s: the next backup does not continue the set", name)
 		}
 		old.store = c.store
@@ -335,7 +338,8 @@ func TestWriterTrustsOnlySealedFiles(t *testing.T) {
 	c = base.fork()
 	indexes := c.mem.names(packsDir, indexSuffix)
 	c.mem.files[indexes[0]], c.mem.files[indexes[1]] = c.mem.files[indexes[1]], c.mem.files[indexes[0]]
-	if c.backUp(); c.sent == 0 || len(c.restoreAll()) != 2 {
+	c.backUp()
+	if c.sent == 0 || len(c.restoreAll()) != 2 {
 		t.Error("the backup uses indexes that were swapped")
 	}
 }
@@ -473,7 +477,9 @@ func TestBackupResumesAfterFullDestination(t *testing.T) {
 	if err := c.remove(readOnly, old.ID); err != nil {
 		t.Fatal(err)
 	}
-	if c.backUp(); c.sent > len(c.volume)/2 || len(c.restoreAll()) != 2 {
+
+	c.backUp()
+	if c.sent > len(c.volume)/2 || len(c.restoreAll()) != 2 {
 		t.Errorf("the resumed backup received %d of %d bytes", c.sent, len(c.volume))
 	}
 }

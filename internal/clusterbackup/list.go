@@ -66,7 +66,8 @@ func scan(ctx context.Context, store Store) (*listing, error) {
 				l.backups[dir] = &Listed{ID: dir, files: map[string]int64{}}
 			}
 			b := l.backups[dir]
-			if b.files[name] = e.Size; e.Modified.After(b.modified) {
+			b.files[name] = e.Size
+			if e.Modified.After(b.modified) {
 				b.modified = e.Modified
 			}
 		}
@@ -170,7 +171,9 @@ func (b *Listed) load(ctx context.Context, store Store) error {
 	if err != nil {
 		return err
 	}
-	if b.Record, b.Err = parseRecord(b.ID, data); b.Record != nil {
+
+	b.Record, b.Err = parseRecord(b.ID, data)
+	if b.Record != nil {
 		b.Err = b.checkSizes()
 	}
 	return nil

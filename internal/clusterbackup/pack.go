@@ -71,7 +71,8 @@ func parseTable(b []byte) (frames []frame, err error) {
 			return nil, errTable
 		}
 		size, length := int64(binary.BigEndian.Uint32(b)), int64(binary.BigEndian.Uint32(b[4:]))*int64(blocks.RefSize)
-		if b = b[8:]; size == 0 || length == 0 || length > int64(len(b)) {
+		b = b[8:]
+		if size == 0 || length == 0 || length > int64(len(b)) {
 			return nil, errTable
 		}
 		f = frame{stored: f.storedEnd, storedEnd: f.storedEnd + size, data: f.dataEnd, dataEnd: f.dataEnd}

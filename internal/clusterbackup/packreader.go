@@ -165,13 +165,15 @@ type rangeReader struct {
 }
 
 func (r *rangeReader) ReadAt(b []byte, offset int64) (n int, err error) {
-	if r.err = r.ctx.Err(); r.err != nil {
+	r.err = r.ctx.Err()
+	if r.err != nil {
 		return 0, r.err
 	}
 	if end := offset + int64(len(b)); r.body == nil || offset < r.pos || end > r.end {
 		r.release()
 		r.pos, r.end = offset, min(max(end, r.expected), r.size)
-		if r.body, r.err = r.store.OpenRange(r.ctx, r.path, r.pos, r.end-r.pos); r.err != nil {
+		r.body, r.err = r.store.OpenRange(r.ctx, r.path, r.pos, r.end-r.pos)
+		if r.err != nil {
 			r.body = nil
 			return 0, r.err
 		}

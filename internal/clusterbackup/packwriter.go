@@ -63,7 +63,8 @@ func (w *packWriter) put(ctx context.Context, id blocks.ID, data []byte) error {
 	}
 	b := &w.builder
 	w.known[id] = location{pack: uint32(len(w.packs)), offset: uint32(b.size), size: uint32(len(data))}
-	if b.add(id, data); b.storedSize() < w.packSize && b.size < fullPackData && b.count < fullPackBlocks {
+	b.add(id, data)
+	if b.storedSize() < w.packSize && b.size < fullPackData && b.count < fullPackBlocks {
 		return nil
 	}
 	return w.startUpload(ctx)
@@ -92,7 +93,8 @@ func (w *packWriter) startUpload(ctx context.Context) error {
 	}
 	data := w.builder.size
 	var index []byte
-	if index, w.err = w.builder.finish(&w.sealed, w.recipient); w.err != nil {
+	index, w.err = w.builder.finish(&w.sealed, w.recipient)
+	if w.err != nil {
 		return w.err
 	}
 	sum := sha256.Sum256(w.sealed.Bytes())

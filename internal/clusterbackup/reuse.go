@@ -51,7 +51,9 @@ func findBaseline(ctx context.Context, store Store, l *listing, set, namespace s
 		if err != nil {
 			return base, err
 		}
-		if base = (baseline{packs: packs, finished: b.modified}); b.Record.Namespace == namespace {
+
+		base = (baseline{packs: packs, finished: b.modified})
+		if b.Record.Namespace == namespace {
 			break
 		}
 	}
@@ -69,7 +71,8 @@ func isUnreadable(err error) bool {
 func (base baseline) reusable(files map[string]Entry, packSize int64) (kept, newer []string) {
 	small, listed := 0, map[string]bool{}
 	for _, p := range base.packs {
-		if listed[p.name] = true; p.size < packSize/smallPackRatio {
+		listed[p.name] = true
+		if p.size < packSize/smallPackRatio {
 			small++
 		}
 	}

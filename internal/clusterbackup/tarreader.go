@@ -122,7 +122,8 @@ func (r *tarReader) openPacks() error {
 	var closed []uint32
 	for i, size := 0, 0; i < len(r.extents) && size < len(r.window); i++ {
 		e := r.extents[i]
-		if size += int(e.length); r.open[e.pack] == nil {
+		size += int(e.length)
+		if r.open[e.pack] == nil {
 			r.open[e.pack], closed = new(packReader), append(closed, e.pack)
 		}
 	}
@@ -158,7 +159,8 @@ func (r *tarReader) plan() (pieces map[uint32][]piece, size int, err error) {
 			return nil, 0, pack.explain(errExtent)
 		}
 		pieces[e.pack], size = append(pieces[e.pack], p), size+length
-		if e.offset, e.length = e.offset+uint32(length), e.length-uint32(length); e.length == 0 {
+		e.offset, e.length = e.offset+uint32(length), e.length-uint32(length)
+		if e.length == 0 {
 			r.uses[e.pack]--
 			r.extents = r.extents[1:]
 		}
@@ -178,7 +180,8 @@ func (r *tarReader) hashRefs(f frame, offset, length int) bool {
 			continue
 		}
 		r.refs.Write(ref.AppendTo(encoded[:0]))
-		if length -= ref.Size; length <= 0 {
+		length -= ref.Size
+		if length <= 0 {
 			break
 		}
 	}

@@ -43,7 +43,8 @@ func Check(ctx context.Context, store Store, r *Record) error {
 		}
 		return err
 	})
-	if slices.Sort(problems); len(problems) > 0 {
+	slices.Sort(problems)
+	if len(problems) > 0 {
 		return damagedPacks(r.ID, problems)
 	}
 	return err

@@ -129,7 +129,8 @@ func (t *Target) password(u *url.URL) string {
 func (t *Target) tlsConfig() (*tls.Config, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if t.CA != "" {
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(t.CA)) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM([]byte(t.CA)) {
 			return nil, errors.New("the CA file contains no PEM certificate")
 		}
 	}

@@ -114,7 +114,8 @@ func serveSMTP(conn net.Conn, config *tls.Config) string {
 		case verb == "EHLO":
 			reply = "250-hello\r\n250 AUTH PLAIN"
 		default:
-			if reply = map[string]string{"STARTTLS": "220 go ahead", "AUTH": "235 ok", "DATA": "354 continue", "QUIT": "221 bye"}[verb]; reply == "" {
+			reply = map[string]string{"STARTTLS": "220 go ahead", "AUTH": "235 ok", "DATA": "354 continue", "QUIT": "221 bye"}[verb]
+			if reply == "" {
 				reply = "250 ok"
 			}
 		}

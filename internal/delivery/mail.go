@@ -53,7 +53,8 @@ func (t *Target) sendMail(ctx context.Context, dial DialFunc, u *url.URL, config
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
 	var conn net.Conn = limitedConn{raw, io.LimitReader(raw, 1<<20)}
-	if config.ServerName = u.Hostname(); u.Scheme == schemeTLS {
+	config.ServerName = u.Hostname()
+	if u.Scheme == schemeTLS {
 		conn = tls.Client(conn, config)
 	}
 	c, err := smtp.NewClient(conn, u.Hostname())

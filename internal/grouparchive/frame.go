@@ -67,7 +67,8 @@ func (f *frameReader) advance() error {
 		size = 1
 	}
 	f.left = blockHeaderSize + size
-	if f.last = bits&1 == 1; f.last {
+	f.last = bits&1 == 1
+	if f.last {
 		f.left += f.trailer
 	}
 	return nil

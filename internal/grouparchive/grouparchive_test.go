@@ -99,7 +99,9 @@ func TestFileIsOneTarArchive(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if names = append(names, h.Name); strings.HasPrefix(h.Name, "group/wal/") {
+
+		names = append(names, h.Name)
+		if strings.HasPrefix(h.Name, "group/wal/") {
 			io.Copy(&wal, entries)
 		}
 	}

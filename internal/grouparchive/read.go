@@ -97,7 +97,8 @@ func (r *Reader) Open(m Member) (io.Reader, error) {
 	after := 0 // the number of frames that are left once m's frame has been opened
 	i := slices.IndexFunc(r.Others, func(o Member) bool { return o.Claim == m.Claim })
 	if i >= 0 {
-		if after = len(r.Others) - 1 - i; r.frames <= after {
+		after = len(r.Others) - 1 - i
+		if r.frames <= after {
 			return nil, fmt.Errorf("the archive of %s is opened out of order", m.Claim)
 		}
 	}
@@ -152,7 +153,9 @@ func (p *partReader) Read(b []byte) (int, error) {
 		if err != nil {
 			return 0, p.wrap(err)
 		}
-		if p.parts++; h.Name != partName(p.member, p.parts) {
+
+		p.parts++
+		if h.Name != partName(p.member, p.parts) {
 			return 0, p.wrap(fmt.Errorf("unexpected entry %.300q", h.Name))
 		}
 	}

@@ -159,7 +159,8 @@ func (r Record) Force(image string, newID func() string) Record {
 	r = r.next()
 	r.Epoch, r.Primary, r.Term, r.Lost, r.Released = r.Epoch+1, image, "", "", false
 	for i, m := range r.Members {
-		if r.Members[i].InSync = m.Image == image; m.Image != image {
+		r.Members[i].InSync = m.Image == image
+		if m.Image != image {
 			r.Members[i].Image = newID()
 		}
 	}

@@ -116,7 +116,8 @@ func (d *download) Read(p []byte) (int, error) {
 			p = p[:min(int64(len(p)), d.end-d.offset)]
 		}
 		n, err := d.body.Read(p)
-		if d.offset += int64(n); n > 0 {
+		d.offset += int64(n)
+		if n > 0 {
 			d.progressed()
 		}
 		switch {

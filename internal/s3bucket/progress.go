@@ -86,7 +86,8 @@ type requestBody struct {
 
 func (b *requestBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if b.left -= int64(n); b.left <= 0 {
+	b.left -= int64(n)
+	if b.left <= 0 {
 		b.extendRequest(drainTimeout)
 	} else {
 		b.extendRequest(stallTimeout)

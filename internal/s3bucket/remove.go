@@ -54,7 +54,8 @@ func (b *Bucket) Purge(ctx context.Context, prefix string, expired func(key stri
 			return err
 		}
 		if !removed {
-			if refusals++; refusals == maxRefusals {
+			refusals++
+			if refusals == maxRefusals {
 				break
 			}
 		}

@@ -113,7 +113,9 @@ func (r *retrier) backOff(ctx context.Context, a *attempt, err error) error {
 	if limit <= 0 {
 		return b.wrap(r.op, r.key, err)
 	}
-	if r.failures++; r.failures == 1 {
+
+	r.failures++
+	if r.failures == 1 {
 		r.since = time.Now()
 	}
 	if failing := time.Since(r.since); failing >= limit {

@@ -115,7 +115,8 @@ func TestRetryAfterIsHonored(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			store, start, requests := fakeStore(t), time.Now(), 0
 			b := open(t, "http://store.test", transportFunc(func(r *http.Request) (*http.Response, error) {
-				if requests++; requests == 1 {
+				requests++
+				if requests == 1 {
 					return failure(http.StatusTooManyRequests, "SlowDown", header...), nil
 				}
 				return serve(store, r), nil
@@ -173,7 +174,8 @@ func TestDownloadResumes(t *testing.T) {
 				}
 				resp := serve(store, r)
 				if r.Method == http.MethodGet && resp.StatusCode < 300 {
-					if gets++; !tc.ignoresRange || gets == 1 {
+					gets++
+					if !tc.ignoresRange || gets == 1 {
 						resp.Body = io.NopCloser(io.MultiReader(io.LimitReader(resp.Body, 100), tc.end(r)))
 					}
 				}
@@ -225,7 +227,8 @@ func testFaults(t *testing.T, cfg Config, faults ...s3test.Fault) {
 	seen := map[string]int{}
 	proxy := s3test.NewProxy(t, cfg.Endpoint, func(r *http.Request) s3test.Fault {
 		request := r.Method + " " + r.URL.String()
-		if seen[request]++; seen[request] <= len(faults) {
+		seen[request]++
+		if seen[request] <= len(faults) {
 			return faults[seen[request]-1]
 		}
 		return s3test.None
@@ -298,7 +301,9 @@ func TestCABundle(t *testing.T) {
 	if failed := (*Error)(nil); !errors.As(list(), &failed) || !strings.Contains(failed.Remedy(), "AWS_CA_BUNDLE") {
 		t.Errorf("an unknown authority gives %v, want a remedy that names AWS_CA_BUNDLE", failed)
 	}
-	if cfg.CABundle = []byte("/etc/ca.pem"); list() == nil {
+
+	cfg.CABundle = []byte("/etc/ca.pem")
+	if list() == nil {
 		t.Error("a bundle without certificates was accepted")
 	}
 	cfg.CABundle = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})

@@ -182,15 +182,20 @@ func testLocked(t *testing.T, b *Bucket, unlock func()) {
 	if list, err := b.List(t.Context(), "lock/"); err != nil || len(list) != 0 {
 		t.Errorf("List() after Remove = %v, %v, want no objects", list, err)
 	}
-	if purge(true); count() != 2 {
+
+	purge(true)
+	if count() != 2 {
 		t.Errorf("%d versions while locked, want the data and a delete marker", count())
 	}
 	unlock()
 	put(t, b, "lock/live", []byte("data"))
-	if purge(false); count() != 2 {
+	purge(false)
+	if count() != 2 {
 		t.Errorf("Purge left %d versions of an object that has not expired, want 2", count())
 	}
-	if purge(true); count() != 0 {
+
+	purge(true)
+	if count() != 0 {
 		t.Errorf("Purge left %d versions after the lock expired, want 0", count())
 	}
 	if _, err := get(t, b, "lock/live"); err != nil {
@@ -244,7 +249,8 @@ func TestProgressDeadline(t *testing.T) {
 			done := 0
 			step := func() error {
 				next := time.After(50 * time.Second)
-				if done++; done > limit {
+				done++
+				if done > limit {
 					next = nil
 				}
 				select {

@@ -13,11 +13,14 @@ import (
 func Used(dir string, entries int) (bytes int64, over bool, err error) {
 	seen := map[[2]uint64]bool{}
 	err = Walk(dir, func(e *Entry) error {
-		if entries--; entries < 0 {
+		entries--
+		if entries < 0 {
 			over = true
 			return fs.SkipAll
 		}
-		if key := [2]uint64{e.Stat.Dev, e.Stat.Ino}; e.Stat.Nlink > 1 && e.Type() != unix.S_IFDIR {
+
+		key := [2]uint64{e.Stat.Dev, e.Stat.Ino}
+		if e.Stat.Nlink > 1 && e.Type() != unix.S_IFDIR {
 			if seen[key] {
 				return nil
 			}

@@ -55,7 +55,8 @@ func TestWalkDoesNotFollowASwappedDirectory(t *testing.T) {
 	}
 	var got []string
 	err := Walk(dir, func(e *Entry) error {
-		if got = append(got, e.Path()); e.Name != "a" {
+		got = append(got, e.Path())
+		if e.Name != "a" {
 			return nil
 		}
 		return errors.Join(os.Remove(at("a")), os.Symlink(outside, at("a")), os.Remove(at("b")))

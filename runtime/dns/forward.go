@@ -61,7 +61,8 @@ func (f *forwarder) resolve(src netip.Addr, req *dns.Msg) *dns.Msg {
 	defer func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		if f.inFlight[src]--; f.inFlight[src] == 0 {
+		f.inFlight[src]--
+		if f.inFlight[src] == 0 {
 			delete(f.inFlight, src)
 		}
 	}()

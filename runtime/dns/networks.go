@@ -95,7 +95,9 @@ func (s scopes) remove(scope *Scope) {
 			names[name] = rest
 			continue
 		}
-		if delete(names, name); len(names) == 0 {
+
+		delete(names, name)
+		if len(names) == 0 {
 			delete(s, r.Network)
 		}
 	}
@@ -283,7 +285,8 @@ func (s *Server) answerUnscoped(c *client, src netip.Addr, out, req *dns.Msg) {
 		out.Rcode, out.Ns = dns.RcodeNameError, []dns.RR{s.zone.rootSOA()}
 		return
 	default:
-		if s.forward(c.forwarder, src, out, req); full == "" || out.Rcode == dns.RcodeSuccess {
+		s.forward(c.forwarder, src, out, req)
+		if full == "" || out.Rcode == dns.RcodeSuccess {
 			return
 		}
 		out.Ns = nil

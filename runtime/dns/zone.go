@@ -192,12 +192,15 @@ func (z *zone) remove(key string) {
 		if at := slices.Index(list, z.fqdn(old.Name)); at >= 0 {
 			list = slices.Delete(list, at, at+1)
 		}
-		if z.extraNames[z.fqdn(name)] = list; len(list) == 0 {
+
+		z.extraNames[z.fqdn(name)] = list
+		if len(list) == 0 {
 			delete(z.extraNames, z.fqdn(name))
 		}
 	}
 	for addr := range reverse {
-		if z.reverse[addr] = slices.DeleteFunc(z.reverse[addr], func(o ownedName) bool { return o.key == key }); len(z.reverse[addr]) == 0 {
+		z.reverse[addr] = slices.DeleteFunc(z.reverse[addr], func(o ownedName) bool { return o.key == key })
+		if len(z.reverse[addr]) == 0 {
 			delete(z.reverse, addr)
 		}
 	}
@@ -246,7 +249,9 @@ func (z *zone) countAncestors(name string, delta int) {
 		if !ok || parent == "" || parent == z.domain {
 			return
 		}
-		if z.descendants[parent] += delta; z.descendants[parent] == 0 {
+
+		z.descendants[parent] += delta
+		if z.descendants[parent] == 0 {
 			delete(z.descendants, parent)
 		}
 		name = parent

@@ -206,7 +206,8 @@ func TestARPStopsAfterLifetime(t *testing.T) {
 		hold()
 		sh(t, "nft list table netdev "+tableName+" | grep -q 'arp daddr ip @had arp daddr ip != @held drop'")
 		sh(t, "ip link del eth0; ip link add eth0 type veth peer name far; ip link set far up; ip link set eth0 up; ip addr add 192.0.2.1/24 dev eth0")
-		if far = newNeighbor(t); !answersWhileHeld() {
+		far = newNeighbor(t)
+		if !answersWhileHeld() {
 			t.Error("no ARP answer on a re-created link")
 		}
 		if err := m.Remove(); err != nil {

@@ -98,7 +98,8 @@ func (c *Config) check() error {
 	}
 	sum := 0
 	for _, t := range append(texts, c.WorkingDir, c.User, c.StopSignal) {
-		if sum += len(t) + 1; sum > maxText {
+		sum += len(t) + 1
+		if sum > maxText {
 			return invalid("arguments and variables exceed %d KiB", maxText>>10)
 		}
 		if strings.IndexByte(t, 0) >= 0 {

@@ -115,7 +115,8 @@ func (s *Store) FollowBlob(ctx context.Context, ref string, offset int64) (_ io.
 		return nil, 0, err
 	}
 	g := inFlight.(*download)
-	if g.mu.Lock(); offset < 0 || offset > g.n {
+	g.mu.Lock()
+	if offset < 0 || offset > g.n {
 		defer g.mu.Unlock()
 		return nil, 0, fmt.Errorf("blob %s: %w", d, ErrNotFound)
 	}

@@ -123,7 +123,9 @@ func unpackInChroot(data []byte) error {
 		if kind := st.Mode & unix.S_IFMT; kind == unix.S_IFBLK || kind == unix.S_IFCHR && st.Rdev != 0 {
 			return fmt.Errorf("%s is a device", path)
 		}
-		if entries++; entries > 200*100 { // parent directories are created implicitly
+
+		entries++
+		if entries > 200*100 { // parent directories are created implicitly
 			return fmt.Errorf("created %d entries with a limit of 200", entries)
 		}
 		return nil

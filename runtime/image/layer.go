@@ -75,7 +75,9 @@ func checkXattrs(h *tar.Header) error {
 		if !ok {
 			continue
 		}
-		if n++; n > maxXattrs {
+
+		n++
+		if n > maxXattrs {
 			return invalid("%.200q: more than %d extended attributes", h.Name, maxXattrs)
 		}
 		if strings.HasPrefix(name, "trusted.") || strings.HasPrefix(name, "user.overlay.") {

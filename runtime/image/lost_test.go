@@ -43,7 +43,8 @@ func TestCorruptLayerIsRepairedAfterCrash(t *testing.T) {
 			}
 			must(t, s.Release(t.Context(), "new"))
 			must(t, s.Close())
-			if s = open(t, w.dir); s.verification != nil {
+			s = open(t, w.dir)
+			if s.verification != nil {
 				t.Error("verification is pending again after it completed")
 			}
 		})

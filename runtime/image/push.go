@@ -53,7 +53,8 @@ func (s *Store) BeginPush(ctx context.Context, entries []Entry) (_ *Push, err er
 	}()
 	var sum int64
 	for i, e := range entries {
-		if sum += e.Size; e.Size < 0 || sum > s.opt.Limits.ImageBytes {
+		sum += e.Size
+		if e.Size < 0 || sum > s.opt.Limits.ImageBytes {
 			return nil, invalid("archive is larger than %d bytes", s.opt.Limits.ImageBytes)
 		}
 		if err := p.entry(i, e); err != nil {

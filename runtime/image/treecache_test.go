@@ -11,7 +11,8 @@ func TestTreeCacheIsBounded(t *testing.T) {
 	var c treeCache
 	for i := range 2 * maxCached {
 		root := digest.FromString(fmt.Sprint(i))
-		if c.put(root, &cachedTree{}); c.get(root) == nil {
+		c.put(root, &cachedTree{})
+		if c.get(root) == nil {
 			t.Fatalf("tree %d is not cached", i)
 		}
 	}

@@ -177,11 +177,13 @@ func TestVerificationOnlyAfterHostCrash(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	must(t, errors.Join(s.backend.Close(), s.bolt.Close())) // simulates a kill
-	if s = open(t, dir); s.verification != nil {
+	s = open(t, dir)
+	if s.verification != nil {
 		t.Error("verification pending after a process kill")
 	}
 	must(t, s.Close())
-	if s = open(t, dir, func(o *Options) { o.BootID = "another" }); s.verification != nil {
+	s = open(t, dir, func(o *Options) { o.BootID = "another" })
+	if s.verification != nil {
 		t.Error("verification pending after a clean close and a reboot")
 	}
 	must(t, errors.Join(s.backend.Close(), s.bolt.Close()))
@@ -190,12 +192,14 @@ func TestVerificationOnlyAfterHostCrash(t *testing.T) {
 		t.Fatal("no verification pending after a host crash")
 	}
 	must(t, s.Close()) // before verification completes
-	if s = open(t, dir, func(o *Options) { o.BootID = "a third" }); s.verification == nil {
+	s = open(t, dir, func(o *Options) { o.BootID = "a third" })
+	if s.verification == nil {
 		t.Error("verification no longer pending, although Verify has not run")
 	}
 	must(t, s.Verify(t.Context()))
 	must(t, s.Close())
-	if s = open(t, dir, func(o *Options) { o.BootID = "a fourth" }); s.verification != nil {
+	s = open(t, dir, func(o *Options) { o.BootID = "a fourth" })
+	if s.verification != nil {
 		t.Error("verification pending again after it completed")
 	}
 }
@@ -212,7 +216,8 @@ func TestChecksumIgnoresLocation(t *testing.T) {
 	}
 	sum1, err1 := checksumDir(a)
 	sum2, err2 := checksumDir(b)
-	if must(t, errors.Join(err1, err2)); sum1 != sum2 || !strings.HasPrefix(sum1, checksumVersion) {
+	must(t, errors.Join(err1, err2))
+	if sum1 != sum2 || !strings.HasPrefix(sum1, checksumVersion) {
 		t.Errorf("checksums %s and %s, want equal ones with the version prefix", sum1, sum2)
 	}
 }

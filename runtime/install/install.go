@@ -141,7 +141,9 @@ func (in *Installer) installedType(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if in.packageType = TypeArchive; owned {
+
+	in.packageType = TypeArchive
+	if owned {
 		in.packageType = TypeDeb
 	}
 	return in.packageType, nil

@@ -65,11 +65,13 @@ func (h *fakeHost) installer() *Installer {
 }
 
 func (h *fakeHost) run(ctx context.Context, _ []string, program string, args ...string) (string, error) {
-	if h.onEvent(); ctx.Err() != nil {
+	h.onEvent()
+	if ctx.Err() != nil {
 		return "", ctx.Err()
 	}
 	last := args[len(args)-1]
-	switch version := read(program); filepath.Base(program) + " " + args[0] {
+	version := read(program)
+	switch filepath.Base(program) + " " + args[0] {
 	case "skeind version":
 		if version == "foreign" {
 			return "", unix.ENOEXEC
@@ -105,7 +107,8 @@ func (h *fakeHost) run(ctx context.Context, _ []string, program string, args ...
 			h.t.Error("dpkg runs without the lock")
 		}
 		h.write(h.program, read(last))
-		if h.dpkg = read(last); h.dpkg == "unconfigurable" {
+		h.dpkg = read(last)
+		if h.dpkg == "unconfigurable" {
 			return "", errors.New("dependency problems")
 		}
 	}
@@ -113,7 +116,8 @@ func (h *fakeHost) run(ctx context.Context, _ []string, program string, args ...
 }
 
 func (h *fakeHost) Reload() error {
-	if h.onEvent(); h.running == "shimless" || h.starting {
+	h.onEvent()
+	if h.running == "shimless" || h.starting {
 		return errors.New("the shim is not running")
 	}
 	h.running, h.reloaded = read(h.program), time.Now()
@@ -233,16 +237,19 @@ func TestPowerLossAtEveryStep(t *testing.T) {
 				h.request(version)
 				ctx, cut := context.WithCancel(t.Context())
 				h.onEvent = func() {
-					if events++; events == step {
+					events++
+					if events == step {
 						cut()
 					}
 				}
 				err := h.supervise(ctx)
-				if cut(); err == nil {
+				cut()
+				if err == nil {
 					break
 				}
 				time.Sleep(time.Minute)
-				if h.boot, h.running, h.starting = time.Now(), read(h.program), true; !h.installer().Status(t.Context()).Busy {
+				h.boot, h.running, h.starting = time.Now(), read(h.program), true
+				if !h.installer().Status(t.Context()).Busy {
 					t.Errorf("%s, step %d: the host is idle before the supervisor has run", version, step)
 				}
 				h.supervise(t.Context())
@@ -262,7 +269,8 @@ func TestExpiredRequestChangesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.supervise(t.Context())
-		if h.want("v1", ""); !h.installer().Status(t.Context()).Locked {
+		h.want("v1", "")
+		if !h.installer().Status(t.Context()).Locked {
 			t.Error("the lock is not reported")
 		}
 		lock.Close()

@@ -41,7 +41,8 @@ func BenchmarkOneEndpoint(b *testing.B) {
 			for b.Loop() {
 				start := time.Now()
 				s := five
-				if n++; n%2 == 1 {
+				n++
+				if n%2 == 1 {
 					s = four
 				}
 				if err := table.Apply(b.Context(), Change{Put: map[Frontend]Service{f: s}}); err != nil {

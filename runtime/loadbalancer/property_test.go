@@ -285,7 +285,9 @@ func diffTables(t *rapid.T, want, got *Table) (diff string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff = cmp.Diff(a, b); diff == "" {
+
+		diff = cmp.Diff(a, b)
+		if diff == "" {
 			return ""
 		}
 		time.Sleep(10 * time.Millisecond)

@@ -93,7 +93,8 @@ func TestClientAddressPreservedAcrossNodes(t *testing.T) {
 	buf := make([]byte, 1<<20)
 	for got := 0; got < len(big); {
 		n, err := conn.Read(buf)
-		if got += n; err != nil {
+		got += n
+		if err != nil {
 			t.Fatalf("after %d bytes: %v", got, err)
 		}
 	}

@@ -228,7 +228,8 @@ func TestWatchAndRepair(t *testing.T) {
 	buf := make([]byte, 64)
 	for !strings.Contains(all, "still here") {
 		n, err := conn.Read(buf)
-		if all += string(buf[:n]); err != nil {
+		all += string(buf[:n])
+		if err != nil {
 			t.Fatalf("the established connection broke after reading %q: %v", all, err)
 		}
 	}

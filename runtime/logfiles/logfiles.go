@@ -127,7 +127,8 @@ func (f *Files) Set(ctx context.Context, desired []Source) error {
 	}
 	defer func() { _ = root.Close() }() // only releases a descriptor
 	err = f.sweep(root, desired)
-	if f.clean = err == nil; err != nil {
+	f.clean = err == nil
+	if err != nil {
 		return err
 	}
 	for s := range want {

@@ -73,7 +73,8 @@ func exchange(t *testing.T, p *Prober, probe Probe) (reply Reply, ok bool) {
 	for done, deadline := false, time.Now().Add(30*time.Second); ; time.Sleep(time.Millisecond) {
 		finished := done // make one more pass, in case a reply arrived during the previous pass
 		for _, r := range p.Receive() {
-			if done = done || r.ID == last; r.ID == id {
+			done = done || r.ID == last
+			if r.ID == id {
 				reply, ok = r, true
 			}
 		}

@@ -68,7 +68,8 @@ func (p *Namespaces) dial(ctx context.Context, name, network, address string) (n
 	d := net.Dialer{Control: func(string, string, syscall.RawConn) error {
 		// Go creates a second socket after a self-connect or if no port was available. The thread
 		// has left the Pod's namespace by then, so that socket would be in the host's namespace.
-		if sockets++; sockets > 1 {
+		sockets++
+		if sockets > 1 {
 			return errSecondSocket
 		}
 		return restore()

@@ -160,7 +160,8 @@ func (l *Listeners) list(match SocketFilter, protocols ...uint8) ([]Listening, e
 	var others, own []Listening
 	for _, s := range found {
 		entry, p := s.Listening, l.programs[s.inode]
-		if entry.Program, entry.Cgroup, entry.Own = cmp.Or(p.name, "another program"), p.cgroup, p.own; p.own {
+		entry.Program, entry.Cgroup, entry.Own = cmp.Or(p.name, "another program"), p.cgroup, p.own
+		if p.own {
 			own = append(own, entry)
 		} else {
 			others = append(others, entry)
@@ -180,7 +181,8 @@ func (l *Listeners) resolvePrograms(found []socket) {
 	programs, missing := map[uint32]program{}, map[string]uint32{}
 	for _, s := range found {
 		p, known := l.programs[s.inode]
-		if programs[s.inode] = p; !known {
+		programs[s.inode] = p
+		if !known {
 			missing["socket:["+strconv.FormatUint(uint64(s.inode), 10)+"]"] = s.inode
 		}
 	}

@@ -285,7 +285,8 @@ func set(tb testing.TB, c Config, nodes []*testNS, peers []Peer) {
 		cfg := c
 		cfg.Self = peers[i]
 		cfg.Peers = append(append([]Peer{}, peers[:i]...), peers[i+1:]...)
-		if cfg.Pods = pods; !cfg.Services.IsValid() {
+		cfg.Pods = pods
+		if !cfg.Services.IsValid() {
 			cfg.Services = services
 		}
 		if err := m.f.Set(tb.Context(), cfg); err != nil {

@@ -60,7 +60,9 @@ func (f *Fabric) readUnderlay(c *Config) (underlay, error) {
 	if err != nil {
 		return u, fmt.Errorf("find link %s: %w", u.link, err)
 	}
-	if u.mtu = link.Attrs().MTU; u.link == loopback {
+
+	u.mtu = link.Attrs().MTU
+	if u.link == loopback {
 		u.mtu = ethernetMTU // lo's own MTU is too large for a Pod's link
 	}
 	if c.Services.IsValid() {

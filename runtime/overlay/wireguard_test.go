@@ -300,7 +300,8 @@ func BenchmarkEncryptedStream(b *testing.B) {
 				buffer, total := make([]byte, 1<<20), int64(0)
 				for {
 					n, err := c.Read(buffer)
-					if total += int64(n); err != nil {
+					total += int64(n)
+					if err != nil {
 						got <- total
 						return
 					}

@@ -81,7 +81,8 @@ func compile[In, Out any](current map[string]*Out, update map[string]*In, reset 
 		}
 	}
 	for key, in := range update {
-		if changes[key] = nil; in != nil {
+		changes[key] = nil
+		if in != nil {
 			changes[key] = f(key, in, current[key])
 		}
 	}

@@ -75,7 +75,9 @@ func TestHashingIsBounded(t *testing.T) {
 				results <- err
 			}()
 		}
-		if synctest.Wait(); len(results) != 1 {
+
+		synctest.Wait()
+		if len(results) != 1 {
 			t.Errorf("%d guesses were refused immediately, want 1", len(results))
 		}
 		if ok, err := set.check(t.Context(), hashing, "a", "secret"); !ok {

@@ -141,7 +141,8 @@ func (a *forwardAuth) record(err error, state *backendState) {
 		last := a.failure.Load()
 		var next *authFailure
 		if err != nil {
-			if next = (&authFailure{1, err, time.Now(), state}); last.relevant(state) {
+			next = (&authFailure{1, err, time.Now(), state})
+			if last.relevant(state) {
 				next.count += last.count
 			}
 		}

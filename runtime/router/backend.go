@@ -195,7 +195,9 @@ func (w *waiter) join() bool {
 		b.server.waiting.Add(-1)
 		return false
 	}
-	if b.stats.Waiting++; b.stats.Waiting == 1 {
+
+	b.stats.Waiting++
+	if b.stats.Waiting == 1 {
 		b.notified = time.Time{}
 	}
 	w.joined = true

@@ -61,7 +61,8 @@ func TestRetries(t *testing.T) {
 
 		crashes.Store(0)
 		f.exposeInOrder(f.pod(crash), f.pod(crash), f.pod(crash), f.pod(crash))
-		if f.want(f.get("/"), 502); crashes.Load() != maxDeliveries {
+		f.want(f.get("/"), 502)
+		if crashes.Load() != maxDeliveries {
 			t.Errorf("one request crashed %d Pods, want maxDeliveries", crashes.Load())
 		}
 
@@ -89,7 +90,8 @@ func TestPostIsNotRepeatedOnReusedConnection(t *testing.T) {
 			}
 		}))
 		f.want(f.get("/"), 200)
-		if f.want(f.do("POST", "/", strings.NewReader("order"), "Idempotency-Key: 1"), 502); orders.Load() != 1 {
+		f.want(f.do("POST", "/", strings.NewReader("order"), "Idempotency-Key: 1"), 502)
+		if orders.Load() != 1 {
 			t.Errorf("the POST reached the backend %d times, want once", orders.Load())
 		}
 	})
@@ -203,7 +205,8 @@ func TestBackendConnectionsAreClosed(t *testing.T) {
 		pod := f.serveOn(l, func(_ http.ResponseWriter, r *http.Request) { time.Sleep(must(time.ParseDuration(r.URL.RawQuery))) })
 		wantOpen := func(when string, want int32) {
 			t.Helper()
-			if synctest.Wait(); l.open.Load() != want {
+			synctest.Wait()
+			if l.open.Load() != want {
 				t.Errorf("%s: %d connections are open, want %d", when, l.open.Load(), want)
 			}
 		}
@@ -269,7 +272,8 @@ func TestWake(t *testing.T) {
 		f.want(f.get("/"), 503)
 		f.setBackend(Backend{Wakeable: true})
 		start := time.Now()
-		if f.want(f.get("/"), 503, "Retry-After: 5"); time.Since(start) != wakeTimeout {
+		f.want(f.get("/"), 503, "Retry-After: 5")
+		if time.Since(start) != wakeTimeout {
 			t.Errorf("the request gave up after %v, want wakeTimeout", time.Since(start))
 		}
 
@@ -295,7 +299,8 @@ func TestWake(t *testing.T) {
 		go func() { done <- f.get("/") }()
 		synctest.Wait()
 		f.apply(Update{Backends: map[string]*Backend{web: nil}})
-		if f.want(<-done, 503); time.Since(start) != 0 || f.waiting.Load() != 0 {
+		f.want(<-done, 503)
+		if time.Since(start) != 0 || f.waiting.Load() != 0 {
 			t.Errorf("after deleting the backend: the request waited for %v and %d are still waiting, want 0 and 0", time.Since(start), f.waiting.Load())
 		}
 	})

@@ -93,10 +93,14 @@ func (b *requestBody) readAt(p []byte, offset int64) (int, error) {
 	case err != nil:
 		err = errBodyInvalid
 	}
-	if b.err = err; err != nil && !b.complete() {
+
+	b.err = err
+	if err != nil && !b.complete() {
 		b.x.cancel(err)
 	}
-	if b.total += int64(n); b.total > maxReplayBytes {
+
+	b.total += int64(n)
+	if b.total > maxReplayBytes {
 		b.dropped.Store(true)
 		b.kept = nil
 	} else {

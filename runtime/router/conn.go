@@ -54,7 +54,8 @@ func (cs *clientSet) change(f func()) {
 
 func (cs *clientSet) addListener(l net.Listener) (ok bool) {
 	cs.change(func() {
-		if ok = !cs.closed; ok {
+		ok = !cs.closed
+		if ok {
 			cs.listeners[l] = struct{}{}
 		}
 	})
@@ -76,7 +77,8 @@ func (cs *clientSet) closeListeners() {
 func (cs *clientSet) add(c *clientConn, client clientKey) (ok bool) {
 	cs.change(func() {
 		cs.forget(c)
-		if ok = !c.closed && cs.admits(client); ok {
+		ok = !c.closed && cs.admits(client)
+		if ok {
 			cs.conns[c] = client
 			cs.held[client]++
 		}
@@ -91,7 +93,8 @@ func (cs *clientSet) forget(c *clientConn) {
 		return
 	}
 	delete(cs.conns, c)
-	if cs.held[client]--; cs.held[client] == 0 {
+	cs.held[client]--
+	if cs.held[client] == 0 {
 		delete(cs.held, client)
 	}
 }
@@ -241,7 +244,8 @@ func (c *clientConn) Write(p []byte) (int, error) {
 		_ = c.Conn.SetWriteDeadline(time.Now().Add(clientTimeout / steps)) // Write reports a closed connection
 		n, err := c.Conn.Write(p[written:])
 		written += n
-		if stalled++; n > 0 {
+		stalled++
+		if n > 0 {
 			stalled = 0
 		}
 		if !errors.Is(err, os.ErrDeadlineExceeded) || stalled == steps || c.hasDeadline.Load() {

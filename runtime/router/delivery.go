@@ -40,7 +40,8 @@ func (d *delivery) gotConn(info httptrace.GotConnInfo) {
 		conn = tc.NetConn()
 	}
 	d.reused = info.Reused
-	if d.conn, _ = conn.(*backendConn); d.conn != nil {
+	d.conn, _ = conn.(*backendConn)
+	if d.conn != nil {
 		d.conn.start.Store(d.conn.written.Load())
 		d.conn.checkPeer.Store(true)
 	}

@@ -62,7 +62,8 @@ type distantConn struct {
 }
 
 func (c *distantConn) Write(p []byte) (int, error) {
-	if c.writes++; c.writes == 2 {
+	c.writes++
+	if c.writes == 2 {
 		c.sending <- struct{}{}
 		<-c.sawEOF
 		defer close(c.requested)
@@ -92,7 +93,8 @@ func TestPostThatCrossesCloseIsRetried(t *testing.T) {
 	}
 	f := (&fixture{Server: s, t: t}).start()
 	f.expose(route.Options{}, f.rawPod(func(c *wire, header string) {
-		if c.send("HTTP/1.1 204 No Content\r\n\r\n"); strings.HasPrefix(header, "GET") {
+		c.send("HTTP/1.1 204 No Content\r\n\r\n")
+		if strings.HasPrefix(header, "GET") {
 			select {
 			case <-sending:
 			case <-t.Context().Done():
@@ -121,7 +123,9 @@ func TestReceivedPostIsNotRepeated(t *testing.T) {
 		for range 20 { // the kernel then delays its acknowledgments
 			f.want(f.get("/"), 204)
 		}
-		if f.want(f.do("POST", "/", nil), 502); orders.Load() != 1 {
+
+		f.want(f.do("POST", "/", nil), 502)
+		if orders.Load() != 1 {
 			t.Errorf("%s: the POST reached the backend %d times, want once", name, orders.Load())
 		}
 	}

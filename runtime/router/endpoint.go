@@ -99,7 +99,8 @@ func (e *endpoint) removePrivate(t *http.Transport) {
 func (e *endpoint) release() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.active--; e.active == 0 && e.retired {
+	e.active--
+	if e.active == 0 && e.retired {
 		e.closeConns()
 	}
 }

@@ -129,7 +129,8 @@ func (x *exchange) redirectTo(c *route.URLChange) {
 	}
 	scheme, port := c.Scheme, ""
 	if scheme == "" {
-		if scheme = "http"; x.secure {
+		scheme = "http"
+		if x.secure {
 			scheme = "https"
 		}
 		if !x.protoKnown { // behind a proxy, the client does not use the listener's port

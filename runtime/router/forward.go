@@ -227,13 +227,15 @@ func (balancer) RoundTrip(req *http.Request) (*http.Response, error) {
 			return res, nil
 		}
 		x.watchdog.await(0)
-		if lastErr = err; errors.Is(err, errPeerClosed) && stale < maxAttempts {
+		lastErr = err
+		if errors.Is(err, errPeerClosed) && stale < maxAttempts {
 			stale++ // the endpoint may accept a new connection
 		} else {
 			tried = append(tried, e)
 		}
 		if !isUnsent(err) {
-			if deliveries++; deliveries == maxDeliveries || !idempotent(req.Method) {
+			deliveries++
+			if deliveries == maxDeliveries || !idempotent(req.Method) {
 				return nil, err
 			}
 		}

@@ -92,7 +92,9 @@ func (x *exchange) authorize() bool {
 	if ctx.Err() != nil {
 		panic(http.ErrAbortHandler)
 	}
-	if a.record(err, check.state); err != nil {
+
+	a.record(err, check.state)
+	if err != nil {
 		x.failure = authError{err}
 		x.refuse(http.StatusServiceUnavailable)
 		return false
@@ -146,7 +148,9 @@ func (x *exchange) ask(ctx context.Context, check *exchange, vars *route.Variabl
 		}
 		to, err = x.server.findAuthService(x.rule, x.host)
 	}
-	if check.state = to.state; err != nil {
+
+	check.state = to.state
+	if err != nil {
 		return nil, err
 	}
 	req := (&http.Request{

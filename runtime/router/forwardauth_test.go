@@ -69,7 +69,8 @@ func TestForwardAuthVerdicts(t *testing.T) {
 			t.Errorf("the application got %d requests, want none", n)
 		}
 		r := f.do("POST", "/", strings.NewReader("order"), loggedIn)
-		if f.want(r, 200, "Got-X-User: alice", "Set-Cookie: a=1|b=2", "Got-Saw-Line: "); r.body != "order" {
+		f.want(r, 200, "Got-X-User: alice", "Set-Cookie: a=1|b=2", "Got-Saw-Line: ")
+		if r.body != "order" {
 			t.Errorf("the application got the body %q, want order", r.body)
 		}
 		f.wantAuthFailure("")

@@ -116,7 +116,8 @@ func (x *exchange) match() int {
 func (h *host) bypassesRule(req route.Request, i int, backend string) bool {
 	restricted := func(j int) bool { return j >= 0 && j != i && h.rules[j].restricted() }
 	if strings.ContainsAny(req.Path, `;\`) {
-		if req.Path = lenientPath(req.Path); restricted(h.matcher.MatchRequest(&req)) {
+		req.Path = lenientPath(req.Path)
+		if restricted(h.matcher.MatchRequest(&req)) {
 			return true
 		}
 	}

@@ -15,7 +15,8 @@ func (x *exchange) identifyClient() {
 	r, proxies := x.in, x.settings.TrustedProxies
 	x.peer = parsePeer(r.RemoteAddr)
 	x.client, x.secure = x.peer, r.TLS != nil
-	if x.trusted = contains(proxies, x.peer); !x.trusted {
+	x.trusted = contains(proxies, x.peer)
+	if !x.trusted {
 		return
 	}
 	// Each proxy appends the address of its own peer. Entries before the last untrusted address may
@@ -25,7 +26,9 @@ func (x *exchange) identifyClient() {
 		if !a.IsValid() {
 			break
 		}
-		if x.client = a; !contains(proxies, a) {
+
+		x.client = a
+		if !contains(proxies, a) {
 			break
 		}
 	}

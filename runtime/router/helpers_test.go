@@ -271,7 +271,8 @@ func (w *wire) line() string {
 func (w *wire) header() (text string) {
 	for {
 		line := w.line()
-		if text += line; len(line) <= 2 {
+		text += line
+		if len(line) <= 2 {
 			return text
 		}
 	}

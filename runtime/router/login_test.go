@@ -71,7 +71,8 @@ func TestLoginEndsWithItsEndpoint(t *testing.T) {
 		alice := f.open(rawGet("/", "Authorization: NTLM alice"))
 		f.want(alice.reply(), 204, "User: alice")
 		f.setBackend(Backend{Endpoints: []netip.AddrPort{f.loginPod(&open)}})
-		if synctest.Wait(); open.Load() != 0 {
+		synctest.Wait()
+		if open.Load() != 0 {
 			t.Error("the connection to the removed endpoint is still open")
 		}
 		alice.send(rawGet("/"))

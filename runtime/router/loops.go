@@ -48,7 +48,9 @@ func (d *loopDetector) observe(host string, peer netip.Addr, target string, now 
 	if slot.hash != hash || now.Sub(slot.since) > loopWindow {
 		*slot = loopSlot{hash: hash, since: now}
 	}
-	if slot.count++; slot.count < loopThreshold {
+
+	slot.count++
+	if slot.count < loopThreshold {
 		return
 	}
 	host = printable(host, 253)

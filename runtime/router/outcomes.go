@@ -36,7 +36,8 @@ func (r *outcomes) count() (requests, failures int) {
 		case <-o.obsolete:
 		default:
 			if time.Since(o.at) < recentWindow {
-				if requests++; o.failed {
+				requests++
+				if o.failed {
 					failures++
 				}
 			}

@@ -192,7 +192,8 @@ func BenchmarkRequest(b *testing.B) {
 	b.RunParallel(func(pb *testing.PB) {
 		for c := f.open(""); pb.Next(); {
 			c.send(request)
-			if c.header(); c.line() != "ok\n" {
+			c.header()
+			if c.line() != "ok\n" {
 				b.Error("request failed")
 				return
 			}

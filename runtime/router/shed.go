@@ -70,7 +70,8 @@ func (cs *clientSet) shed() {
 		excess := !c.client.proxy && c.held > cs.share()
 		if (excess || full && c.idle >= shedGrace) && c.conn.state.Load() != connActive {
 			_ = c.conn.Close() // nothing is left to deliver
-			if batch--; batch == 0 {
+			batch--
+			if batch == 0 {
 				return
 			}
 		}

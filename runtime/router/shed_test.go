@@ -89,7 +89,8 @@ func TestShedKeepsWebSockets(t *testing.T) {
 			t.Errorf("%d WebSockets are open, want %d", n, want)
 		}
 		for _, w := range []*wire{sockets[0], sockets[len(sockets)-1]} {
-			if w.header(); !w.echoes() {
+			w.header()
+			if !w.echoes() {
 				t.Error("a WebSocket does not work")
 			}
 		}
@@ -109,7 +110,8 @@ func TestShedsOldestWhenFull(t *testing.T) {
 			t.Errorf("%d of the oldest and %d other connections are open, want 0 and %d", first, rest, testLimit-2)
 		}
 		f.Close()
-		if synctest.Wait(); len(f.clients.held) != 0 {
+		synctest.Wait()
+		if len(f.clients.held) != 0 {
 			t.Errorf("%d clients are still counted", len(f.clients.held))
 		}
 	})

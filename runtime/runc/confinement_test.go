@@ -217,7 +217,8 @@ func TestNoDescriptorLeaks(t *testing.T) {
 			found := 0
 			for line := range strings.Lines(text) {
 				n, target, _ := strings.Cut(strings.TrimSpace(line), " ")
-				if found++; n > "2" {
+				found++
+				if n > "2" {
 					t.Errorf("%s, resident %v: leaked descriptor %s to %s", where, resident, n, target)
 				}
 			}

@@ -150,7 +150,9 @@ func New(cfg Config) (*Driver, error) {
 	if d.namespaces, err = network.Open(filepath.Join(cfg.RunDir, "ns")); err != nil {
 		return nil, err
 	}
-	if d.host.users = errors.New("the agent was started without a directory for user namespaces"); cfg.UsersDir != "" {
+
+	d.host.users = errors.New("the agent was started without a directory for user namespaces")
+	if cfg.UsersDir != "" {
 		d.host.users = probeUserNamespaces(cfg.StateDir)
 	}
 	if err := d.adopt(); err != nil {
@@ -254,7 +256,8 @@ func (d *Driver) index(b *instance) {
 
 func (d *Driver) unindex(id container.ID) {
 	delete(d.instances, id)
-	if d.byPod[id.Pod] = slices.DeleteFunc(d.byPod[id.Pod], func(b *instance) bool { return b.id == id }); len(d.byPod[id.Pod]) == 0 {
+	d.byPod[id.Pod] = slices.DeleteFunc(d.byPod[id.Pod], func(b *instance) bool { return b.id == id })
+	if len(d.byPod[id.Pod]) == 0 {
 		delete(d.byPod, id.Pod)
 	}
 }

@@ -30,7 +30,8 @@ func TestProgramErrorFromRunc(t *testing.T) {
 			for _, tty := range []bool{false, true} {
 				var out bytes.Buffer
 				_, err := s.Exec(t.Context(), id, container.ExecSpec{Args: []string{program}, TTY: tty, Stdout: &out, Stderr: &out})
-				if check(t, err); out.Len() > 0 {
+				check(t, err)
+				if out.Len() > 0 {
 					t.Errorf("tty %v: runc's error was reported as the program's output: %q", tty, &out)
 				}
 			}

@@ -26,7 +26,9 @@ func TestHeldOutput(t *testing.T) {
 			if out.String() != c.before {
 				t.Errorf("before release: got %q, want %q", &out, c.before)
 			}
-			if h.release(); out.String() != c.after {
+
+			h.release()
+			if out.String() != c.after {
 				t.Errorf("after release: got %q, want %q", &out, c.after)
 			}
 		})

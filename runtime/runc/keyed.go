@@ -45,7 +45,8 @@ func (k *keyedMutex[K]) acquire(key K) *refCountedLock {
 func (k *keyedMutex[K]) release(key K, c *refCountedLock) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if c.refs--; c.refs == 0 {
+	c.refs--
+	if c.refs == 0 {
 		delete(k.locks, key)
 	}
 }

@@ -69,7 +69,8 @@ func runMain(m *testing.M) (err error) {
 		return err
 	}
 	defer os.RemoveAll(programs)
-	if flag.Parse(); flag.Lookup("test.bench").Value.String() != "" {
+	flag.Parse()
+	if flag.Lookup("test.bench").Value.String() != "" {
 		return underShim(os.Stdout, os.Args[1:]) // benchmarks run one at a time
 	}
 	m.Run()

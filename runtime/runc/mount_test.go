@@ -111,7 +111,8 @@ func TestMountTargetsStayInRoot(t *testing.T) {
 			var got [2]string
 			for i, resident := range []bool{false, true} {
 				s.startWith(resident, spec, func(err error) {
-					if got[i] = fmt.Sprint("failed: ", err); err == nil {
+					got[i] = fmt.Sprint("failed: ", err)
+					if err == nil {
 						got[i] = stripSerials(strings.Join(s.output(spec.ID), "\n"))
 					}
 				})

@@ -39,7 +39,9 @@ func openPipes(spec container.ExecSpec, root int) (_ *pipes, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if p.parent[i], p.child[i] = r, w; i == 0 {
+
+		p.parent[i], p.child[i] = r, w
+		if i == 0 {
 			p.parent[i], p.child[i] = w, r
 		}
 		if root > 0 {

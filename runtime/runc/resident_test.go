@@ -43,7 +43,8 @@ func (s *fixture) confinements() map[string]func(*container.Spec) {
 			c.Resources = container.Resources{CPUMilli: 1000, MemoryBytes: 128 << 20, PIDs: 100, OOMScoreAdj: 700}
 			c.Ulimits = []container.Ulimit{{Name: "core", Soft: 0, Hard: 4096}, {Name: "nofile", Soft: 200, Hard: 200}}
 			for i, name := range slices.Sorted(maps.Keys(resources)) { // a different value for each
-				if limit := uint64(1<<30 + i<<12); name != "core" && name != "nofile" {
+				limit := uint64(1<<30 + i<<12)
+				if name != "core" && name != "nofile" {
 					limit = min(limit, s.host.limits[name])
 					c.Ulimits = append(c.Ulimits, container.Ulimit{Name: name, Soft: limit, Hard: limit})
 				}

@@ -38,7 +38,8 @@ func parseSignal(name string) syscall.Signal {
 			continue
 		}
 		n, err := strconv.Atoi(cmp.Or(rest, "+0"))
-		if n += first; err == nil && n >= realtimeMin && n <= maxSignal {
+		n += first
+		if err == nil && n >= realtimeMin && n <= maxSignal {
 			return syscall.Signal(n)
 		}
 	}

@@ -66,7 +66,8 @@ func TestStopSignalReachesLateHandler(t *testing.T) {
 	}
 	defer stop()
 	io.WriteString(in, "\n")
-	if cmd.Wait(); cmd.ProcessState.ExitCode() != 7 {
+	cmd.Wait()
+	if cmd.ProcessState.ExitCode() != 7 {
 		t.Errorf("%v, want exit status 7 from the handler", cmd.ProcessState)
 	}
 }

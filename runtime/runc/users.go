@@ -51,7 +51,8 @@ func (r *userRanges) allocate(pod string) (uint32, error) {
 	}
 	for range (lastUserBase-firstUserBase)/network.UserCount + 1 {
 		base := r.next
-		if r.next += network.UserCount; r.next > lastUserBase {
+		r.next += network.UserCount
+		if r.next > lastUserBase {
 			r.next = firstUserBase
 		}
 		if !r.taken[base] {

@@ -214,7 +214,9 @@ func (s *lineCounter) number(l Line) int64 {
 		s.n++
 		line = s.n
 	}
-	if *open = 0; l.Partial {
+
+	*open = 0
+	if l.Partial {
 		*open = line
 	}
 	return line
@@ -231,7 +233,9 @@ func (r *reader) read(c *cursor, end int64, emit frameFunc) error {
 		if err != nil {
 			return err
 		}
-		if data = r.progress.advance(h, data, first); len(data) == 0 {
+
+		data = r.progress.advance(h, data, first)
+		if len(data) == 0 {
 			continue
 		}
 		t := time.Unix(0, h.Time)

@@ -178,7 +178,9 @@ func TestReadLogFollowsThroughRotations(t *testing.T) {
 		if got, want := string(l.Text), fmt.Sprint(n); got != want {
 			t.Errorf("line %q, want %q", got, want)
 		}
-		if n++; n > 200 {
+
+		n++
+		if n > 200 {
 			return nil
 		}
 		// Write the next line only now, rotating every third time.

@@ -55,7 +55,9 @@ func (t *Tail) Read(limit int, each func(Line) error) (TailState, error) {
 		if err := t.lines.add(stream, at, data); err != nil {
 			return err
 		}
-		if limit -= len(data); limit <= 0 {
+
+		limit -= len(data)
+		if limit <= 0 {
 			return errTailLimit
 		}
 		return nil

@@ -79,7 +79,8 @@ type conversionTest struct {
 
 func newConversionTest(t *testing.T, toMirrored bool) *conversionTest {
 	c := &conversionTest{testNode: newTestNode(t), toMirrored: toMirrored, mount: t.TempDir()}
-	if c.source, c.target = c.mount, c.persistent("v1"); toMirrored {
+	c.source, c.target = c.mount, c.persistent("v1")
+	if toMirrored {
 		c.source, c.target = c.target, c.source
 	}
 	if err := c.initialize(t.Context(), Persistent{ID: "v1"}, c.source); err != nil {
@@ -120,7 +121,9 @@ func (c *conversionTest) crashes() (all []crash) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	if save("done"); len(all) < 5 {
+
+	save("done")
+	if len(all) < 5 {
 		c.t.Fatalf("the conversion has only %d steps", len(all))
 	}
 	wantTree(c.t, "the converted volume", filepath.Join(c.target, dataDir), all[len(all)-1].source)

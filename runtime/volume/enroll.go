@@ -84,7 +84,9 @@ func recreateSpecialFiles(dir, staged string) error {
 		if err != nil {
 			return err
 		}
-		if delete(linked, e.Stat.Ino); e.Stat.Nlink > 1 {
+
+		delete(linked, e.Stat.Ino)
+		if e.Stat.Nlink > 1 {
 			linked[e.Stat.Ino] = e.Path()
 		}
 		return unix.UtimesNanoAt(e.Dir, ".", []unix.Timespec{parent.Atim, parent.Mtim}, 0)

@@ -30,7 +30,8 @@ func TestMountPointsSurviveFileUpdates(t *testing.T) {
 		return err == nil && info.IsDir()
 	}
 	for _, names := range [][]string{{"a"}, {"b"}} {
-		if set(names...); !isDir("certs") || !isDir("later") {
+		set(names...)
+		if !isDir("certs") || !isDir("later") {
 			t.Errorf("with files %q, a mount point is missing from %v", names, must(os.ReadDir(dir))(t))
 		}
 	}

@@ -72,7 +72,8 @@ func (s *Store) Persistent(ctx context.Context, pod, container string, number in
 	defer s.lockVolume(v.ID)() // Pods that share a new volume must not create it concurrently
 	var backend Backend = directories{s}
 	if v.Mirrored {
-		if backend = s.Mirrored; backend == nil {
+		backend = s.Mirrored
+		if backend == nil {
 			return "", errors.New("this node does not support mirrored volumes")
 		}
 	}

@@ -147,7 +147,8 @@ func assign(f *os.File, project uint32, isDir bool) error {
 		return err
 	}
 	want := attr
-	if want.Project = project; isDir {
+	want.Project = project
+	if isDir {
 		want.Flags |= inherit
 	}
 	if want == attr {

@@ -191,7 +191,8 @@ func TestPebble(t *testing.T) {
 
 			cert.Annotations = map[string]string{ingress.AnnotationRenew: "now"}
 			c.Put(cert)
-			if cert = c.await(cert.Status.Serial); cert.Status.Error != "" || c.handshake().Equal(first) {
+			cert = c.await(cert.Status.Serial)
+			if cert.Status.Error != "" || c.handshake().Equal(first) {
 				t.Errorf("the certificate was not renewed: %+v", cert.Status)
 			}
 		})
@@ -228,7 +229,8 @@ func TestPebble(t *testing.T) {
 		putKey(wrong) // like a key that the CA accepts only once
 		cert.Annotations = map[string]string{ingress.AnnotationRenew: "now"}
 		c.Put(cert)
-		if cert = c.await(cert.Status.Serial); cert.Status.Error != "" || c.handshake().Equal(first) {
+		cert = c.await(cert.Status.Serial)
+		if cert.Status.Error != "" || c.handshake().Equal(first) {
 			t.Errorf("the certificate was not renewed: %+v", cert.Status)
 		}
 	})

@@ -64,7 +64,8 @@ func (l *lab) fullest(except string) (string, error) {
 	count := map[string]int{}
 	best := ""
 	for _, p := range pods {
-		if count[p.node]++; p.node != except && (best == "" || count[p.node] > count[best]) {
+		count[p.node]++
+		if p.node != except && (best == "" || count[p.node] > count[best]) {
 			best = p.node
 		}
 	}

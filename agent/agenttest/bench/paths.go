@@ -176,7 +176,8 @@ func stream(ctx context.Context, from place.Place, addr string) (float64, error)
 	start := time.Now()
 	for time.Since(start) < round {
 		n, err := conn.Write(block)
-		if sent += n; err != nil {
+		sent += n
+		if err != nil {
 			return 0, err
 		}
 	}

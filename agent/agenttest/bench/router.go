@@ -121,7 +121,8 @@ func (b *bench) streamMemory(ctx context.Context, set *proxySet) error {
 		for finished := false; !finished; {
 			select {
 			case err := <-done:
-				if finished = true; err != nil {
+				finished = true
+				if err != nil {
 					return err
 				}
 			case <-time.After(20 * time.Millisecond):

@@ -56,7 +56,8 @@ func (l *lab) load(from place.Place, url string, rate int) *load {
 				err := get(client, url)
 				ld.mu.Lock()
 				defer ld.mu.Unlock()
-				if ld.total++; err != nil {
+				ld.total++
+				if err != nil {
 					ld.failed = append(ld.failed, start)
 					ld.reasons[reason(err)]++
 				}

@@ -67,7 +67,9 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 		if reports == nil {
 			return report, false
 		}
-		if report, known = reports(m.Node, v.Spec.CSI.VolumeHandle); report.Image != m.Image {
+
+		report, known = reports(m.Node, v.Spec.CSI.VolumeHandle)
+		if report.Image != m.Image {
 			return storage.MirrorCopy{}, false
 		}
 		return report, known
@@ -76,7 +78,9 @@ func DescribeMirror(store *state.Store, v *corev1.PersistentVolume, reports Mirr
 	if UnreadyStatus(store, record.PrimaryNode()) != "" {
 		primary = storage.MirrorCopy{} // its last report is out of date
 	}
-	if out.Flushes, out.FlushTime = primary.Flushes, primary.FlushTime; out.Flushes > 0 {
+
+	out.Flushes, out.FlushTime = primary.Flushes, primary.FlushTime
+	if out.Flushes > 0 {
 		out.FlushLatencyUs = out.FlushTime.Microseconds() / int64(out.Flushes)
 	}
 	for _, m := range record.Members {
@@ -168,7 +172,8 @@ func (m *Mirror) shortage(store *state.Store, size int64) string {
 		}
 	}
 	nodes := store.List(object.KindNode, "", "")
-	if m.SmallCluster = len(nodes) < storage.MinMirrorNodes; m.SmallCluster {
+	m.SmallCluster = len(nodes) < storage.MinMirrorNodes
+	if m.SmallCluster {
 		return fmt.Sprintf("a mirror needs a cluster of at least %d nodes", storage.MinMirrorNodes)
 	}
 	for _, row := range nodes {

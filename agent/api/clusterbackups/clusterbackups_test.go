@@ -103,7 +103,8 @@ func (archiver) Archive(_ context.Context, src *skeinv1.BackupSource, w io.Write
 func simulate(groups [][]*corev1.Pod, _ []scheduling.Claim) ([]scheduling.Choice, error) {
 	out := make([]scheduling.Choice, len(groups))
 	for i, pods := range groups {
-		if out[i].Node = fmt.Sprint("new", i+1); len(pods[0].Spec.NodeSelector) > 0 {
+		out[i].Node = fmt.Sprint("new", i+1)
+		if len(pods[0].Spec.NodeSelector) > 0 {
 			out[i] = scheduling.Choice{Refused: &scheduling.Refusal{}}
 		}
 	}
@@ -220,7 +221,9 @@ func (w *world) restore(b *backup, req *request) (*skeinv1.RestoreClusterRespons
 	if err != nil {
 		return nil, err
 	}
-	if req.Groups = b.groups; req.GetBackupId() == "" {
+
+	req.Groups = b.groups
+	if req.GetBackupId() == "" {
 		req.BackupId = "b1"
 	}
 	stream.Send(&skeinv1.RestoreClusterRequest{Start: req, Chunk: b.objects})
@@ -373,7 +376,8 @@ func TestWorkloadsAreRestoredAfterTheirData(t *testing.T) {
 	}
 	w.mustRestore(b, &request{Phase: prepare})
 	w.bind("wal", "n1")
-	if out = w.mustRestore(b, &request{Phase: workloads}); w.get(object.KindDeployment, "db") == nil || !out.GetApplied()[0].GetAwaitable() {
+	out = w.mustRestore(b, &request{Phase: workloads})
+	if w.get(object.KindDeployment, "db") == nil || !out.GetApplied()[0].GetAwaitable() {
 		t.Errorf("the Deployment is missing or not awaited: %v", out)
 	}
 }

@@ -162,7 +162,8 @@ func (c *copier) copy(s *manifest.Saved) (object.Object, error) {
 	}
 	obj.SetOwnerReferences(nil)
 	obj.SetFinalizers(nil)
-	if changes = append(changes, c.confine(obj)...); len(changes) > 0 {
+	changes = append(changes, c.confine(obj)...)
+	if len(changes) > 0 {
 		c.notes = append(c.notes, "changed "+name+": "+strings.Join(changes, "; "))
 	}
 	return obj, nil
@@ -278,7 +279,8 @@ func (c *copier) confine(obj object.Object) (changes []string) {
 		obj.Spec.VolumeName = ""
 	case *rbacv1.RoleBinding:
 		before := len(obj.Subjects)
-		if obj.Subjects = slices.DeleteFunc(obj.Subjects, func(s rbacv1.Subject) bool { return !c.isOwnAccount(s) }); len(obj.Subjects) < before {
+		obj.Subjects = slices.DeleteFunc(obj.Subjects, func(s rbacv1.Subject) bool { return !c.isOwnAccount(s) })
+		if len(obj.Subjects) < before {
 			changes = append(changes, "removed the subjects from outside the namespace")
 		}
 		for i := range obj.Subjects {

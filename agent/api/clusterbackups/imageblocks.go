@@ -85,7 +85,8 @@ func (c *refCache) get(image blocks.ID) []blocks.Ref {
 func (c *refCache) put(image blocks.ID, refs []blocks.Ref) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.refs += len(refs) - len(c.images[image]); c.images == nil || c.refs > maxCachedRefs {
+	c.refs += len(refs) - len(c.images[image])
+	if c.images == nil || c.refs > maxCachedRefs {
 		c.images, c.refs = map[blocks.ID][]blocks.Ref{}, len(refs)
 	}
 	c.images[image] = refs

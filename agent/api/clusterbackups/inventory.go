@@ -48,7 +48,8 @@ func (s *Server) takeInventory(ctx context.Context, namespace string) (*inventor
 	}
 	scope := everything
 	if namespace != "" {
-		if scope = everything.inNamespace(namespace); scope == nil {
+		scope = everything.inNamespace(namespace)
+		if scope == nil {
 			return nil, backend.NoSuchObject(&skeinv1.ObjectRef{Kind: object.KindNamespace, Name: namespace})
 		}
 	}

@@ -313,7 +313,8 @@ func (r *restore) chooseNodes(units []*placementUnit) error {
 			switch {
 			case u.node != "":
 			case choices[i].Refused == nil:
-				if u.node = choices[i].Node; levels[i] == anyNode {
+				u.node = choices[i].Node
+				if levels[i] == anyNode {
 					r.warn("no node matches the Pods that use %s; restoring the data to node %s (you can move it "+
 						"later with \"skein volume move\")", data, u.node)
 				}

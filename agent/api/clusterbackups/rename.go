@@ -153,7 +153,8 @@ func (n *renamer) networks(list string, changes map[string]bool) string {
 	entries := podspec.SplitList(list)
 	for i, entry := range entries {
 		name, own := strings.CutPrefix(entry, n.from+"_")
-		if entries[i] = n.into + "_" + name; !own {
+		entries[i] = n.into + "_" + name
+		if !own {
 			network, _, _ := strings.Cut(entry, "/")
 			changes["detached from the shared network "+network] = true
 		}

@@ -198,7 +198,8 @@ func TestServicesStartAfterTheirDependencies(t *testing.T) {
 	b = w.mustExport("")
 	w.prepareReplace(b)
 	for step, want := range []int{2, 0} {
-		if w.mustRestore(b, &request{Phase: workloads, Replace: true, Step: int32(step + 1)}); len(w.held()) != want {
+		w.mustRestore(b, &request{Phase: workloads, Replace: true, Step: int32(step + 1)})
+		if len(w.held()) != want {
 			t.Errorf("after step %d, %v are held; want %d claims", step+1, w.held(), want)
 		}
 	}

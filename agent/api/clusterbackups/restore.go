@@ -144,7 +144,9 @@ func (r *restore) selectScope() error {
 		for _, n := range all[*corev1.Namespace](r.objects) {
 			names = append(names, n.Name)
 		}
-		if r.objects = r.objects.inNamespace(ns); r.objects == nil {
+
+		r.objects = r.objects.inNamespace(ns)
+		if r.objects == nil {
 			return backend.Errorf(connect.CodeNotFound, backend.ExitFailed, "namespaces in the backup: "+strings.Join(names, ", "),
 				"backup %s does not contain namespace %q; nothing was changed", r.req.GetBackupId(), ns)
 		}
@@ -204,7 +206,9 @@ func (r *restore) classifyGroups() error {
 				return refuse("run that restore again with --replace",
 					"the restore of backup %.40s has not finished replacing the data of %s; nothing was changed", id, describe(claim))
 			}
-			if r.awaitingData[key] = volume == nil; volume == nil {
+
+			r.awaitingData[key] = volume == nil
+			if volume == nil {
 				continue
 			}
 			if r.VolumeState(volume).Unrecoverable() {

@@ -287,7 +287,8 @@ func (s *Server) CreateBackup(ctx context.Context, b *cluster.BackupSchedule) (i
 		return record.ID, contents.Warnings, nil
 	}
 	hint := bucketHint(err)
-	if _, _, info := s.Explain(ctx, err); hint == "" {
+	_, _, info := s.Explain(ctx, err)
+	if hint == "" {
 		hint = info.GetHint()
 	}
 	if hint != "" {

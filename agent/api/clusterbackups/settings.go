@@ -127,7 +127,9 @@ func (h *handler) ResumeBackupSchedule(ctx context.Context, req *skeinv1.ResumeB
 		if !exists {
 			return nil, backend.Errorf(connect.CodeNotFound, backend.ExitFailed, `list the schedules with "skein backup schedules"`, "backup schedule %.80q not found", req.GetName())
 		}
-		if out.Resumed = b.Spec.Paused; b.Spec.Paused {
+
+		out.Resumed = b.Spec.Paused
+		if b.Spec.Paused {
 			b.ObjectMeta, b.Spec.Paused = h.newMeta(b.Name), false // the first backup is due now, and not overdue
 		}
 		return b, nil

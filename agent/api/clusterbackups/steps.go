@@ -54,7 +54,8 @@ func stepsOf(saved []*manifest.Saved) []step {
 		at := &steps[0]
 		switch {
 		case s.Kind.PodTemplate != nil:
-			if at = &steps[depth[serviceOf(s)]]; len(dependents[serviceOf(s)]) > 0 && !hasEnded(s) && !isSuspended(s) {
+			at = &steps[depth[serviceOf(s)]]
+			if len(dependents[serviceOf(s)]) > 0 && !hasEnded(s) && !isSuspended(s) {
 				at.dependencies = append(at.dependencies, s)
 			}
 		case stageOf(s, nil) >= stageWorkloads:

@@ -88,7 +88,8 @@ func (s *Server) reviewedActions(req *skeinv1.ReviewAccessRequest) (actions []au
 			key.Namespace = req.GetNamespace()
 		}
 		a := authz.OnKey(verb, key)
-		if a.Subresource = req.GetSubresource(); a.IsSession() {
+		a.Subresource = req.GetSubresource()
+		if a.IsSession() {
 			a.Name = key.Name
 		}
 		if verb != "*" || len(kinds) > 1 {
@@ -150,10 +151,13 @@ func (c *ClusterHandler) ActivateBindings(ctx context.Context, req *skeinv1.Acti
 			activate = c.Store.ActivatePolicy
 		}
 		result, err := activate(ctx, c.Writer(ctx), key)
-		if c.AuditResult(ctx, authz.OnKey("activate", key), err); err != nil {
+		c.AuditResult(ctx, authz.OnKey("activate", key), err)
+		if err != nil {
 			return nil, err
 		}
-		if out.Warnings = append(out.Warnings, result.Warnings...); result.Action == manifest.Configured {
+
+		out.Warnings = append(out.Warnings, result.Warnings...)
+		if result.Action == manifest.Configured {
 			out.Activated = append(out.Activated, backend.RefOf(key))
 		}
 	}

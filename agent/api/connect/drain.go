@@ -347,7 +347,8 @@ func (d *drain) awaitDNS(s *diagnose.Progress, node *corev1.Node) {
 		return
 	}
 	departure := zones.DepartureOf(d.Cfg.Consensus.Store(), d.node, d.Cfg.Now())
-	switch d.awaitsDNS = departure.Waits(time.Since(d.start)); {
+	d.awaitsDNS = departure.Waits(time.Since(d.start))
+	switch {
 	case d.awaitsDNS && !node.Spec.Unschedulable:
 		s.ExitCode, s.Error = backend.ExitFailed, "node "+d.node+" was uncordoned during the drain, and returns to the DNS records"
 	case d.awaitsDNS:
@@ -438,7 +439,8 @@ func (d *drain) blockers() (lines []string, permanent, stuck int) {
 			stuck++
 		}
 		if reason == "" {
-			if reason = d.unscheduledReplacement(p); reason != "" {
+			reason = d.unscheduledReplacement(p)
+			if reason != "" {
 				stuck++
 			}
 		}
@@ -481,7 +483,8 @@ func (d *drain) timeoutResponse(s diagnose.Progress, timeout time.Duration) *ske
 		out.Hint = "run the command again, or with a longer --timeout; the node stays cordoned"
 	}
 	blocked, permanent, _ := d.blockers()
-	if blocked = append(d.pinned.reasons(d.node), blocked...); len(blocked) > 0 {
+	blocked = append(d.pinned.reasons(d.node), blocked...)
+	if len(blocked) > 0 {
 		out.Error += "; " + strings.Join(blocked[:min(len(blocked), 3)], "; ")
 	}
 	if permanent > 0 {

@@ -45,7 +45,8 @@ func TestExplainSuggestsUndelete(t *testing.T) {
 	w.Put(v)
 	for _, kind := range []string{"pod", "deployment"} {
 		text, err := w.Explain(kind, "db")
-		if text = strings.Join(strings.Fields(text), " "); err != nil || !strings.Contains(text, undelete) {
+		text = strings.Join(strings.Fields(text), " ")
+		if err != nil || !strings.Contains(text, undelete) {
 			t.Errorf("explain %s = %s, %v; want a suggestion to undelete", kind, text, err)
 		}
 	}

@@ -127,7 +127,9 @@ func (c *ClusterHandler) Get(ctx context.Context, req *skeinv1.GetRequest) (*ske
 	if rows, err = c.servedRows(ctx, req.GetKind(), rows); err != nil {
 		return nil, err
 	}
-	if out.Index = index; sel.name != "" && len(rows) == 0 {
+
+	out.Index = index
+	if sel.name != "" && len(rows) == 0 {
 		if _, ok := c.Cfg.Consensus.Store().Get(state.Key{Kind: sel.kind.Name, Namespace: sel.ns, Name: sel.name}); !ok {
 			return nil, c.NotFoundNear(sel.kind, sel.ns, req.GetName())
 		}
@@ -270,7 +272,8 @@ func (c *ClusterHandler) Watch(ctx context.Context, req *skeinv1.GetRequest, str
 // view returns a view of the selected rows.
 func (s *Server) view(sel *selection) store.View {
 	return func(row *state.Row) *state.Row {
-		if row = s.displayRow(row); !sel.matches(row) || sel.name == "" && store.IsUnusedNamespace(row) {
+		row = s.displayRow(row)
+		if !sel.matches(row) || sel.name == "" && store.IsUnusedNamespace(row) {
 			return nil
 		}
 		return row

@@ -238,7 +238,9 @@ func TestAwaitDeletionIgnoresRecreatedObject(t *testing.T) {
 	if !last.GetDone() || last.GetExitCode() != 0 {
 		t.Errorf("Await() for the deletion of the old Pod = %v, want done with exit code 0", last)
 	}
-	if last, _ = w.Await(&skeinv1.AwaitRequest{Object: ref, Gone: true, TimeoutMs: 50}); last.GetExitCode() == 0 {
+
+	last, _ = w.Await(&skeinv1.AwaitRequest{Object: ref, Gone: true, TimeoutMs: 50})
+	if last.GetExitCode() == 0 {
 		t.Error("an existing Pod was reported as deleted")
 	}
 }

@@ -293,10 +293,13 @@ func TestStatusReportsFailingRoute(t *testing.T) {
 				Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
 			})
 			peers := routerPeers{status: map[string]*skeinv1.RouterStatusResponse{}}
-			if w.Backend.Cfg.Peers = peers; !tt.hung {
+			w.Backend.Cfg.Peers = peers
+			if !tt.hung {
 				peers.status["n2"] = &skeinv1.RouterStatusResponse{Stats: stats(tt.path, tt.n2)}
 			}
-			if w.router.Stats = stats(tt.path, tt.n1); !tt.stopped {
+
+			w.router.Stats = stats(tt.path, tt.n1)
+			if !tt.stopped {
 				w.Put(w.slice)
 			}
 			resp, err := w.Root.Status(t.Context(), &skeinv1.StatusRequest{})

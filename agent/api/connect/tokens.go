@@ -86,7 +86,8 @@ func (s *Server) Issue(ctx context.Context, req *skeinv1.CreateTokenRequest) (*s
 	}
 	ttl := time.Duration(req.GetTtlMs()) * time.Millisecond
 	if ttl == 0 {
-		if ttl = joinTTL; req.GetRole() != "" {
+		ttl = joinTTL
+		if req.GetRole() != "" {
 			ttl = clientTTL
 		}
 	}
@@ -160,7 +161,8 @@ func tokenCells(t *object.Token, now time.Time) []string {
 	}
 	expires := "never"
 	if e := t.Spec.Expires; e != nil {
-		if expires = "in " + duration.HumanDuration(e.Sub(now)); now.After(e.Time) {
+		expires = "in " + duration.HumanDuration(e.Sub(now))
+		if now.After(e.Time) {
 			expires = "expired"
 		}
 	}

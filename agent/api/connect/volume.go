@@ -89,7 +89,9 @@ func claimNames(volumes []*corev1.PersistentVolume) string {
 			names = append(names, name)
 			continue
 		}
-		if counts[name]++; counts[name] == 1 {
+
+		counts[name]++
+		if counts[name] == 1 {
 			deleted = append(deleted, name)
 		}
 	}

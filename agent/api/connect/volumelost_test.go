@@ -205,7 +205,8 @@ func TestExplainWorkloadShowsNodeProblems(t *testing.T) {
 	} {
 		w.Put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "u"}, Status: corev1.NodeStatus{Conditions: conditions}})
 		text, err := w.Explain("deployment", "web")
-		if text = strings.Join(strings.Fields(text), " "); err != nil || !strings.Contains(text, want) {
+		text = strings.Join(strings.Fields(text), " ")
+		if err != nil || !strings.Contains(text, want) {
 			t.Errorf("explain with conditions %v: error %v; want %q in\n%s", conditions, err, want, text)
 		}
 	}

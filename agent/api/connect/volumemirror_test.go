@@ -54,7 +54,8 @@ func TestRemoveNodeConsidersMirrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := apitest.New(t)
 			putNode(w, "n2", corev1.ConditionTrue, "")
-			if putNode(w, "n3", corev1.ConditionTrue, ""); tt.lost != "" {
+			putNode(w, "n3", corev1.ConditionTrue, "")
+			if tt.lost != "" {
 				putNode(w, tt.lost, corev1.ConditionUnknown, object.ReasonNodeLost)
 			}
 			v := putMirroredData(w, tt.inSync)

@@ -49,7 +49,8 @@ func TestClaimRestoredWithoutDataSuggestsRestore(t *testing.T) {
 		}
 	}
 	for source, text := range outputs {
-		if text = strings.Join(strings.Fields(text), " "); strings.Count(text, `"skein volume restore data FILE -n default"`) != 1 {
+		text = strings.Join(strings.Fields(text), " ")
+		if strings.Count(text, `"skein volume restore data FILE -n default"`) != 1 {
 			t.Errorf("%s should mention the restore command exactly once: %s", source, text)
 		}
 	}

@@ -119,13 +119,16 @@ func (c *ClusterHandler) Delete(ctx context.Context, req *skeinv1.DeleteRequest)
 			if !req.GetKeepGoing() || !objectSpecific && len(out.GetDeleted())+len(out.GetFailures()) == 0 {
 				return nil, err
 			}
-			if out.Failures = append(out.Failures, c.failure(ctx, ref, err)); !objectSpecific {
+
+			out.Failures = append(out.Failures, c.failure(ctx, ref, err))
+			if !objectSpecific {
 				break
 			}
 			continue
 		}
 		out.Warnings = append(out.Warnings, result.Warnings...)
-		if out.Deleted = append(out.Deleted, backend.AppliedOne(result)); warning != "" {
+		out.Deleted = append(out.Deleted, backend.AppliedOne(result))
+		if warning != "" {
 			out.Warnings = append(out.Warnings, warning)
 		}
 	}

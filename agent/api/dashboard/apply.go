@@ -55,7 +55,8 @@ func (s *server) serveApply(w http.ResponseWriter, r *http.Request) {
 	req := &skeinv1.ApplyRequest{Manifest: []byte(manifest), Filename: "manifest", Namespace: backend.NamespaceOrDefault(r.Form.Get("namespace")), Diff: true}
 	result := s.apply(r.Context(), req)
 	if seen := r.Form.Get("digest"); seen != "" && result.Failure == nil {
-		if result.Outdated = seen != result.Digest; !result.Outdated {
+		result.Outdated = seen != result.Digest
+		if !result.Outdated {
 			req.Diff = false
 			result = s.apply(r.Context(), req)
 		}

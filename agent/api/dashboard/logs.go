@@ -130,7 +130,9 @@ func (j lineJoiner) add(resp *skeinv1.LogsResponse) (lines []logLine) {
 	if line.truncated {
 		return nil
 	}
-	if line.text = append(line.text, resp.GetLine()...); len(line.text) > maxLogLine {
+
+	line.text = append(line.text, resp.GetLine()...)
+	if len(line.text) > maxLogLine {
 		line.text, line.truncated = line.text[:maxLogLine], true
 	} else if resp.GetPartial() {
 		return nil

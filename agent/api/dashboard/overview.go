@@ -95,7 +95,8 @@ func groupProblems(all []diagnose.Problem) (roots []*problem) {
 	problems, causes := make([]*problem, len(all)), map[string]*problem{}
 	for i, p := range all {
 		kind, name, _ := strings.Cut(p.Object, "/")
-		if problems[i] = (&problem{Problem: p, Link: objectLink(kind, p.Namespace, name)}); p.Cause == "" {
+		problems[i] = (&problem{Problem: p, Link: objectLink(kind, p.Namespace, name)})
+		if p.Cause == "" {
 			causes[p.ID] = problems[i]
 		}
 	}

@@ -111,7 +111,9 @@ func (d *resourcesDetails) add(t *skeinv1.Table) {
 		if !strings.Contains(strings.ToLower(strings.Join(row.GetCells(), " ")), strings.ToLower(d.Filter)) {
 			continue
 		}
-		if d.Matches++; d.Matches > resourcePageSize {
+
+		d.Matches++
+		if d.Matches > resourcePageSize {
 			continue
 		}
 		namespace, name, _ := strings.Cut(row.GetKey(), "/")
@@ -160,7 +162,8 @@ func (s *server) resourcePage(ctx context.Context, v *view) (any, error) {
 		Command: "skein edit " + def.Name + "/" + key.Name + backend.NamespaceFlag(key.Namespace), Explanation: s.explanation(ctx, v, key),
 	}
 	if c := health.Read(row.Body).Summary(); c != nil {
-		if d.State = c.State(); c.Failing() {
+		d.State = c.State()
+		if c.Failing() {
 			d.Tone = bad
 		}
 	}

@@ -95,7 +95,9 @@ func (s *server) serveUpdates(w http.ResponseWriter, r *http.Request, v *view, l
 		if data == previous { // the page detects a dead connection by the absence of events
 			event, data = "unchanged", ""
 		}
-		if previous = b.String(); stream.send(event, data) != nil {
+
+		previous = b.String()
+		if stream.send(event, data) != nil {
 			return
 		}
 		select {

@@ -14,7 +14,8 @@ func (dg *Diagnoser) apiServiceProblems() (out []Problem) {
 			continue
 		}
 		p := objectProblem(row.Key, "available", "apiservice/"+api.Name+" is unavailable, so requests for its API fail: "+apiregistration.Outage(api))
-		switch ref := api.Spec.Service; apiregistration.Availability(api).Reason {
+		ref := api.Spec.Service
+		switch apiregistration.Availability(api).Reason {
 		case apiregistration.ReasonServiceNotFound, apiregistration.ReasonDefinedLocally:
 			p.Remedy = "skein describe apiservice/" + api.Name
 		default:

@@ -175,7 +175,8 @@ func (t *Reporter) Report(s Progress) error {
 func (dg *Diagnoser) ProgressOf(kind object.Kind, ref *skeinv1.ObjectRef, req *skeinv1.AwaitRequest) (Progress, error) {
 	row, ok := dg.Cfg.Consensus.Store().Get(state.Key{Kind: kind.Name, Namespace: ref.GetNamespace(), Name: ref.GetName()})
 	if req.GetGone() {
-		if ok = ok && (req.GetUid() == "" || row.UID == req.GetUid()); ok {
+		ok = ok && (req.GetUid() == "" || row.UID == req.GetUid())
+		if ok {
 			obj, err := object.DecodeAny(row)
 			if err != nil {
 				return Progress{}, err
@@ -330,7 +331,8 @@ func podNotes(p *corev1.Pod) []string {
 		return nil
 	case core.NotReady:
 		if problem.Reason == core.ReasonUnready {
-			if problem.Message = probeFailure(p); problem.Message == "" {
+			problem.Message = probeFailure(p)
+			if problem.Message == "" {
 				return nil // no probe has failed yet
 			}
 		}

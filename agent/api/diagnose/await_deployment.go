@@ -63,7 +63,8 @@ func (dg *Diagnoser) deploymentProgress(d *appsv1.Deployment, req *skeinv1.Await
 	}
 	onlyCounts := req.GetScaled() && (missing != "" || heldReasons[apps.Progress(d).Reason])
 	ready := st.Replicas == want && st.AvailableReplicas == want && (st.UpdatedReplicas == want || onlyCounts)
-	if s.Done = ready && len(pods) == int(want); ready {
+	s.Done = ready && len(pods) == int(want)
+	if ready {
 		s.stopping, s.mayEndEarly = len(pods)-int(want), req.GetScaled() && want > 0
 	}
 	switch {
@@ -165,7 +166,9 @@ func (dg *Diagnoser) rolloutOutcome(s *Progress, rollout *object.Rollout) {
 		if failed != nil && failed.Status.Failure != nil {
 			s.Lines = append(s.Lines, failed.Status.Failure.Lines()...)
 		}
-		if s.Done = progress.Reason != object.ReasonRollingBack; !s.Done {
+
+		s.Done = progress.Reason != object.ReasonRollingBack
+		if !s.Done {
 			s.Lines = append(s.Lines, rollbackText(rollout, failed, message))
 			return
 		}

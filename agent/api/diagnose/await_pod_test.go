@@ -55,7 +55,8 @@ func TestUnprobedPodMustKeepRunning(t *testing.T) {
 		check := func(step string, done bool, recheck time.Duration) {
 			t.Helper()
 			s := podProgress(p)
-			if l.delay(&s); s.Done != done || s.recheck != recheck {
+			l.delay(&s)
+			if s.Done != done || s.recheck != recheck {
 				t.Errorf("%s: got done %t, recheck %s; want %t, %s", step, s.Done, s.recheck, done, recheck)
 			}
 		}
@@ -103,7 +104,8 @@ func TestStalledWaitEnds(t *testing.T) {
 				start, stall := time.Now(), &stallDetector{}
 				for time.Since(start) < time.Minute {
 					s := tt.progress
-					if stall.check(&s); s.Done {
+					stall.check(&s)
+					if s.Done {
 						if took := time.Since(start); took != tt.after || s.ExitCode != tt.exit {
 							t.Errorf("ended after %s with exit code %d, want %s and %d", took, s.ExitCode, tt.after, tt.exit)
 						}
@@ -124,7 +126,8 @@ func TestStallTimerResets(t *testing.T) {
 		stall := &stallDetector{}
 		for i, missing := range []string{"no ConfigMap a", "", "no ConfigMap a", "no Secret b"} {
 			s := Progress{Missing: missing}
-			if stall.check(&s); s.Done {
+			stall.check(&s)
+			if s.Done {
 				t.Errorf("the wait ended at step %d, want each change of reason to reset the timer", i)
 			}
 			time.Sleep(missingConfigTimeout - time.Second)

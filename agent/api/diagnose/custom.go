@@ -131,7 +131,9 @@ func (f *facts) explainCustom(obj *object.Custom, row *state.Row) *kind.Explanat
 	for _, event := range f.warningsAbout(row) {
 		e.Add("event", core.LastSeen(event), "Warning "+event.Reason+" at "+e.When(core.LastSeen(event)), kind.OneLine(event.Message))
 	}
-	if e.Sort(); len(e.Findings) == 0 {
+
+	e.Sort()
+	if len(e.Findings) == 0 {
 		e.Add("fine", e.Now, "No problems found.")
 	}
 	return e

@@ -47,7 +47,8 @@ func (s *routerSet) authFailures(keep func(*routestats.AuthFailure) bool) (out [
 // authProblems describes the Ingresses whose requests fail because of their authentication service.
 func (s *routerSet) authProblems() (problems []Problem) {
 	for _, f := range s.authFailures(func(*routestats.AuthFailure) bool { return true }) {
-		if key := (state.Key{Kind: object.KindIngress, Namespace: f.Namespace, Name: f.Ingress}); f.persistent() {
+		key := (state.Key{Kind: object.KindIngress, Namespace: f.Namespace, Name: f.Ingress})
+		if f.persistent() {
 			problems = append(problems, objectProblem(key, "authentication", fmt.Sprintf("%s: requests for %s%s get status 503 on %s: %s",
 				routingName(key), f.Host, f.Path, listNames(f.nodes), f.Error)))
 		}

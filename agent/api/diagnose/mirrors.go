@@ -84,7 +84,8 @@ func (dg *Diagnoser) addMirror(o *Overview, v *mirroredVolume) {
 	} else if text != "" {
 		p := objectProblem(claim, "mirror", v.subject()+" "+text)
 		for _, c := range m.GetCopies() {
-			if p.Transient = p.Transient || c.GetState() == backend.CopyResyncing; c.GetNodeStatus() != "" {
+			p.Transient = p.Transient || c.GetState() == backend.CopyResyncing
+			if c.GetNodeStatus() != "" {
 				p.causes = append(p.causes, nodeDownID(c.GetNode()))
 			}
 		}

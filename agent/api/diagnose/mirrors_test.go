@@ -66,7 +66,8 @@ func (s *mirrorScene) store(t *testing.T) *apitest.World {
 		recorded, mirrored := s.state, name == "data" || !s.directory
 		storage.SetOwnership(v, storage.Ownership{Generation: 1, Mirrored: mirrored})
 		storage.BindClaim(claim, v)
-		if recorded.Name, recorded.UID, recorded.VolumeUID = v.Name, "s-"+v.UID, v.UID; !mirrored {
+		recorded.Name, recorded.UID, recorded.VolumeUID = v.Name, "s-"+v.UID, v.UID
+		if !mirrored {
 			recorded.Mirror, recorded.Replicas = nil, []storage.VolumeReplica{{Node: "n3", At: s.now}}
 		}
 		w.Put(v)

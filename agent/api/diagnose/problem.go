@@ -86,7 +86,8 @@ func (o *Overview) finish() {
 	index, count := map[string]int{}, map[string]int{}
 	for i := range o.Problems {
 		p := &o.Problems[i]
-		if count[p.ID]++; count[p.ID] > 1 {
+		count[p.ID]++
+		if count[p.ID] > 1 {
 			p.ID, p.causes = fmt.Sprintf("%s#%d", p.ID, count[p.ID]), []string{p.ID}
 		}
 		index[p.ID] = i
@@ -186,7 +187,9 @@ func (dg *Diagnoser) attribute(p *Problem, pods []*corev1.Pod) {
 			progressing++
 		}
 	}
-	if p.Transient = unready > 0 && progressing == unready; failing {
+
+	p.Transient = unready > 0 && progressing == unready
+	if failing {
 		p.causes = nil // the workload would fail on healthy nodes too
 	}
 }

@@ -44,7 +44,8 @@ func TestRootCauseHasRemedyThatEndsOutage(t *testing.T) {
 		{ID: "db", Remedy: "fail over db", causes: []string{nodeDownID("n3")}, waitsForUser: true},
 		{ID: "wiki", Remedy: "fail over wiki", causes: []string{nodeDownID("n3")}, waitsForUser: true},
 	}}
-	if o.finish(); o.Problems[0].Remedy != "fail over db" {
+	o.finish()
+	if o.Problems[0].Remedy != "fail over db" {
 		t.Errorf("remedy of the node = %q, want that of the first claim", o.Problems[0].Remedy)
 	}
 }

@@ -91,7 +91,9 @@ func (dg *Diagnoser) queryRoutersIf(ctx context.Context, req *skeinv1.RouterStat
 			if err == nil && len(status.GetStats()) > 0 {
 				err = json.Unmarshal(status.GetStats(), &r.stats)
 			}
-			if r.status = status; err != nil {
+
+			r.status = status
+			if err != nil {
 				r.status, r.failure = nil, "the agent did not report the router's status"
 				dg.Cfg.Logger.Debug("cannot query a router", "node", r.node.Name, "err", err)
 			}
@@ -131,7 +133,8 @@ func (dg *Diagnoser) ListRouters(ctx context.Context) (*skeinv1.ListRoutersRespo
 		}
 		for _, rule := range r.stats.Routes {
 			for code, n := range rule.Requests {
-				if out.Requests += n; code >= http.StatusInternalServerError {
+				out.Requests += n
+				if code >= http.StatusInternalServerError {
 					out.Errors += n
 				}
 			}
@@ -207,7 +210,8 @@ func (s *routerSet) checkPorts(t *siteTarget, thorough bool) {
 			serving = append(serving, r.node.Name)
 		}
 		if message != "" {
-			if nodesBy[message] = append(nodesBy[message], r.node.Name); len(nodesBy[message]) == 1 {
+			nodesBy[message] = append(nodesBy[message], r.node.Name)
+			if len(nodesBy[message]) == 1 {
 				messages = append(messages, message)
 			}
 		}
@@ -267,7 +271,9 @@ func (s *routerSet) checkTraffic(t *siteTarget, rules []route.Rule, now time.Tim
 			}
 		}
 	}
-	if slices.Sort(peers); len(peers) > 0 {
+
+	slices.Sort(peers)
+	if len(peers) > 0 {
 		peers = slices.Compact(peers)
 		check := t.add("redirects", checkWarning, "the router keeps redirecting %s to HTTPS for the same URL", listNames(peers))
 		check.Details = []string{"This is a redirect loop if the sender is a CDN or a proxy that forwards HTTPS requests as plain HTTP."}

@@ -116,7 +116,8 @@ func (dg *Diagnoser) CheckSites(ctx context.Context, req *skeinv1.CheckSitesRequ
 		}
 	}
 	c.routers, err = dg.queryRouters(ctx, &skeinv1.RouterStatusRequest{Stats: c.thorough})
-	if lookups.Wait(); err != nil {
+	lookups.Wait()
+	if err != nil {
 		return nil, err
 	}
 	resp.Addresses, resp.NodeAddresses = c.routers.addresses()
@@ -196,7 +197,8 @@ func (c *siteChecker) urlTarget(text string) (*siteTarget, error) {
 	}
 	standard := map[bool]string{false: "80", true: "443"}[t.tls]
 	if port := cmp.Or(u.Port(), standard); port != standard || t.site == nil {
-		if t.gateway = c.gatewayWithOwnPort(t.Host, port); t.gateway != nil {
+		t.gateway = c.gatewayWithOwnPort(t.Host, port)
+		if t.gateway != nil {
 			t.site = nil
 		}
 	}
@@ -214,7 +216,8 @@ func hostCandidates(name string) []string {
 func ingressTarget(key state.Key, h sites.HostReport) *siteTarget {
 	t := &siteTarget{SiteReport: &skeinv1.SiteReport{Host: h.Name}, site: h.Site, ingress: key}
 	u := url.URL{Scheme: "http", Host: cmp.Or(h.Name, "*")}
-	if t.tls = h.Site != nil && (h.Site.Secret != "" || h.Site.Issuer != ""); t.tls {
+	t.tls = h.Site != nil && (h.Site.Secret != "" || h.Site.Issuer != "")
+	if t.tls {
 		u.Scheme = "https"
 	}
 	for _, rule := range h.Rules { // the shortest path is the most likely entry page
@@ -232,7 +235,8 @@ func ingressTarget(key state.Key, h sites.HostReport) *siteTarget {
 
 // check completes the report of a target.
 func (c *siteChecker) check(t *siteTarget) error {
-	if rules := c.checkHost(t); t.site != nil {
+	rules := c.checkHost(t)
+	if t.site != nil {
 		if err := c.checkRules(t, rules); err != nil {
 			return err
 		}
@@ -338,7 +342,8 @@ func (c *siteChecker) addOwner(t *siteTarget, key state.Key) {
 		c.addUnusedSecret(t, key, check)
 	}
 	stored, version := getObject[ingress.Site](c.Diagnoser, state.Key{Kind: object.KindSite, Name: ingress.SiteName(t.site.Host)})
-	if t.version = version; stored == nil || !sameJSON(&stored.Spec, t.site) {
+	t.version = version
+	if stored == nil || !sameJSON(&stored.Spec, t.site) {
 		t.add("host", checkPending, "the leader has not applied the latest change yet")
 	}
 }

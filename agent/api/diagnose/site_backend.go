@@ -27,7 +27,8 @@ func (c *siteChecker) checkRules(t *siteTarget, rules []route.Rule) error {
 	listed := map[bool]int{} // number of rules, keyed by whether they have a problem
 	for i := range rules {
 		rule := &rules[i]
-		if listed[rule.Problem != ""]++; listed[rule.Problem != ""] <= maxSameChecks {
+		listed[rule.Problem != ""]++
+		if listed[rule.Problem != ""] <= maxSameChecks {
 			addRule(t, rule)
 		}
 	}
@@ -171,10 +172,13 @@ func (p podSources) backendState(svc *corev1.Service) (b backendState, err error
 		return b, nil
 	}
 	mistakes, _, err := p.selectorProblems(svc)
-	if b.misconfig = strings.Join(mistakes, "; "); len(pods) == 0 {
+	b.misconfig = strings.Join(mistakes, "; ")
+	if len(pods) == 0 {
 		b.misconfig = cmp.Or(b.misconfig, "its Pods have exited")
 	}
-	if pods = slices.DeleteFunc(pods, core.PodReady); len(pods) > 0 {
+
+	pods = slices.DeleteFunc(pods, core.PodReady)
+	if len(pods) > 0 {
 		b.unready = slices.MinFunc(pods, core.WorstFirst)
 	}
 	return b, err

@@ -62,7 +62,8 @@ func (dg *Diagnoser) replicaLines(row *state.Row) []string {
 	case *corev1.PersistentVolume:
 		volume = o
 	case *corev1.PersistentVolumeClaim:
-		if volume = dg.VolumeOf(o.Namespace, o.Name); volume == nil {
+		volume = dg.VolumeOf(o.Namespace, o.Name)
+		if volume == nil {
 			return nil
 		}
 	}

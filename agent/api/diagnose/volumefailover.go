@@ -119,7 +119,8 @@ func (dg *Diagnoser) addDirectoryFailovers(o *Overview) error {
 	}
 	for _, f := range past {
 		text := f.String()
-		if o.Notes = append(o.Notes, text); dg.Cfg.Now().Sub(f.At) < noticeAge {
+		o.Notes = append(o.Notes, text)
+		if dg.Cfg.Now().Sub(f.At) < noticeAge {
 			p := objectProblem(f.claims[0], fmt.Sprintf("failover:%d", f.At.UnixMilli()), text)
 			p.Since = f.At
 			o.Notices = append(o.Notices, p)

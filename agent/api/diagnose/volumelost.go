@@ -207,7 +207,9 @@ func (dg *Diagnoser) lostVolumes() ([]Problem, error) {
 			if err != nil {
 				return nil, err
 			}
-			if lost = append(lost, backend.ClaimOf(v)); partner != "" {
+
+			lost = append(lost, backend.ClaimOf(v))
+			if partner != "" {
 				problem.Summary = before + "; it fails over together with persistentvolumeclaim/" + partner
 			}
 		}

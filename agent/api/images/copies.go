@@ -144,7 +144,9 @@ func (s *Server) EvacuateImages(ctx context.Context, node string) (copied, remai
 			copied = append(copied, img)
 			continue
 		}
-		if remaining = append(remaining, img); reason == "" {
+
+		remaining = append(remaining, img)
+		if reason == "" {
 			reason = err.Error()
 		}
 	}

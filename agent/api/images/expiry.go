@@ -190,7 +190,8 @@ func (g *expiryGuard) protect(ref string) (release func()) {
 	return func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if g.pushing[ref]--; g.pushing[ref] == 0 {
+		g.pushing[ref]--
+		if g.pushing[ref] == 0 {
 			delete(g.pushing, ref)
 		}
 	}

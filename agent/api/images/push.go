@@ -176,7 +176,9 @@ func receiveParts(push backend.Push, needed []int32, stream pushStream) (int64, 
 			}
 			return sent, backend.Errorf(connect.CodeInvalidArgument, backend.ExitFailed, "", "push: %v", err)
 		}
-		if sent += parts.n; len(parts.chunk) > 0 {
+
+		sent += parts.n
+		if len(parts.chunk) > 0 {
 			return sent, backend.BadRequest("invalid archive part: entry %d is longer than declared", i)
 		}
 	}

@@ -78,7 +78,9 @@ func (s *Server) proxy(w http.ResponseWriter, r *http.Request, route *Route, api
 		ErrorLog:      slog.NewLogLogger(s.cfg.Backend.Log.Handler(), slog.LevelDebug),
 		FlushInterval: -1,
 	}
-	if proxy.ServeHTTP(w, r); failure != nil {
+
+	proxy.ServeHTTP(w, r)
+	if failure != nil {
 		return unavailable(failure)
 	}
 	return nil

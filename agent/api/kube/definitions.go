@@ -33,7 +33,8 @@ func (s *Server) resolveCustom(r *http.Request, route *Route) error {
 		route.endpoint = s.customCatalog().find(route.info)
 	}
 	if info := *route.info; route.endpoint == nil && len(info.Parts) == 3 {
-		if info.Subresource = ""; s.customCatalog().find(&info) != nil {
+		info.Subresource = ""
+		if s.customCatalog().find(&info) != nil {
 			return apierrors.NewNotFound(route.subject().resource, info.Name)
 		}
 	}

@@ -131,7 +131,9 @@ func (s *Server) stopWhenCutOff(ctx context.Context, w watch.Interface) {
 			return
 		case <-ticker.C:
 		}
-		if failures++; s.followsLeader() {
+
+		failures++
+		if s.followsLeader() {
 			failures = 0
 		}
 	}

@@ -98,7 +98,8 @@ func (r *response) WriteHeader(code int) {
 		return
 	}
 	r.code = code
-	if r.discarded = code == http.StatusServiceUnavailable && r.noLeader.Load(); r.discarded {
+	r.discarded = code == http.StatusServiceUnavailable && r.noLeader.Load()
+	if r.discarded {
 		r.Header().Del("Content-Type")
 		r.Header().Del("Retry-After")
 		return
@@ -116,14 +117,16 @@ func (r *response) WriteHeader(code int) {
 }
 
 func (r *response) Write(p []byte) (int, error) {
-	if r.WriteHeader(http.StatusOK); r.discarded {
+	r.WriteHeader(http.StatusOK)
+	if r.discarded {
 		return len(p), nil
 	}
 	return r.ResponseWriter.Write(p)
 }
 
 func (r *response) Flush() {
-	if r.WriteHeader(http.StatusOK); !r.discarded {
+	r.WriteHeader(http.StatusOK)
+	if !r.discarded {
 		_ = http.NewResponseController(r.ResponseWriter).Flush() // the next Write reports the error
 	}
 }

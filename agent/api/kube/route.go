@@ -57,7 +57,8 @@ func (s *Server) Route(r *http.Request) *Route {
 		return route
 	}
 	var c *resource.Computed
-	if route.endpoint = builtin.find(info); route.endpoint != nil {
+	route.endpoint = builtin.find(info)
+	if route.endpoint != nil {
 		c = route.endpoint.res.Computed
 	} else if route.custom = strings.Contains(info.APIGroup, "."); !route.custom {
 		return route

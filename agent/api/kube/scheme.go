@@ -108,7 +108,8 @@ func (s *scheme) ConvertToVersion(in runtime.Object, target runtime.GroupVersion
 	}
 	to := s.res
 	if gv, ok := target.(schema.GroupVersion); ok {
-		if to = s.version(gv); to == nil {
+		to = s.version(gv)
+		if to == nil {
 			return nil, runtime.NewNotRegisteredErrForKind(schemeName, gv.WithKind(s.res.Kind.Kind))
 		}
 	}

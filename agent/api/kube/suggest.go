@@ -59,7 +59,8 @@ func similarField(t reflect.Type, path string) string {
 	for name := range strings.SplitSeq(path, ".") {
 		name, _, _ = strings.Cut(name, "[")
 		fields := jsonFields(t)
-		if t = fields[name]; t == nil {
+		t = fields[name]
+		if t == nil {
 			return nearest.Name(name, slices.Sorted(maps.Keys(fields)))
 		}
 	}

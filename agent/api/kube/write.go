@@ -197,7 +197,8 @@ func (g *registry) Update(ctx context.Context, name string, info rest.UpdatedObj
 ) (out runtime.Object, created bool, err error) {
 	dryRun := len(opt.DryRun) > 0
 	err = g.retry(ctx, name, func(live *reader.Found) (err error) {
-		if created = live == nil; !created {
+		created = live == nil
+		if !created {
 			out, err = g.update(ctx, live, info, validateUpdate, dryRun)
 			return err
 		}

@@ -140,7 +140,8 @@ func TestStatusSubresource(t *testing.T) {
 	check := func(r apitest.KubeResponse, wantSpec, wantStatus int32) {
 		t.Helper()
 		var d appsv1.Deployment
-		if r.Decode(&d); r.Code >= 300 || *d.Spec.Replicas != wantSpec || d.Status.Replicas != wantStatus {
+		r.Decode(&d)
+		if r.Code >= 300 || *d.Spec.Replicas != wantSpec || d.Status.Replicas != wantStatus {
 			t.Fatalf("want spec.replicas %d and status.replicas %d, got %s", wantSpec, wantStatus, r.Body)
 		}
 	}

@@ -38,7 +38,8 @@ func (s *Server) drainBlockers(node string) (moving, budget string, err error) {
 		}
 	}
 	for _, p := range pods {
-		if moving = s.leaving(p, noRoom); moving != "" {
+		moving = s.leaving(p, noRoom)
+		if moving != "" {
 			break
 		}
 	}

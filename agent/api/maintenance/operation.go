@@ -105,7 +105,8 @@ func (p *plan) warn(format string, args ...any) {
 func (s *Server) store(ctx context.Context, op *cluster.Operation) error {
 	_, err := s.Store.Change(ctx, s.Writer(ctx), store.Options{}, store.Change{Key: object.OperationKey(), Edit: func(live object.Object) (object.Object, error) {
 		last, _ := live.(*cluster.Operation)
-		if op.UID = types.UID(s.Cfg.UID()); last != nil {
+		op.UID = types.UID(s.Cfg.UID())
+		if last != nil {
 			op.UID = last.UID
 		}
 		return op, checkExclusive(last, op.Spec.Type)
@@ -127,7 +128,8 @@ func (s *Server) abort(ctx context.Context, typ string) (*skeinv1.OperationRespo
 	var op *cluster.Operation
 	_, err := s.Store.Change(ctx, s.Writer(ctx), store.Options{}, store.Change{Key: object.OperationKey(), Edit: func(live object.Object) (object.Object, error) {
 		op, _ = live.(*cluster.Operation)
-		switch wanted := (&cluster.Operation{Spec: cluster.OperationSpec{Type: typ}}); {
+		wanted := (&cluster.Operation{Spec: cluster.OperationSpec{Type: typ}})
+		switch {
 		case op == nil, op.Spec.Type != typ, op.Status.Phase == cluster.PhaseDone && typ == cluster.OperationReboot:
 			return nil, refusal(`see "`+wanted.Command()+` --status"`, "no %s is in progress", wanted.Noun())
 		case op.Status.Phase == cluster.PhaseDone:

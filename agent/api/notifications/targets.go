@@ -51,7 +51,8 @@ func (s *Server) AddNotificationTarget(ctx context.Context, req *skeinv1.AddNoti
 	out, stored := &skeinv1.AddNotificationTargetResponse{}, s.Cfg.Consensus.Store()
 	edit := func(live object.Object) (object.Object, error) {
 		old, exists := live.(*cluster.NotificationTarget)
-		switch out.Replaced = exists; {
+		out.Replaced = exists
+		switch {
 		case exists && !req.GetReplace():
 			return nil, backend.Errorf(connect.CodeAlreadyExists, backend.ExitFailed, "choose another name with --name, or use --replace", "notification target %q already exists", t.Name)
 		case exists && t.Spec.Type != delivery.Heartbeat:

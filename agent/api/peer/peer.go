@@ -329,7 +329,8 @@ func (s *Server) setTunnelKey(node *corev1.Node, key []byte) error {
 		}
 	}
 	node.Annotations = maps.Clone(node.Annotations) // never nil: it holds the node's key
-	if node.Annotations[object.AnnotationTunnelKey] = text; text == "" {
+	node.Annotations[object.AnnotationTunnelKey] = text
+	if text == "" {
 		delete(node.Annotations, object.AnnotationTunnelKey)
 	}
 	return nil

@@ -53,7 +53,8 @@ func (s *Server) SourcesOf(ctx context.Context, node string, send func(*skeinv1.
 		changed, err := t.update()
 		if err == nil {
 			next, signed, tokenErr := t.tokens()
-			if changed, err = changed || signed, tokenErr; next.IsZero() {
+			changed, err = changed || signed, tokenErr
+			if next.IsZero() {
 				due.Stop()
 			} else {
 				due.Reset(next.Sub(t.server.Cfg.Now()))
@@ -124,7 +125,9 @@ func (t *podConfigStream) update() (changed bool, err error) {
 		if t.bound[ns] != nil {
 			continue
 		}
-		if delete(t.policies, ns); len(policy.GetAllows()) > 0 || policy.GetNoProject() { // the node has no more Pods in ns
+
+		delete(t.policies, ns)
+		if len(policy.GetAllows()) > 0 || policy.GetNoProject() { // the node has no more Pods in ns
 			emit(&skeinv1.SourcesResponse{Policy: &skeinv1.NamespacePolicy{Namespace: ns}})
 		}
 	}
@@ -159,7 +162,8 @@ func (t *podConfigStream) referenced() (map[state.Key]bool, error) {
 	deleted, put := t.pods.Update()
 	for _, row := range deleted {
 		delete(t.sources, row.UID)
-		if delete(t.bound[row.Key.Namespace], row.UID); len(t.bound[row.Key.Namespace]) == 0 {
+		delete(t.bound[row.Key.Namespace], row.UID)
+		if len(t.bound[row.Key.Namespace]) == 0 {
 			delete(t.bound, row.Key.Namespace)
 		}
 	}

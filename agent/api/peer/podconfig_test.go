@@ -74,7 +74,8 @@ func (l *listener) receive(msg *skeinv1.SourcesResponse) error {
 func followSources(w *apitest.World, node string, enough func(map[string]string) bool) *listener {
 	w.T.Helper()
 	l := &listener{sources: map[string]string{}, enough: enough}
-	if l.stopped = w.Server.SourcesOf(w.T.Context(), node, l.receive); !errors.Is(l.stopped, errEnough) {
+	l.stopped = w.Server.SourcesOf(w.T.Context(), node, l.receive)
+	if !errors.Is(l.stopped, errEnough) {
 		w.T.Fatal(l.stopped)
 	}
 	return l

@@ -76,7 +76,8 @@ func TestLargeReportIsSplit(t *testing.T) {
 	}
 	bytes := map[uint64]int{} // by transaction
 	for _, row := range w.Consensus.Store().List(object.KindPod, "", "") {
-		if bytes[row.Version] += len(row.Body); bytes[row.Version] > consensus.MaxTxnBytes || !strings.Contains(string(row.Body), "Running") {
+		bytes[row.Version] += len(row.Body)
+		if bytes[row.Version] > consensus.MaxTxnBytes || !strings.Contains(string(row.Body), "Running") {
 			t.Errorf("%s is not running, or its transaction is too large (%d bytes)", row.Key, bytes[row.Version])
 		}
 	}

@@ -53,7 +53,8 @@ func (s *Server) SendRouterSecrets(ctx context.Context, send func(*skeinv1.Route
 		// Send even an empty update, because the node reports the update's log index as applied.
 		part, size := &skeinv1.RouterSecretsResponse{Reset_: b.Reset}, 0
 		for _, name := range slices.Sorted(maps.Keys(dirty)) {
-			if size += s.addSecret(part, set, name); size < routerSecretsPartBytes {
+			size += s.addSecret(part, set, name)
+			if size < routerSecretsPartBytes {
 				continue
 			}
 			part.More = true
@@ -116,7 +117,8 @@ func (s *Server) updateRefs(set *routerSecretSet, b state.Batch) (dirty map[stri
 		configChanged = true
 		set.count(set.refs[key], -1, dirty)
 		set.count(refs, 1, dirty)
-		if set.refs[key] = refs; len(refs) == 0 {
+		set.refs[key] = refs
+		if len(refs) == 0 {
 			delete(set.refs, key)
 		}
 	}
@@ -141,7 +143,9 @@ func (set *routerSecretSet) count(refs []secretRef, delta int, dirty map[string]
 			uses = map[secretUse]int{}
 			set.uses[ref.name] = uses
 		}
-		if uses[ref.use] += delta; uses[ref.use] == 0 {
+
+		uses[ref.use] += delta
+		if uses[ref.use] == 0 {
 			delete(uses, ref.use)
 		}
 		if len(uses) == 0 {

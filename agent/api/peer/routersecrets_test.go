@@ -58,7 +58,9 @@ func streamRouterSecrets(w *apitest.World) (next func() (summary string, parts i
 			for _, name := range msg.GetDeletes() {
 				out = append(out, "-"+name)
 			}
-			if parts++; !msg.GetMore() {
+
+			parts++
+			if !msg.GetMore() {
 				if want := w.Consensus.Store().Index(); msg.GetIndex() != want {
 					w.T.Errorf("update has index %d, want %d", msg.GetIndex(), want)
 				}

@@ -60,7 +60,9 @@ func TestPodTokenRotatesBeforeExpiry(t *testing.T) {
 		if n := len(expires); n > 0 && !w.Server.Cfg.Now().Before(expires[n-1]) {
 			t.Error("the previous token expired before it was rotated")
 		}
-		if expires = append(expires, claims.Expiry.Time()); len(expires) == 3 {
+
+		expires = append(expires, claims.Expiry.Time())
+		if len(expires) == 3 {
 			return errEnough
 		}
 		elapsed += 900 * time.Second

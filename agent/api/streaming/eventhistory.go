@@ -107,7 +107,9 @@ func (s *Server) EventsSince(ctx context.Context, namespace string, ageMs int64,
 			set.add(datedEvent{row, core.LastSeen(e), e.Count})
 		}
 	}
-	if rows = set.trim(); set.truncated {
+
+	rows = set.trim()
+	if set.truncated {
 		return rows, "showing only the newest " + strconv.Itoa(len(rows)) + " Events; narrow the selection with --for, --types or -n", nil
 	}
 	return rows, nodes.notice(), nil

@@ -70,8 +70,10 @@ func (s *Server) readLocalHistory(ctx context.Context, req *skeinv1.ReadHistoryR
 	out := &batcher{send: send}
 	filter, sent, scanned := newGrep(pattern, out.add), time.Now(), 0
 	err = s.Cfg.History.Read(ctx, req, func(line *skeinv1.LogsResponse) error {
-		if scanned += len(line.GetLine()) + lineOverhead; scanned > 64<<10 {
-			if scanned = 0; time.Since(sent) > historyKeepalive {
+		scanned += len(line.GetLine()) + lineOverhead
+		if scanned > 64<<10 {
+			scanned = 0
+			if time.Since(sent) > historyKeepalive {
 				if err := send(&skeinv1.LogsResponse{}); err != nil {
 					return err
 				}

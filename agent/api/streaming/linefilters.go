@@ -52,7 +52,8 @@ func (b *batcher) add(line *skeinv1.LogsResponse) error {
 
 func (b *batcher) flush() error {
 	lines := b.lines
-	if b.lines, b.size = nil, 0; len(lines) == 0 {
+	b.lines, b.size = nil, 0
+	if len(lines) == 0 {
 		return nil
 	}
 	return b.send(&skeinv1.LogsResponse{Batch: lines})

@@ -227,7 +227,8 @@ func (m *logMerger) send(msg *skeinv1.LogsResponse) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.sendErr == nil {
-		if m.sendErr = m.out(msg); m.sendErr != nil {
+		m.sendErr = m.out(msg)
+		if m.sendErr != nil {
 			m.cancel()
 		}
 	}

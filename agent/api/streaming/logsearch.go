@@ -306,7 +306,9 @@ func (q *logSearch) readShim(ctx context.Context, pod *corev1.Pod, container str
 			if q.req.GetFollow() && line.GetPartial() && len(line.GetLine()) < fragmentSize {
 				continue // following delivers the whole line
 			}
-			if times.assign(line); q.until != 0 && line.GetTimeUnixNano() > q.until {
+
+			times.assign(line)
+			if q.until != 0 && line.GetTimeUnixNano() > q.until {
 				return errPastUntil
 			}
 			if err := filter.add(line); err != nil {
@@ -343,7 +345,8 @@ func (q *logSearch) follow(ctx context.Context, listPods func() ([]*corev1.Pod, 
 	})
 	err := q.server.streamLogs(ctx, req, listPods, func(msg *skeinv1.LogsResponse) error {
 		for _, line := range linesOf(msg) {
-			if key := keyOf(line); line.GetNotice() == "" {
+			key := keyOf(line)
+			if line.GetNotice() == "" {
 				if read := q.lastLive[key]; times[key] == 0 && read > 0 && line.GetTimeUnixNano() > read {
 					if err := out.add(&skeinv1.LogsResponse{Pod: key.pod, Notice: "lines of pod " + key.pod + " may be missing: its log was rotated while earlier lines were sent"}); err != nil {
 						return err

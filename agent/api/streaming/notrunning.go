@@ -32,7 +32,8 @@ func notRunning(pod *corev1.Pod, name string, err error) error {
 		case s.State.Terminated != nil:
 			state = describeExit(s.State.Terminated)
 		case s.State.Waiting != nil:
-			if state = "it is waiting (" + s.State.Waiting.Reason + ")"; last != nil {
+			state = "it is waiting (" + s.State.Waiting.Reason + ")"
+			if last != nil {
 				state += " after " + describeExit(last)
 			}
 		case s.State.Running != nil:

@@ -48,7 +48,8 @@ func (h routerLogHandler) RouterLogs(ctx context.Context, req *skeinv1.RouterLog
 	var wg sync.WaitGroup
 	for i, node := range nodes {
 		wg.Go(func() {
-			if errs[i] = h.readRouterLog(ctx, node, req, send); errs[i] != nil {
+			errs[i] = h.readRouterLog(ctx, node, req, send)
+			if errs[i] != nil {
 				notice := "cannot read the router's log on node " + node + ": " + h.ErrorText(ctx, errs[i])
 				_ = send(&skeinv1.RouterLogsResponse{Node: node, Notice: notice}) // the client may be gone
 			}

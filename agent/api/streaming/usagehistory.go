@@ -52,7 +52,8 @@ func (c *insideHandler) UsageHistory(ctx context.Context, req *skeinv1.UsageHist
 			part, problem := c.usageHistoryOf(ctx, node, health[node], query)
 			mu.Lock()
 			defer mu.Unlock()
-			if usageseries.Add(out, part); problem != "" {
+			usageseries.Add(out, part)
+			if problem != "" {
 				out.Notices = append(out.Notices, fmt.Sprintf("usage on node %s is not included: %s", node, problem))
 			}
 		})

@@ -37,7 +37,9 @@ func (n *crowdedNode) Store(_ context.Context, req *skeinv1.StoreVolumeRequest) 
 		n.calls = append(n.calls, "replica")
 		return &skeinv1.StoreVolumeResponse{}, nil
 	}
-	if n.calls = append(n.calls, "copy"); n.full {
+
+	n.calls = append(n.calls, "copy")
+	if n.full {
 		return nil, backupsource.ErrNoRoom
 	}
 	return &skeinv1.StoreVolumeResponse{}, nil

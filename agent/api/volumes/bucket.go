@@ -59,7 +59,8 @@ func (b *backupHandler) RunBackup(ctx context.Context, req *skeinv1.RunBackupReq
 	out := &skeinv1.RunBackupResponse{Backup: responses[0].GetBackup(), Others: map[string]*skeinv1.StoredBackup{}}
 	for i, r := range responses {
 		prefix := ""
-		if claim := group.Members[i].Claim.Name; i > 0 {
+		claim := group.Members[i].Claim.Name
+		if i > 0 {
 			prefix, out.Others[claim] = claim+": ", r.GetBackup()
 		}
 		if r.GetDamage() != "" {

@@ -27,7 +27,9 @@ func (s *Server) awaitRestarted(ctx context.Context, namespace string, claims []
 		if err != nil {
 			return "", err
 		}
-		if pending = pendingRestart(pods, claims, n, deletedAt); pending == "" {
+
+		pending = pendingRestart(pods, claims, n, deletedAt)
+		if pending == "" {
 			return "", nil
 		}
 		select {

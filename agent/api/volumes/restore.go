@@ -296,7 +296,8 @@ func sendArchives(send func(*skeinv1.FillVolumeRequest) error, start *skeinv1.Fi
 	for i, archive := range archives {
 		for next, more := i > 0, true; sending && more; next = false {
 			n, err := archive.Read(chunk)
-			if more = !errors.Is(err, io.EOF); more && err != nil {
+			more = !errors.Is(err, io.EOF)
+			if more && err != nil {
 				return err
 			}
 			sending = n == 0 && !next || send(&skeinv1.FillVolumeRequest{Chunk: slices.Clone(chunk[:n]), Next: next}) == nil

@@ -83,7 +83,8 @@ func planFromFile(start *skeinv1.RestoreVolumeStart, archives []io.Reader) (*res
 		return plan, nil
 	}
 	for _, m := range file.Members() {
-		if plan.group = append(plan.group, m.Name()); start.GetGroup() || m.Claim == named.Claim {
+		plan.group = append(plan.group, m.Name())
+		if start.GetGroup() || m.Claim == named.Claim {
 			plan.sources = append(plan.sources, source(m.Name(), m))
 		}
 	}

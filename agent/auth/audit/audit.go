@@ -127,7 +127,9 @@ func (l *Log) Read(limit int, match func(*Entry) bool) ([]Entry, error) {
 			if json.Unmarshal(line, &e) != nil || !match(&e) { // a crash or a full disk can damage a line
 				continue
 			}
-			if out = append(out, e); len(out) > limit {
+
+			out = append(out, e)
+			if len(out) > limit {
 				out = out[1:]
 			}
 		}

@@ -42,7 +42,8 @@ func (l *Log) rotate() error {
 			return errors.New("the audit log changed while it was rotated")
 		}
 		party := parties[0]
-		if parties = parties[1:]; sizes[party] > share {
+		parties = parties[1:]
+		if sizes[party] > share {
 			sizes[party] -= int64(len(line))
 			return nil
 		}
@@ -73,7 +74,9 @@ func (l *Log) eachLine(visit func(line []byte) error) error {
 				err = visit(line)
 			}
 		}
-		if _ = f.Close(); !errors.Is(err, io.EOF) { // the file was only read
+
+		_ = f.Close()
+		if !errors.Is(err, io.EOF) { // the file was only read
 			return err
 		}
 	}

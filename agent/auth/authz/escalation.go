@@ -18,17 +18,21 @@ func Missing(rules []rbacv1.PolicyRule, namespace string, limit int, holds func(
 	for i := range rules {
 		r := &rules[i]
 		count := float64(len(r.Verbs)) * (float64(len(r.APIGroups))*float64(len(r.Resources))*float64(max(1, len(r.ResourceNames))) + float64(len(r.NonResourceURLs)))
-		if total += int(min(count, maxActions+1)); total > maxActions {
+		total += int(min(count, maxActions+1))
+		if total > maxActions {
 			return nil, fmt.Errorf("the rules allow more than %d combinations of verb, resource and name", maxActions)
 		}
 	}
 	var missing []Attributes
 	for i := range rules {
 		for _, a := range actionsOf(&rules[i]) {
-			if a.Namespace = namespace; !exists(&a) || holds(a) || slices.Contains(missing, a) {
+			a.Namespace = namespace
+			if !exists(&a) || holds(a) || slices.Contains(missing, a) {
 				continue
 			}
-			if missing = append(missing, a); len(missing) == limit {
+
+			missing = append(missing, a)
+			if len(missing) == limit {
 				return missing, nil
 			}
 		}

@@ -123,7 +123,8 @@ func newPolicy(stored map[state.Key]object.Object) *policy {
 // customRules returns the parts of rules that are about the groups of custom resources.
 func customRules(rules []rbacv1.PolicyRule) (out []rbacv1.PolicyRule) {
 	for _, r := range rules {
-		if r.APIGroups = slices.DeleteFunc(slices.Clone(r.APIGroups), func(group string) bool { return !isCustomGroup(group) }); len(r.APIGroups) > 0 {
+		r.APIGroups = slices.DeleteFunc(slices.Clone(r.APIGroups), func(group string) bool { return !isCustomGroup(group) })
+		if len(r.APIGroups) > 0 {
 			out = append(out, r)
 		}
 	}
@@ -167,7 +168,8 @@ func aggregate(roles map[string]*rbacv1.ClusterRole) map[string][]rbacv1.PolicyR
 				continue
 			}
 			seen[next] = true
-			if queue = append(queue, selected[next]...); roles[next].AggregationRule == nil {
+			queue = append(queue, selected[next]...)
+			if roles[next].AggregationRule == nil {
 				out[name] = append(out[name], roles[next].Rules...)
 			}
 		}

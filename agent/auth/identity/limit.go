@@ -49,7 +49,8 @@ func (g *connLimiter) release(host string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.total--
-	if g.hosts[host]--; g.hosts[host] == 0 {
+	g.hosts[host]--
+	if g.hosts[host] == 0 {
 		delete(g.hosts, host)
 	}
 }

@@ -163,7 +163,8 @@ func (m *Mux) serve(ctx context.Context, conn net.Conn, host string) {
 	var proto, alpn string
 	config := baseTLSConfig()
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (conf *tls.Config, err error) {
-		if c.recording = false; slices.Equal(hello.SupportedProtos, []string{ProtoMirror + m.generation}) && m.handOff.Load() != nil {
+		c.recording = false
+		if slices.Equal(hello.SupportedProtos, []string{ProtoMirror + m.generation}) && m.handOff.Load() != nil {
 			c.muted = true
 			return nil, errHandedOff
 		}

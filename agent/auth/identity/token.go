@@ -83,7 +83,8 @@ func ParseToken(text string) (Token, error) {
 	text = strings.ToLower(strings.TrimSpace(text))
 	body, ok := strings.CutPrefix(text, joinPrefix)
 	if !ok {
-		if body, t.User = strings.CutPrefix(text, userPrefix); !t.User {
+		body, t.User = strings.CutPrefix(text, userPrefix)
+		if !t.User {
 			return Token{}, ErrTokenMalformed
 		}
 	}

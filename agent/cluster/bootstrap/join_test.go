@@ -68,7 +68,8 @@ func TestJoinRetriesTemporaryFailuresOnly(t *testing.T) {
 				e := &Enrollment{Join: []string{"192.0.2.1:7373"}, Logger: slog.New(slog.DiscardHandler)}
 				var times []time.Time
 				res, err := e.retryJoin(t.Context(), func(context.Context, string, string) (*skeinv1.JoinResponse, error) {
-					if times = append(times, time.Now()); len(times) <= failures {
+					times = append(times, time.Now())
+					if len(times) <= failures {
 						return nil, tt.err
 					}
 					return &skeinv1.JoinResponse{}, nil

@@ -85,7 +85,8 @@ func (g *Gossip) setHostReachable(name string, reachable bool) {
 	m := g.members[name]
 	switch {
 	case m == nil && g.unseen[name] == reachable:
-		if delete(g.unseen, name); !reachable {
+		delete(g.unseen, name)
+		if !reachable {
 			g.unseen[name] = true
 		}
 		g.notify()

@@ -110,7 +110,8 @@ func TestAlarmSimulationDetectsFalseAlarms(t *testing.T) {
 		w := newAlarmWorld(seed, 3+int(seed%3), maphash.MakeSeed())
 		w.mute = true
 		w.run(15 * time.Minute)
-		if moves = w.Moves; moves > 0 {
+		moves = w.Moves
+		if moves > 0 {
 			break
 		}
 	}

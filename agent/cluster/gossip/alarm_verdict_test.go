@@ -208,7 +208,8 @@ func (w *alarmWorld) verify(v verdict.Verify) {
 			return
 		}
 		record()
-		if pending--; pending == 0 || o == verdict.Alive {
+		pending--
+		if pending == 0 || o == verdict.Alive {
 			end()
 		}
 	}
@@ -238,7 +239,8 @@ func (w *alarmWorld) verify(v verdict.Verify) {
 				}
 				w.after(w.stream(), func() {
 					w.in(w.leader, func() {
-						if agreed++; 2*agreed > w.voters {
+						agreed++
+						if 2*agreed > w.voters {
 							confirmed = true
 							deliver()
 						}
@@ -250,7 +252,8 @@ func (w *alarmWorld) verify(v verdict.Verify) {
 	w.after(alarmVerify, func() { w.in(w.leader, end) })
 	w.after(2*alarmVerify, func() { // no quorum responded
 		w.in(w.leader, func() {
-			if end(); ended && !confirmed && term == w.term {
+			end()
+			if ended && !confirmed && term == w.term {
 				ended = false
 				w.judge(term, out)
 			}

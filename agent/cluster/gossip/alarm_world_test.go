@@ -199,7 +199,8 @@ func (w *alarmWorld) step(node int, ev event) {
 		to := w.index[a.name]
 		switch a.kind {
 		case actHeartbeat:
-			if n.seq++; !w.lost() {
+			n.seq++
+			if !w.lost() {
 				w.push(alarmEvent{at: w.now + w.latency(), kind: alarmHeartbeat, node: int32(to), from: int32(node), seq: n.seq})
 			}
 		case actProbe:

@@ -35,7 +35,8 @@ func (g *Gossip) announce(a action) {
 		t.backoff = min(2*t.backoff, maxRepeatInterval)
 	}
 	t.next = now.Add(t.backoff)
-	if g.sentClaims[a.name] = t; a.claim == claimCleared {
+	g.sentClaims[a.name] = t
+	if a.claim == claimCleared {
 		delete(g.sentClaims, a.name)
 	}
 	g.seq++

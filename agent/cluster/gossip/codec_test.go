@@ -319,7 +319,9 @@ func TestClaimsRequireTwoObservers(t *testing.T) {
 			if got := table.quorumClaim(now.Add(claimTTL), "n1", 5); got != claimCleared {
 				t.Errorf("after expiry: got %v, want claimCleared", got)
 			}
-			if table.prune(now.Add(claimTTL), ring); len(table.by) > 0 {
+
+			table.prune(now.Add(claimTTL), ring)
+			if len(table.by) > 0 {
 				t.Errorf("got %d claims after prune, want 0", len(table.by))
 			}
 		})

@@ -212,7 +212,8 @@ func TestDetector(t *testing.T) {
 		"single node is idle": {
 			func(r *harness) *harness {
 				r.heartbeat("n2", "n3").do(event{kind: evView, ring: NewRing([]string{"n1"}, nil)})
-				if r.wait(5 * time.Second); !r.d.deadline().IsZero() {
+				r.wait(5 * time.Second)
+				if !r.d.deadline().IsZero() {
 					r.t.Error("a single node has a deadline")
 				}
 				return r
@@ -282,7 +283,8 @@ func TestFormerObserverReceivesFarewells(t *testing.T) {
 func TestNoSuspicionAfterFarewell(t *testing.T) {
 	r := newHarness(t).heartbeat("n2")
 	r.do(event{kind: evHeartbeat, name: "n2", incarnation: 1, seq: 50, farewell: true})
-	if r.wait(10 * time.Second); len(r.log) > 0 {
+	r.wait(10 * time.Second)
+	if len(r.log) > 0 {
 		t.Errorf("got actions %v after a farewell, want none", r.log)
 	}
 }

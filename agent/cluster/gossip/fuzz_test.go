@@ -46,7 +46,8 @@ func FuzzBeats(f *testing.F) {
 		}
 		now = now.Add(time.Millisecond)
 		d.step(now, event{kind: evHeartbeat, name: "n2", incarnation: p.incarnation + 1, seq: 1}, nil)
-		if p = d.peer("n2"); p.suspect {
+		p = d.peer("n2")
+		if p.suspect {
 			t.Fatal("a peer that sends heartbeats is suspect")
 		}
 	})

@@ -160,7 +160,9 @@ func (g *Gossip) queueHints(name string) {
 	if name == g.cfg.Name || g.cfg.Simulated != nil {
 		return
 	}
-	if g.hintPending[name] = true; len(g.hintPending) == 1 {
+
+	g.hintPending[name] = true
+	if len(g.hintPending) == 1 {
 		g.wakeMaintenance.Notify() // one wakeup is enough; the loop runs until none are pending
 	}
 }

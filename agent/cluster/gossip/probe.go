@@ -153,7 +153,8 @@ func (p *prober) ping(ctx context.Context, conn net.Conn, name string, challenge
 		case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, net.ErrClosed):
 			return Result{Outcome: Silent}
 		case err != nil: // host unreachable, from a router or the local kernel, is inconclusive
-			if failures++; failures > 16 {
+			failures++
+			if failures > 16 {
 				return Result{Outcome: Silent}
 			}
 			continue

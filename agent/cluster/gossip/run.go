@@ -252,7 +252,8 @@ func (g *Gossip) absent() []netip.AddrPort {
 		}
 	}
 	for _, m := range g.members {
-		if at[m.Addr] = true; m.dead.IsZero() {
+		at[m.Addr] = true
+		if m.dead.IsZero() {
 			delete(at, m.Addr)
 		}
 	}

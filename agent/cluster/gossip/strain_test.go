@@ -63,7 +63,8 @@ func TestSlowPeer(t *testing.T) {
 	stalled := func() *harness { return newHarness(t).silence(time.Second, AgentGone).heartbeat("n2") }
 	r := stalled()
 	for i := range 100 {
-		if r.silence(2*time.Second, AgentGone); slices.Contains(r.log, "gone n2") {
+		r.silence(2*time.Second, AgentGone)
+		if slices.Contains(r.log, "gone n2") {
 			t.Fatalf("stall %d of a slow peer caused a claim: %q", i, r.log)
 		}
 	}

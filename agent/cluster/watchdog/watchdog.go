@@ -38,7 +38,8 @@ func Run(ctx context.Context, cfg Config) error {
 	starting := func() bool { return cfg.Starting != nil && time.Since(start) < startTimeout && cfg.Starting() }
 	for {
 		next := interval
-		if serving = serving || !starting() && listening(ctx, cfg.Socket); !serving {
+		serving = serving || !starting() && listening(ctx, cfg.Socket)
+		if !serving {
 			next = startInterval
 		} else {
 			cfg.Check()

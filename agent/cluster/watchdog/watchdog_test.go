@@ -19,7 +19,8 @@ func TestDeadlockStopsNotifications(t *testing.T) {
 			Logger: slog.New(slog.DiscardHandler),
 			Notify: func() error { notified++; return nil },
 			Check: func() {
-				if checks++; checks > 3 {
+				checks++
+				if checks > 3 {
 					<-stuck
 				}
 			},

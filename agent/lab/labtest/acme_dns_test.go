@@ -78,7 +78,8 @@ func TestACMEThroughDNS(t *testing.T) {
 	l.skein("run", "web", "--image", "skein/demo:v1", "--port", "8080")
 
 	got := l.try(expose("org", "*.example.org")...)
-	if t.Log(got.err); got.code != 1 || !strings.Contains(got.err, "hint: skein dns add") {
+	t.Log(got.err)
+	if got.code != 1 || !strings.Contains(got.err, "hint: skein dns add") {
 		t.Errorf("a wildcard without a zone: %+v", got)
 	}
 
@@ -86,7 +87,8 @@ func TestACMEThroughDNS(t *testing.T) {
 	l.skein("dns", "add", "example.com", "--provider", "rfc2136", "--endpoint", ns.Addr, "--key-name", nameserver.KeyName, "--token-file", file(ns.Secret))
 	start := time.Now()
 	got = l.try(expose("apps", "*.apps.example.com")...)
-	if t.Log(got.out, got.err); got.code != 0 {
+	t.Log(got.out, got.err)
+	if got.code != 0 {
 		t.Fatalf("expose: %+v", got)
 	}
 	visit("one.apps.example.com", "one.apps.example.com")
@@ -107,7 +109,8 @@ func TestACMEThroughDNS(t *testing.T) {
 	l.expectError(1, "rejected the credentials", expose("revoked", "*.revoked.example.com")...)
 	for _, args := range [][]string{{"status"}, {"explain", "https://one.revoked.example.com"}} {
 		got := l.try(args...)
-		if t.Log(got.out); !strings.Contains(strings.Join(strings.Fields(got.out), " "), "rejected the credentials") || strings.Contains(got.out, ns.Secret) {
+		t.Log(got.out)
+		if !strings.Contains(strings.Join(strings.Fields(got.out), " "), "rejected the credentials") || strings.Contains(got.out, ns.Secret) {
 			t.Errorf("skein %v does not report the revoked key: %+v", args, got)
 		}
 	}
@@ -139,7 +142,8 @@ func TestACMEThroughDNS(t *testing.T) {
 	l.skein("router", "set", "--acme-eab-key-id", pebble.BindingKeyID, "--acme-eab-key-file", file(pebble.BindingKey))
 	l.skein("router", "set", "--acme-eab-key-id", "")
 	var router ingress.Router
-	if l.object(&router, "router/default"); router.Spec.ACME.ExternalAccountBinding != (ingress.AccountBinding{}) {
+	l.object(&router, "router/default")
+	if router.Spec.ACME.ExternalAccountBinding != (ingress.AccountBinding{}) {
 		t.Errorf("the binding was not removed: %+v", router.Spec.ACME)
 	}
 }

@@ -45,7 +45,8 @@ func TestACMECertificate(t *testing.T) {
 		awaitSite(node)
 	}
 	var first, second, fallback ingress.TLSCertificate
-	if l.object(&first, "cert/shop.example.com"); len(first.Status.Orders) != 1 {
+	l.object(&first, "cert/shop.example.com")
+	if len(first.Status.Orders) != 1 {
 		t.Errorf("status = %+v, want one order", first.Status)
 	}
 
@@ -69,7 +70,8 @@ func TestACMECertificate(t *testing.T) {
 		return ""
 	})
 	l.await(time.Minute, "a new certificate", func() string {
-		if l.object(&second, "cert/shop.example.com"); second.Status.Serial == first.Status.Serial {
+		l.object(&second, "cert/shop.example.com")
+		if second.Status.Serial == first.Status.Serial {
 			return "the serial number is unchanged: " + second.Status.Error
 		}
 		return ""

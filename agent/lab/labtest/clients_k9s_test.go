@@ -69,7 +69,8 @@ func testK9s(k *kubeLab) {
 			files, _ := filepath.Glob(filepath.Join(dumps, "*", "*", "*"))
 			last := "no saved table"
 			for _, file := range files {
-				if last = k.readFile(file); regexp.MustCompile(pattern).MatchString(last) {
+				last = k.readFile(file)
+				if regexp.MustCompile(pattern).MatchString(last) {
 					return ""
 				}
 			}

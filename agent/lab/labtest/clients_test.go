@@ -139,7 +139,9 @@ func (k *kubeLab) awaitMatch(path, pattern string) (match []string) {
 		if err != nil {
 			k.Fatal(err)
 		}
-		if match = re.FindStringSubmatch(string(text)); match != nil {
+
+		match = re.FindStringSubmatch(string(text))
+		if match != nil {
 			return ""
 		}
 		return "the output ends with:\n" + string(text[max(0, len(text)-4000):])

@@ -429,7 +429,8 @@ func (p *runningProject) write(key string) {
 }
 
 func (p *runningProject) logFailure() {
-	if p.failed = p.Failed(); p.failed {
+	p.failed = p.Failed()
+	if p.failed {
 		for _, args := range [][]string{{"get", "pods,pvc", "-o", "wide", "-n"}, {"events", "-n"}, {"logs", "--tail", "15", "--project-name"}} {
 			got := p.try(append(args, p.name)...)
 			p.Logf("skein %s\n%s%s", args[0], got.out, got.err)

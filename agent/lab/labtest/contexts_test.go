@@ -257,7 +257,9 @@ func TestPodKeepsAPIWhileAgentRestarts(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if resp.Body.Close(); resp.StatusCode != http.StatusOK {
+
+			resp.Body.Close()
+			if resp.StatusCode != http.StatusOK {
 				return errors.New(resp.Status)
 			}
 			return nil
@@ -277,10 +279,13 @@ func TestPodKeepsAPIWhileAgentRestarts(t *testing.T) {
 			for deadline, done := time.Now().Add(2*time.Minute), false; !done; time.Sleep(5 * time.Millisecond) {
 				pid, start := l.agentPID(node), time.Now()
 				err := get()
-				if longest = max(longest, time.Since(start)); err != nil {
+				longest = max(longest, time.Since(start))
+				if err != nil {
 					failures = append(failures, err)
 				}
-				if done = pid != agent && pid != 0 && err == nil; len(failures) > 1 || time.Now().After(deadline) {
+
+				done = pid != agent && pid != 0 && err == nil
+				if len(failures) > 1 || time.Now().After(deadline) {
 					t.Fatalf("the agent of %s was %v, and requests failed: %v", node, signal, failures)
 				}
 			}

@@ -74,7 +74,8 @@ func (c *customer) placeOrder() (*http.Response, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if o.acked = time.Now(); failure == nil {
+	o.acked = time.Now()
+	if failure == nil {
 		c.orders = append(c.orders, o)
 	} else {
 		c.failures = append(c.failures, failedOrder{o.sent, failure})

@@ -159,7 +159,8 @@ func (d *drill) awaitOutput(want string, args ...string) {
 	d.Helper()
 	var got result
 	took := d.await(drillTimeout, fmt.Sprintf("%q from skein %s", want, args[0]), func() string {
-		if got = d.try(args...); strings.Contains(got.out, want) {
+		got = d.try(args...)
+		if strings.Contains(got.out, want) {
 			return ""
 		}
 		time.Sleep(time.Second) // the commands are expensive

@@ -104,7 +104,8 @@ func (c *powerCut) kill() {
 	go func() {
 		defer close(c.done)
 		for start := time.Now(); time.Since(start) < predictionTimeout; {
-			if c.diffs = c.compare(time.Since(start)); len(c.diffs) == 0 {
+			c.diffs = c.compare(time.Since(start))
+			if len(c.diffs) == 0 {
 				return
 			}
 			select {
@@ -143,7 +144,8 @@ func (c *powerCut) compare(elapsed time.Duration) []string {
 			return []string{"an election may still succeed"}
 		}
 		cmd := c.l.command("skein", "doctor", "failover")
-		if out, _ := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != exitNoLeader {
+		out, _ := cmd.CombinedOutput()
+		if cmd.ProcessState.ExitCode() != exitNoLeader {
 			return []string{"predicted the loss of quorum, but got: " + string(out)}
 		}
 		return nil
@@ -167,7 +169,9 @@ func (l *lab) awaitPrediction() {
 	if c == nil {
 		return
 	}
-	if <-c.done; len(c.diffs) > 0 {
+
+	<-c.done
+	if len(c.diffs) > 0 {
 		l.Errorf("the failure of %s differs from its prediction:\n%s\n%s", c.prediction.GetNode(), strings.Join(c.diffs, "\n"), protojson.Format(c.prediction))
 	}
 }

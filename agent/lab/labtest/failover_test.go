@@ -126,7 +126,8 @@ func TestNoRequestsFailDuringRebalance(t *testing.T) {
 	t.Logf("skein rebalance\n%s", text)
 	contains(l, "rebalance", text, "moved 3 Pods")
 	l.await(time.Minute, "the old Pods to exit", func() string { return cmp.Diff(4, len(l.pods("app=shop"))) })
-	if traffic.stop(); traffic.failed > 0 || traffic.ok < 50 {
+	traffic.stop()
+	if traffic.failed > 0 || traffic.ok < 50 {
 		t.Errorf("%d of %d requests failed: %v", traffic.failed, traffic.ok+traffic.failed, traffic.failures)
 	}
 	if got := spread(l.pods("app=shop")); len(got) != 3 {

@@ -111,7 +111,8 @@ func (l *lab) awaitWriterOn(nodes ...string) string {
 			return got.err // the request may have gone to the killed agent
 		}
 		for _, p := range list.Items {
-			if node = p.Spec.NodeName; p.DeletionTimestamp == nil && isReady(&p) && slices.Contains(nodes, node) {
+			node = p.Spec.NodeName
+			if p.DeletionTimestamp == nil && isReady(&p) && slices.Contains(nodes, node) {
 				return ""
 			}
 		}

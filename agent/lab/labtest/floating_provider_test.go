@@ -181,7 +181,8 @@ func (h *hoster) cutPower(role string) {
 	var outage time.Duration
 	for successes := 0; successes < 10; successes++ {
 		if err := h.visit(200 * time.Millisecond); err != nil {
-			if outage, successes = time.Since(start), -1; outage > time.Minute {
+			outage, successes = time.Since(start), -1
+			if outage > time.Minute {
 				h.Fatalf("the address did not recover: %v", err)
 			}
 			time.Sleep(20 * time.Millisecond)
@@ -266,11 +267,13 @@ func TestHetznerMovesTheRoutersAddress(t *testing.T) {
 	h.visitDuring("a drain with a revoked token", func() {
 		h.awaitStatus("the token is invalid or revoked")
 		got := h.try("doctor", "failover", node)
-		if t.Log(got.out); got.code != 1 || !strings.Contains(got.out, "address "+routedAddr+": calls to the provider fail") {
+		t.Log(got.out)
+		if got.code != 1 || !strings.Contains(got.out, "address "+routedAddr+": calls to the provider fail") {
 			t.Errorf("doctor failover: exit code %d, want 1 and the failing provider", got.code)
 		}
 		got = h.try("drain", node, "--timeout", "15s")
-		if t.Log(got.err); got.code == 0 || !strings.Contains(got.err, "still routes "+routedAddr+" to "+node) {
+		t.Log(got.err)
+		if got.code == 0 || !strings.Contains(got.err, "still routes "+routedAddr+" to "+node) {
 			t.Errorf("drain: exit code %d, want an error about the route", got.code)
 		}
 		for _, args := range [][]string{{"status"}, {"explain", "addresspool/public"}, {"explain", "http://shop.localhost"}, {"describe", "addresspool", "public"}} {
@@ -299,7 +302,8 @@ func TestShutdownWaitsForTheProvider(t *testing.T) {
 	api.With(func(p *hetznertest.Project) { p.Delay = 8 * time.Second })
 	h.visitDuring("a shutdown", func() {
 		got := h.inNode(node, "handover", "--now", "--socket", filepath.Join(h.dir, node, "skein.sock"))
-		if t.Log(got.out, got.err); got.code != 0 || api.ServerOf(routedAddr) == "server-"+node {
+		t.Log(got.out, got.err)
+		if got.code != 0 || api.ServerOf(routedAddr) == "server-"+node {
 			t.Errorf("handover: exit code %d, and the address is routed to %s", got.code, api.ServerOf(routedAddr))
 		}
 		h.killUnpredicted("it has shut down", node)

@@ -84,7 +84,9 @@ printf '%%s\n' "IdentityFile $PWD/user" "UserKnownHostsFile $PWD/known" 'Identit
 		if err := testcgroup.RemoveAll(cgroup); err != nil {
 			t.Errorf("remove cgroups: %v", err)
 		}
-		if text, _ := os.ReadFile(log.Name()); t.Failed() {
+
+		text, _ := os.ReadFile(log.Name())
+		if t.Failed() {
 			t.Logf("the Docker host's log:\n%s", text[max(0, len(text)-3000):])
 		}
 	})

@@ -51,7 +51,8 @@ func TestLogsSurvivePowerCut(t *testing.T) {
 			}
 		}
 		last, err := time.Parse(time.RFC3339, lines[len(lines)-1][1])
-		if t.Logf("the last line was written %s before the power cut began", cut.Sub(last)); err != nil || cut.Sub(last) > 2*time.Second {
+		t.Logf("the last line was written %s before the power cut began", cut.Sub(last))
+		if err != nil || cut.Sub(last) > 2*time.Second {
 			t.Errorf("the last line is too old (%v)", err)
 		}
 	}
@@ -122,7 +123,9 @@ func TestLogFloodIsBounded(t *testing.T) {
 			size += info.Size()
 		}
 	}
-	if t.Logf("the archive has %d of at most %d bytes", size, limit); size > limit || size < limit/2 {
+
+	t.Logf("the archive has %d of at most %d bytes", size, limit)
+	if size > limit || size < limit/2 {
 		t.Error("the archive must be nearly full, and within its limit")
 	}
 	contains(l, "the quiet Job's logs", l.skein("logs", "job/quiet", "--since", "1h"), "still here")

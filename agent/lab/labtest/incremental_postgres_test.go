@@ -106,7 +106,9 @@ func (l *lab) awaitScheduledBackup(destination string, since time.Time) (newest 
 		if json.Unmarshal([]byte(got.out), &list) != nil || len(list.Items) != 1 || list.Items[0].LastBackup == "" {
 			return got.out + got.err + "."
 		}
-		if newest = l.backups(destination)[0]; newest.ID != list.Items[0].LastBackup || !newest.Time.After(since) {
+
+		newest = l.backups(destination)[0]
+		if newest.ID != list.Items[0].LastBackup || !newest.Time.After(since) {
 			return got.out + got.err
 		}
 		return ""

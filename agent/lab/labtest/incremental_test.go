@@ -222,7 +222,8 @@ func testIncrementalChain(b *backupLab) {
 	for _, first := range []int{1, 0} {
 		for i := first; i < len(ids)-1; i += 2 {
 			b.restore(ids[i])
-			if path := filepath.Join(b.destination, ids[i]); i%3 == 1 {
+			path := filepath.Join(b.destination, ids[i])
+			if i%3 == 1 {
 				b.check(os.RemoveAll(path))
 			} else {
 				b.skein("backup", "rm", path)

@@ -125,7 +125,9 @@ func (l *lab) resize(pod string) {
 			if err == nil && line == last {
 				continue // the initial size may be reported twice
 			}
-			if last = line; line != want {
+
+			last = line
+			if line != want {
 				l.Errorf("the program in %s printed %q (%v), want %q", pod, line, err, want)
 			}
 			return

@@ -119,7 +119,8 @@ func TestLoginWithOAuth2Proxy(t *testing.T) {
 	awaitProblem := func(want string) (status string) {
 		t.Helper()
 		l.await(30*time.Second, "the status to report "+want, func() string {
-			if status = l.try("status").out; !strings.Contains(strings.Join(strings.Fields(status), " "), want) {
+			status = l.try("status").out
+			if !strings.Contains(strings.Join(strings.Fields(status), " "), want) {
 				return status + "."
 			}
 			return ""

@@ -109,7 +109,8 @@ func TestMirroredVolumesInPods(t *testing.T) {
 		var command []string
 		l.await(mirrorTimeout, "the Pod to name the repair command", func() string {
 			text := l.skein("describe", "pods", "-l", "app=both")
-			if command = regexp.MustCompile(`"(flock \S+ e2fsck -y \S+)"`).FindStringSubmatch(text); command == nil {
+			command = regexp.MustCompile(`"(flock \S+ e2fsck -y \S+)"`).FindStringSubmatch(text)
+			if command == nil {
 				return text
 			}
 			return ""

@@ -232,7 +232,8 @@ func (s *webShop) placeOrders(ctx context.Context, node string) {
 			o.number, err = strconv.Atoi(answer)
 		}
 		s.mu.Lock()
-		if o.acked = time.Now(); err == nil {
+		o.acked = time.Now()
+		if err == nil {
 			s.orders = append(s.orders, o)
 		} else {
 			s.failures, s.lastErr = s.failures+1, err
@@ -281,7 +282,8 @@ func (s *webShop) verify() {
 		}
 		defer c.Close()
 		dump, err := s.db.query(c, s.db.dump)
-		if fields = strings.Fields(dump); err != nil || len(fields) == 0 {
+		fields = strings.Fields(dump)
+		if err != nil || len(fields) == 0 {
 			return fmt.Sprintf("got %q, %v", dump, err)
 		}
 		return ""

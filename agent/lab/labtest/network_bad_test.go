@@ -22,7 +22,8 @@ func TestPodNetworkSurvivesAgentCrashes(t *testing.T) {
 	for round := range 12 {
 		l.skein("scale", "deploy/shop", "--replicas", fmt.Sprint(2+6*(round%2)), "--no-wait")
 		l.await(30*time.Second, "the agent of n2 to start", func() string {
-			if pid = l.agentPID("n2"); pid == 0 || pid == killed || syscall.Kill(pid, 0) != nil {
+			pid = l.agentPID("n2")
+			if pid == 0 || pid == killed || syscall.Kill(pid, 0) != nil {
 				return "not running"
 			}
 			return ""

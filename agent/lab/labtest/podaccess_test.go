@@ -222,7 +222,8 @@ func TestControllerSurvivesLeaderPowerLoss(t *testing.T) {
 	}
 	awaitRenewals := func(pod string, n int) (log map[string][]int) {
 		l.await(time.Minute, "Lease renewals by "+pod, func() string {
-			if log = controllerLog(l, pod); len(log["renewed"]) < n {
+			log = controllerLog(l, pod)
+			if len(log["renewed"]) < n {
 				return fmt.Sprintf("got %d, want %d\n%s", len(log["renewed"]), n, l.try("logs", pod, "--tail", "10").out)
 			}
 			return ""

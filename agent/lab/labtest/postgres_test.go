@@ -83,7 +83,8 @@ func (l *lab) awaitLoad() (count int) {
 	l.Helper()
 	before := l.transactions()
 	l.await(time.Minute, "pgbench to commit", func() string {
-		if count = l.transactions(); count < before+300 {
+		count = l.transactions()
+		if count < before+300 {
 			return fmt.Sprintf("%d transactions", count)
 		}
 		return ""
@@ -103,7 +104,8 @@ func TestPostgreSQL(t *testing.T) {
 		committed, pod := l.awaitLoad(), l.pod("db-0")
 		var copied result
 		l.await(time.Minute, "the volume to be replicated", func() string { // the previous owner may still be starting
-			if copied = l.try("volume", "copy", "data-db-0"); copied.code != 0 {
+			copied = l.try("volume", "copy", "data-db-0")
+			if copied.code != 0 {
 				return copied.err
 			}
 			return ""

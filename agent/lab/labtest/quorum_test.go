@@ -89,7 +89,9 @@ func (l *lab) awaitVoters(want int) (names []string) {
 				names = append(names, name)
 			}
 		}
-		if slices.Sort(names); len(names) != want {
+
+		slices.Sort(names)
+		if len(names) != want {
 			return fmt.Sprint(names)
 		}
 		return ""

@@ -132,7 +132,8 @@ func restoreBackupsOf(t *testing.T, release string) {
 	l.serveToNodes(bucket)
 	list := l.skein("volume", "backups", "data")
 	ids := regexp.MustCompile(`(?m)^\d\S+`).FindAllString(list, -1)
-	if slices.Sort(ids); len(ids) != 2 || !strings.Contains(list, "changes since") {
+	slices.Sort(ids)
+	if len(ids) != 2 || !strings.Contains(list, "changes since") {
 		t.Fatalf("want a full and an incremental backup in the bucket, got\n%s", list)
 	}
 	restore("bucket", "volume", "restore", "data", "--from", ids[1], "--replace")

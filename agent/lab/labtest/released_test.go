@@ -158,7 +158,8 @@ func runApplications(l *lab) (check func()) {
 				continue
 			}
 			body, _ := io.ReadAll(resp.Body)
-			if resp.Body.Close(); resp.StatusCode != http.StatusOK {
+			resp.Body.Close()
+			if resp.StatusCode != http.StatusOK {
 				l.Errorf("GET %s: got status %d, want 200\n%s", url, resp.StatusCode, body)
 			}
 		}

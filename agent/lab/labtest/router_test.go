@@ -35,7 +35,8 @@ func (l *lab) awaitRouters(node string, count int) []int {
 	l.Helper()
 	var pids []int
 	l.await(recoveryTimeout, fmt.Sprintf("%d routers on %s", count, node), func() string {
-		if pids = routerPIDs(l.T, node); len(pids) != count {
+		pids = routerPIDs(l.T, node)
+		if len(pids) != count {
 			return fmt.Sprint(pids)
 		}
 		return ""

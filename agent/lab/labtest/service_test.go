@@ -183,7 +183,8 @@ func sendAtRateFor(rate int, limit time.Duration, send func() (*http.Response, e
 				}
 				tr.mu.Lock()
 				defer tr.mu.Unlock()
-				if tr.ok++; err != nil {
+				tr.ok++
+				if err != nil {
 					tr.ok--
 					tr.failed, tr.lastFailure = tr.failed+1, time.Now()
 					tr.failures[err.Error()]++

@@ -310,7 +310,8 @@ func TestPausedPoolLeavesTheAddressAlone(t *testing.T) {
 		f.Put(p)
 		f.wait(3 * time.Second)
 		f.wantRouted("n1")
-		if p = f.pool(); len(p.Annotations) > 0 {
+		p = f.pool()
+		if len(p.Annotations) > 0 {
 			t.Errorf("annotations %v remain", p.Annotations)
 		}
 	})

@@ -37,7 +37,8 @@ func nextRoute(r networking.AddressRoute, node string, result addressprovider.Re
 		r.Node, r.Since = "", metav1.Time{}
 	}
 	if failure != nil {
-		if r.Error = failure.Error(); r.FailingSince.IsZero() {
+		r.Error = failure.Error()
+		if r.FailingSince.IsZero() {
 			r.FailingSince = now
 		}
 		return r
@@ -54,7 +55,8 @@ func (w *worker) record(ctx context.Context, result addressprovider.Result, fail
 	var pool *object.AddressPool
 	var old, next networking.AddressRoute
 	err := w.editPool(ctx, w.pool, func(p *object.AddressPool) bool {
-		if pool = nil; p.UID != w.uid || p.Spec.Provider == nil {
+		pool = nil
+		if p.UID != w.uid || p.Spec.Provider == nil {
 			return false
 		}
 		pool, old = p, p.Route(w.use.Address)
@@ -66,7 +68,9 @@ func (w *worker) record(ctx context.Context, result addressprovider.Result, fail
 	if err != nil || pool == nil {
 		return err
 	}
-	switch about := controller.AboutObject(pool); {
+
+	about := controller.AboutObject(pool)
+	switch {
 	case failure != nil:
 		if !w.failing || old.Node != next.Node {
 			w.Events.Eventf(about, corev1.EventTypeWarning, "RouteFailed", "%s", pool.RouteProblem(w.use))

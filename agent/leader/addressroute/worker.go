@@ -100,7 +100,8 @@ func (w *worker) call(ctx context.Context) (addressprovider.Result, error) {
 			return addressprovider.Result{}, err
 		}
 		node := addressprovider.Node{Name: n.Name, Address: networking.NodeIP(n), Server: n.Annotations[networking.AnnotationServer], OtherAddresses: networking.OwnAddresses(n)}
-		if req.Nodes = append(req.Nodes, node); n.Name == w.use.Node {
+		req.Nodes = append(req.Nodes, node)
+		if n.Name == w.use.Node {
 			req.Node = node
 		}
 	}

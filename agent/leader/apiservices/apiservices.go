@@ -54,7 +54,8 @@ func Run(ctx context.Context, t *controller.Term, checker Checker) error {
 				continue // listing the APIServices reports the error
 			}
 			key := spec{row.UID, api.Generation}
-			if current[key] = running[key]; current[key] == nil {
+			current[key] = running[key]
+			if current[key] == nil {
 				ctx, cancel := context.WithCancel(ctx)
 				current[key] = cancel
 				workers.Go(func() { follow(ctx, t, checker, api) })

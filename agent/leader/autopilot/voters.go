@@ -129,7 +129,9 @@ func (a membership) Plan() *voterPlan {
 			s.alive = true
 			t.requeueIn(contactTimeout)
 		}
-		if isMember[m.Name] = true; m.Voter {
+
+		isMember[m.Name] = true
+		if m.Voter {
 			votes[m.Name] = true
 			t.voters = append(t.voters, s)
 		} else {

@@ -144,7 +144,9 @@ func (e *evaluation) readPods(i int) (r Reading, status autoscalingv2.MetricValu
 	if len(e.pods) == 0 {
 		err = errNoneReady
 	}
-	if r.Err = err; err != nil {
+
+	r.Err = err
+	if err != nil {
 		return r, status
 	}
 	sum := 0.0

@@ -24,7 +24,8 @@ type adapter struct {
 }
 
 func (a *adapter) ExternalMetric(ctx context.Context, _ string, _ autoscalingv2.MetricIdentifier) (float64, error) {
-	if a.queries.Add(1); a.length.Load() < 0 {
+	a.queries.Add(1)
+	if a.length.Load() < 0 {
 		<-ctx.Done()
 		return 0, errors.New("no response")
 	}

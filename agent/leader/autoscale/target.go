@@ -41,7 +41,8 @@ func (c *Controller) target(ctx context.Context, hpa *autoscalingv2.HorizontalPo
 		return t
 	}
 	t.row = row
-	if t.object, t.err = object.DecodeAny(row); t.err != nil {
+	t.object, t.err = object.DecodeAny(row)
+	if t.err != nil {
 		return t
 	}
 	t.scale = kind.Scale(t.object)

@@ -235,7 +235,8 @@ func addTo(index map[string]Pods, name string, p *Pod) {
 
 func removeFrom(index map[string]Pods, name string, key state.Key) {
 	if set := index[name]; set != nil {
-		if delete(set, key); len(set) == 0 {
+		delete(set, key)
+		if len(set) == 0 {
 			delete(index, name)
 		}
 	}

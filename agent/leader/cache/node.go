@@ -95,7 +95,8 @@ func newNodeInfo(row *state.Row) (*Node, error) {
 		case c.Type == corev1.NodeReady:
 			out.Ready, out.Reason, out.Since = c.Status, c.Reason, c.LastTransitionTime.Time
 		case c.Type == object.NodeDiskSlow:
-			if out.Place.Slow = c.Status == corev1.ConditionTrue; out.Place.Slow {
+			out.Place.Slow = c.Status == corev1.ConditionTrue
+			if out.Place.Slow {
 				out.Place.Problem = cmp.Or(out.Place.Problem, core.ConditionText(c.Type))
 			}
 		case c.Type == core.NodeMemoryCgroup:

@@ -120,7 +120,9 @@ func newPodInfo(row *state.Row, shape func(owner string, takes *usage.Pod) *sche
 	if i := object.Replaces(p); i != nil {
 		out.Replaces, out.Original = i.Pod, i.Original
 	}
-	if out.Exclusive = core.Exclusive(p.Annotations); out.Exclusive {
+
+	out.Exclusive = core.Exclusive(p.Annotations)
+	if out.Exclusive {
 		out.ExclusiveIn = exclusiveKey(p)
 	}
 	if owner := metav1.GetControllerOf(p); owner != nil {

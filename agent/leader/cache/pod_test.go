@@ -88,7 +88,8 @@ func TestInitialSyncClampsTimestamps(t *testing.T) {
 				t.Errorf("timestamp offset %s: ready for %s, want %s", tt.ahead, got, tt.want)
 			}
 			n := &Node{Ready: corev1.ConditionUnknown, Since: time.Now().Add(tt.ahead)}
-			if m.ageNode(n); time.Since(n.Since) != 0 {
+			m.ageNode(n)
+			if time.Since(n.Since) != 0 {
 				t.Errorf("timestamp offset %s: down for %s, want 0", tt.ahead, time.Since(n.Since))
 			}
 		}

@@ -218,7 +218,8 @@ func (c *Cache) agePod(p *Pod) {
 	}
 	if old != nil {
 		p.CreatedAt, p.Connections = old.CreatedAt, old.Connections
-		if p.Since = old.Since; p.Ready == old.Ready && p.runs == old.runs {
+		p.Since = old.Since
+		if p.Ready == old.Ready && p.runs == old.runs {
 			return
 		}
 	} else {
@@ -289,7 +290,8 @@ func (c *Cache) updateView(n *Node) {
 func (c *Cache) MarkSuspect(name string, suspect bool) {
 	c.Lock()
 	defer c.Unlock()
-	if c.SetSuspect(name, suspect); !suspect {
+	c.SetSuspect(name, suspect)
+	if !suspect {
 		c.updated()
 	}
 }
@@ -298,7 +300,8 @@ func (c *Cache) MarkSuspect(name string, suspect bool) {
 func (c *Cache) MarkFlapping(name string, flapping bool) {
 	c.Lock()
 	defer c.Unlock()
-	if delete(c.flapping, name); flapping {
+	delete(c.flapping, name)
+	if flapping {
 		c.flapping[name] = true
 	}
 	if n := c.Nodes[name]; n != nil {
@@ -314,7 +317,9 @@ func (c *Cache) SetSuspect(name string, suspect bool) {
 	if c.suspect[name] == suspect {
 		return
 	}
-	if delete(c.suspect, name); suspect {
+
+	delete(c.suspect, name)
+	if suspect {
 		c.suspect[name] = true
 	}
 	if n := c.Nodes[name]; n != nil {

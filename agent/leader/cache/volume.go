@@ -124,7 +124,9 @@ func (c *Cache) putClaim(row *state.Row) error {
 	if err != nil {
 		return err
 	}
-	if delete(c.inventory.unbound, row.Key); claim.DeletionTimestamp == nil && storage.Unbound(claim, c.inventory.Volumes[claim.Spec.VolumeName]) {
+
+	delete(c.inventory.unbound, row.Key)
+	if claim.DeletionTimestamp == nil && storage.Unbound(claim, c.inventory.Volumes[claim.Spec.VolumeName]) {
 		c.inventory.unbound[row.Key] = claim
 	}
 	out := &Claim{

@@ -191,12 +191,15 @@ func (m *Manager) targets() (map[string]target, error) {
 			}
 			site = siteRequest{row.Version, s.Spec.Host, s.Spec.Issuer, s.Spec.Owner, s.Spec.Scope != ""}
 		}
-		if sites[row.Key] = site; site.issuer != "" {
+
+		sites[row.Key] = site
+		if site.issuer != "" {
 			targets[site.host] = targetFor(site, &settings)
 		}
 	}
 	m.addAccess(targets, sites)
-	if m.sites = sites; len(rows) > 0 {
+	m.sites = sites
+	if len(rows) > 0 {
 		targets[route.AnyHost] = target{issuer: ingress.IssuerLocal}
 	}
 	return targets, nil

@@ -18,7 +18,8 @@ import (
 func TestNothingIsCreatedWithoutSites(t *testing.T) {
 	run(t, func(w *world) {
 		before := len(w.Transactions())
-		if w.Sleep(day); len(w.Transactions()) != before {
+		w.Sleep(day)
+		if len(w.Transactions()) != before {
 			t.Errorf("got transactions %v, want none", w.Transactions()[before:])
 		}
 	})
@@ -48,11 +49,13 @@ func TestLocalCA(t *testing.T) {
 		}
 
 		old := w.cert("nas").Status
-		if w.renew("nas"); w.cert("nas").Status.Serial == old.Serial {
+		w.renew("nas")
+		if w.cert("nas").Status.Serial == old.Serial {
 			t.Error("the certificate was not renewed on request")
 		}
 		w.Delete(state.Key{Kind: object.KindSecret, Namespace: ingress.SystemNamespace, Name: ingress.CASecret})
-		if w.settle(); w.cert("nas").Status.CA == old.CA || w.cert("nas").Status.CA != w.cert("shop.test").Status.CA {
+		w.settle()
+		if w.cert("nas").Status.CA == old.CA || w.cert("nas").Status.CA != w.cert("shop.test").Status.CA {
 			t.Error("the certificates were not replaced together with their CA")
 		}
 	})
@@ -63,12 +66,14 @@ func TestLabNeverUsesLetsEncrypt(t *testing.T) {
 		w.public = false
 		w.changeLeader()
 		w.putSite(shop, ingress.IssuerACME)
-		if w.settle(); w.cert(shop).Spec.Issuer != ingress.IssuerLocal {
+		w.settle()
+		if w.cert(shop).Spec.Issuer != ingress.IssuerLocal {
 			t.Errorf("issuer = %s, want local", w.cert(shop).Spec.Issuer)
 		}
 		w.putRouter(ingress.ACME{Directory: ingress.LetsEncrypt})
 		w.settle()
-		if w.wantState(shop, "RenewalFailed", "a lab cluster never contacts"); w.orders() > 0 {
+		w.wantState(shop, "RenewalFailed", "a lab cluster never contacts")
+		if w.orders() > 0 {
 			t.Error("the CA was called, want no calls")
 		}
 	})
@@ -79,7 +84,8 @@ func TestPublicWildcard(t *testing.T) {
 		w.putSite("*.example.com", ingress.IssuerAuto)
 		w.settle()
 		w.renew("*.example.com")
-		if w.wantState("*.example.com", "Failed", "skein dns add", "your own certificate", "skein.dev/tls: local"); w.orders() > 0 {
+		w.wantState("*.example.com", "Failed", "skein dns add", "your own certificate", "skein.dev/tls: local")
+		if w.orders() > 0 {
 			t.Error("the CA was called, want no calls")
 		}
 		w.putSite("*.example.com", ingress.IssuerLocal)
@@ -100,15 +106,18 @@ func TestChangingTheCAReplacesTheCertificate(t *testing.T) {
 		w.set(func(c *conditions) { c.down = true })
 		w.putRouter(ingress.ACME{Directory: "https://ca.test/dir"})
 		w.settle()
-		if w.wantState(shop, "RenewalFailed", "cannot reach"); !w.served(shop).Equal(first) {
+		w.wantState(shop, "RenewalFailed", "cannot reach")
+		if !w.served(shop).Equal(first) {
 			t.Error("the old certificate was dropped before there was a new one")
 		}
 		w.set(func(c *conditions) { c.down = false })
-		if w.Sleep(time.Minute); w.cert(shop).Status.Directory != "https://ca.test/dir" {
+		w.Sleep(time.Minute)
+		if w.cert(shop).Status.Directory != "https://ca.test/dir" {
 			t.Errorf("status = %+v, want a certificate from the new CA", w.cert(shop).Status)
 		}
 		w.putSite(shop, ingress.IssuerLocal)
-		if w.settle(); w.cert(shop).Status.CA == "" {
+		w.settle()
+		if w.cert(shop).Status.CA == "" {
 			t.Error("the certificate is not from the local CA")
 		}
 	})
@@ -139,7 +148,8 @@ func TestStagingReplacesNoValidCertificate(t *testing.T) {
 		w.putRouter(ingress.ACME{})
 		w.settle()
 		wantKept("after switching back")
-		if w.wantIssued(3); w.cert(debugged).Status.Directory != ingress.LetsEncrypt {
+		w.wantIssued(3)
+		if w.cert(debugged).Status.Directory != ingress.LetsEncrypt {
 			t.Error("the staging certificate was not replaced")
 		}
 
@@ -149,7 +159,8 @@ func TestStagingReplacesNoValidCertificate(t *testing.T) {
 		w.wantState(shop, "RenewalFailed", "staging CA issued a certificate", "--acme-directory")
 		w.putRouter(ingress.ACME{})
 		w.settle()
-		if w.wantState(shop, "Ready"); w.served(shop).Equal(first) {
+		w.wantState(shop, "Ready")
+		if w.served(shop).Equal(first) {
 			t.Error("the certificate was not renewed after switching back")
 		}
 	})
@@ -204,12 +215,14 @@ func TestRestoreOrdersNothing(t *testing.T) {
 		for _, host := range hosts {
 			w.putSite(host, ingress.IssuerAuto)
 			w.settle()
-			if w.wantState(host, "Ready"); w.cert(host).Status.Serial != serials[host] {
+			w.wantState(host, "Ready")
+			if w.cert(host).Status.Serial != serials[host] {
 				t.Errorf("%s has a new certificate, want the restored one", host)
 			}
 		}
 		w.wantIssued(1)
-		if w.renew(shop); len(w.accounts) != 1 {
+		w.renew(shop)
+		if len(w.accounts) != 1 {
 			t.Errorf("got %d accounts, want 1", len(w.accounts))
 		}
 	})

@@ -122,7 +122,9 @@ func (w *worker) locate(ctx context.Context, t target) (*dnsChallenge, error) {
 			if dnsErr, ok := errors.AsType[*net.DNSError](err); err != nil && (!ok || !dnsErr.IsNotFound) {
 				return nil, fmt.Errorf("the leader cannot look up a CNAME record for %s, and %w", name, w.noZoneAt(t, name))
 			}
-			if next = strings.ToLower(strings.TrimSuffix(next, ".")); next == "" || next == name {
+
+			next = strings.ToLower(strings.TrimSuffix(next, "."))
+			if next == "" || next == name {
 				return nil, w.noZoneAt(t, name)
 			}
 			name = next

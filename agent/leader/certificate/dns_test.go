@@ -76,7 +76,8 @@ func (w *world) dial(_ context.Context, network, address string) (net.Conn, erro
 			return
 		}
 		reply, name, first := new(dns.Msg).SetReply(query), query.Question[0].Name, address == "198.51.100.1:53"
-		if reply.Truncated = first && network == "udp"; !reply.Truncated && (first || !w.get().lagging) {
+		reply.Truncated = first && network == "udp"
+		if !reply.Truncated && (first || !w.get().lagging) {
 			for _, value := range w.values(strings.TrimSuffix(name, "."), dnsprovider.TXT) {
 				reply.Answer = append(reply.Answer, &dns.TXT{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeTXT, Class: dns.ClassINET}, Txt: []string{value}})
 			}
@@ -140,7 +141,8 @@ func TestWildcardThroughZone(t *testing.T) {
 		w.wantTXT(challenge, "another client")
 
 		calls := w.zones[zone].Calls()
-		if w.Sleep(30 * day); w.zones[zone].Calls() != calls {
+		w.Sleep(30 * day)
+		if w.zones[zone].Calls() != calls {
 			t.Error("the provider is called between orders")
 		}
 		w.Sleep(70 * day)
@@ -173,7 +175,8 @@ func TestZoneChangeDoesNotAbortOrder(t *testing.T) {
 		w.putSite(shop, ingress.IssuerAuto)
 		w.Sleep(2500 * time.Millisecond)
 		w.putZone(zone, goodToken, "*")
-		if w.settle(); w.orders() != 1 {
+		w.settle()
+		if w.orders() != 1 {
 			t.Errorf("%d orders, want 1", w.orders())
 		}
 	})
@@ -186,7 +189,8 @@ func TestRevokedToken(t *testing.T) {
 		w.putSite(shop, ingress.IssuerAuto)
 		w.Sleep(3 * time.Hour)
 		w.wantState(wildcard, "Failed", "rejected the credentials", "skein dns test example.com")
-		if w.wantState(shop, "Ready"); w.orders() != 1 {
+		w.wantState(shop, "Ready")
+		if w.orders() != 1 {
 			t.Errorf("%d orders, want only the one with HTTP validation", w.orders())
 		}
 		w.putZone(zone, goodToken, "shop")
@@ -200,7 +204,8 @@ func TestProviderOutage(t *testing.T) {
 		w.putZone(zone, goodToken, "shop")
 		w.zones[zone].Fail(&dnsprovider.RateLimitError{RetryAfter: 10 * time.Minute})
 		w.putSite(wildcard, ingress.IssuerAuto)
-		if w.Sleep(10*time.Minute - time.Second); w.zones[zone].Calls() != 1 {
+		w.Sleep(10*time.Minute - time.Second)
+		if w.zones[zone].Calls() != 1 {
 			t.Errorf("%d calls during the rate limit, want 1", w.zones[zone].Calls())
 		}
 		w.zones[zone].Fail(&net.OpError{Op: "dial", Err: errors.New("secret.internal refused")})
@@ -248,7 +253,8 @@ func TestChallengesStayInAllowedZones(t *testing.T) {
 		w.settle()
 		w.wantState(wildcard, "Failed", "namespace rival may not use zone example.com")
 		w.wantState("*.example.org", "Failed", "is an alias of", "may not use zone example.com")
-		if w.wantTried(acmeclient.HTTP01); w.zones[zone].Calls() > 0 {
+		w.wantTried(acmeclient.HTTP01)
+		if w.zones[zone].Calls() > 0 {
 			t.Error("the zone's provider was called")
 		}
 	})
@@ -305,12 +311,14 @@ func TestLeaderChangeDuringDNSChallenge(t *testing.T) {
 					w.putZone(zone, goodToken, "shop")
 					w.putSite(wildcard, ingress.IssuerAuto)
 					w.Sleep(at)
-					if w.stop(); deleted {
+					w.stop()
+					if deleted {
 						w.deleteSite(wildcard)
 					}
 					w.start()
 					w.settle()
-					if w.wantTXT(challenge); !deleted {
+					w.wantTXT(challenge)
+					if !deleted {
 						w.served(wildcard)
 					}
 					if s := w.cert(wildcard).Status; len(s.Records) > 0 || s.Waiting != "" {

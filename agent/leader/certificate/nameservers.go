@@ -47,7 +47,8 @@ func (w *worker) awaitNameServers(ctx context.Context, record ingress.ChallengeR
 				})
 			}
 			wg.Wait()
-			if pending = slices.DeleteFunc(pending, func(server string) bool { return server == "" }); len(pending) == 0 {
+			pending = slices.DeleteFunc(pending, func(server string) bool { return server == "" })
+			if len(pending) == 0 {
 				return "", nil
 			}
 			unconfirmed = strings.Join(pending, ", ")

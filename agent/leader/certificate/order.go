@@ -42,7 +42,8 @@ func (w *worker) syncACME(ctx context.Context, t target) (time.Duration, error) 
 	unsupported := w.unsupportedReason(t)
 	c, _, err := w.update(ctx, nil, func(c *ingress.TLSCertificate) {
 		w.observe(c, t)
-		if s := &c.Status; unsupported != "" {
+		s := &c.Status
+		if unsupported != "" {
 			s.Error, s.Ordering = unsupported, false
 		} else if !due(c, w.Now()) {
 			clearFailure(s)

@@ -24,7 +24,8 @@ func TestCAIsDown(t *testing.T) {
 		w.Sleep(time.Second)
 		w.wantState(shop, "Failed", "connection refused", "skein router renew "+shop, "4 of 4 certificate orders")
 		w.wantState("nas.test", "Ready")
-		if w.Sleep(day); w.orders() < 24 || w.orders() > 40 {
+		w.Sleep(day)
+		if w.orders() < 24 || w.orders() > 40 {
 			t.Errorf("got %d attempts in a day, want about one an hour", w.orders())
 		}
 		w.set(func(c *conditions) { c.down = false })
@@ -48,7 +49,8 @@ func TestRetryAfter(t *testing.T) {
 		w.deleteSite(shop)
 		w.Sleep(day)
 		w.putSite(shop, ingress.IssuerAuto)
-		if w.Sleep(23 * time.Hour); w.orders() != 1 {
+		w.Sleep(23 * time.Hour)
+		if w.orders() != 1 {
 			t.Errorf("got %d attempts before Retry-After, want 1", w.orders())
 		}
 		w.Sleep(time.Hour)
@@ -105,7 +107,9 @@ func TestAccountLimit(t *testing.T) {
 		for i := range 310 {
 			w.putSite(fmt.Sprintf("example%d.com", i), ingress.IssuerAuto)
 		}
-		if w.Sleep(2 * time.Hour); w.orders() < 250 || w.orders() >= 300 {
+
+		w.Sleep(2 * time.Hour)
+		if w.orders() < 250 || w.orders() >= 300 {
 			t.Errorf("got %d orders, want 250 to 299", w.orders())
 		}
 		w.Sleep(2 * time.Hour)
@@ -120,7 +124,8 @@ func TestFallbackToTLSALPN(t *testing.T) {
 		w.settle()
 		w.wantState(shop, "Ready")
 		w.renew(shop)
-		if w.wantIssued(2); w.count(w.failed) != 1 || w.cert(shop).Status.Challenge != nil {
+		w.wantIssued(2)
+		if w.count(w.failed) != 1 || w.cert(shop).Status.Challenge != nil {
 			t.Errorf("got %d failed validations and status %+v, want 1 and no challenge", w.count(w.failed), w.cert(shop).Status)
 		}
 	})
@@ -146,7 +151,9 @@ func TestStaleAAAARecord(t *testing.T) {
 			w.renew(shop)
 			w.changeLeader()
 		}
-		if w.wantState(shop, "Failed", "4 validations failed within an hour"); w.count(w.failed) != 4 {
+
+		w.wantState(shop, "Failed", "4 validations failed within an hour")
+		if w.count(w.failed) != 4 {
 			t.Errorf("got %d failed validations, want 4", w.count(w.failed))
 		}
 	})
@@ -188,7 +195,8 @@ func TestFailingRenewal(t *testing.T) {
 				for range 25 { // until four days are left
 					w.wantState(shop, "RenewalFailed", "203.0.113.9")
 					before := w.count(w.failed)
-					if w.Sleep(day + time.Minute); w.count(w.failed) == before || w.count(w.failed) > before+10 {
+					w.Sleep(day + time.Minute)
+					if w.count(w.failed) == before || w.count(w.failed) > before+10 {
 						t.Fatalf("got %d failed validations in a day, want 1 to 10", w.count(w.failed)-before)
 					}
 				}
@@ -226,7 +234,8 @@ func TestSlowRouters(t *testing.T) {
 		w.wantState(shop, "Failed", "port 80 is in use")
 		w.set(func(c *conditions) { c.stuckNodes = []string{"n2"} })
 		w.settle()
-		if w.wantState(shop, "Ready"); w.count(w.failed) > 0 {
+		w.wantState(shop, "Ready")
+		if w.count(w.failed) > 0 {
 			t.Error("validation started although no router had the challenge")
 		}
 	})
@@ -239,7 +248,8 @@ func TestUnusableCertificateIsNotStored(t *testing.T) {
 		first := w.served(shop)
 		w.set(func(c *conditions) { c.wrongName = true })
 		w.renew(shop)
-		if w.wantState(shop, "RenewalFailed", "does not cover"); !w.served(shop).Equal(first) {
+		w.wantState(shop, "RenewalFailed", "does not cover")
+		if !w.served(shop).Equal(first) {
 			t.Error("the working certificate was replaced")
 		}
 	})
@@ -250,7 +260,8 @@ func TestLeaderDiesWhileOrdering(t *testing.T) {
 		t.Run(after.String(), func(t *testing.T) {
 			run(t, func(w *world) {
 				w.putSite(shop, ingress.IssuerAuto)
-				if w.Sleep(after); !w.cert(shop).Status.Ordering {
+				w.Sleep(after)
+				if !w.cert(shop).Status.Ordering {
 					t.Fatal("no order is in progress")
 				}
 				w.changeLeader()

@@ -84,7 +84,8 @@ func accountHold(c *ingress.TLSCertificate, all []*ingress.TLSCertificate, now t
 	var account, sameDomain []ingress.Order
 	for _, other := range all {
 		orders := ordersAt(other, c.Spec.Directory)
-		if account = append(account, orders...); len(orders) > 0 && registeredDomain(other.Spec.Host) == domain {
+		account = append(account, orders...)
+		if len(orders) > 0 && registeredDomain(other.Spec.Host) == domain {
 			sameDomain = append(sameDomain, orders...)
 		}
 	}

@@ -73,7 +73,8 @@ func (w *worker) setInputs(in inputs) {
 		return
 	}
 	old, next := w.inputs.target, in.target
-	if old.access = next.access; next != old && next.issuer != "" && old.issuer != "" && w.abort != nil {
+	old.access = next.access
+	if next != old && next.issuer != "" && old.issuer != "" && w.abort != nil {
 		w.abort()
 	}
 	w.inputs = in
@@ -88,12 +89,14 @@ func (w *worker) run(ctx context.Context) {
 		w.abort = abort
 		w.mu.Unlock()
 		delay, err := w.sync(syncCtx, t)
-		if delay = min(delay, w.cleanup.delay()); err != nil && syncCtx.Err() == nil {
+		delay = min(delay, w.cleanup.delay())
+		if err != nil && syncCtx.Err() == nil {
 			w.Log.Warn("cannot update certificate", "host", w.host, "err", err)
 			delay = storeRetry
 		}
 		abort()
-		if w.wait(ctx, min(delay, maxDelay)); ctx.Err() != nil {
+		w.wait(ctx, min(delay, maxDelay))
+		if ctx.Err() != nil {
 			return
 		}
 	}
@@ -197,7 +200,8 @@ func (w *worker) observe(c *ingress.TLSCertificate, t target) {
 	describe(c, w.current)
 	if t == (target{}) {
 		s.RenewRequest = c.Annotations[ingress.AnnotationRenew]
-		if c.Spec.Unused = true; c.Spec.Issuer == "" { // restored from a backup
+		c.Spec.Unused = true
+		if c.Spec.Issuer == "" { // restored from a backup
 			c.Spec.Issuer, c.Spec.Directory = ingress.IssuerLocal, s.Directory
 			if s.Directory != "" {
 				c.Spec.Issuer = ingress.IssuerACME

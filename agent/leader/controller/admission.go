@@ -206,7 +206,8 @@ func (a *Admission) End() {
 	}
 	o.expiry.Reset(draftLifetime)
 	for hash, g := range o.groups {
-		if ds.truncate(g, a.asked[g]); a.asked[g] == 0 {
+		ds.truncate(g, a.asked[g])
+		if a.asked[g] == 0 {
 			delete(o.groups, hash)
 		}
 	}

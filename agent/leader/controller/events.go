@@ -166,7 +166,8 @@ func (r *recorder) done(batch []Event, counts []occurrences) {
 	var recurred []Event
 	for i, event := range batch {
 		w := r.pending[event]
-		if w.count -= counts[i].count; w.count > 0 {
+		w.count -= counts[i].count
+		if w.count > 0 {
 			recurred = append(recurred, event)
 			continue
 		}

@@ -27,7 +27,9 @@ func SetScheduled(p *corev1.Pod, c scheduling.Choice, now time.Time) bool {
 			cond.Reason = corev1.PodReasonSchedulingGated // autoscalers act on unschedulable Pods
 		}
 	}
-	if p.Spec.NodeName = c.Node; c.Node != "" {
+
+	p.Spec.NodeName = c.Node
+	if c.Node != "" {
 		p.Status.NominatedNodeName = "" // release the reservation
 	}
 	if c.Node != "" && (p.Spec.PriorityClassName != "" || c.Priority != 0) {

@@ -110,7 +110,9 @@ func (t *Term) review(ctx context.Context, r request) (obj object.Object, size i
 		Name:   "system:serviceaccount:kube-system:" + r.account,
 		Groups: []string{"system:serviceaccounts", "system:serviceaccounts:kube-system", user.AllAuthenticated},
 	}
-	if obj = r.draft; t.Admitter != nil {
+
+	obj = r.draft
+	if t.Admitter != nil {
 		if obj, err = t.Admitter.AdmitCreate(ctx, by, r.draft); err != nil {
 			return nil, 0, err
 		}
@@ -243,7 +245,9 @@ func restorePod(pod, draft *corev1.Pod) {
 			delete(pod.Annotations, quota.AnnotationLimits) // a LimitRange must not reset these values
 		}
 	}
-	if delete(pod.Annotations, object.AnnotationImages); len(pins) > 0 {
+
+	delete(pod.Annotations, object.AnnotationImages)
+	if len(pins) > 0 {
 		kind.SetJSONAnnotation(pod, object.AnnotationImages, pins)
 	}
 }

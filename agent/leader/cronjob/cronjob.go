@@ -77,8 +77,10 @@ func (c *Controller) put(key state.Key, row *state.Row) error {
 func (c *Controller) jobChanged(key state.Key, row *state.Row) error {
 	cron := c.owners[key]
 	if row == nil {
-		if delete(c.owners, key); cron.Name != "" {
-			if delete(c.jobs[cron], key); len(c.jobs[cron]) == 0 {
+		delete(c.owners, key)
+		if cron.Name != "" {
+			delete(c.jobs[cron], key)
+			if len(c.jobs[cron]) == 0 {
 				delete(c.jobs, cron)
 			}
 			c.queue.Add(cron)
@@ -191,7 +193,8 @@ func (c *Controller) enqueueDue() time.Duration {
 func (c *Controller) readClock() time.Time {
 	now := c.Now().Round(0)
 	ahead := now.Sub(c.startWall) - time.Since(c.start)
-	if c.ahead = max(c.ahead, ahead); c.ahead-ahead >= minReportedSkew {
+	c.ahead = max(c.ahead, ahead)
+	if c.ahead-ahead >= minReportedSkew {
 		c.ahead = ahead
 		for key := range c.due {
 			c.queue.Add(key)
@@ -239,7 +242,9 @@ func (c *Controller) sync(ctx context.Context, keys []state.Key) error {
 		if _, ok := c.due[key]; !ok {
 			continue
 		}
-		if c.due[key] = at; !at.IsZero() && at.Sub(now) < maxSleep {
+
+		c.due[key] = at
+		if !at.IsZero() && at.Sub(now) < maxSleep {
 			c.queue.AddAfter(controller.Everything, max(0, at.Sub(now)))
 		}
 	}

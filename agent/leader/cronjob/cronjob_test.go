@@ -202,7 +202,8 @@ func TestCronJobsHonorQuota(t *testing.T) {
 		}
 		q.Spec.Hard["count/jobs.batch"] = resource.MustParse("7")
 		w.Put(q)
-		if w.Advance(time.Minute); len(starts) != 7 {
+		w.Advance(time.Minute)
+		if len(starts) != 7 {
 			t.Errorf("got %d Jobs after raising the quota, want 7", len(starts))
 		}
 	})

@@ -129,7 +129,8 @@ func TestStuckJobKeptWithoutKnownTemplateChange(t *testing.T) {
 		s.stuck = true
 		s.advance("2026-12-21 12:00:20")
 		change(s)
-		if s.advance("2026-12-21 12:02:10"); !s.isTaken("default", "b-29964240") {
+		s.advance("2026-12-21 12:02:10")
+		if !s.isTaken("default", "b-29964240") {
 			t.Errorf("%s: the Job was replaced", name)
 		}
 	}

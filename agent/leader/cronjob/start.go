@@ -177,7 +177,9 @@ func (p *plan) takePostponed() time.Time {
 	if len(p.running()) > 0 {
 		return time.Time{}
 	}
-	if p.record.Waits = (time.Time{}); late {
+
+	p.record.Waits = (time.Time{})
+	if late {
 		return time.Time{}
 	}
 	p.record.Unmiss(at, p.schedule.Before(at))
@@ -267,7 +269,8 @@ func (p *plan) create(at time.Time) error {
 	j := p.newJob(at)
 	batch.InheritLabels(j)
 	if p.admit != nil {
-		if j = p.admit(j); j == nil {
+		j = p.admit(j)
+		if j == nil {
 			return errNotAdmitted
 		}
 	}

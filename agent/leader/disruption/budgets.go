@@ -109,7 +109,8 @@ func (d *Controller) putBudget(key state.Key, row *state.Row) error {
 	d.stale.Add(key) // a deletion must also wake blocked workloads
 	if row == nil {
 		byKey := d.budgets[key.Namespace]
-		if delete(byKey, key); len(byKey) == 0 {
+		delete(byKey, key)
+		if len(byKey) == 0 {
 			delete(d.budgets, key.Namespace)
 		}
 		return nil

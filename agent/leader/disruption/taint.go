@@ -33,7 +33,9 @@ func (d *Controller) taintChanged(before, n *cache.Node) {
 	if len(cur) == 0 && len(old) == 0 {
 		return
 	}
-	if d.tainted[name] = cur; len(cur) == 0 {
+
+	d.tainted[name] = cur
+	if len(cur) == 0 {
 		delete(d.tainted, name)
 	}
 	d.evictions.Add(controller.Everything)

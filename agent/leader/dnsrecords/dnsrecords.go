@@ -33,7 +33,8 @@ func Run(ctx context.Context, t *controller.Term, cfg Config) error {
 	for {
 		current := map[string]context.CancelFunc{}
 		for _, row := range t.Store.List(dnszone.KindName, "", "") {
-			if current[row.UID] = running[row.UID]; current[row.UID] == nil {
+			current[row.UID] = running[row.UID]
+			if current[row.UID] == nil {
 				ctx, cancel := context.WithCancel(ctx)
 				current[row.UID] = cancel
 				workers.Go(func() { newWorker(t, cfg, row).run(ctx) })

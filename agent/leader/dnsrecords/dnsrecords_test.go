@@ -261,7 +261,8 @@ func TestRateLimitIsHonoured(t *testing.T) {
 		before := c.dns.Calls()
 		c.fail("n3")
 		c.request(func(*dnszone.Spec) {})
-		if time.Sleep(4 * time.Minute); c.dns.Calls() > before {
+		time.Sleep(4 * time.Minute)
+		if c.dns.Calls() > before {
 			t.Error("the controller called the provider during its limit")
 		}
 		time.Sleep(time.Minute)
@@ -326,7 +327,8 @@ func TestRestoredClusterTakesOverOnlyOnRequest(t *testing.T) {
 		restored.request(func(s *dnszone.Spec) { s.Paused = true })
 		changes := len(c.dns.Changes())
 		restored.serve(shop, "new.example.com")
-		if time.Sleep(time.Hour); len(c.dns.Changes()) > changes {
+		time.Sleep(time.Hour)
+		if len(c.dns.Changes()) > changes {
 			t.Fatalf("the paused cluster made the changes %v", c.dns.Changes()[changes:])
 		}
 		restored.wantProblem(shop, "paused")
@@ -352,10 +354,13 @@ func TestDrainedNodeLeavesOneTTLAhead(t *testing.T) {
 		c.Drain("n2", time.Hour, false)
 		settle()
 		c.want(shop, 1, 3)
-		if time.Sleep(59 * time.Second); !departure("n2").Waits(59 * time.Second) {
+		time.Sleep(59 * time.Second)
+		if !departure("n2").Waits(59 * time.Second) {
 			t.Errorf("before the TTL has passed: %+v", departure("n2"))
 		}
-		if time.Sleep(2 * time.Second); departure("n2") != (zones.Departure{}) {
+
+		time.Sleep(2 * time.Second)
+		if departure("n2") != (zones.Departure{}) {
 			t.Errorf("after the TTL: %+v", departure("n2"))
 		}
 

@@ -32,7 +32,9 @@ func trackHealth(history []dnszone.Node, nodes []*zones.Node, now time.Time) (ou
 			if now.Sub(h.QuietUntil.Time) > forgetFailures {
 				h.Failures = 0
 			}
-			if h.Down = true; !n.Leaving {
+
+			h.Down = true
+			if !n.Leaving {
 				h.Failures++
 			}
 		case !n.Down && h.Down:

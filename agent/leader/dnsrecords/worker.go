@@ -110,7 +110,9 @@ func (w *worker) run(ctx context.Context) {
 				if ctx.Err() != nil {
 					return
 				}
-				if w.finish(r); err == nil {
+
+				w.finish(r)
+				if err == nil {
 					w.startJobs(ctx)
 				}
 				wake = earlier(wake, time.Now().Add(saveDelay))
@@ -181,7 +183,8 @@ func (w *worker) adopt(stored *dnszone.DNSZone) {
 	}
 	z.Status = w.zone.Status
 	requested := z.Spec.Revision != w.zone.Spec.Revision
-	if w.zone = &z; requested && !time.Now().Before(w.limitedUntil) {
+	w.zone = &z
+	if requested && !time.Now().Before(w.limitedUntil) {
 		w.recovered()
 		for _, e := range w.entries {
 			e.retryAt = time.Time{}
@@ -263,14 +266,16 @@ func (w *worker) startJobs(ctx context.Context) (wake time.Time) {
 	for _, checks := range []bool{false, true} {
 		for _, e := range entries {
 			at, routine := w.due(e)
-			switch at = later(at, later(w.retryAt, w.limitedUntil)); {
+			at = later(at, later(w.retryAt, w.limitedUntil))
+			switch {
 			case e.running || routine != checks:
 			case at.After(now):
 				wake = earlier(wake, at)
 			case w.running == maxJobs || w.running > 0 && w.failures > 0:
 				return wake // the next result wakes the worker
 			default:
-				if w.start(ctx, e); routine {
+				w.start(ctx, e)
+				if routine {
 					w.nextCheck = now.Add(checkSpacing)
 				}
 			}
@@ -362,7 +367,8 @@ func (w *worker) recovered() {
 
 // announce records an Event if the addresses of a name have changed.
 func (w *worker) announce(before, after *dnszone.Name) {
-	switch about := controller.AboutObject(w.zone); {
+	about := controller.AboutObject(w.zone)
+	switch {
 	case slices.Equal(before.Addresses, after.Addresses):
 	case after.Conflict != "":
 		w.Events.Eventf(about, corev1.EventTypeWarning, "RecordsLost", "%s no longer belongs to this cluster", after.Name)

@@ -129,7 +129,8 @@ func summarizePods(pods []*skeinv1.PodFailover) string {
 	alike := map[kind][]*skeinv1.PodFailover{}
 	for _, p := range pods {
 		k := kind{p.GetOutcome(), p.GetReason(), p.GetDelaySeconds(), p.GetPreemptedBy() != ""}
-		if alike[k] = append(alike[k], p); len(alike[k]) == 1 {
+		alike[k] = append(alike[k], p)
+		if len(alike[k]) == 1 {
 			order = append(order, k)
 		}
 	}
@@ -170,7 +171,8 @@ func destinations(pods []*skeinv1.PodFailover) string {
 		nodes = append(nodes, p.GetTo())
 	}
 	slices.Sort(nodes)
-	switch nodes = slices.Compact(nodes); {
+	nodes = slices.Compact(nodes)
+	switch {
 	case len(nodes) > maxNamed:
 		return fmt.Sprint(len(nodes), " nodes")
 	case len(pods) == 1:

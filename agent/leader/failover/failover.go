@@ -114,7 +114,9 @@ func (p *predictor) count(pod *cache.Pod) {
 	if p.workloads[key] == nil {
 		p.workloads[key] = &census{}
 	}
-	if p.workloads[key].pods++; p.serves(pod) {
+
+	p.workloads[key].pods++
+	if p.serves(pod) {
 		p.workloads[key].ready++
 	}
 }

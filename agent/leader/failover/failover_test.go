@@ -207,7 +207,9 @@ func TestPredictionsAreIndependentAndChangeNothing(t *testing.T) {
 				t.Errorf("the prediction for %s depends on the other nodes' (-alone +together):\n%s", n.GetNode(), diff)
 			}
 		}
-		if w.Settle(); len(w.Transactions()) != before {
+
+		w.Settle()
+		if len(w.Transactions()) != before {
 			t.Errorf("predicting led to %d transactions", len(w.Transactions())-before)
 		}
 	})

@@ -76,7 +76,9 @@ func (l *loss) stopNode() (out []*casualty) {
 		if !p.Active() {
 			continue
 		}
-		if c := l.hit(p); l.Owners.Owns(p) && !l.Owners.Leaves(p, workload.NodeDrained) {
+
+		c := l.hit(p)
+		if l.Owners.Owns(p) && !l.Owners.Leaves(p, workload.NodeDrained) {
 			c.set(Stays, "", "", "")
 		} else {
 			out = append(out, c)
@@ -191,7 +193,8 @@ func (l *loss) failOverVolumes(anchored []*casualty) (out []*casualty) {
 	l.fates = l.Volumes.Lose(l.node)
 	byClaim := map[string]replica.Fate{}
 	for _, f := range l.fates {
-		if byClaim[f.Claim.Namespace+"/"+f.Claim.Name] = f; f.Automatic {
+		byClaim[f.Claim.Namespace+"/"+f.Claim.Name] = f
+		if f.Automatic {
 			l.undos = append(l.undos, l.Cache.SupposeVolume(f.Claim, f.Destination))
 		}
 	}

@@ -168,7 +168,9 @@ func (c *Controller) writeService(ctx context.Context, spec *ingress.GatewayAddr
 		if stored, err = object.Decode[corev1.Service](row); err != nil {
 			return nil, "", err
 		}
-		switch version = row.Version; {
+
+		version = row.Version
+		switch {
 		case !networking.ForGateway(stored):
 			return nil, fmt.Sprintf("service %s already exists; delete that Service or rename the Gateway", key.Name), nil
 		case stored.DeletionTimestamp != nil:

@@ -140,7 +140,9 @@ func TestUnknownKindIsCollected(t *testing.T) {
 		if row := leadertest.MustGet(w, key); !object.Finalizing(row) || !strings.Contains(string(row.Body), `"size":"large"`) {
 			t.Errorf("got %s, want a deleted object with its data", row.Body)
 		}
-		if setFinalizers(w, key); exists(w, key) {
+
+		setFinalizers(w, key)
+		if exists(w, key) {
 			t.Error("the object outlived its last finalizer")
 		}
 	})
@@ -280,10 +282,14 @@ func TestNamespaceWaitsForFinalizers(t *testing.T) {
 				t.Errorf("got %+v, want it to mention %q", c, want)
 			}
 		}
-		if w.Sleep(3 * time.Minute); leadertest.MustGet(w, key).Version != row.Version {
+
+		w.Sleep(3 * time.Minute)
+		if leadertest.MustGet(w, key).Version != row.Version {
 			t.Error("the waiting namespace was written again")
 		}
-		if setFinalizers(w, object.KeyOf(held)); exists(w, key) {
+
+		setFinalizers(w, object.KeyOf(held))
+		if exists(w, key) {
 			t.Error("the namespace outlived its contents")
 		}
 	})

@@ -168,7 +168,8 @@ func namespaceConditions(contents []*state.Row) ([]corev1.NamespaceCondition, er
 		resource := row.Key.Kind
 		if k, ok := object.KindNamed(row.Key.Kind); ok {
 			group, _, grouped := strings.Cut(k.APIVersion, "/")
-			if resource = cmp.Or(k.Plural, resource) + "."; grouped {
+			resource = cmp.Or(k.Plural, resource) + "."
+			if grouped {
 				resource += group
 			}
 		}

@@ -28,7 +28,8 @@ func TestBuiltinOwnersExist(t *testing.T) {
 			"missing-role": {ref(rbac, "ClusterRole", "missing"), false},
 		} {
 			w.Put(config(name, tt.owner))
-			if w.Settle(); exists(w, configKey(name)) != tt.kept {
+			w.Settle()
+			if exists(w, configKey(name)) != tt.kept {
 				t.Errorf("%s: exists = %v, want %v", name, !tt.kept, tt.kept)
 			}
 		}
@@ -43,11 +44,13 @@ func TestDependentOfGeneratedEndpoints(t *testing.T) {
 		owner := ref("v1", "Endpoints", "web")
 		owner.UID = "endpoints-web"
 		w.Put(config("child", owner))
-		if w.Settle(); !exists(w, configKey("child")) {
+		w.Settle()
+		if !exists(w, configKey("child")) {
 			t.Fatal("the dependent was deleted before its owner")
 		}
 		remove(w, object.KeyOf(service), "")
-		if w.Sleep(5 * time.Second); exists(w, configKey("child")) {
+		w.Sleep(5 * time.Second)
+		if exists(w, configKey("child")) {
 			t.Error("the dependent outlived its owner")
 		}
 	})
@@ -83,7 +86,8 @@ func TestEphemeralClaimKeepsDataWhileProtected(t *testing.T) {
 				tt.edit(claim)
 				w.Put(claim)
 				remove(w, object.KeyOf(pod), tt.policy)
-				if w.Sleep(time.Minute); exists(w, object.KeyOf(pod)) || !exists(w, key) {
+				w.Sleep(time.Minute)
+				if exists(w, object.KeyOf(pod)) || !exists(w, key) {
 					t.Fatal("want the Pod deleted and the claim kept")
 				}
 				if w.VolumeOf(key.Name).DeletionTimestamp != nil {

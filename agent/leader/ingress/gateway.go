@@ -61,7 +61,8 @@ func (c *Controller) gatewaysSynced() {
 	for _, g := range s.model.Gateways {
 		s.ours[g.Row.Key] = g.Ours
 		for _, h := range g.Hosts {
-			if s.affectedBy[h.Name] = true; ingress.Wildcard(h.Name) != "" {
+			s.affectedBy[h.Name] = true
+			if ingress.Wildcard(h.Name) != "" {
 				s.affectedBy[ingress.Wildcard(h.Name)] = true
 			}
 		}
@@ -92,7 +93,8 @@ func (c *Controller) recordGatewayClaims(ctx context.Context) error {
 		}
 		wrote = true
 		if err := editCustom(ctx, out, g.Row, func(obj *object.Custom) error {
-			if delete(obj.Annotations, ingress.AnnotationClaims); claims != nil {
+			delete(obj.Annotations, ingress.AnnotationClaims)
+			if claims != nil {
 				kind.SetJSONAnnotation(obj, ingress.AnnotationClaims, claims)
 			}
 			return nil
@@ -194,7 +196,8 @@ func (c *Controller) updateGateways(ctx context.Context) error {
 		about := controller.Subject{Kind: gateway.KindName(key.Kind), ApiVersion: gatewayv1.GroupVersion.String(), Namespace: key.Namespace, Name: key.Name, Uid: uid}
 		issues := slices.DeleteFunc(sites.GatewayIssues(report), func(i sites.Issue) bool { return i.Reason == sites.ReasonPending })
 		c.gateways.reported[key] = c.recordIssues(about, c.gateways.reported[key], issues)
-		if serving[uid] = len(report.Addresses) > 0; serving[uid] && !c.gateways.serving[uid] && report.Status != nil {
+		serving[uid] = len(report.Addresses) > 0
+		if serving[uid] && !c.gateways.serving[uid] && report.Status != nil {
 			c.Events.Eventf(about, corev1.EventTypeNormal, reasonServing, "the router serves this Gateway at %s", kind.ClipTo(strings.Join(report.Addresses, ", "), 200))
 		}
 		if released[key] {

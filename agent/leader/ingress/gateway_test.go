@@ -118,7 +118,8 @@ func TestGatewayLifecycle(t *testing.T) {
 			"": "infra/redirect:http", "*.x.test": "infra/redirect:http*", "a.x.test": "auto infra/redirect:http* shop/shop:https",
 		})
 		version := leadertest.MustGet(w, edge).Version
-		if w.Advance(6 * time.Minute); leadertest.MustGet(w, edge).Version != version {
+		w.Advance(6 * time.Minute)
+		if leadertest.MustGet(w, edge).Version != version {
 			w.T.Error("a resync rewrote the Gateway")
 		}
 		w.Delete(object.KeyOf(newService("shop")))

@@ -103,7 +103,9 @@ func (c *Controller) ingressChanged(key state.Key, row *state.Row) error {
 	if len(c.ingresses) == 0 { // Node changes are not tracked while there are no Ingresses
 		c.changed[nodes] = true
 	}
-	if c.ingresses[key] = true; row == nil {
+
+	c.ingresses[key] = true
+	if row == nil {
 		delete(c.ingresses, key)
 	}
 	c.enqueue(key)
@@ -175,7 +177,8 @@ func (c *Controller) sync(ctx context.Context, changed map[state.Key]bool) error
 		return err
 	}
 	for key := range direct { // the Sites of all of this Ingress's earlier hosts are now up to date
-		if c.hosts[key] = current[key]; current[key] == nil {
+		c.hosts[key] = current[key]
+		if current[key] == nil {
 			delete(c.hosts, key)
 		}
 	}
@@ -191,7 +194,9 @@ func (c *Controller) sync(ctx context.Context, changed map[state.Key]bool) error
 	if err := c.updateIngresses(ctx, slices.Collect(maps.Keys(update)), &addresses); err != nil {
 		return err
 	}
-	if c.addresses = addresses; !gateways {
+
+	c.addresses = addresses
+	if !gateways {
 		return nil
 	}
 	if err := c.updateGateways(ctx); err != nil {

@@ -36,7 +36,8 @@ type batch struct {
 }
 
 func (b *batch) add(ctx context.Context, op *logv1.Op) error {
-	if b.ops = append(b.ops, op); controller.Full(b.ops) {
+	b.ops = append(b.ops, op)
+	if controller.Full(b.ops) {
 		return b.flush(ctx)
 	}
 	return nil

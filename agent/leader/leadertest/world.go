@@ -219,7 +219,8 @@ func (w *World) Commit(ctx context.Context, txn *logv1.Txn) (uint64, error) {
 		observe(txn)
 	}
 	if w.stopAfter > 0 {
-		if w.stopAfter--; w.stopAfter == 0 {
+		w.stopAfter--
+		if w.stopAfter == 0 {
 			w.stop()
 		}
 	}

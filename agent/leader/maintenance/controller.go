@@ -67,7 +67,8 @@ func (c *Controller) Run(ctx context.Context) error {
 	for {
 		delay, err := c.sync(ctx)
 		if err != nil {
-			if delay = stepInterval; !controller.IsConflict(err) && ctx.Err() == nil {
+			delay = stepInterval
+			if !controller.IsConflict(err) && ctx.Err() == nil {
 				c.Log.Warn("cannot continue the upgrade or reboot; retrying", "err", err)
 			}
 		}
@@ -255,7 +256,9 @@ func (c *Controller) syncWindow(ctx context.Context, last *cluster.Operation, ve
 	if op == nil {
 		return idleInterval, nil
 	}
-	if op.UID = types.UID(c.UID()); last != nil {
+
+	op.UID = types.UID(c.UID())
+	if last != nil {
 		op.UID = last.UID
 	}
 	put, err := object.Put(op, version)

@@ -135,7 +135,9 @@ func (s *step) wait(reason string) {
 	if s.status.Phase == cluster.PhaseSettling {
 		limit += s.op.Spec.Settle.Duration
 	}
-	if s.status.Message = reason; s.o.Now.Sub(s.Timers.waiting) > limit {
+
+	s.status.Message = reason
+	if s.o.Now.Sub(s.Timers.waiting) > limit {
 		s.end(cluster.PhaseStopped, "timed out after "+duration.HumanDuration(limit)+": "+reason)
 	}
 }
@@ -168,7 +170,8 @@ func (s *step) mayStart(n *cluster.NodeProgress, blocker string) bool {
 
 // stepsDown reports whether n must first pass leadership to another node.
 func (s *step) stepsDown(n *cluster.NodeProgress) bool {
-	if s.StepDown = n.Name == s.o.Leader && s.o.Voters > 1; s.StepDown {
+	s.StepDown = n.Name == s.o.Leader && s.o.Voters > 1
+	if s.StepDown {
 		s.wait("moving leadership away from node " + n.Name)
 	}
 	return s.StepDown
@@ -189,7 +192,8 @@ func (s *step) fail(n *cluster.NodeProgress, reason string) {
 
 // instruct sends a node a command, with the ticket of its report.
 func (s *step) instruct(n *cluster.NodeProgress, state cluster.NodeState, action skeinv1.HostAction) {
-	if n.Attempts++; n.Attempts > maxAttempts {
+	n.Attempts++
+	if n.Attempts > maxAttempts {
 		s.end(cluster.PhaseStopped, fmt.Sprintf("node %s did not act on %d commands", n.Name, maxAttempts))
 		return
 	}

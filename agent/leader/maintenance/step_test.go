@@ -129,7 +129,8 @@ func TestOperations(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, tt.size)
-			if w.start(tt.typ); tt.run != nil {
+			w.start(tt.typ)
+			if tt.run != nil {
 				tt.run(w)
 			}
 			w.finish()
@@ -157,7 +158,8 @@ func TestNeverTwoNodesDown(t *testing.T) {
 		w.downSteps = random.IntN(60)
 		var late []func()
 		w.send = func(h *host, c *skeinv1.HostCommand) {
-			if late = append(late, func() { w.deliver(h, c) }); !chance(3) {
+			late = append(late, func() { w.deliver(h, c) })
+			if !chance(3) {
 				w.deliver(h, c)
 			}
 		}
@@ -189,7 +191,9 @@ func TestNeverTwoNodesDown(t *testing.T) {
 				if chance(20) {
 					h.drain = "" // the request expires, or a user cancels it
 				}
-				if h.unreachable = h.unreachable && !chance(5) || chance(150); chance(100) {
+
+				h.unreachable = h.unreachable && !chance(5) || chance(150)
+				if chance(100) {
 					h.ticket, h.broken = "", chance(4) // its agent restarts
 				}
 			}
@@ -199,7 +203,8 @@ func TestNeverTwoNodesDown(t *testing.T) {
 			h.unreachable, h.broken = false, false
 		}
 		w.op.Spec.Timeout.Duration = DefaultTimeout
-		if w.finish(); w.op.Reversible() {
+		w.finish()
+		if w.op.Reversible() {
 			Abort(w.op)
 			w.finish()
 		}
@@ -238,7 +243,9 @@ func TestWindowIsUsed(t *testing.T) {
 		if got := windowIsUsed(op, opens, closes); got != tt.want {
 			t.Errorf("%s: windowIsUsed = %t", name, got)
 		}
-		if op.Spec.Type = upgrade; tt.phase == cluster.PhaseAborted && windowIsUsed(op, opens, closes) {
+
+		op.Spec.Type = upgrade
+		if tt.phase == cluster.PhaseAborted && windowIsUsed(op, opens, closes) {
 			t.Errorf("%s: an aborted upgrade blocks the window", name)
 		}
 	}

@@ -93,9 +93,12 @@ func (w *world) deliver(h *host, c *skeinv1.HostCommand) {
 	if h.unreachable || h.ticket == "" || c.GetTicket() != h.ticket || h.action != nil {
 		return
 	}
-	switch h.ticket = ""; c.GetAction() {
+
+	h.ticket = ""
+	switch c.GetAction() {
 	case skeinv1.HostAction_HOST_ACTION_STAGE:
-		if h.failedTicket, h.failure = c.GetTicket(), h.stageError; h.failure == "" {
+		h.failedTicket, h.failure = c.GetTicket(), h.stageError
+		if h.failure == "" {
 			h.staged = &skeinv1.StagedPackage{Sha256: checksum, Version: newVersion, Format: 14}
 		}
 	case skeinv1.HostAction_HOST_ACTION_DISCARD:
@@ -115,7 +118,8 @@ func (w *world) deliver(h *host, c *skeinv1.HostCommand) {
 func (w *world) tick() {
 	w.now = w.now.Add(time.Second)
 	for _, h := range w.hosts {
-		if h.remaining--; h.action == nil || h.remaining > 0 {
+		h.remaining--
+		if h.action == nil || h.remaining > 0 {
 			continue
 		}
 		switch action := h.action.GetAction(); {
@@ -165,7 +169,8 @@ func (w *world) step() {
 func (w *world) until(done func() bool) {
 	w.t.Helper()
 	for i := 0; !done(); i++ {
-		if w.step(); i > 5000 {
+		w.step()
+		if i > 5000 {
 			w.t.Fatalf("the operation is stuck after %v: %+v", w.log, w.op.Status)
 		}
 	}

@@ -163,7 +163,8 @@ func (c *Monitor) Heard(node string) {
 func (c *Monitor) setAlive(node string, alive bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if delete(c.alive, node); alive {
+	delete(c.alive, node)
+	if alive {
 		c.alive[node] = true
 	}
 }

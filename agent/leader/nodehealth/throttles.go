@@ -50,7 +50,8 @@ func (b *throttles) hold(throttle Throttle) (isNew bool) {
 	now := time.Now()
 	throttle.Since = now
 	old, active := b.held[throttleKey(throttle.Name, throttle.Node)]
-	if active = active && (old.Open || now.Before(old.Until)); active {
+	active = active && (old.Open || now.Before(old.Until))
+	if active {
 		throttle.Since = old.Since
 	}
 	b.held[throttleKey(throttle.Name, throttle.Node)] = throttle

@@ -49,7 +49,9 @@ func (c *Monitor) verify(ctx context.Context, v verdict.Verify) verdict.Probed {
 		} else {
 			out.Helpers[a.helper] = a.outcome
 		}
-		if found[a.outcome] = true; a.outcome == verdict.Alive {
+
+		found[a.outcome] = true
+		if a.outcome == verdict.Alive {
 			break
 		}
 	}

@@ -30,7 +30,8 @@ func (p *Controller) Outlook(pod *cache.Pod) (out *scheduling.Outlook) {
 		}
 		plan := view.Preempt(request, p.guard)
 		if plan == nil {
-			if plan = view.Preempt(request, p.unguarded); plan != nil {
+			plan = view.Preempt(request, p.unguarded)
+			if plan != nil {
 				out.Budgets = p.blockingBudgets(plan.Pods)
 			}
 		}

@@ -181,7 +181,8 @@ func (p *Controller) plan() (pod *cache.Pod, plan *scheduling.Preemption) {
 		case c.Refused == nil:
 			plan = &scheduling.Preemption{Node: c.Node}
 		default:
-			if plan = p.Cache.View.Preempt(request, p.guard); plan == nil && nominated != "" {
+			plan = p.Cache.View.Preempt(request, p.guard)
+			if plan == nil && nominated != "" {
 				plan = &scheduling.Preemption{}
 			}
 		}

@@ -65,7 +65,8 @@ func (c *checker) observe(txn *logv1.Txn) {
 	nom := c.nominations[string(nominee.UID)]
 	nom.name, nom.node, nom.priority = nominee.Name, nominee.Status.NominatedNodeName, priorityOf(c.w, nominee)
 	for _, p := range stopped {
-		if nom.stopped = append(nom.stopped, p.Name); priorityOf(c.w, p) >= nom.priority {
+		nom.stopped = append(nom.stopped, p.Name)
+		if priorityOf(c.w, p) >= nom.priority {
 			c.violations = append(c.violations, fmt.Sprintf("%s (priority %d) was preempted for %s (priority %d)", p.Name, priorityOf(c.w, p), nominee.Name, nom.priority))
 		}
 		if p.Spec.NodeName != nom.node {

@@ -43,7 +43,8 @@ func Run(ctx context.Context, t *controller.Term) error {
 		unused := maps.Clone(workers)
 		for _, row := range t.Store.List(object.KindResourceQuota, "", "") {
 			namespace := row.Key.Namespace
-			if delete(unused, namespace); workers[namespace] == nil {
+			delete(unused, namespace)
+			if workers[namespace] == nil {
 				ctx, cancel := context.WithCancel(ctx)
 				workers[namespace] = cancel
 				wg.Go(func() { (&worker{Term: t, namespace: namespace}).run(ctx) })

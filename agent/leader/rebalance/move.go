@@ -38,7 +38,8 @@ func (r *run) move(ctx context.Context, m move) error {
 		err = r.until(ctx, r.req.Timeout, a.finished)
 	}
 	r.Cache.Lock()
-	if a.cancel(); errors.Is(err, errTimedOut) {
+	a.cancel()
+	if errors.Is(err, errTimedOut) {
 		a.failure, err = "its replacement was not available after "+r.req.Timeout.String()+a.detail(), nil
 	}
 	r.Cache.Unlock()

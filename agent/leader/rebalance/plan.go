@@ -302,7 +302,8 @@ func (p *planner) abandons(pod *cache.Pod, to string) (name string) {
 			}
 			view.Without([]string{moved.Key}, func() {
 				view.Suppose(func(put func(scheduling.Pod)) {
-					if put(moved); alone() {
+					put(moved)
+					if alone() {
 						name = key.Name
 					}
 				})

@@ -141,7 +141,8 @@ func TestSelection(t *testing.T) {
 			}
 		}
 		run(w, rebalance.Request{Workloads: []state.Key{leadertest.DeploymentKey("web")}})
-		if wantSpread(w, "api", map[string]int{"n1": 2}); len(w.AppPodsByNode("web")) != 2 {
+		wantSpread(w, "api", map[string]int{"n1": 2})
+		if len(w.AppPodsByNode("web")) != 2 {
 			t.Errorf("web is on %v, want two nodes", w.AppPodsByNode("web"))
 		}
 	})
@@ -203,7 +204,9 @@ func TestLeavesPodsAndSaysWhy(t *testing.T) {
 				if len(got) != 1 || len(skips) == 0 || !strings.Contains(skips[len(skips)-1].GetReason(), want) {
 					w.T.Errorf("got %v, want web to be skipped because of %q", got, want)
 				}
-				if w.Settle(); !cmp.Equal(before, w.PodUIDs()) {
+
+				w.Settle()
+				if !cmp.Equal(before, w.PodUIDs()) {
 					w.T.Error("a Pod was replaced")
 				}
 			})
@@ -260,7 +263,8 @@ func TestInterruptionCancelsMove(t *testing.T) {
 				ctx, cancel := context.WithCancel(w.Ctx)
 				defer cancel()
 				go func() { done <- w.Leader().Rebalance(ctx, rebalance.Request{}, nil) }()
-				if w.Settle(); len(w.Evictions()) != 1 {
+				w.Settle()
+				if len(w.Evictions()) != 1 {
 					w.T.Errorf("%d Pods are being evicted, want 1", len(w.Evictions()))
 				}
 				if name == "caller" {
@@ -291,7 +295,9 @@ func TestNewLeaderContinuesAfterCancelingMoves(t *testing.T) {
 		if got := run(w, rebalance.Request{}); len(got[rebalance.Skipped]) > 0 {
 			t.Errorf("got %v, want no workload to be skipped", got)
 		}
-		if w.Settle(); len(w.AppPodsByNode("web")) != 2 {
+
+		w.Settle()
+		if len(w.AppPodsByNode("web")) != 2 {
 			t.Errorf("web is on %v, want two nodes", w.AppPodsByNode("web"))
 		}
 	})
@@ -318,7 +324,9 @@ func TestConverges(t *testing.T) {
 				if got := run(w, rebalance.Request{}); len(planned) == 0 || len(got[rebalance.Moved]) < len(planned) || len(got[rebalance.Failed]) > 0 {
 					w.T.Errorf("got %v, want the %d planned moves", got, len(planned))
 				}
-				if w.Settle(); len(run(w, rebalance.Request{})[rebalance.Started]) > 0 {
+
+				w.Settle()
+				if len(run(w, rebalance.Request{})[rebalance.Started]) > 0 {
 					w.T.Error("a second run moved Pods")
 				}
 			})

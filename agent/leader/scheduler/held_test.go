@@ -32,7 +32,8 @@ func TestNoPodStartsOnAHeldClaim(t *testing.T) {
 			t.Fatalf("the Pod of a held claim has the node %q and the message %q", pod.Spec.NodeName, why)
 		}
 		annotate(nil)
-		if w.Settle(); w.Pods()[0].Spec.NodeName == "" {
+		w.Settle()
+		if w.Pods()[0].Spec.NodeName == "" {
 			t.Error("the Pod is not scheduled after the release")
 		}
 	})

@@ -71,14 +71,17 @@ func assign(in assignment) ([]object.AddressUse, map[string]reply) {
 	extra := map[string]netip.Addr{} // by Service: the address that satisfies demand.any
 	for _, u := range in.current {
 		i := slices.IndexFunc(demands, func(d demand) bool { return d.service == u.Service })
-		if before[u.Address] = u; i < 0 || !offered[u.Address] || owner[u.Address] != "" {
+		before[u.Address] = u
+		if i < 0 || !offered[u.Address] || owner[u.Address] != "" {
 			continue
 		}
 		named := slices.Contains(demands[i].exact, u.Address)
 		if _, ok := extra[u.Service]; !named && (!demands[i].any || ok) {
 			continue
 		}
-		if owner[u.Address] = u.Service; !named {
+
+		owner[u.Address] = u.Service
+		if !named {
 			extra[u.Service] = u.Address
 		}
 	}
@@ -174,7 +177,8 @@ func place(demands []demand, nodes []holder, before map[netip.Addr]object.Addres
 			continue
 		}
 		u := before[a]
-		if u.Address, u.Service = a, service; u.Node != "" && (failed[a] || !eligible(u.Node, service)) {
+		u.Address, u.Service = a, service
+		if u.Node != "" && (failed[a] || !eligible(u.Node, service)) {
 			load[u.Node]-- // the address moves, unless no other node is eligible
 		}
 		load[u.Node]++

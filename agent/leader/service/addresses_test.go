@@ -155,7 +155,8 @@ func TestAddressFollowsLocalPods(t *testing.T) {
 	h := &history{pools: []pool{{"public", []netip.Addr{poolAddr(0)}}}, nodes: []holder{{"n1", true}, {"n2", true}}}
 	for _, at := range []string{"n2", "n1", ""} {
 		h.demands = map[string]demand{"web": {service: "web", any: true, localNodes: map[string]bool{at: true}}}
-		if h.step(); h.uses[0].Node != at {
+		h.step()
+		if h.uses[0].Node != at {
 			t.Errorf("the Pods are on %q and the address is on %q, want the same node", at, h.uses[0].Node)
 		}
 	}

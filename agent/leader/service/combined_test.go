@@ -42,7 +42,8 @@ func TestServiceEndpointsFollowSlices(t *testing.T) {
 		w.StopLeader()
 		w.Delete(object.KeyOf(s))
 		w.StartLeader()
-		if w.Sleep(2 * time.Second); w.Count(key.Kind) != 0 {
+		w.Sleep(2 * time.Second)
+		if w.Count(key.Kind) != 0 {
 			w.T.Error("the ServiceEndpoints of a deleted Service remain")
 		}
 	})

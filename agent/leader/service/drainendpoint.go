@@ -62,7 +62,8 @@ func (w *Controller) DrainEndpoint(ctx context.Context, key state.Key, uid strin
 			return nil, nil // the Pod was never an endpoint, or is deleted
 		}
 		if upToDate {
-			if late = w.notAcked(index); len(late) == 0 {
+			late = w.notAcked(index)
+			if len(late) == 0 {
 				return nil, sleep(ctx, drainDelay) // let packets in flight arrive
 			}
 		}

@@ -82,7 +82,8 @@ func (w *Controller) enqueueLeftovers() {
 func (w *Controller) takeStale(limit int) (keys []state.Key, upTo uint64) {
 	w.Cache.Lock()
 	defer w.Cache.Unlock()
-	if keys = w.stale.Take(limit); w.stale.Len() > 0 {
+	keys = w.stale.Take(limit)
+	if w.stale.Len() > 0 {
 		return keys, 0
 	}
 	return keys, w.Cache.Index

@@ -271,7 +271,8 @@ func (w *Controller) putUses(ctx context.Context, objects []*object.AddressPool,
 // addressTable returns this leader's table of address leases. The caller must hold w.leases.
 func (w *Controller) addressTable() *lease.AddressTable {
 	t := w.leases.table
-	if t.Wait = lease.AddressWait; w.Format() < formatShortAddressWait {
+	t.Wait = lease.AddressWait
+	if w.Format() < formatShortAddressWait {
 		t.Wait = lease.AddressWaitLegacy
 	}
 	return t

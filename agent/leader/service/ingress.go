@@ -95,7 +95,9 @@ func (w *Controller) writeIngress(ctx context.Context, key state.Key) (uint64, e
 	} else {
 		meta.RemoveStatusCondition(&status.Conditions, networking.ServiceAwaitsPorts)
 	}
-	if w.noteMissingAddresses(s, &condition); condition.Type == "" {
+
+	w.noteMissingAddresses(s, &condition)
+	if condition.Type == "" {
 		meta.RemoveStatusCondition(&status.Conditions, networking.ServiceReachable)
 	} else {
 		condition.LastTransitionTime, condition.ObservedGeneration = controller.Stamp(w.Now()), s.Generation
@@ -277,7 +279,9 @@ func nodeIngress(s *corev1.Service, nodes []ingressNode) ([]corev1.LoadBalancerI
 		if !n.ready {
 			continue
 		}
-		if ready++; !networking.AcceptsIngress(n.node) {
+
+		ready++
+		if !networking.AcceptsIngress(n.node) {
 			continue
 		}
 		allowed++

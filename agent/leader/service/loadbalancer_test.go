@@ -53,7 +53,8 @@ func TestIngressListsEligibleNodes(t *testing.T) {
 		w.Put(s)
 		check := func(desc, want string) {
 			t.Helper()
-			if w.Settle(); ingressStatus(w) != want {
+			w.Settle()
+			if ingressStatus(w) != want {
 				t.Errorf("%s: got %s, want %s", desc, ingressStatus(w), want)
 			}
 		}
@@ -87,7 +88,8 @@ func TestServiceGetsReleasedPort(t *testing.T) {
 		w.Put(first)
 		networking.AwaitPorts(second, networking.ReasonPortTaken, "service default/first is using port 80/TCP on every node", metav1.Now())
 		w.Put(second)
-		if w.Settle(); ingressStatus(w) != "[] service default/first is using port 80/TCP on every node; this Service gets its "+
+		w.Settle()
+		if ingressStatus(w) != "[] service default/first is using port 80/TCP on every node; this Service gets its "+
 			"address once the other Service is deleted" {
 			t.Errorf("while the other Service exists: got %s, want no address and the port conflict", ingressStatus(w))
 		}
@@ -95,7 +97,8 @@ func TestServiceGetsReleasedPort(t *testing.T) {
 			t.Errorf("got Events %v, want one that explains the missing address", got)
 		}
 		w.Delete(state.Key{Kind: object.KindService, Namespace: "default", Name: "first"})
-		if w.Settle(); ingressStatus(w) != "[192.0.2.1] " {
+		w.Settle()
+		if ingressStatus(w) != "[192.0.2.1] " {
 			t.Errorf("after deleting the other Service: got %s, want [192.0.2.1]", ingressStatus(w))
 		}
 	})

@@ -32,12 +32,14 @@ func TestServiceWaitsForPool(t *testing.T) {
 				s.Spec.Ports = []corev1.ServicePort{{Port: 80}}
 				object.Default(s)
 				w.Put(s)
-				if w.Settle(); ingressStatus(w) != tt.before {
+				w.Settle()
+				if ingressStatus(w) != tt.before {
 					w.T.Errorf("without a pool: got %s, want %s", ingressStatus(w), tt.before)
 				}
 				pool := &object.AddressPool{ObjectMeta: metav1.ObjectMeta{Name: "public", UID: "pool"}, Spec: networking.AddressPoolSpec{Addresses: []string{"192.0.2.60"}}}
 				w.Put(pool)
-				if time.Sleep(time.Second); ingressStatus(w) != tt.before || poolUse(w).Service != "" {
+				time.Sleep(time.Second)
+				if ingressStatus(w) != tt.before || poolUse(w).Service != "" {
 					w.T.Errorf("with another pool: got %s and the use %+v, want %s", ingressStatus(w), poolUse(w), tt.before)
 				}
 				row, _ := w.Store.Get(state.Key{Kind: object.KindService, Namespace: "default", Name: "web"})

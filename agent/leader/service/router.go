@@ -71,12 +71,14 @@ func (w *Controller) siteChanged(key state.Key, row *state.Row) error {
 		w.router.sites[key.Name] = namespaces
 	}
 	for _, namespace := range namespaces {
-		if w.router.routed[namespace]++; w.router.routed[namespace] == 1 {
+		w.router.routed[namespace]++
+		if w.router.routed[namespace] == 1 {
 			w.requeuePolicies(namespace)
 		}
 	}
 	for _, namespace := range old {
-		if w.router.routed[namespace]--; w.router.routed[namespace] == 0 {
+		w.router.routed[namespace]--
+		if w.router.routed[namespace] == 0 {
 			delete(w.router.routed, namespace)
 			w.requeuePolicies(namespace)
 		}
@@ -185,7 +187,8 @@ func (w *Controller) resolveForRouter(p *policy, spec *networking.ResolvedNetwor
 	names := map[string]bool{}
 	for i, r := range p.ingress {
 		resolved := &(*spec.Ingress)[i]
-		if resolved.Router = w.admitsRouter(p, r); resolved.Router {
+		resolved.Router = w.admitsRouter(p, r)
+		if resolved.Router {
 			for _, port := range resolved.Ports {
 				names[port.Name] = true
 			}

@@ -134,11 +134,13 @@ func TestServiceWaitsForRouter(t *testing.T) {
 		object.Default(s)
 		networking.AwaitPorts(s, networking.ReasonRouterHasPort, "", metav1.Now())
 		w.Put(s)
-		if w.Settle(); !strings.HasPrefix(ingressStatus(w), "[] the router is using port 80/TCP") {
+		w.Settle()
+		if !strings.HasPrefix(ingressStatus(w), "[] the router is using port 80/TCP") {
 			t.Errorf("while the router runs: got %s, want no address and the port conflict", ingressStatus(w))
 		}
 		remove()
-		if w.Settle(); ingressStatus(w) != "[192.0.2.1] " {
+		w.Settle()
+		if ingressStatus(w) != "[192.0.2.1] " {
 			t.Errorf("after the last Ingress was deleted: got %s, want [192.0.2.1]", ingressStatus(w))
 		}
 	})

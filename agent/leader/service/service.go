@@ -196,7 +196,8 @@ func (w *Controller) dropService(key state.Key) {
 	delete(w.awaiting, key)
 	w.requeueAwaiting() // the removed Service may have held a port that others wait for
 	pair := firstPair(old)
-	if delete(w.bySelector[pair], key); len(w.bySelector[pair]) == 0 {
+	delete(w.bySelector[pair], key)
+	if len(w.bySelector[pair]) == 0 {
 		delete(w.bySelector, pair)
 	}
 }
@@ -249,7 +250,9 @@ func (w *Controller) putNamespace(name string, labels map[string]string) {
 	if old, ok := w.namespaces[name]; ok && maps.Equal(old, labels) {
 		return
 	}
-	if w.namespaces[name] = labels; labels == nil {
+
+	w.namespaces[name] = labels
+	if labels == nil {
 		delete(w.namespaces, name)
 	}
 	for key, p := range w.policies {

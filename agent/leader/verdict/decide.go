@@ -164,7 +164,8 @@ func (m *Machine) probed(now time.Time, ev Probed) {
 		outcome := ev.Helpers[name]
 		found[outcome]++
 		if h := m.nodes[name]; h != nil {
-			if h.failed = (time.Time{}); outcome == Unknown {
+			h.failed = (time.Time{})
+			if outcome == Unknown {
 				h.failed = now
 			}
 		}
@@ -243,7 +244,9 @@ func (m *Machine) handleSilence(now time.Time, n *node, ev Probed, silent []stri
 	if n.silentSince.IsZero() {
 		n.silentSince = n.probeStart
 	}
-	if n.rounds++; n.rounds < m.requiredRounds(n) {
+
+	n.rounds++
+	if n.rounds < m.requiredRounds(n) {
 		n.next = now
 		return
 	}

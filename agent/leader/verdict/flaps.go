@@ -41,7 +41,8 @@ func (f *flaps) leak(now time.Time) {
 		return
 	}
 	f.leaked = f.leaked.Add(time.Duration(expired) * flapLeak)
-	if f.points -= expired; f.points <= 0 {
+	f.points -= expired
+	if f.points <= 0 {
 		f.points, f.leaked = 0, now
 	}
 }

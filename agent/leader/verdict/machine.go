@@ -150,7 +150,8 @@ func (m *Machine) term(now time.Time) {
 }
 
 func (m *Machine) members(now time.Time, ev Members) {
-	if m.observers = ev.Observers; m.observers == nil {
+	m.observers = ev.Observers
+	if m.observers == nil {
 		m.observers = func(string) []string { return nil }
 	}
 	present := make(map[string]bool, len(ev.Nodes))
@@ -188,7 +189,9 @@ func (m *Machine) adopt(n *node, member Node) {
 		*n = fresh
 		m.activate(n)
 	}
-	if n.logged = member.State; n.logged == n.state {
+
+	n.logged = member.State
+	if n.logged == n.state {
 		n.uncommittedSince = time.Time{}
 	}
 }
@@ -215,7 +218,8 @@ func (m *Machine) report(now time.Time, ev Report) {
 		n.next = time.Time{} // a new reporter cancels the backoff
 	}
 	n.reports[ev.Reporter] = now.Add(m.rules.Forget)
-	if delete(n.hostSilentAt, ev.Reporter); ev.MachineSilent {
+	delete(n.hostSilentAt, ev.Reporter)
+	if ev.MachineSilent {
 		n.hostSilentAt[ev.Reporter] = now
 	}
 	m.activate(n)

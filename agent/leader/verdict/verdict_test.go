@@ -536,7 +536,8 @@ func TestBreakerBatchesVerdicts(t *testing.T) {
 			v := s.last[n]
 			helpers := map[string]Outcome{}
 			for _, h := range v.Helpers {
-				if helpers[h] = Silent; slices.Contains(silent, h) {
+				helpers[h] = Silent
+				if slices.Contains(silent, h) {
 					helpers[h] = Unknown
 				}
 			}

@@ -20,7 +20,9 @@ func (d *Driver) planDeleted(obj object.Object, row *state.Row) (*Proposal, erro
 			if !p.Active() {
 				continue
 			}
-			if active++; !p.Ready {
+
+			active++
+			if !p.Ready {
 				continue
 			}
 			ready++

@@ -69,7 +69,8 @@ func unreadyMessage(p *corev1.Pod) string {
 func lastLines(text string) []string {
 	var out []string
 	for line := range strings.Lines(text) {
-		if line = strings.TrimRight(line, " \t\r\n"); line != "" {
+		line = strings.TrimRight(line, " \t\r\n")
+		if line != "" {
 			out = append(out, core.FirstLine(line))
 		}
 	}

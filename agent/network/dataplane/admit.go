@@ -84,7 +84,8 @@ func (t *DataPlane) applyPodChanges(ctx context.Context, batch []*podChange) err
 			continue
 		}
 		if _, saved := before[p.uid]; !saved {
-			if before[p.uid] = nil; exists {
+			before[p.uid] = nil
+			if exists {
 				before[p.uid] = &old
 			}
 		}
@@ -126,7 +127,8 @@ func (t *DataPlane) applyPodChanges(ctx context.Context, batch []*podChange) err
 	t.restoreServicePorts(&change)
 	if err := t.apply(ctx, &change); err != nil {
 		for uid, old := range before { // roll back, so that a retry is not a no-op
-			if delete(t.localPods, uid); old != nil {
+			delete(t.localPods, uid)
+			if old != nil {
 				t.localPods[uid] = *old
 			}
 		}

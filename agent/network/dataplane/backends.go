@@ -104,7 +104,8 @@ func (t *DataPlane) Backends(add, drop []string) map[string]*router.Backend {
 	f := &t.backends
 	for _, name := range drop {
 		key, _ := parseBackend(name)
-		if delete(f.watched[key], name); len(f.watched[key]) == 0 {
+		delete(f.watched[key], name)
+		if len(f.watched[key]) == 0 {
 			delete(f.watched, key)
 		}
 	}

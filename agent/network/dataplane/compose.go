@@ -264,7 +264,8 @@ func (t *DataPlane) affectsAliases(services []state.Key) bool {
 	return slices.ContainsFunc(services, func(key state.Key) bool {
 		fronts := t.model.deletedFrontends[key]
 		if s := t.model.services[key]; s != nil {
-			if fronts = s.frontends; networking.AllPorts(s.Service) {
+			fronts = s.frontends
+			if networking.AllPorts(s.Service) {
 				return true
 			}
 		}

@@ -130,7 +130,9 @@ func (t *DataPlane) serveDemands(ctx context.Context) error {
 				holding = true
 				wg.Go(func() { t.holdConnections(ctx) })
 			}
-			if d.requested = d.requested || key == woken; d.requested && !d.waking {
+
+			d.requested = d.requested || key == woken
+			if d.requested && !d.waking {
 				d.waking = true
 				wg.Go(func() { t.wake(ctx, key, d) })
 			}
@@ -180,7 +182,8 @@ func (t *DataPlane) wake(ctx context.Context, key state.Key, d *demand) {
 		t.mu.Lock()
 		current := t.demands[key] == d
 		if failed := err != nil && time.Since(start) >= leaderTimeout; current && failed != d.noLeader {
-			if d.noLeader = failed; failed {
+			d.noLeader = failed
+			if failed {
 				t.log.Warn("cannot start a sleeping workload; refusing its connections", "service", key.Namespace+"/"+key.Name, "err", err)
 			}
 			t.change(ctx, &loadbalancer.Change{}, []state.Key{key})
@@ -212,7 +215,9 @@ func (t *DataPlane) awaitSocket(ctx context.Context, key state.Key, d *demand) {
 		if len(refused) == 0 || !needAll && len(refused) < len(targets) {
 			break
 		}
-		if delay = min(delay+5*time.Millisecond, 250*time.Millisecond); !pause(ctx, delay) {
+
+		delay = min(delay+5*time.Millisecond, 250*time.Millisecond)
+		if !pause(ctx, delay) {
 			return
 		}
 	}

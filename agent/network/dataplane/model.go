@@ -299,12 +299,15 @@ func (m *model) count(owner state.Key, s *discoveryv1.EndpointSlice, delta int) 
 			if m.endpointsByNode[*e.NodeName] == nil {
 				m.endpointsByNode[*e.NodeName] = map[state.Key]int{}
 			}
-			if m.endpointsByNode[*e.NodeName][owner] += delta; m.endpointsByNode[*e.NodeName][owner] == 0 {
+
+			m.endpointsByNode[*e.NodeName][owner] += delta
+			if m.endpointsByNode[*e.NodeName][owner] == 0 {
 				delete(m.endpointsByNode[*e.NodeName], owner)
 			}
 		}
 		if addr, ok := endpointAddr(e); ok {
-			if m.addrs[addr] += delta; m.addrs[addr] == 0 {
+			m.addrs[addr] += delta
+			if m.addrs[addr] == 0 {
 				delete(m.addrs, addr)
 			}
 			out = append(out, removedEndpoint{addr: addr, dead: isTrue(e.Conditions.Terminating) || m.nodes[nodeName(e)].lost})

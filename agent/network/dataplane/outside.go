@@ -78,7 +78,8 @@ func (t *DataPlane) resolveOutside(ctx context.Context, key state.Key, h *outsid
 			return
 		}
 		delay := lookupInterval
-		if h.resolved, h.err = true, err; err != nil {
+		h.resolved, h.err = true, err
+		if err != nil {
 			delay = lookupRetry
 		} else {
 			h.addrs, h.local = addrs, local
@@ -108,7 +109,8 @@ func lookupOutside(ctx context.Context, name string) (addrs, local []netip.Addr,
 	defer cancel()
 	addrs, err = net.DefaultResolver.LookupNetIP(ctx, "ip4", name)
 	if dnsErr, ok := errors.AsType[*net.DNSError](err); ok { // its text has a port that changes with every lookup
-		if err = errors.New("the node's DNS servers do not answer"); dnsErr.IsNotFound {
+		err = errors.New("the node's DNS servers do not answer")
+		if dnsErr.IsNotFound {
 			err = errors.New("the name has no IPv4 address; for a Service, use NAME.NAMESPACE.svc.cluster.local")
 		}
 	}

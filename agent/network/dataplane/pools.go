@@ -24,7 +24,9 @@ func (m *model) putPool(name string, pool *object.AddressPool, n *modelDiff, tou
 			touched[parseServiceKey(u.Service)] = true
 		}
 	}
-	if m.pools[name] = pool; pool == nil {
+
+	m.pools[name] = pool
+	if pool == nil {
 		delete(m.pools, name)
 	}
 	if wasEmpty != (len(m.pools) == 0) { // without a pool, Services use the nodes' addresses

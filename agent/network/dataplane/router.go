@@ -88,7 +88,8 @@ func (m *model) poolListenerRules(r *object.ResolvedRule) []loadbalancer.Rule {
 	var out []loadbalancer.Rule
 	for _, addr := range m.routerAddresses() {
 		for _, port := range routernet.Ports {
-			if to := routernet.PoolListener(port); routernet.AllowsEgress(r, netip.AddrPortFrom(addr, port)) {
+			to := routernet.PoolListener(port)
+			if routernet.AllowsEgress(r, netip.AddrPortFrom(addr, port)) {
 				out = append(out, loadbalancer.Rule{
 					Peers: []netip.Addr{to.Addr()}, Ports: []loadbalancer.PortRange{{Protocol: loadbalancer.TCP, First: to.Port(), Last: to.Port()}},
 				})

@@ -80,7 +80,8 @@ func TestRouterPoolAddress(t *testing.T) {
 		}
 		pool := &object.AddressPool{ObjectMeta: metav1.ObjectMeta{Name: "public"}}
 		for _, used := range []bool{true, false} {
-			if pool.Status.Uses = nil; used {
+			pool.Status.Uses = nil
+			if used {
 				pool.Status.Uses = []object.AddressUse{{Address: addr, Service: networking.UsedByRouter, Node: "n2"}}
 			}
 			w.put(pool)

@@ -115,7 +115,8 @@ func (t *DataPlane) gatherRemoved(ctx context.Context, last time.Time) (removed 
 		case <-timeout:
 			return removed, true
 		case e := <-t.flushes:
-			if removed = append(removed, e); e.lazy {
+			removed = append(removed, e)
+			if e.lazy {
 				wait = max(wait, time.Until(last.Add(lazyFlushInterval)))
 			}
 		case <-t.retargetSignal:

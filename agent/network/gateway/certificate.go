@@ -35,7 +35,8 @@ func (m *Model) loadCertificates(g *Gateway, l *listener) {
 	}
 	l.issuer = ingress.IssuerOf(annotations)
 	if len(config.CertificateRefs) == 0 && l.issuer == "" {
-		if l.issuer = ingress.IssuerAuto; annotations[ingress.AnnotationTLS] == ingress.TLSOff {
+		l.issuer = ingress.IssuerAuto
+		if annotations[ingress.AnnotationTLS] == ingress.TLSOff {
 			l.issuer, l.unresolved = "", newIssue(gatewayv1.ListenerReasonInvalidCertificateRef,
 				"tls.certificateRefs is empty, and automatic certificates are turned off")
 		}
@@ -56,7 +57,8 @@ func (m *Model) loadCertificates(g *Gateway, l *listener) {
 			l.unresolved = cmp.Or(l.unresolved, newIssue(gatewayv1.ListenerReasonInvalidCertificateRef,
 				"secret %s %s; correct it, or request a certificate with the annotation %s: auto", c.secret, c.problem, ingress.AnnotationTLS))
 		default:
-			if l.certificates = append(l.certificates, c); c.leaf != nil && m.now.After(c.leaf.NotAfter) {
+			l.certificates = append(l.certificates, c)
+			if c.leaf != nil && m.now.After(c.leaf.NotAfter) {
 				g.issues = append(g.issues, *newIssue("CertificateExpired", "listener %s: the certificate in secret %s has expired", l.Name, c.secret))
 			}
 		}

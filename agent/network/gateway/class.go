@@ -29,7 +29,9 @@ func (m *Model) loadClasses() {
 			c.rejected = newIssue(gatewayv1.GatewayClassReasonInvalidParameters,
 				"spec.parametersRef is not supported; use the annotation %s and the Router object", ingress.AnnotationAddress)
 		}
-		if m.classes[obj.Name] = c; c.ours() {
+
+		m.classes[obj.Name] = c
+		if c.ours() {
 			m.Classes = append(m.Classes, c)
 		}
 	}

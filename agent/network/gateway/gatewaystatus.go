@@ -77,7 +77,8 @@ func (r *reporter) listenerAddresses(g *Gateway, l *listener, own *ingress.Gatew
 	case cmp.Or(g.rejected, g.unusable, l.rejected) != nil:
 		return nil, nil
 	case g.scope(l.Port) == "":
-		if addresses = r.env.RouterAddresses(l.Port); len(addresses) == 0 { // the cluster's status reports a router that cannot start
+		addresses = r.env.RouterAddresses(l.Port)
+		if len(addresses) == 0 { // the cluster's status reports a router that cannot start
 			return nil, &Issue{string(gatewayv1.GatewayReasonPending), fmt.Sprintf(`no router serves port %d yet; see "skein router status"`, l.Port), true}
 		}
 		return addresses, nil
@@ -133,7 +134,8 @@ func (r *reporter) listener(g *Gateway, l *listener, conflict, problem, pending 
 	r.set(&status.Conditions, generation, conditionAccepted, cmp.Or(l.rejected, conflict))
 	r.set(&status.Conditions, generation, conditionResolvedRefs, l.unresolved)
 	r.set(&status.Conditions, generation, conditionProgrammed, problem)
-	if conflicted := string(gatewayv1.ListenerConditionConflicted); conflict != nil {
+	conflicted := string(gatewayv1.ListenerConditionConflicted)
+	if conflict != nil {
 		r.setTo(&status.Conditions, generation, conflicted, metav1.ConditionTrue, conflict)
 	} else {
 		meta.RemoveStatusCondition(&status.Conditions, conflicted)

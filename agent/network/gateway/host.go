@@ -49,7 +49,8 @@ func (g *Group) Rules() []route.Rule {
 	rules := slices.Clone(g.Route.Rules)
 	for i := range rules {
 		match := &rules[i].Match
-		if match.Tier, match.Scheme = g.Tier, "http"; g.listener.tls() {
+		match.Tier, match.Scheme = g.Tier, "http"
+		if g.listener.tls() {
 			match.Scheme = "https"
 		}
 	}
@@ -99,7 +100,8 @@ func (g *Gateway) placeRoutes() {
 	slices.SortStableFunc(all, func(a, b *Group) int { return cmp.Or(min(a.Tier, 1)-min(b.Tier, 1), a.Route.rank-b.Route.rank) })
 	size := 0
 	for _, group := range all {
-		if group.TooLarge = group.Route.Size > MaxHostBytes || size+group.Route.Size > maxGatewayBytes; !group.TooLarge {
+		group.TooLarge = group.Route.Size > MaxHostBytes || size+group.Route.Size > maxGatewayBytes
+		if !group.TooLarge {
 			size += group.Route.Size
 		}
 	}

@@ -127,7 +127,8 @@ func (l *listener) loadSelector() *Issue {
 		l.selector = labels.Nothing()
 	case gatewayv1.NamespacesFromSelector:
 		selector, err := metav1.LabelSelectorAsSelector(from.Selector)
-		if l.selector = selector; err != nil {
+		l.selector = selector
+		if err != nil {
 			l.selector = labels.Nothing()
 			return newIssue(gatewayv1.ListenerReasonUnsupportedValue, "allowedRoutes.namespaces.selector: %v", err)
 		}

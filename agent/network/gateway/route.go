@@ -58,7 +58,8 @@ func (m *Model) loadRoutes() {
 	slices.SortFunc(m.Routes, func(a, b *Route) int { return cmp.Or(byAge(a.Meta, b.Meta), cmp.Compare(a.Kind, b.Kind)) })
 	for i, r := range m.Routes {
 		r.rank = i
-		if m.findParents(r); len(r.parents) > 0 {
+		m.findParents(r)
+		if len(r.parents) > 0 {
 			r.translate(&translator{model: m, route: r})
 		}
 		for _, p := range r.parents {
@@ -89,7 +90,9 @@ func (m *Model) attach(p *parent) *Issue {
 		if p.ref.SectionName != nil && *p.ref.SectionName != l.Name || p.ref.Port != nil && *p.ref.Port != l.Port {
 			continue
 		}
-		if selected = true; !m.allows(p.gateway, l, p.route) {
+
+		selected = true
+		if !m.allows(p.gateway, l, p.route) {
 			continue
 		}
 		allowed = true

@@ -53,12 +53,15 @@ func (r *reporter) route(rt *Route) *Report {
 			}
 			report.add(prefix, issue)
 		}
-		if r.accepted[p] = rejected == nil; r.served[p] {
+
+		r.accepted[p] = rejected == nil
+		if r.served[p] {
 			report.Rules = rt.Rules
 		}
 		i := slices.IndexFunc(status.Parents, func(s gatewayv1.RouteParentStatus) bool { return ours(s) && reflect.DeepEqual(p.ref, s.ParentRef) })
 		if i < 0 {
-			if i = len(status.Parents); i == maxParents {
+			i = len(status.Parents)
+			if i == maxParents {
 				continue
 			}
 			status.Parents = append(status.Parents, gatewayv1.RouteParentStatus{ParentRef: p.ref, ControllerName: ingress.Controller})
@@ -66,7 +69,8 @@ func (r *reporter) route(rt *Route) *Report {
 		conditions, generation := slices.Clone(status.Parents[i].Conditions), rt.Meta.Generation
 		r.set(&conditions, generation, conditionAccepted, rejected)
 		r.set(&conditions, generation, conditionResolvedRefs, rt.unresolved)
-		if partial := string(gatewayv1.RouteConditionPartiallyInvalid); rejected == nil && rt.invalid != nil {
+		partial := string(gatewayv1.RouteConditionPartiallyInvalid)
+		if rejected == nil && rt.invalid != nil {
 			// Gateway API prescribes the start of this message.
 			r.setTo(&conditions, generation, partial, metav1.ConditionTrue, newIssue(rt.invalid.Reason, "Dropped Rule: %s", rt.invalid.Message))
 		} else {

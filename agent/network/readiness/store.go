@@ -78,7 +78,9 @@ func (s *Store) putLocked(node string, e entry) {
 	if old != nil && old.Equal(*e.report) {
 		e.report = old
 	}
-	if s.reports[node] = e; e.report != old {
+
+	s.reports[node] = e
+	if e.report != old {
 		close(s.changed)
 		s.changed = make(chan struct{})
 	}

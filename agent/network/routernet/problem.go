@@ -40,7 +40,8 @@ func PolicyProblem(r Reader, ranges networking.Ranges, namespace, service, port 
 		for _, endpoint := range endpointsOf(svc, slice, port) {
 			total++
 			if d := access.Check(endpoint, networking.Selected(slice)); d != nil && len(d.Policies) > 0 {
-				if denied++; first == nil || endpoint.Compare(first.Endpoint) < 0 {
+				denied++
+				if first == nil || endpoint.Compare(first.Endpoint) < 0 {
 					first = d
 				}
 			}

@@ -56,7 +56,8 @@ func RequestedAddress(spec *ingress.RouterSpec) netip.Addr {
 // Address returns the Router's pool address and the node that announces it. The address is zero if
 // the router uses the nodes' own addresses. The node is empty if no node announces the address.
 func Address(r Reader) (addr netip.Addr, node string) {
-	if addr = storedAddress(r); !addr.IsValid() {
+	addr = storedAddress(r)
+	if !addr.IsValid() {
 		return addr, ""
 	}
 	for _, pool := range list[object.AddressPool](r, object.KindAddressPool, "", "") {

@@ -112,7 +112,8 @@ func (t *table) selectCertificate(name string) string {
 func (t *table) serve(name string, c certificate) {
 	t.unsaved = true
 	if old, ok := t.serving[name]; ok {
-		if t.certificates[old.key()]--; t.certificates[old.key()] == 0 {
+		t.certificates[old.key()]--
+		if t.certificates[old.key()] == 0 {
 			delete(t.certificates, old.key())
 			t.pending.Secrets[old.key()] = nil
 		}
@@ -121,7 +122,9 @@ func (t *table) serve(name string, c certificate) {
 	if c.Secret == "" {
 		return
 	}
-	if t.certificates[c.key()]++; t.certificates[c.key()] == 1 {
+
+	t.certificates[c.key()]++
+	if t.certificates[c.key()] == 1 {
 		t.pending.Secrets[c.key()] = &router.Secret{Data: map[string][]byte{
 			corev1.TLSCertKey: c.Data[corev1.TLSCertKey], corev1.TLSPrivateKeyKey: c.Data[corev1.TLSPrivateKeyKey],
 		}}

@@ -251,7 +251,8 @@ func (w *fixture) certificateOf(host string) string {
 
 func (w *fixture) condition() string {
 	var status corev1.NodeStatus
-	if w.routing.AddTo(&status); len(status.Conditions) == 0 {
+	w.routing.AddTo(&status)
+	if len(status.Conditions) == 0 {
 		return ""
 	}
 	return status.Conditions[0].Reason

@@ -144,7 +144,8 @@ func (r *Routing) Run(ctx context.Context) error {
 		}
 		var retry <-chan time.Time
 		if started || initialized == nil && (!active || synced || secretsDue == nil) {
-			if started = started || r.takeOver(ctx, index); !started || !r.pass(ctx, index) {
+			started = started || r.takeOver(ctx, index)
+			if !started || !r.pass(ctx, index) {
 				retry = time.After(retryInterval)
 			}
 		}
@@ -201,7 +202,8 @@ func (r *Routing) pass(ctx context.Context, index uint64) bool {
 	r.mu.Unlock()
 	var plan Plan
 	if active {
-		if plan = r.cfg.Network.Plan(spec); plan.Pending {
+		plan = r.cfg.Network.Plan(spec)
+		if plan.Pending {
 			return true // the next pass follows as soon as there is a plan
 		}
 	}

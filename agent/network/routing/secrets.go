@@ -28,7 +28,9 @@ func (r *Routing) followSecrets(ctx context.Context) {
 		if part.GetReset_() {
 			parts = nil // the previous stream may have ended partway through an update
 		}
-		if parts = append(parts, part); part.GetMore() {
+
+		parts = append(parts, part)
+		if part.GetMore() {
 			return nil
 		}
 		update := parts
@@ -57,7 +59,8 @@ func (r *Routing) updateSecrets(parts []*skeinv1.RouterSecretsResponse) error {
 			changes[name] = nil
 		}
 		for _, s := range part.GetPuts() {
-			if changes[s.GetName()] = s.GetData(); s.GetData() == nil {
+			changes[s.GetName()] = s.GetData()
+			if s.GetData() == nil {
 				changes[s.GetName()] = map[string][]byte{}
 			}
 		}
@@ -128,7 +131,9 @@ func (r *Routing) saveLoop(ctx context.Context) {
 		if err != nil && !failed {
 			r.log.Warn("failed to save the router's Secrets", "path", r.cfg.SecretsFile, "err", err)
 		}
-		if failed = err != nil; failed {
+
+		failed = err != nil
+		if failed {
 			r.unsaved.Notify()
 		}
 		select {

@@ -137,7 +137,8 @@ func setMember[T comparable](sets map[string]map[T]bool, name string, member T, 
 	switch {
 	case name == "":
 	case !present:
-		if delete(sets[name], member); len(sets[name]) == 0 {
+		delete(sets[name], member)
+		if len(sets[name]) == 0 {
 			delete(sets, name)
 		}
 	case sets[name] == nil:
@@ -260,7 +261,9 @@ func (r refCounts) add(key string, delta int) {
 	if _, known := r.wasUsed[key]; !known {
 		r.wasUsed[key] = r.used(key)
 	}
-	if r.counts[key] += delta; r.counts[key] == 0 {
+
+	r.counts[key] += delta
+	if r.counts[key] == 0 {
 		delete(r.counts, key)
 	}
 }

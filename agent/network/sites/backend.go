@@ -25,7 +25,8 @@ func (r *Resolver) checkRule(res *resolution, e *entry, rule *route.Rule, text s
 		return
 	}
 	reason := ReasonInvalidAuthSecret
-	if rule.Problem = r.authProblem(rule); rule.Problem == "" && rule.Options.Redirect == nil {
+	rule.Problem = r.authProblem(rule)
+	if rule.Problem == "" && rule.Options.Redirect == nil {
 		reason, rule.Problem = ReasonInvalidBackend, r.backendProblem(rule)
 	}
 	if rule.Problem == "" && rule.Options.Redirect == nil {

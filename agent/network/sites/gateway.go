@@ -163,7 +163,8 @@ func (r *Resolver) ScopedSite(h *gateway.Host) *ingress.SiteSpec {
 	spec := &ingress.SiteSpec{Host: h.Name, Scope: h.Scope, Owner: namespace, Rules: []route.Rule{}}
 	p := &placement{groups: map[*gateway.Group]*gateway.Issue{}}
 	r.placements[h] = p
-	if p.addTo(spec, h, 0); spec.Issuer == "" {
+	p.addTo(spec, h, 0)
+	if spec.Issuer == "" {
 		return spec
 	}
 	// A host has one automatic certificate in all scopes, so its owner decides about it.

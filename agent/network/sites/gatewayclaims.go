@@ -59,7 +59,9 @@ func parseGateway(row *state.Row) *entry {
 	if object.DecodeCustom(row, &meta) != nil {
 		return e
 	}
-	if e.stamp, e.claims = meta.CreationTimestamp.Time, ingress.ClaimsOf(&meta); e.claims != nil {
+
+	e.stamp, e.claims = meta.CreationTimestamp.Time, ingress.ClaimsOf(&meta)
+	if e.claims != nil {
 		for _, name := range slices.Sorted(maps.Keys(e.claims.Hosts)) {
 			e.hosts = append(e.hosts, ingress.Host{Name: name})
 		}
@@ -85,7 +87,8 @@ func (r *Resolver) GatewayClaims(g *gateway.Gateway) (claims *ingress.Claims, ch
 		}
 	}
 	for _, host := range added {
-		if size += len(host) + claimOverhead; len(claims.Hosts) >= maxGatewayHosts || size > maxClaimBytes {
+		size += len(host) + claimOverhead
+		if len(claims.Hosts) >= maxGatewayHosts || size > maxClaimBytes {
 			break
 		}
 		now := r.now.UTC()
@@ -94,7 +97,9 @@ func (r *Resolver) GatewayClaims(g *gateway.Gateway) (claims *ingress.Claims, ch
 		}
 		claims.Hosts[host] = r.newClaim(host, g.Object.Namespace, now)
 	}
-	if changed = !maps.Equal(claims.Hosts, old.Hosts); len(claims.Hosts) == 0 {
+
+	changed = !maps.Equal(claims.Hosts, old.Hosts)
+	if len(claims.Hosts) == 0 {
 		return nil, changed
 	}
 	return claims, changed

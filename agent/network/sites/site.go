@@ -255,7 +255,8 @@ func (res *resolution) appendRule(spec *ingress.SiteSpec, e *entry, rule *route.
 		rule.Problem, rule.Options = "the host has too many rules", route.Options{}
 		res.add(e, Problem, ReasonTooManyRules, "some of its rules for %s are unusable, because the host's rules exceed %d KiB; "+
 			"use fewer paths or shorter annotations", route.HostText(spec.Host), maxRuleBytes>>10)
-		if n = encodedSize(rule); size+n > maxSiteBytes {
+		n = encodedSize(rule)
+		if size+n > maxSiteBytes {
 			return size
 		}
 	}

@@ -131,7 +131,8 @@ func (r *Resolver) checkSecret(key state.Key) *checkedSecret {
 	s := &checkedSecret{}
 	r.checked[key] = s
 	secret, exists, err := r.openSecret(key)
-	if s.missing = !exists; err != nil {
+	s.missing = !exists
+	if err != nil {
 		s.problems = []ingress.TLSProblem{{Message: err.Error(), Fatal: true}}
 	} else if secret != nil {
 		s.leaf, s.problems = ingress.CheckTLSSecret(secret.Data, nil, r.now)

@@ -58,7 +58,8 @@ func publicAddresses(n *corev1.Node) (out []netip.Addr, _ error) {
 	if text := n.Annotations[AnnotationPublicAddresses]; text != "" {
 		for field := range strings.SplitSeq(text, ",") {
 			a, err := netip.ParseAddr(strings.TrimSpace(field))
-			if a = a.Unmap(); err != nil || !a.IsGlobalUnicast() || a.Zone() != "" {
+			a = a.Unmap()
+			if err != nil || !a.IsGlobalUnicast() || a.Zone() != "" {
 				return nil, fmt.Errorf("node %s is not published, because its annotation %s has %.60q, which is not a host's address", n.Name, AnnotationPublicAddresses, field)
 			}
 			out = append(out, a)
@@ -110,7 +111,8 @@ func (p *Plan) readNodes(r Reader, z *dnszone.DNSZone) (warnings []string) {
 	slices.SortFunc(private, byName)
 	const annotate = `"skein annotate node %s ` + AnnotationPublicAddresses + `=ADDRESS"`
 	if p.hasPublic {
-		if private = slices.DeleteFunc(private, func(n *Node) bool { return !networking.AcceptsIngress(n.object) }); len(private) > 0 {
+		private = slices.DeleteFunc(private, func(n *Node) bool { return !networking.AcceptsIngress(n.object) })
+		if len(private) > 0 {
 			warnings = append(warnings, fmt.Sprintf("nodes without a public address are not published (%d); if visitors can reach one, run "+annotate, len(private), private[0].Name))
 		}
 		return warnings
@@ -140,7 +142,9 @@ func (p *Plan) onNodes(z *dnszone.DNSZone, now time.Time, eligible, serves func(
 				if !family(a) || !eligible(n.object) {
 					continue
 				}
-				switch set.Keep = true; {
+
+				set.Keep = true
+				switch {
 				case !n.ready() || !serves(n.object):
 				case n.Leaving:
 					leaving = append(leaving, a.String())

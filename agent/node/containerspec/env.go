@@ -163,7 +163,8 @@ func resourceField(pod *corev1.Pod, c *corev1.Container, ref *corev1.ResourceFie
 	list, name, _ := strings.Cut(ref.Resource, ".")
 	q := c.Resources.Requests[corev1.ResourceName(name)]
 	if list == "limits" {
-		if q = c.Resources.Limits[corev1.ResourceName(name)]; q.IsZero() {
+		q = c.Resources.Limits[corev1.ResourceName(name)]
+		if q.IsZero() {
 			switch name {
 			case "cpu":
 				q = *resource.NewMilliQuantity(m.CPUMilli, resource.DecimalSI)

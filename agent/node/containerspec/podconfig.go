@@ -76,7 +76,8 @@ func cacheName(msg *skeinv1.SourcesResponse) string {
 // put adds a policy or source to the cache. The caller must hold mu or have exclusive access.
 func (s *PodConfig) put(msg *skeinv1.SourcesResponse) {
 	if p := msg.GetPolicy(); p != nil {
-		if s.policies[p.GetNamespace()] = p; !isNonDefault(p) {
+		s.policies[p.GetNamespace()] = p
+		if !isNonDefault(p) {
 			delete(s.policies, p.GetNamespace()) // equivalent to no policy; the namespace may be deleted
 		}
 	}

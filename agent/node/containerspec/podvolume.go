@@ -173,7 +173,9 @@ func SubPath(m *corev1.VolumeMount, env *Variables) (string, error) {
 	if path.IsAbs(sub) || !filepath.IsLocal(sub) {
 		return "", errors.New("subPath must be a relative path inside the volume")
 	}
-	if sub = path.Clean(sub); sub == "." {
+
+	sub = path.Clean(sub)
+	if sub == "." {
 		return "", nil
 	}
 	return sub, nil

@@ -38,7 +38,8 @@ func ActualResources(c *corev1.Container, have container.Allocation) *corev1.Res
 	out := c.Resources.DeepCopy()
 	set := func(list corev1.ResourceList, name corev1.ResourceName, q *resource.Quantity) {
 		if want, ok := list[name]; ok && want.Cmp(*q) != 0 {
-			if list[name] = *q; q.IsZero() {
+			list[name] = *q
+			if q.IsZero() {
 				delete(list, name)
 			}
 		}

@@ -106,7 +106,9 @@ func TestSandboxSharedNamespaces(t *testing.T) {
 	if !got.SharePIDs || !got.HostPIDs || !got.HostIPC {
 		t.Errorf("sandbox = %+v, want SharePIDs, HostPIDs and HostIPC", got)
 	}
-	if got = Sandbox(podWith(corev1.Container{Name: "c"}), NodeContext{}); got.SharePIDs || got.HostPIDs || got.HostIPC {
+
+	got = Sandbox(podWith(corev1.Container{Name: "c"}), NodeContext{})
+	if got.SharePIDs || got.HostPIDs || got.HostIPC {
 		t.Errorf("sandbox = %+v, want no shared namespaces", got)
 	}
 	if err := Permit("team", container.Spec{Sandbox: container.Sandbox{HostPIDs: true}}); err == nil || !strings.Contains(err.Error(), object.AnnotationPrivileged) {

@@ -165,7 +165,9 @@ func TestLimitedBufferConcurrentStreams(t *testing.T) {
 		if got := out.String(); got != "no such table" {
 			t.Errorf("output = %q, want the error message", got)
 		}
-		if _, _ = io.Copy(&out, strings.NewReader(strings.Repeat("x", 2*maxOutput))); len(out.String()) != maxOutput {
+
+		_, _ = io.Copy(&out, strings.NewReader(strings.Repeat("x", 2*maxOutput)))
+		if len(out.String()) != maxOutput {
 			t.Errorf("kept %d bytes, want maxOutput", len(out.String()))
 		}
 	})

@@ -20,14 +20,17 @@ func TestFailuresInTheStartPeriodDoNotCount(t *testing.T) {
 	healthy := s
 
 	for last := start; !s.Counts(s.Next()); last = s.Next() {
-		if s.Record(false, last, last); s.Next().Sub(last) > 2*time.Second {
+		s.Record(false, last, last)
+		if s.Next().Sub(last) > 2*time.Second {
 			t.Fatalf("%s between two checks, want at most the start interval", s.Next().Sub(last))
 		}
 	}
 	if got := s.Next().Sub(start); got != time.Minute {
 		t.Errorf("the first failure counts after %s, want 1m", got)
 	}
-	if healthy.Record(true, start, start); !healthy.Counts(start.Add(10 * time.Second)) {
+
+	healthy.Record(true, start, start)
+	if !healthy.Counts(start.Add(10 * time.Second)) {
 		t.Error("a success does not end the start period")
 	}
 }

@@ -34,7 +34,8 @@ func (c *Collector) Remove(ctx context.Context, req Request) ([]image.Image, err
 	}
 	var removed []image.Image
 	for _, img := range images {
-		if img.References = req.names(img, used, c.cfg.Now()); len(img.References) == 0 {
+		img.References = req.names(img, used, c.cfg.Now())
+		if len(img.References) == 0 {
 			continue
 		}
 		if len(req.References) == 0 && !req.All && c.cfg.ImageStore.Keeps(ctx, img.Digest) {

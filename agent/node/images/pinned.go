@@ -27,7 +27,8 @@ func (i *Images) ensureDigest(ctx context.Context, ref string, req imagepull.Req
 		// Without a record, assume that the earlier image has the same origin (pushed or pulled) as
 		// the current one.
 		guess := object.ImageSpec{Reference: name, Digest: req.Digest, Registry: !known || spec.Registry}
-		if spec, known, err = i.clusterSpec(name); !known {
+		spec, known, err = i.clusterSpec(name)
+		if !known {
 			spec = guess
 		}
 	}

@@ -186,7 +186,8 @@ func (h *Host) Command(ctx context.Context, c *skeinv1.HostCommand) error {
 }
 
 func (h *Host) record(c *skeinv1.HostCommand, err error) {
-	if h.failedTicket, h.failure = "", ""; err != nil {
+	h.failedTicket, h.failure = "", ""
+	if err != nil {
 		h.failedTicket, h.failure = c.GetTicket(), err.Error()
 		h.cfg.Logger.Warn("the leader's command failed", "action", c.GetAction().String(), "err", err)
 	}
@@ -243,7 +244,8 @@ func (h *Host) stage(c *skeinv1.HostCommand) {
 	}
 	h.turn <- struct{}{}
 	defer h.unlock()
-	if h.staging = false; h.ctx.Err() == nil && !errors.Is(err, errNoSource) { // otherwise the leader repeats the command
+	h.staging = false
+	if h.ctx.Err() == nil && !errors.Is(err, errNoSource) { // otherwise the leader repeats the command
 		h.record(c, err)
 	}
 }

@@ -80,7 +80,9 @@ func TestStaleCommandsHaveNoEffect(t *testing.T) {
 		if reboots != 1 || !inspect(t, h).GetBusy() || !inspect(t, New(cfg)).GetBusy() {
 			t.Errorf("got %d reboots, want 1 and a host that is busy, also for its next agent", reboots)
 		}
-		if cfg.BootID = "second"; inspect(t, New(cfg)).GetBusy() {
+
+		cfg.BootID = "second"
+		if inspect(t, New(cfg)).GetBusy() {
 			t.Error("the host is busy after the reboot")
 		}
 	})

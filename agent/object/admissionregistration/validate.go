@@ -34,7 +34,8 @@ func validate(p *schema.Problems, hooks []Webhook) {
 		oneOf(p, at+".failurePolicy", h.FailurePolicy, "Fail", "Ignore")
 		oneOf(p, at+".matchPolicy", h.MatchPolicy, "Equivalent", "Exact")
 		oneOf(p, at+".reinvocationPolicy", h.ReinvocationPolicy, "Never", "IfNeeded")
-		if oneOf(p, at+".sideEffects", h.SideEffects, "None", "NoneOnDryRun"); h.SideEffects == nil {
+		oneOf(p, at+".sideEffects", h.SideEffects, "None", "NoneOnDryRun")
+		if h.SideEffects == nil {
 			p.Hint(at+".sideEffects", "set it to None or NoneOnDryRun", "is required")
 		}
 		if h.TimeoutSeconds != nil {

@@ -53,11 +53,13 @@ func TestDaemonSetOnDeleteDropsRollingUpdate(t *testing.T) {
 	d.Spec.Selector, d.Spec.Template.Labels = &metav1.LabelSelector{MatchLabels: labels}, labels
 	defaultDaemonSet(d)
 	d.Spec.UpdateStrategy.Type = appsv1.OnDeleteDaemonSetStrategyType
-	if defaultDaemonSet(d); d.Spec.UpdateStrategy.RollingUpdate != nil {
+	defaultDaemonSet(d)
+	if d.Spec.UpdateStrategy.RollingUpdate != nil {
 		t.Errorf("RollingUpdate = %+v, want nil", d.Spec.UpdateStrategy.RollingUpdate)
 	}
 	var p schema.Problems
-	if validateDaemonSet(&p, d); len(p.List) > 0 {
+	validateDaemonSet(&p, d)
+	if len(p.List) > 0 {
 		t.Errorf("unexpected validation errors: %+v", p.List)
 	}
 }

@@ -145,7 +145,8 @@ func (r *CronRecord) Unmiss(at, before time.Time) {
 			continue
 		}
 		r.Runs = slices.Clone(r.Runs)
-		switch run = &r.Runs[i]; run.Missed {
+		run = &r.Runs[i]
+		switch run.Missed {
 		case 1:
 			r.Runs = slices.Delete(r.Runs, i, i+1)
 		case 2:

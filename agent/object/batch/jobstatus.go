@@ -119,7 +119,8 @@ func SetRecord(j *batchv1.Job, r Record) error {
 		return fmt.Errorf("encode record of job %s: %w", j.Name, err)
 	}
 	annotations := maps.Clone(j.Annotations)
-	if delete(annotations, AnnotationRecord); string(text) != "{}" {
+	delete(annotations, AnnotationRecord)
+	if string(text) != "{}" {
 		if annotations == nil {
 			annotations = map[string]string{}
 		}

@@ -44,10 +44,14 @@ func TestEvictionBlockEndsWithEviction(t *testing.T) {
 	if _, block, ok := EvictionOf(p); !ok || block != (EvictionBlock{}) {
 		t.Errorf("got block %+v, want none", block)
 	}
-	if SetEviction(p, corev1.PodCondition{}); len(p.Status.Conditions) > 0 {
+
+	SetEviction(p, corev1.PodCondition{})
+	if len(p.Status.Conditions) > 0 {
 		t.Errorf("got conditions %+v, want none", p.Status.Conditions)
 	}
-	if SetEvictionBlock(p, BlockByRoom("x")); len(p.Status.Conditions) > 0 {
+
+	SetEvictionBlock(p, BlockByRoom("x"))
+	if len(p.Status.Conditions) > 0 {
 		t.Error("block was set on a Pod that is not being evicted")
 	}
 }

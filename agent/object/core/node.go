@@ -190,7 +190,8 @@ func kubernetesNodeStatus(n *corev1.Node, _ *kind.TableOptions) string {
 	status := "Unknown"
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady {
-			if status = "NotReady"; c.Status == corev1.ConditionTrue {
+			status = "NotReady"
+			if c.Status == corev1.ConditionTrue {
 				status = "Ready"
 			}
 		}

@@ -285,7 +285,8 @@ func explainPlacement(e *kind.Explanation, p *corev1.Pod) {
 			rows = append(rows, []string{
 				s.Node, fmt.Sprint(s.Same), fmt.Sprint(s.Zone), fmt.Sprintf("%d%%", s.Full), fmt.Sprintf("%d%%", s.Load), fetch,
 			})
-			if last := len(rows) - 1; prefers {
+			last := len(rows) - 1
+			if prefers {
 				rows[last] = append(rows[last], fmt.Sprint(s.Against))
 			}
 		}

@@ -64,7 +64,9 @@ func explainExits(e *kind.Explanation, s *corev1.ContainerStatus, exits []kind.R
 	if s.State.Running == nil {
 		n++
 	}
-	if n = max(n, len(exits)); n > 1 {
+
+	n = max(n, len(exits))
+	if n > 1 {
 		verb = fmt.Sprintf("terminated %d times, most recently", n)
 	}
 	state := "restarted"

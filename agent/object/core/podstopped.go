@@ -30,7 +30,8 @@ func SetPodStopped(p *corev1.Pod, now time.Time) {
 	succeeded := len(s.ContainerStatuses) > 0
 	for i := range s.ContainerStatuses {
 		c := &s.ContainerStatuses[i]
-		if c.Ready = false; c.State.Terminated == nil {
+		c.Ready = false
+		if c.State.Terminated == nil {
 			started := stamp
 			if c.State.Running != nil {
 				started = c.State.Running.StartedAt
@@ -42,7 +43,8 @@ func SetPodStopped(p *corev1.Pod, now time.Time) {
 		succeeded = succeeded && c.State.Terminated.ExitCode == 0
 	}
 	if !PodFinished(p) {
-		if s.Phase = corev1.PodFailed; succeeded {
+		s.Phase = corev1.PodFailed
+		if succeeded {
 			s.Phase = corev1.PodSucceeded
 		}
 	}

@@ -99,7 +99,8 @@ func undoNarrowing(next, old *corev1.PodSpec) {
 	narrows := len(before) == 0 || slices.EqualFunc(requiredTerms(n.NodeAffinity), before, func(a, b corev1.NodeSelectorTerm) bool {
 		return extends(a.MatchExpressions, b.MatchExpressions) && extends(a.MatchFields, b.MatchFields)
 	})
-	if n.NodeAffinity = o.NodeAffinity; narrows && schema.SameJSON(n, o) {
+	n.NodeAffinity = o.NodeAffinity
+	if narrows && schema.SameJSON(n, o) {
 		next.Affinity = old.Affinity
 	}
 }

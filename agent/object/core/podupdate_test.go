@@ -34,7 +34,8 @@ func TestPodSpecUpdates(t *testing.T) {
 		next := old.DeepCopy()
 		tc.change(next)
 		var p schema.Problems
-		if immutablePodSpec(next, old, &p); (len(p.List) == 0) != tc.allowed {
+		immutablePodSpec(next, old, &p)
+		if (len(p.List) == 0) != tc.allowed {
 			t.Errorf("%s: got problems %v, want allowed = %t", tc.name, p.List, tc.allowed)
 		}
 	}

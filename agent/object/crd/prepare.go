@@ -84,7 +84,8 @@ func (r *Registry) Prepare(ctx context.Context, req Request) (*Prepared, error) 
 	}
 	errs := validateMetadata(d, u, req.Old)
 	errs = s.validate(ctx, u, req.Old, req.Subresource, errs)
-	if errs = append(errs, validateScale(v, u, req.Subresource)...); len(errs) > 0 {
+	errs = append(errs, validateScale(v, u, req.Subresource)...)
+	if len(errs) > 0 {
 		return nil, apierrors.NewInvalid(d.GroupKind(), u.GetName(), errs)
 	}
 	if req.Admit != nil {

@@ -104,7 +104,8 @@ func (r *Registry) Schema(d *Definition, version string) (*Schema, error) {
 	c := r.schemas[key]
 	if c == nil {
 		c = &cachedSchema{load: sync.OnceValues(func() (*Schema, error) { return compile(d, version) })}
-		if r.schemas[key] = c; len(r.schemas) == 1 {
+		r.schemas[key] = c
+		if len(r.schemas) == 1 {
 			time.AfterFunc(idleTimeout, r.dropIdle)
 		}
 	}

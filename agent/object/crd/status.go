@@ -41,7 +41,8 @@ func SetStatus(c *apiextensionsv1.CustomResourceDefinition, others *Set, now tim
 	}
 	approval := condition{Type: apiextensionsv1.KubernetesAPIApprovalPolicyConformant, Status: apiextensionsv1.ConditionTrue, Reason: "ApprovedAnnotation"}
 	state, text := apihelpers.GetAPIApprovalState(c.Annotations)
-	if approval.Message = text; state != apihelpers.APIApproved {
+	approval.Message = text
+	if state != apihelpers.APIApproved {
 		approval.Status, approval.Reason = apiextensionsv1.ConditionFalse, "UnapprovedAnnotation"
 	}
 	set(approval)

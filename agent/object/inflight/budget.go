@@ -257,7 +257,8 @@ func (c *Claim) Close() {
 	c.endResponse()
 	c.use(usage{})
 	b.waiting = slices.DeleteFunc(b.waiting, func(w *waiter) bool { return w.claim == c })
-	if c.tenant.claims--; c.tenant.claims == 0 {
+	c.tenant.claims--
+	if c.tenant.claims == 0 {
 		delete(b.tenants, c.tenant.name)
 	}
 	b.grant()

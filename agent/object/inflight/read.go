@@ -27,7 +27,8 @@ func (c *Claim) ReadAll(r io.Reader, length int64, limit int) ([]byte, error) {
 		data = append(make([]byte, 0, size), data...)
 		for len(data) < size {
 			n, err := r.Read(data[len(data):size])
-			if data = data[:len(data)+n]; len(data) > limit {
+			data = data[:len(data)+n]
+			if len(data) > limit {
 				return nil, TooLarge(limit)
 			} else if err == io.EOF {
 				return data, nil

@@ -132,7 +132,9 @@ func parseAuthHeaders(text string) ([]string, error) {
 		if !httpguts.ValidHeaderFieldName(name) || strings.ContainsAny(name, "$*") {
 			return nil, errors.New("must be a list of header names, separated by commas")
 		}
-		switch names[i] = http.CanonicalHeaderKey(name); names[i] {
+
+		names[i] = http.CanonicalHeaderKey(name)
+		switch names[i] {
 		case "Host", "Connection", "Content-Length", "Keep-Alive", "Te", "Trailer", "Transfer-Encoding", "Upgrade":
 			return nil, fmt.Errorf("must not list %s, which the router controls", names[i])
 		}

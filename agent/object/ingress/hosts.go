@@ -178,7 +178,8 @@ func (c *Claims) Since(host string) time.Time {
 
 // Set sets the time of the claim for a host.
 func (c *Claims) Set(host string, t time.Time) {
-	if delete(c.Hosts, host); t.Equal(c.Created) {
+	delete(c.Hosts, host)
+	if t.Equal(c.Created) {
 		return
 	}
 	if c.Hosts == nil {

@@ -160,7 +160,8 @@ func validateACME(p *schema.Problems, a *ACME) {
 	}
 	block, rest := pem.Decode([]byte(a.CABundle))
 	for valid := false; !valid || block != nil; block, rest = pem.Decode(rest) {
-		if valid = block != nil && block.Type == "CERTIFICATE"; !valid {
+		valid = block != nil && block.Type == "CERTIFICATE"
+		if !valid {
 			p.Add("spec.acme.caBundle", "must contain only PEM certificates")
 			return
 		}

@@ -178,7 +178,8 @@ func Errors(ing *networkingv1.Ingress) []schema.Problem {
 				continue
 			}
 			rule := newRule(ing, s, &path.Backend)
-			if setPath(&rule, &path, s); rule.Problem != "" {
+			setPath(&rule, &path, s)
+			if rule.Problem != "" {
 				errs = append(errs, schema.Problem{
 					Path: pathField(i, j), Msg: rule.Problem + "; because the Ingress restricts access, this would block the whole host",
 					Hint: "correct the expression; RE2 has no lookahead, so give exceptions their own Ingress",

@@ -23,7 +23,8 @@ func (s *Size) json(at Position, data []byte) {
 	text, wantKey := string(data), false
 	for i := 0; i < len(text) && s.Depth <= MaxDepth; {
 		start := i
-		switch i++; text[start] {
+		i++
+		switch text[start] {
 		case ' ', '\t', '\r', '\n', ':':
 		case '{':
 			s.Mapping(at)

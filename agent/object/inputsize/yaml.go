@@ -62,7 +62,9 @@ func (s *Size) yaml(at Position, n *yaml.Node) {
 	if s.Exceeded() {
 		return
 	}
-	switch n = resolve(n); {
+
+	n = resolve(n)
+	switch {
 	case n.Kind == yaml.SequenceNode:
 		s.List(at)
 		for _, item := range n.Content {

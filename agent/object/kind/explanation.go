@@ -172,7 +172,8 @@ func (e *Explanation) When(t time.Time) string {
 
 // FormatDuration formats a duration for display: 300ms, 1.5s, 12s, 3m20s.
 func FormatDuration(d time.Duration) string {
-	switch d = max(0, d); {
+	d = max(0, d)
+	switch {
 	case d < time.Second:
 		return fmt.Sprintf("%dms", d.Milliseconds())
 	case d < 10*time.Second:

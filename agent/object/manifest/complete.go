@@ -154,7 +154,8 @@ func (c *Complete) Replace(old object.Object) (object.Object, string, error) {
 		next = c.withSpec(old)
 	}
 	object.ValidateUpdate(next, old, &p)
-	if p.List = append(p.List, newProblems(next, old)...); len(p.List) > 0 {
+	p.List = append(p.List, newProblems(next, old)...)
+	if len(p.List) > 0 {
 		return nil, "", c.fail(p.List)
 	}
 	action, err := finishUpdate(next, old)
@@ -272,7 +273,8 @@ func withClusterAnnotations(next, old object.Object) map[string]string {
 // cluster generated, or that an earlier release accepted, can then still lose its finalizers.
 func newProblems(next, old object.Object) []schema.Problem {
 	var after, before schema.Problems
-	if object.Validate(next, &after); len(after.List) == 0 {
+	object.Validate(next, &after)
+	if len(after.List) == 0 {
 		return nil
 	}
 	object.Validate(old, &before)

@@ -63,7 +63,9 @@ func TestRevisionIncludesConfig(t *testing.T) {
 		if desired().Hash == first.Hash {
 			t.Errorf("changing %s did not change the revision hash", name)
 		}
-		if hashes[name] = old; !existed {
+
+		hashes[name] = old
+		if !existed {
 			delete(hashes, name)
 		}
 	}

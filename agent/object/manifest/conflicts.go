@@ -52,7 +52,9 @@ func (m *Manifest) DescribeConflicts(conflicts []ownership.Conflict, old object.
 		if c.Time != nil {
 			setBy += ", " + duration.HumanDuration(max(0, now.Sub(c.Time.Time))) + " ago"
 		}
-		if live := leafOf(&c.Live); c.Next != nil && (m.Untyped() || m.declares(c.Next.At)) {
+
+		live := leafOf(&c.Live)
+		if c.Next != nil && (m.Untyped() || m.declares(c.Next.At)) {
 			live, want := narrowDiff(live, leafOf(c.Next))
 			lost.Hint(want.at, conflictHint(want.at), "is %s %s), but the manifest specifies %s", conflictValue(old, live), setBy, conflictValue(old, want))
 		} else {

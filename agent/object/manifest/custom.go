@@ -122,7 +122,8 @@ func (p *parser) untyped(kind *object.Kind, apiVersions []string, doc *value) {
 	d := decoder{lines: map[string]int{}}
 	m := Manifest{Kind: *kind, Object: kind.New(), File: p.file, Line: doc.line, listPath: p.listPath, lines: d.lines, Lenient: p.skipUnsupported}
 	m.readSource(doc)
-	if m.desired = d.untyped(doc, m.Object); len(d.List) == 0 {
+	m.desired = d.untyped(doc, m.Object)
+	if len(d.List) == 0 {
 		m.Generated = generateName(m.Object)
 		d.warnings = append(d.warnings, p.setNamespace(kind, m.Object)...)
 		desired := unstructured.Unstructured{Object: m.desired}
@@ -132,7 +133,9 @@ func (p *parser) untyped(kind *object.Kind, apiVersions []string, doc *value) {
 			d.Add("metadata.name", "is required")
 		}
 	}
-	if m.warnings = d.warnings; len(d.List) > 0 {
+
+	m.warnings = d.warnings
+	if len(d.List) > 0 {
 		p.errs = append(p.errs, m.locate(d.List)...)
 		return
 	}
@@ -147,7 +150,8 @@ func (d *decoder) untyped(doc *value, obj object.Object) map[string]any {
 	}
 	out := map[string]any{}
 	for _, f := range doc.fields {
-		if d.lines[f.name] = f.line; f.name != "metadata" {
+		d.lines[f.name] = f.line
+		if f.name != "metadata" {
 			out[f.name] = d.plain(f.val, f.name, 1)
 		} else if f.val.shape != null {
 			out[f.name] = d.metadata(f.val, obj)
@@ -161,7 +165,8 @@ func (d *decoder) metadata(v *value, obj object.Object) map[string]any {
 	field := fieldOf(obj, "ObjectMeta")
 	d.out = nil
 	coerce(v, field.Type())
-	if d.value(v, field.Type(), object.Schemas()[object.KindConfigMap].Child("metadata"), "metadata"); len(d.List) > 0 {
+	d.value(v, field.Type(), object.Schemas()[object.KindConfigMap].Child("metadata"), "metadata")
+	if len(d.List) > 0 {
 		return nil
 	}
 	meta := field.Addr().Interface().(*metav1.ObjectMeta)

@@ -46,7 +46,8 @@ func (p *parser) items(doc, items *value) {
 	for i, item := range items.items {
 		p.listPath = schema.Dotted(outer, schema.Indexed("items", i))
 		if kind != nil && item.shape == mapping {
-			if item = withListType(kind, item); item.at("kind").text != kind.Name {
+			item = withListType(kind, item)
+			if item.at("kind").text != kind.Name {
 				p.errorf(item.at("kind").line, "kind", "use kind: List", "a %s cannot contain other kinds", kindField.text)
 				continue
 			}

@@ -287,7 +287,8 @@ func (p *parser) document(doc *value) {
 	}
 	kind, ok := object.KindsByName[kindField.text]
 	homonym := object.Homonym(kindField.text, version.text)
-	if ok = ok && !homonym; !ok || !kind.Manifest {
+	ok = ok && !homonym
+	if !ok || !kind.Manifest {
 		msg, hint := object.RefusedKind(kindField.text)
 		if homonym || !ok && !object.KnownKind(kindField.text) && object.IsExtension(version.text) {
 			msg, hint = missingDefinition(kindField.text, version.text)
@@ -311,7 +312,8 @@ func (p *parser) document(doc *value) {
 		defer p.skipIfInvalid(len(p.errs), kind.Name+" "+displayName(doc))
 	}
 	doc, versionWarning := upgradeVersion(kind, convertAutoscaler(kind, doc))
-	if version = doc.at("apiVersion"); version.text != kind.APIVersion {
+	version = doc.at("apiVersion")
+	if version.text != kind.APIVersion {
 		p.errorf(version.line, "apiVersion", "use "+kind.APIVersion, "%q is not a valid apiVersion for kind %s", schema.Clip(version.text), kind.Name)
 		return
 	}

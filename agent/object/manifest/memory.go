@@ -60,7 +60,9 @@ func ReservePatch(ctx context.Context, row *state.Row, req *skeinv1.PatchRequest
 	if err := claim.Reserve(ctx, memory); err != nil {
 		return err
 	}
-	if memory = 0; row != nil {
+
+	memory = 0
+	if row != nil {
 		live := inputsize.JSON(row.Body)
 		memory = live.PatchMemory()
 	}

@@ -21,7 +21,9 @@ func Mutated(mutated, planned, old object.Object) (next object.Object, action st
 	} else {
 		refuseEphemeralContainers(next, &p)
 	}
-	if p.List = append(p.List, newProblems(next, planned)...); len(p.List) > 0 {
+
+	p.List = append(p.List, newProblems(next, planned)...)
+	if len(p.List) > 0 {
 		return nil, "", nil, c.fail(p.List)
 	}
 	if old == nil {
@@ -37,7 +39,8 @@ func Revised(next, old object.Object) (action string, err error) {
 	managers := next.GetManagedFields()
 	next.SetGeneration(old.GetGeneration())
 	next.SetManagedFields(clone(old).GetManagedFields())
-	if action, err = finishUpdate(next, old); action == Configured {
+	action, err = finishUpdate(next, old)
+	if action == Configured {
 		next.SetManagedFields(managers)
 	}
 	return action, err
@@ -52,13 +55,15 @@ func Edited(next, old object.Object) (action string, err error) {
 	}
 	if kind := object.KindOf(old); kind.Fields != nil {
 		renewed := next.GetGeneration() > old.GetGeneration()
-		if KeepSystemFields(next, old); renewed { // a command may make the controller reconcile again
+		KeepSystemFields(next, old)
+		if renewed { // a command may make the controller reconcile again
 			next.SetGeneration(old.GetGeneration() + 1)
 		}
 		object.Default(next)
 		var p schema.Problems
 		object.ValidateUpdate(next, old, &p)
-		if p.List = append(p.List, newProblems(next, old)...); len(p.List) > 0 {
+		p.List = append(p.List, newProblems(next, old)...)
+		if len(p.List) > 0 {
 			return "", (&Complete{object: next}).fail(p.List)
 		}
 	}

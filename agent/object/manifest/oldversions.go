@@ -80,7 +80,8 @@ func combineFills(all ...func(*value) (*value, string)) func(*value) (*value, []
 		var warning []string
 		for _, fill := range all {
 			next, desc := fill(spec)
-			if spec = next; desc != "" {
+			spec = next
+			if desc != "" {
 				warning = append(warning, desc)
 			}
 		}

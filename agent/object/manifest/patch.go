@@ -57,7 +57,8 @@ func Patch(row *state.Row, req *skeinv1.PatchRequest) (*Patched, error) {
 			out.Requested = clone(next)
 		}
 		object.Default(next)
-		if p.checkContainerNames(next, old); len(p.List) == 0 {
+		p.checkContainerNames(next, old)
+		if len(p.List) == 0 {
 			object.ValidateUpdate(next, old, &p.Problems)
 			object.Validate(next, &p.Problems)
 			p.checkClusterAnnotations(next, old)

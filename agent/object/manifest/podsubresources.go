@@ -54,7 +54,9 @@ func (c *Complete) replacePodPart(old *corev1.Pod) (object.Object, string, error
 	} else {
 		podspec.ValidateEphemeralUpdate(&p, &next.Spec, &old.Spec)
 	}
-	if p.List = append(p.List, newProblems(next, old)...); len(p.List) > 0 {
+
+	p.List = append(p.List, newProblems(next, old)...)
+	if len(p.List) > 0 {
 		return nil, "", c.fail(p.List)
 	}
 	action, err := finishUpdate(next, old)

@@ -69,7 +69,8 @@ func (s *Saved) updateExtension(old object.Object) (object.Object, string, error
 	case *object.Custom:
 		// The live status is kept, unless it has the form of another version.
 		if live := old.(*object.Custom); live.APIVersion == next.APIVersion {
-			if delete(next.Content, "status"); live.Content["status"] != nil {
+			delete(next.Content, "status")
+			if live.Content["status"] != nil {
 				next.Content["status"] = live.Content["status"]
 			}
 		}

@@ -285,7 +285,8 @@ func threeWay(live map[string]string, last []string, desired map[string]string) 
 
 // inheritMeta gives next the metadata of old that a manifest does not replace.
 func inheritMeta(next, old object.Object) {
-	if KeepSystemFields(next, old); canUndelete(old) {
+	KeepSystemFields(next, old)
+	if canUndelete(old) {
 		next.SetDeletionTimestamp(nil)
 	}
 	next.SetGenerateName(cmp.Or(next.GetGenerateName(), old.GetGenerateName()))

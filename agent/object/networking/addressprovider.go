@@ -182,7 +182,9 @@ func routeHealth(p *AddressPool, out *kind.Health) {
 		}
 		unroutable = append(unroutable, p.Route(u.Address).Unroutable...)
 	}
-	if slices.Sort(unroutable); len(unroutable) > 0 {
+
+	slices.Sort(unroutable)
+	if len(unroutable) > 0 {
 		out.Notes = append(out.Notes, "addresspool "+p.Name+": "+UnroutableText(slices.Compact(unroutable)))
 	}
 }

@@ -47,7 +47,8 @@ func MissingTargetPorts(s *corev1.Service, selected []*corev1.PodSpec) []string 
 		}
 		slices.Sort(named)
 		declared := "they have no named ports"
-		if named = slices.Compact(named); len(named) > 0 {
+		named = slices.Compact(named)
+		if len(named) > 0 {
 			declared = "they have " + strings.Join(named[:min(len(named), 5)], ", ")
 		}
 		out = append(out, fmt.Sprintf("port %d targets port %s, which none of the selected Pods declares: %s", port.Port, port.TargetPort.String(), declared))

@@ -23,7 +23,8 @@ func ReleaseReplicasAt(obj metav1.Object, names ...string) {
 	var entries []metav1.ManagedFieldsEntry
 	for _, e := range obj.GetManagedFields() {
 		if fields := parseFields(&e); fields != nil && !fields.Intersection(replicas).Empty() {
-			if fields = fields.Difference(replicas); fields.Empty() {
+			fields = fields.Difference(replicas)
+			if fields.Empty() {
 				continue
 			}
 			if raw, err := fields.ToJSON(); err == nil {

@@ -50,7 +50,8 @@ func SetActive(ns *corev1.Namespace, active bool) {
 	}
 	annotations := map[string]string{}
 	maps.Copy(annotations, ns.Annotations)
-	if delete(annotations, AnnotationActive); level != "" {
+	delete(annotations, AnnotationActive)
+	if level != "" {
 		annotations[AnnotationActive] = level
 	}
 	ns.Annotations = annotations

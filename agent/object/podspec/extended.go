@@ -48,7 +48,9 @@ func ExtendedRequests(s *corev1.PodSpec) map[string]int64 {
 			if peak == nil {
 				sum, peak = map[string]int64{}, map[string]int64{}
 			}
-			if peak[name] = max(peak[name], sum[name]+n); keep {
+
+			peak[name] = max(peak[name], sum[name]+n)
+			if keep {
 				sum[name] += n
 			}
 		}

@@ -38,10 +38,13 @@ func TestResizePolicyIsLeftOutOfHash(t *testing.T) {
 	policy := []corev1.ContainerResizePolicy{{ResourceName: corev1.ResourceCPU, RestartPolicy: corev1.RestartContainer}}
 	original := corev1.PodSpec{Containers: []corev1.Container{{Name: "c", ResizePolicy: policy}}}
 	spec, ignored := original, IgnoredOf(nil, &original)
-	if ClearIgnored(nil, &spec); spec.Containers[0].ResizePolicy != nil || original.Containers[0].ResizePolicy == nil {
+	ClearIgnored(nil, &spec)
+	if spec.Containers[0].ResizePolicy != nil || original.Containers[0].ResizePolicy == nil {
 		t.Errorf("after ClearIgnored: copy = %v, original = %v; want a policy only in the original", spec.Containers, original.Containers)
 	}
-	if ignored.Set(nil, &spec); !RestartsOnResize(&spec.Containers[0], corev1.ResourceCPU) {
+
+	ignored.Set(nil, &spec)
+	if !RestartsOnResize(&spec.Containers[0], corev1.ResourceCPU) {
 		t.Errorf("after Set: containers = %v, want the policy", spec.Containers)
 	}
 }

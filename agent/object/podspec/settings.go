@@ -68,11 +68,13 @@ func (s *Settings) set(name, value string) (err error) {
 		}
 		s.Umask = new(uint32(n))
 	case "cpuset":
-		if s.CPUSet = value; !cpuList().MatchString(value) {
+		s.CPUSet = value
+		if !cpuList().MatchString(value) {
 			return errors.New("must be a list of CPUs, such as 0-2,5")
 		}
 	case "group":
-		if s.Groups = append(s.Groups, value); !userPattern().MatchString(value) || strings.Contains(value, ":") {
+		s.Groups = append(s.Groups, value)
+		if !userPattern().MatchString(value) || strings.Contains(value, ":") {
 			return errors.New("must be a group name")
 		}
 	default:

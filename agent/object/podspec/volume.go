@@ -100,7 +100,8 @@ func (p *specValidator) volumes(s *corev1.PodSpec, at string) {
 
 func (p *specValidator) volume(s *corev1.PodSpec, v *corev1.Volume, at string) {
 	kinds := VolumeSources(&v.VolumeSource)
-	if slices.Sort(kinds); len(kinds) > 1 {
+	slices.Sort(kinds)
+	if len(kinds) > 1 {
 		p.Add(at, "sets %s, but a volume can have only one source", strings.Join(kinds, " and "))
 		return
 	}

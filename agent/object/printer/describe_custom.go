@@ -22,7 +22,8 @@ func (d *description) custom(obj *object.Custom, row *state.Row) error {
 	}
 	report := health.Read(row.Body)
 	if status, ok := obj.Content["status"].(map[string]any); ok && len(report.Conditions) > 0 {
-		if delete(status, "conditions"); len(status) == 0 {
+		delete(status, "conditions")
+		if len(status) == 0 {
 			delete(obj.Content, "status")
 		}
 	}

@@ -289,7 +289,8 @@ func yesNo(b bool) string {
 func quoted(args []string) string {
 	out := make([]string, len(args))
 	for i, a := range args {
-		if out[i] = a; a == "" || strings.ContainsAny(a, " \t\n\"'\\$`|&;<>()*?[]#~") {
+		out[i] = a
+		if a == "" || strings.ContainsAny(a, " \t\n\"'\\$`|&;<>()*?[]#~") {
 			out[i] = strconv.Quote(kind.ClipTo(a, 200))
 		}
 	}

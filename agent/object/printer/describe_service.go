@@ -143,7 +143,8 @@ func endpointsOf(slices []*discoveryv1.EndpointSlice, port *corev1.ServicePort) 
 	for _, s := range slices {
 		number := int32(0)
 		if port != nil {
-			if number = slicePort(s, port); number == 0 {
+			number = slicePort(s, port)
+			if number == 0 {
 				continue
 			}
 		}

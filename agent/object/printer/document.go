@@ -20,7 +20,8 @@ func Document(rows []*state.Row, format skeinv1.Format, single bool) ([]byte, er
 	return document(rows, format, single, func(meta map[string]any) {
 		delete(meta, "managedFields")
 		annotations, _ := meta["annotations"].(map[string]any)
-		if delete(annotations, object.AnnotationAppliedBy); len(annotations) == 0 {
+		delete(annotations, object.AnnotationAppliedBy)
+		if len(annotations) == 0 {
 			delete(meta, "annotations")
 		}
 	})

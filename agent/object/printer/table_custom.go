@@ -24,7 +24,8 @@ func CustomTable(defined []apiextensionsv1.CustomResourceColumnDefinition, rows 
 	shown := slices.DeleteFunc(slices.Clone(defined), func(c apiextensionsv1.CustomResourceColumnDefinition) bool { return c.Priority > 0 && !opt.Wide })
 	isDate := make([]bool, 1+len(shown)) // the first column is the name
 	for i := range shown {
-		if isDate[1+i] = shown[i].Type == "date"; isDate[1+i] {
+		isDate[1+i] = shown[i].Type == "date"
+		if isDate[1+i] {
 			shown[i].Type = "string" // the client computes the age
 		}
 	}

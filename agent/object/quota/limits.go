@@ -60,7 +60,8 @@ func LimitedBy(p *corev1.Pod, container, field string) string {
 func SetLimits(p *corev1.Pod, ranges []*corev1.LimitRange) {
 	for _, f := range appliedDefaults(p) {
 		if list, name := f.find(&p.Spec); list != nil {
-			if delete(*list, name); len(*list) == 0 {
+			delete(*list, name)
+			if len(*list) == 0 {
 				*list = nil
 			}
 		}
@@ -98,7 +99,8 @@ func setLimits(res *corev1.ResourceRequirements, r *corev1.LimitRange) (set []st
 			request, hasRequest := res.Requests[name]
 			limit, hasLimit := res.Limits[name]
 			if defaultLimit, ok := l.Default[name]; ok && !hasLimit {
-				if limit, hasLimit = defaultLimit, true; request.Cmp(limit) > 0 {
+				limit, hasLimit = defaultLimit, true
+				if request.Cmp(limit) > 0 {
 					limit = request
 				}
 				put(&res.Limits, name, limit)
@@ -147,7 +149,9 @@ func ForgetChangedLimits(next, old *corev1.Pod) {
 			kept = append(kept, f.container+"/"+f.field+"="+f.source)
 		}
 	}
-	if delete(next.Annotations, AnnotationLimits); len(kept) > 0 {
+
+	delete(next.Annotations, AnnotationLimits)
+	if len(kept) > 0 {
 		next.Annotations[AnnotationLimits] = strings.Join(kept, " ")
 	}
 }

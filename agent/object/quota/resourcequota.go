@@ -81,7 +81,8 @@ func ForPods(q *corev1.ResourceQuota) usage.Quota {
 	for _, name := range slices.Sorted(maps.Keys(q.Spec.Hard)) {
 		if b, ok := podBound(name); ok {
 			hard := q.Spec.Hard[name]
-			if b.Hard = amount(b.Resource, hard); b.Extended != "" && hard.CmpInt64(b.Hard) < 0 {
+			b.Hard = amount(b.Resource, hard)
+			if b.Extended != "" && hard.CmpInt64(b.Hard) < 0 {
 				b.Hard-- // a fraction allows no further unit
 			}
 			out.Bounds = append(out.Bounds, b)

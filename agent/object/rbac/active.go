@@ -24,7 +24,8 @@ func SetActive(binding kind.Object, active bool) {
 	}
 	annotations := map[string]string{}
 	maps.Copy(annotations, binding.GetAnnotations())
-	if delete(annotations, AnnotationActive); active {
+	delete(annotations, AnnotationActive)
+	if active {
 		annotations[AnnotationActive] = "true"
 	}
 	binding.SetAnnotations(annotations)

@@ -7,7 +7,8 @@ import "time"
 func (s *Schedule) Passed(after, until time.Time, limit int) (last time.Time, count int) {
 	for next := s.Next(after); !next.IsZero() && !next.After(until); next = s.Next(next) {
 		last = next
-		if count++; count == limit {
+		count++
+		if count == limit {
 			return s.latest(last, until), count
 		}
 	}

@@ -160,7 +160,8 @@ func TestDailyScheduleAcrossClockChanges(t *testing.T) {
 func TestNextMatchesBruteForce(t *testing.T) {
 	names := ZoneNames()
 	part := func(t *rapid.T, name string, first, last int) string {
-		switch n := rapid.IntRange(first, last); rapid.IntRange(0, 4).Draw(t, name+" kind") {
+		n := rapid.IntRange(first, last)
+		switch rapid.IntRange(0, 4).Draw(t, name+" kind") {
 		case 0:
 			return "*"
 		case 1:

@@ -115,7 +115,9 @@ func validateSource(p *schema.Problems, s *corev1.PersistentVolumeSpec) {
 	if remote := Remote(s); remote != "" {
 		sources = append(sources, remote)
 	}
-	if slices.Sort(sources); len(sources) != 1 {
+
+	slices.Sort(sources)
+	if len(sources) != 1 {
 		if len(sources) == 0 {
 			p.Hint("spec", hintNFS, "must specify a volume source")
 		} else {

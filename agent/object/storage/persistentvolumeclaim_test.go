@@ -31,7 +31,9 @@ func TestClaimCanWithdrawUngrantedRequest(t *testing.T) {
 		if tt.got != "" {
 			old.Status.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(tt.got)}
 		}
-		if immutableClaim(withSize(tt.next), old, p); (len(p.List) > 0) != tt.refused {
+
+		immutableClaim(withSize(tt.next), old, p)
+		if (len(p.List) > 0) != tt.refused {
 			t.Errorf("%s: change to %s from %s: got problems %v, want rejected = %t", name, tt.next, tt.requested, p.List, tt.refused)
 		}
 	}
@@ -53,7 +55,8 @@ func TestClaimAccessModeChanges(t *testing.T) {
 		{corev1.ReadWriteOncePod, corev1.ReadWriteMany, true},
 	} {
 		p := &schema.Problems{}
-		if immutableClaim(withMode(tt.next), withMode(tt.old), p); (len(p.List) > 0) != tt.refused {
+		immutableClaim(withMode(tt.next), withMode(tt.old), p)
+		if (len(p.List) > 0) != tt.refused {
 			t.Errorf("change to %s from %s: got problems %v, want rejected = %t", tt.next, tt.old, p.List, tt.refused)
 		}
 	}

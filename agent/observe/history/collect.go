@@ -90,7 +90,8 @@ func (h *History) Finish(id container.ID) {
 			return
 		}
 		c.track([]container.ID{id}, func(container.ID) *skeinv1.HistorySource { return source })
-		if o = c.lookup(id.String()); o == nil {
+		o = c.lookup(id.String())
+		if o == nil {
 			return
 		}
 	}
@@ -114,7 +115,8 @@ func podSource(node string, pod *corev1.Pod, name string) *skeinv1.HistorySource
 	}
 	size := 0
 	for _, key := range slices.Sorted(maps.Keys(pod.Labels)) {
-		if size += len(key) + len(pod.Labels[key]); size > maxLabelBytes {
+		size += len(key) + len(pod.Labels[key])
+		if size > maxLabelBytes {
 			break
 		}
 		s.Labels[key] = pod.Labels[key]
@@ -270,7 +272,8 @@ func (c *collector) readLocked(o *output, limit int) {
 	if !o.resumed {
 		o.writer.last, _ = h.archive.Last(o.writer.source) // storing a block reports the error
 		now := h.cfg.Now()
-		if o.resumed, o.archived = true, now.Add(-h.cfg.Retention).UnixNano(); o.writer.last <= now.UnixNano() {
+		o.resumed, o.archived = true, now.Add(-h.cfg.Retention).UnixNano()
+		if o.writer.last <= now.UnixNano() {
 			o.archived = max(o.archived, o.writer.last) // otherwise the clock was set back, and new lines look old
 		}
 	}
@@ -321,7 +324,8 @@ func (c *collector) forgetLocked(o *output, id container.ID) {
 		return
 	}
 	delete(c.byLog, id.String())
-	if o.tracked--; o.tracked == 0 {
+	o.tracked--
+	if o.tracked == 0 {
 		delete(c.outputs, outputKey{id.Pod, id.Name})
 		delete(c.dirty, o)
 	}
@@ -339,7 +343,8 @@ func (o *output) closeTail() {
 func (o *output) add(l shim.Line) error {
 	o.at = max(l.Time.UnixNano(), o.at+1)
 	first := o.fresh
-	if o.fresh = false; o.at <= o.archived {
+	o.fresh = false
+	if o.at <= o.archived {
 		return nil
 	}
 	if first && o.tail.Truncated() {

@@ -67,7 +67,8 @@ func read(t *testing.T, h *History, req *skeinv1.ReadHistoryRequest) string {
 	t.Helper()
 	var out strings.Builder
 	if err := h.Read(t.Context(), req, func(l *skeinv1.LogsResponse) error {
-		if out.Write(l.GetLine()); !l.GetPartial() {
+		out.Write(l.GetLine())
+		if !l.GetPartial() {
 			out.WriteByte('\n')
 		}
 		return nil
@@ -186,7 +187,8 @@ func TestReplicatorSkipsHungNeighborAndPrefersQuietStreams(t *testing.T) {
 		}
 		r, big := newReplicator(cfg, cfg.Logger), make(archive.Block, archive.BlockSize)
 		for i := range 1000 {
-			if r.enqueue(&skeinv1.HistorySource{PodUid: "noisy"}, big); i == 500 {
+			r.enqueue(&skeinv1.HistorySource{PodUid: "noisy"}, big)
+			if i == 500 {
 				r.enqueue(&skeinv1.HistorySource{PodUid: "quiet"}, big[:100])
 			}
 		}

@@ -81,7 +81,8 @@ func (r *replicator) popLocked(id string) *skeinv1.HistoryBlock {
 	q := r.queues[id]
 	b := q.blocks[0]
 	q.blocks[0] = nil
-	if q.blocks, q.size, r.size = q.blocks[1:], q.size-cost(b), r.size-cost(b); len(q.blocks) == 0 {
+	q.blocks, q.size, r.size = q.blocks[1:], q.size-cost(b), r.size-cost(b)
+	if len(q.blocks) == 0 {
 		delete(r.queues, id)
 	}
 	return b

@@ -19,7 +19,8 @@ func (w *writer) write(l archive.Line) {
 		w.block = archive.NewBlock(w.last)
 	}
 	l.Time = max(l.Time, w.last+1)
-	if w.block, w.last = w.block.Append(l), l.Time; len(w.block) >= archive.BlockSize {
+	w.block, w.last = w.block.Append(l), l.Time
+	if len(w.block) >= archive.BlockSize {
 		w.flush()
 	}
 }

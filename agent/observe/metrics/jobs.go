@@ -48,7 +48,8 @@ func (s *sink) job(j *batchv1.Job) {
 	s.time(jobCompleted, j.Status.CompletionTime, labels...)
 	reason := ""
 	for _, c := range j.Status.Conditions {
-		switch status := strings.ToLower(string(c.Status)); c.Type {
+		status := strings.ToLower(string(c.Status))
+		switch c.Type {
 		case batchv1.JobComplete:
 			s.oneOf(jobComplete, status, statuses, labels...)
 		case batchv1.JobFailed:

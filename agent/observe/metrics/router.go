@@ -51,7 +51,8 @@ func (r *Router) collect(out *sink) {
 		}
 		buckets, count := map[float64]uint64{}, uint64(0)
 		for i, n := range s.Latency {
-			if count += n; i < len(routestats.LatencyBuckets) {
+			count += n
+			if i < len(routestats.LatencyBuckets) {
 				buckets[routestats.LatencyBuckets[i].Seconds()] = count
 			}
 		}

@@ -100,7 +100,9 @@ func (n *Notifier) Lead(ctx context.Context, _ uint64) error {
 		for _, removed := range senders {
 			removed.stop()
 		}
-		if senders = current; !sampled {
+
+		senders = current
+		if !sampled {
 			next = nil
 			jobs.close()
 		} else if next == nil {

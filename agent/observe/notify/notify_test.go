@@ -113,7 +113,9 @@ func (w *world) send(ctx context.Context, t *cluster.NotificationTarget, m *deli
 			err = errors.New("all recipients are rejected")
 			return
 		}
-		if w.received = append(w.received, m); w.partial != nil {
+
+		w.received = append(w.received, m)
+		if w.partial != nil {
 			err = w.partial
 		}
 	})
@@ -205,7 +207,8 @@ func TestIncidentSurvivesChangeOfLeader(t *testing.T) {
 func TestWhichProblemsAreReported(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.start("n1", lead)
-		if w.pass(time.Hour, webDown); w.samples > 0 {
+		w.pass(time.Hour, webDown)
+		if w.samples > 0 {
 			t.Errorf("sampled %d times without a target", w.samples)
 		}
 		w.pass(0)
@@ -213,7 +216,8 @@ func TestWhichProblemsAreReported(t *testing.T) {
 		index := w.store.Index()
 		w.pass(30*time.Second, nodeDown)
 		w.pass(time.Hour, Problem{ID: "rollout", Transient: true}, Problem{ID: "self", Object: "notificationtarget/ok"})
-		if w.want(); w.store.Index() != index {
+		w.want()
+		if w.store.Index() != index {
 			t.Error("wrote to the log without an incident")
 		}
 		w.pass(11*time.Second, Problem{ID: "job", Final: true})
@@ -348,7 +352,8 @@ func TestHeartbeats(t *testing.T) {
 		index := w.store.Index()
 		w.start("n1", lead)
 		w.pass(150*time.Second, nodeDown)
-		if w.want(" ", " ", " "); w.store.Index() != index || w.samples > 0 {
+		w.want(" ", " ", " ")
+		if w.store.Index() != index || w.samples > 0 {
 			t.Errorf("heartbeats caused %d log entries and %d samples", w.store.Index()-index, w.samples)
 		}
 	})

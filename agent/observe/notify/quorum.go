@@ -62,7 +62,9 @@ func (n *Notifier) Run(ctx context.Context) error {
 			} else if current.Incident.Ended.IsZero() {
 				current.Incident.Ended = metav1.NewTime(n.cfg.Now())
 			}
-			if retry = nil; !n.report(ctx, current) {
+
+			retry = nil
+			if !n.report(ctx, current) {
 				retry = time.After(backoff(failures))
 				failures++
 			} else if failures = 0; leaderless.IsZero() {
@@ -114,7 +116,8 @@ func (n *Notifier) report(ctx context.Context, o *outage) (done bool) {
 			continue
 		}
 		in := o.Incident
-		if in.Sent = ended; ended {
+		in.Sent = ended
+		if ended {
 			in.Effects = nil
 		}
 		sending.Go(func() {

@@ -128,7 +128,8 @@ func (s *sender) send(ctx context.Context, m *delivery.Message) bool {
 func (s *sender) attempt(ctx context.Context, t *cluster.NotificationTarget, m *delivery.Message) error {
 	err := s.cfg.Send(ctx, t, m)
 	s.newOutcome = true
-	switch status := &s.target.Status; {
+	status := &s.target.Status
+	switch {
 	case err == nil:
 		status.Error = ""
 	case ctx.Err() == nil:

@@ -96,7 +96,8 @@ func (t *tracker) observe(s sample) {
 		effects[id] = append(effects[id], p.Summary)
 	}
 	for _, p := range overflow {
-		if p.Remedy = "skein status"; !open[p.ID] {
+		p.Remedy = "skein status"
+		if !open[p.ID] {
 			t.open(&p, s.wall, s.wall, effects[p.ID])
 		}
 		t.see(&p, s)

@@ -137,7 +137,9 @@ func (r *Recorder) Read(req *skeinv1.NodeUsageHistoryRequest) (*skeinv1.UsageHis
 		if err != nil {
 			return nil, fmt.Errorf("read usage history: %w", err)
 		}
-		if begun = begun || len(s.series) > 0; !begun || s.seconds <= 0 {
+
+		begun = begun || len(s.series) > 0
+		if !begun || s.seconds <= 0 {
 			continue
 		}
 		var cpu, memory, requests, failed float64

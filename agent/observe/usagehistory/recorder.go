@@ -117,7 +117,8 @@ func (r *Recorder) addRequests(to step, stats *routestats.Stats) {
 		route := &stats.Routes[i]
 		var now requestCount
 		for code, n := range route.Requests {
-			if now.all += n; code >= 500 {
+			now.all += n
+			if code >= 500 {
 				now.failed += n
 			}
 		}

@@ -59,7 +59,9 @@ func (l *Ranges) Remove(namespace, name string) bool {
 	if i < 0 {
 		return false
 	}
-	if all = slices.Delete(all, i, i+1); len(all) == 0 {
+
+	all = slices.Delete(all, i, i+1)
+	if len(all) == 0 {
 		delete(l.all, namespace)
 	} else {
 		l.all[namespace] = all

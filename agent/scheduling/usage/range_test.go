@@ -37,7 +37,9 @@ func TestRangesRefuse(t *testing.T) {
 			}
 		})
 	}
-	if l.Remove("shop", "team"); !l.Empty() || l.Refuse("shop", &Pod{Containers: memory(0, 0)}) != "" {
+
+	l.Remove("shop", "team")
+	if !l.Empty() || l.Refuse("shop", &Pod{Containers: memory(0, 0)}) != "" {
 		t.Error("a removed LimitRange still rejects Pods")
 	}
 }

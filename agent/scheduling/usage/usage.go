@@ -165,7 +165,9 @@ func (l *Ledger) Remove(namespace, name string) bool {
 	if i < 0 {
 		return false
 	}
-	if all = slices.Delete(all, i, i+1); len(all) == 0 {
+
+	all = slices.Delete(all, i, i+1)
+	if len(all) == 0 {
 		delete(l.quotas, namespace)
 	} else {
 		l.quotas[namespace] = all
@@ -192,7 +194,9 @@ func (e *entry) add(p *Pod, sign int64) {
 		if e.used.Extended == nil {
 			e.used.Extended = map[string]int64{}
 		}
-		if e.used.Extended[name] += sign * n; e.used.Extended[name] == 0 {
+
+		e.used.Extended[name] += sign * n
+		if e.used.Extended[name] == 0 {
 			delete(e.used.Extended, name)
 		}
 	}

@@ -106,7 +106,9 @@ func (f finder) runc(ctx context.Context, override string) (program func() ([]by
 		if contains(f.embedded, runcFile) {
 			return func() ([]byte, error) { return decompress(f.embedded, runcFile) }, RuncVersion, nil
 		}
-		if path = f.lookPath("runc"); path == "" {
+
+		path = f.lookPath("runc")
+		if path == "" {
 			return nil, "", &MissingError{
 				text: "this skeind was built without runc, and runc was not found in " + f.dir + " or in PATH",
 				hint: "install your distribution's runc (apt-get install runc), or pass --runc FILE",

@@ -149,7 +149,8 @@ func (c *Client) server(ctx context.Context, api *apiregistration.APIService) (*
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil },
 	}
 	if len(api.Spec.CABundle) > 0 {
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(api.Spec.CABundle) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(api.Spec.CABundle) {
 			return nil, errors.New("caBundle contains no PEM certificate")
 		}
 	}

@@ -80,7 +80,8 @@ func (p *Program) evaluate(ctx context.Context, in *Input) (out Result, err erro
 		return out, fmt.Errorf("failed messageExpression: %w", err)
 	}
 	for i, result := range results {
-		if v := &p.spec.Validations[i]; result.Error != nil {
+		v := &p.spec.Validations[i]
+		if result.Error != nil {
 			out.Failures = append(out.Failures, p.failed(Failure{Message: result.Error.Error()})...)
 		} else if result.EvalResult != types.True {
 			out.Failures = append(out.Failures, Failure{Message: message(v, messages[i]), Reason: ptr.Deref(v.Reason, "")})

@@ -67,7 +67,8 @@ func (l *typeLoader) load(kind schema.GroupVersionKind) (*apiservercel.DeclType,
 // contain s. A reference to one of them becomes an object without fields.
 func (l *typeLoader) inline(s *spec.Schema, defs schemas.Definitions, enclosing []string) error {
 	if name, ok := strings.CutPrefix(s.Ref.String(), schemas.RefPrefix); ok {
-		if *s = (spec.Schema{}); slices.Contains(enclosing, name) {
+		*s = (spec.Schema{})
+		if slices.Contains(enclosing, name) {
 			s.Typed("object", "")
 			return nil
 		}

@@ -274,7 +274,8 @@ func TestCallMovesOffLostNode(t *testing.T) {
 	f.addEndpoints("n1", "n2")
 	var calls atomic.Int32
 	f.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		if _, _ = io.Copy(io.Discard, r.Body); calls.Add(1) == 1 {
+		_, _ = io.Copy(io.Discard, r.Body)
+		if calls.Add(1) == 1 {
 			<-r.Context().Done()
 			return
 		}

@@ -172,7 +172,8 @@ func (c *Client) transport(t trust) (*http.Transport, error) {
 	}
 	config := &tls.Config{ServerName: t.serverName, MinVersion: tls.VersionTLS12}
 	if t.caBundle != "" {
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(t.caBundle)) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM([]byte(t.caBundle)) {
 			return nil, errors.New("caBundle contains no PEM certificate")
 		}
 	}

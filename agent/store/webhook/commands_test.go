@@ -64,7 +64,8 @@ func TestUnwritableOperatorObjectsAreSkipped(t *testing.T) {
 			}
 			s := store.New(store.Config{Log: f.Backend.Cfg.Consensus, Format: func() uint32 { return tt.format }})
 			kept, _ := s.SkipExtensions(tt.by, list)
-			if kept, _ = s.SkipUnavailable(tt.by, kept); len(list)-len(kept) != tt.skipped {
+			kept, _ = s.SkipUnavailable(tt.by, kept)
+			if len(list)-len(kept) != tt.skipped {
 				t.Errorf("skipped %d objects, want %d", len(list)-len(kept), tt.skipped)
 			}
 		})

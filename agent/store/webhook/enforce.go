@@ -96,7 +96,9 @@ func (a *Admitter) act(ctx context.Context, b *binding, r *request, f celpolicy.
 	if has(v1.Audit) {
 		a.audit(ctx, r, text)
 	}
-	switch denies = f.Denies || has(v1.Deny); {
+
+	denies = f.Denies || has(v1.Deny)
+	switch {
 	case denies && !admissionpolicy.IsActive(b.policy):
 		warning.AddWarning(ctx, "", text+" (the request is allowed, because the policy is inactive)")
 		return false
@@ -125,7 +127,8 @@ func deny(b *binding, r *request, f celpolicy.Failure) error {
 		return err
 	}
 	status := &out.ErrStatus
-	switch status.Reason = cmp.Or(f.Reason, metav1.StatusReasonInvalid); status.Reason {
+	status.Reason = cmp.Or(f.Reason, metav1.StatusReasonInvalid)
+	switch status.Reason {
 	case metav1.StatusReasonForbidden:
 		status.Code = http.StatusForbidden
 	case metav1.StatusReasonRequestEntityTooLarge:

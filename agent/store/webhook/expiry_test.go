@@ -25,7 +25,8 @@ func TestUnusedPolicyIsNotKeptCompiled(t *testing.T) {
 			}
 		}
 		time.Sleep(programLifetime)
-		if synctest.Wait(); p.program != nil {
+		synctest.Wait()
+		if p.program != nil {
 			t.Error("an unused policy is still compiled")
 		}
 	})

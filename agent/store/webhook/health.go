@@ -43,7 +43,8 @@ func (h *health) observe(ctx context.Context, call func() error) error {
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.pending--; ctx.Err() == nil {
+	h.pending--
+	if ctx.Err() == nil {
 		h.err, h.at, h.slow = err, time.Now(), time.Since(start) > slowFailure
 	}
 	return err

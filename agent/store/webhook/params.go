@@ -39,7 +39,8 @@ func (a *Admitter) params(ctx context.Context, b *binding, r *request) ([]runtim
 	}
 	key := state.Key{Kind: stored, Name: ref.Name}
 	if namespaced {
-		if key.Namespace = cmp.Or(ref.Namespace, r.GetNamespace()); key.Namespace == "" {
+		key.Namespace = cmp.Or(ref.Namespace, r.GetNamespace())
+		if key.Namespace == "" {
 			return nil, errors.New("cannot use namespaced paramRef in policy binding that matches cluster-scoped resources")
 		}
 	}

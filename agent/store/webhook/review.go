@@ -138,7 +138,9 @@ func applyPatch(ctx context.Context, obj runtime.Object, patch jsonpatch.Patch) 
 		if doc, err = patch[:n].Apply(doc); err != nil {
 			return nil, err
 		}
-		if patch = patch[n:]; len(doc) > limit {
+
+		patch = patch[n:]
+		if len(doc) > limit {
 			return nil, fmt.Errorf("it adds more than %d MiB to the object", maxGrowth>>20)
 		}
 		if err := ctx.Err(); err != nil {

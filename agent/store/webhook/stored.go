@@ -195,7 +195,8 @@ const (
 func (w *warningList) AddWarning(_, text string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if text = Printable(text, maxWarningLength); text != "" && len(*w.list) < maxWarnings && !slices.Contains(*w.list, text) {
+	text = Printable(text, maxWarningLength)
+	if text != "" && len(*w.list) < maxWarnings && !slices.Contains(*w.list, text) {
 		*w.list = append(*w.list, text)
 	}
 }
@@ -204,7 +205,8 @@ func (w *warningList) AddWarning(_, text string) {
 // that a terminal would interpret.
 func Printable(text string, limit int) string {
 	return strings.Map(func(r rune) rune {
-		if limit--; limit < 0 {
+		limit--
+		if limit < 0 {
 			return -1
 		} else if unicode.IsControl(r) {
 			return ' '

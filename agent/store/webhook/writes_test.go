@@ -366,7 +366,8 @@ func TestEveryWritingProcedureHasARow(t *testing.T) {
 				continue // nodes call them
 			}
 			for j := range service.Methods().Len() {
-				if count++; !slices.Contains(known, string(service.Methods().Get(j).Name())) {
+				count++
+				if !slices.Contains(known, string(service.Methods().Get(j).Name())) {
 					t.Errorf("%s has no row in ways, and no reason in withoutRow", service.Methods().Get(j).FullName())
 				}
 			}

@@ -115,7 +115,9 @@ func New(cfg Config) *Backups {
 	if b.transport == nil {
 		b.transport = s3bucket.RemoteTransport()
 	}
-	if b.now = cfg.Now; b.now == nil {
+
+	b.now = cfg.Now
+	if b.now == nil {
 		b.now = time.Now
 	}
 	return b

@@ -292,7 +292,8 @@ func TestBlocksFailWhenTheStoreOrTheVolumeDisappears(t *testing.T) {
 		puts := 0
 		clear(g.stored)
 		g.onPut = func() error {
-			if puts++; puts == limit {
+			puts++
+			if puts == limit {
 				return gone
 			}
 			return nil
@@ -304,7 +305,8 @@ func TestBlocksFailWhenTheStoreOrTheVolumeDisappears(t *testing.T) {
 		}
 	}
 	g.onFreeze = func() error { return os.Remove(filepath.Join(g.dir, "wal", "volume.json")) }
-	if g.onPut = g.commit; g.backUp() == nil {
+	g.onPut = g.commit
+	if g.backUp() == nil {
 		t.Error("the backup of a volume that was unmounted succeeded")
 	}
 }

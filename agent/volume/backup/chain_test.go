@@ -277,7 +277,9 @@ func TestUnreachableStoreIsNotDamage(t *testing.T) {
 	if out, err := w.backups.Verify(t.Context(), &skeinv1.VerifyStoredRequest{Target: w.target, Id: first}); !isStoreError(err) {
 		t.Errorf("Verify() = %v, %v; want the store's error", out, err)
 	}
-	if w.intercept.Store(interceptor(nil)); len(w.good(t, w.target)) != 1 {
+
+	w.intercept.Store(interceptor(nil))
+	if len(w.good(t, w.target)) != 1 {
 		t.Error("the backup was marked as damaged")
 	}
 }

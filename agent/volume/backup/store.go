@@ -140,7 +140,8 @@ func resume(ctx context.Context, members []*member, req *skeinv1.StoreVolumeRequ
 		found = append(found, s)
 	}
 	for i, m := range members {
-		if m.backup = found[i]; !m.backup.committed() {
+		m.backup = found[i]
+		if !m.backup.committed() {
 			if err := m.dir.commit(ctx, m.backup); err != nil {
 				return false, err
 			}
@@ -207,7 +208,8 @@ func (b *Backups) uploadAll(ctx context.Context, members []*member, req *skeinv1
 				m.backup.record.Due = req.GetId()
 			}
 			for _, other := range members {
-				if _, claim, _ := strings.Cut(other.src.GetClaim(), "/"); other != m {
+				_, claim, _ := strings.Cut(other.src.GetClaim(), "/")
+				if other != m {
 					m.backup.record.Group = append(m.backup.record.Group, claim)
 				}
 			}

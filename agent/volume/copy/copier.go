@@ -184,7 +184,8 @@ func (c *Copier) assign(ctx context.Context, assignment map[string]storage.NodeV
 	defer c.mu.Unlock()
 	c.assignment = assignment
 	for id, v := range assignment {
-		if delete(c.deleted, id); v.Remove {
+		delete(c.deleted, id)
+		if v.Remove {
 			c.deleted[id] = true
 		}
 	}

@@ -149,7 +149,9 @@ func (j *job) phaseOf(members []member) phase {
 		if m.Move == nil || m.Move.To != j.node {
 			return phase{}
 		}
-		if p.stopping = p.stopping && m.Move.Stopping; i == 0 || m.Move.Since.UnixNano() > p.since {
+
+		p.stopping = p.stopping && m.Move.Stopping
+		if i == 0 || m.Move.Since.UnixNano() > p.since {
 			p.since = m.Move.Since.UnixNano()
 		}
 	}

@@ -113,11 +113,13 @@ func (s *Supervisor) keepProcess(ctx context.Context) {
 			continue
 		}
 		heard, err := s.serve(ctx, conn)
-		if backoff, lastErr = 0, ""; heard {
+		backoff, lastErr = 0, ""
+		if heard {
 			silent = 0
 		}
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			if silent++; silent >= 2 {
+			silent++
+			if silent >= 2 {
 				s.log.Warn("killing the mirror process, which does not respond", "err", kill(conn))
 			}
 		}
@@ -222,7 +224,8 @@ func (s *Supervisor) serve(ctx context.Context, conn *net.UnixConn) (heard bool,
 			first := s.client == nil
 			s.client = c
 			s.mu.Unlock()
-			if s.setCopies(e.Copies); first {
+			s.setCopies(e.Copies)
+			if first {
 				s.wake.Notify()
 			}
 		case e.Proposal != nil:
@@ -237,7 +240,8 @@ func (c *client) answer(e process.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	answer := c.calls[e.ID]
-	if delete(c.calls, e.ID); answer == nil {
+	delete(c.calls, e.ID)
+	if answer == nil {
 		return
 	}
 	if e.Error != "" {

@@ -100,7 +100,8 @@ func (c *conversion) update(change func(*storage.ConversionProgress)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	before := c.progress
-	if change(&c.progress); c.progress != before {
+	change(&c.progress)
+	if c.progress != before {
 		c.report.Notify()
 	}
 }
@@ -129,7 +130,8 @@ func (c *conversion) attempt(ctx context.Context) error {
 	}
 	job := volume.Conversion{ID: c.id, Mount: dir, Await: c.awaitPods, Progress: func(percent int32) {
 		c.update(func(p *storage.ConversionProgress) {
-			if p.Percent = percent / 10 * 10; percent > 0 {
+			p.Percent = percent / 10 * 10
+			if percent > 0 {
 				p.Problem, p.Full = "", false
 			}
 		})

@@ -76,7 +76,8 @@ func (s *Supervisor) scan() (map[string]mirror.Meta, error) {
 		case runs || !known:
 		case remove:
 			err := os.RemoveAll(dir)
-			if errs = append(errs, err); err == nil {
+			errs = append(errs, err)
+			if err == nil {
 				continue
 			}
 		default:

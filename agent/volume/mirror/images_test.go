@@ -18,7 +18,8 @@ func TestMirrorPullsImagesUntilItSucceeds(t *testing.T) {
 		s := newIdleSupervisor(t)
 		var pulled []string
 		s.cfg.PrepareImage = func(_ context.Context, reference, digest string) error {
-			if pulled = append(pulled, reference+"@"+digest); len(pulled) < 3 {
+			pulled = append(pulled, reference+"@"+digest)
+			if len(pulled) < 3 {
 				return errors.New("the registry is down")
 			}
 			return nil

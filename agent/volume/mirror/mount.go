@@ -135,7 +135,8 @@ func (m *mount) sync(ctx context.Context) (poll, done bool) {
 		m.set(0, time.Time{}, nil)
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if done = m.copies[m.id].Epoch == 0; done {
+		done = m.copies[m.id].Epoch == 0
+		if done {
 			delete(m.mounts, m.id)
 		}
 		return false, done
@@ -221,7 +222,9 @@ func (m *mount) maintain(ctx context.Context, status mirrorstate.Status) {
 			m.size = status.Size
 		}
 	}
-	if m.set(status.Epoch, time.Time{}, err); time.Since(m.trimmed) > trimInterval {
+
+	m.set(status.Epoch, time.Time{}, err)
+	if time.Since(m.trimmed) > trimInterval {
 		m.trimmed = time.Now()
 		if err := dir.Trim(); err != nil {
 			m.log.Warn("cannot discard the free blocks of a mirrored volume", "volume", m.id, "err", err)

@@ -52,7 +52,8 @@ func (s *Supervisor) sendReport(ctx context.Context) (active bool, err error) {
 	idle, scanErr := s.scan()
 	copies, known := s.describe(idle)
 	name, leader := s.cfg.Leader()
-	if active = len(copies) > 0; !known || name == "" {
+	active = len(copies) > 0
+	if !known || name == "" {
 		return active, scanErr
 	}
 	req := &skeinv1.ReportMirrorsRequest{}

@@ -240,7 +240,8 @@ func (s *Supervisor) setCopies(copies map[string]mirrorstate.Status) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	same := (copies == nil) == (s.copies == nil) && maps.EqualFunc(copies, s.copies, sameState)
-	if s.copies = copies; !same {
+	s.copies = copies
+	if !same {
 		close(s.changed)
 		s.changed = make(chan struct{})
 		s.wake.Notify()

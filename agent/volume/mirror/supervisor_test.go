@@ -56,7 +56,8 @@ func TestPodsAreKilledOnlyIfProcessIsGone(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer socket.Close()
-				if s.cfg.RunDir = dir; tt.closed {
+				s.cfg.RunDir = dir
+				if tt.closed {
 					socket.Close()
 				}
 			}

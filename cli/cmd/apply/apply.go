@@ -86,7 +86,9 @@ func runApply(s *cmdutil.Session, c *cli.Context) error {
 	if err := project.CheckScale(m, c.StringSlice("scale")); err != nil {
 		return err
 	}
-	if request.CreateOnly = c.Bool("create-only"); request.GetCreateOnly() && (m.Project != nil || request.GetPruneSelector() != "") {
+
+	request.CreateOnly = c.Bool("create-only")
+	if request.GetCreateOnly() && (m.Project != nil || request.GetPruneSelector() != "") {
 		return clierr.Usage("skein apply -f FILE", "create-only mode cannot be used with a Compose file or --prune")
 	}
 	if format := c.String("output"); format != "" {

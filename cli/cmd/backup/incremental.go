@@ -81,7 +81,8 @@ func exportBlocks(cluster *client.Cluster, namespace string) clusterbackup.Block
 		// If a send fails, Receive returns the cause.
 		req := &skeinv1.ExportClusterBlocksRequest{Namespace: namespace, BlockKey: key[:]}
 		for id := range known {
-			if req.Known = append(req.Known, id[:]...); len(req.GetKnown()) >= batch {
+			req.Known = append(req.Known, id[:]...)
+			if len(req.GetKnown()) >= batch {
 				if stream.Send(req) != nil {
 					break
 				}

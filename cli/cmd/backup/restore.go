@@ -185,8 +185,10 @@ func openClusterRestore(s *cmdutil.Session, c *cli.Context, location *backupLoca
 	r := &clusterRestore{Session: s, out: s.Text(), start: &skeinv1.RestoreClusterStart{
 		BackupId: record.ID, Namespace: backupNamespace(s, c), Replace: c.Bool("replace"), SkipExisting: c.Bool("skip-existing"),
 	}}
-	if r.start.Into = c.String("into"); r.start.GetInto() != "" {
-		if r.start.Namespace = cmp.Or(r.start.GetNamespace(), record.Namespace); r.start.GetNamespace() == "" {
+	r.start.Into = c.String("into")
+	if r.start.GetInto() != "" {
+		r.start.Namespace = cmp.Or(r.start.GetNamespace(), record.Namespace)
+		if r.start.GetNamespace() == "" {
 			return nil, clierr.Usage("", "--into requires -n NAMESPACE, the namespace to copy")
 		}
 	}
@@ -305,7 +307,8 @@ func (r *clusterRestore) startWorkloads(ctx context.Context, plan *skeinv1.Resto
 			return nil, err
 		}
 		printRestoredObjects(r.out, out, "")
-		if applied = append(applied, out.GetApplied()...); r.start.GetStep() >= out.GetSteps() {
+		applied = append(applied, out.GetApplied()...)
+		if r.start.GetStep() >= out.GetSteps() {
 			out.Applied = applied
 			return out, nil
 		}

@@ -114,7 +114,8 @@ type operationPrinter struct {
 func (p *operationPrinter) print(op *skeinv1.OperationInfo) {
 	for _, n := range op.GetNodes() {
 		if text := nodeProgress(op, n); text != p.states[n.GetName()] {
-			if p.states[n.GetName()] = text; text != "" {
+			p.states[n.GetName()] = text
+			if text != "" {
 				fmt.Fprintf(p.out, "node/%s %s\n", textutil.Sanitize(n.GetName()), textutil.Sanitize(text))
 			}
 		}
@@ -170,7 +171,9 @@ func followOperation(s *cmdutil.Session, c *cli.Context, api *client.Cluster, op
 			printer.print(op)
 		}
 	}
-	switch message := textutil.Sanitize(op.GetMessage()); {
+
+	message := textutil.Sanitize(op.GetMessage())
+	switch {
 	case op.GetPhase() == "Stopped":
 		return clierr.Failed(textutil.Sanitize(op.GetHint()), "the %s has stopped: %s", noun, message)
 	case op.GetPhase() == "Aborted" && !c.Bool("abort") && !c.Bool("status"):

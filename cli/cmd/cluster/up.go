@@ -66,7 +66,8 @@ func runUp(s *cmdutil.Session, c *cli.Context) error {
 		return clierr.MissingArg(c, "a host")
 	}
 	opt := provision.UpOptions{Options: hostOptions(c), Package: release.OptionsFrom(c)}
-	if opt.Context = c.String("name"); opt.Context == "" {
+	opt.Context = c.String("name")
+	if opt.Context == "" {
 		opt.Context = c.String("context")
 	}
 	if c.IsSet("encrypt-pods") {

@@ -178,7 +178,8 @@ func isUnbalanced(ctx context.Context, api *client.Cluster) bool {
 	stream, err := api.Rebalance(ctx, &skeinv1.RebalanceRequest{DryRun: true})
 	for err == nil {
 		var move *skeinv1.RebalanceResponse
-		if move, err = stream.Receive(); move.GetState() == "planned" {
+		move, err = stream.Receive()
+		if move.GetState() == "planned" {
 			return true
 		}
 	}

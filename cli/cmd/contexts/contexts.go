@@ -114,7 +114,8 @@ func useContext(s *cmdutil.Session, c *cli.Context) error {
 	}
 	name := c.Args().First()
 	if name == "" { // -n without a name applies to the context that other commands would use
-		if name = cmp.Or(c.String("context"), config.GetCurrent()); name == "" || !c.IsSet("namespace") {
+		name = cmp.Or(c.String("context"), config.GetCurrent())
+		if name == "" || !c.IsSet("namespace") {
 			return clierr.MissingArg(c, "a name")
 		}
 	}

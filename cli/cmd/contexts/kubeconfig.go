@@ -71,7 +71,9 @@ func runKubeconfig(s *cmdutil.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if entry.Server = server.URL; server.Shared {
+
+	entry.Server = server.URL
+	if server.Shared {
 		entry.TLSServerName = client.ServerName
 	}
 	if strings.HasPrefix(target.GetServer(), "unix://") {

@@ -46,7 +46,9 @@ func (b *dataBuilder) add(from, key string, value []byte) error {
 	if _, exists := b.data[key]; exists {
 		return clierr.Usage("", "%s: duplicate key %q", from, key)
 	}
-	if b.size += len(key) + len(value); b.size > maxData {
+
+	b.size += len(key) + len(value)
+	if b.size > maxData {
 		return clierr.Usage("store large data in an image or a volume", "%s: key %q brings the total size above %d MiB", from, key, maxData>>20)
 	}
 	b.data[key] = value
@@ -190,7 +192,9 @@ func createConfigMap(s *cmdutil.Session, c *cli.Context) error {
 				delete(b.data, key)
 			}
 		}
-		if object.BinaryData = b.data; len(text) > 0 {
+
+		object.BinaryData = b.data
+		if len(text) > 0 {
 			object.Data = text
 		}
 		return object, nil

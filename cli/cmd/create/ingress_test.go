@@ -25,7 +25,9 @@ func FuzzAddRule(f *testing.F) {
 		if path.PathType == "Prefix" {
 			want += "*"
 		}
-		if want += "=" + path.Backend.Service.Name + ":"; !strings.HasPrefix(text, want) {
+
+		want += "=" + path.Backend.Service.Name + ":"
+		if !strings.HasPrefix(text, want) {
 			t.Errorf("addRule(%q) added the rule %q, want a prefix of the input", text, want)
 		}
 	})

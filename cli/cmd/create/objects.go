@@ -207,7 +207,8 @@ func createObject(s *cmdutil.Session, c *cli.Context, kind string, object any) e
 	var connectErr *connect.Error
 	if errors.As(err, &connectErr) && connectErr.Code() == connect.CodeAlreadyExists {
 		f := clierr.From(err)
-		if f.Hint = ""; kind != "namespace" {
+		f.Hint = ""
+		if kind != "namespace" {
 			f.Hint = "to update it, " + s.HintUpdate()
 		}
 		return f

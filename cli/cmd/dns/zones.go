@@ -43,7 +43,8 @@ func warn(s *cmdutil.Session, z *skeinv1.ZoneInfo) {
 		s.Warn([]string{"DNS zone " + z.GetName() + ": " + text})
 	}
 	problem := func(text, hint string) {
-		if s.Warn([]string{text}); hint != "" {
+		s.Warn([]string{text})
+		if hint != "" {
 			fmt.Fprintf(s.Stderr, "hint: %s\n", textutil.Sanitize(s.QualifyHint(hint)))
 		}
 	}

@@ -92,7 +92,8 @@ func setMetadata(s *cmdutil.Session, c *cli.Context, kind metadataKind) error {
 			return map[string]any{"metadata": map[string]any{kind.field: values}}, nil
 		})
 		if err != nil {
-			if failures = append(failures, clierr.ForObject(err, len(targets.Refs) > 1)); client.IsTransient(err) || c.Context.Err() != nil {
+			failures = append(failures, clierr.ForObject(err, len(targets.Refs) > 1))
+			if client.IsTransient(err) || c.Context.Err() != nil {
 				break
 			}
 			continue // try the remaining objects

@@ -148,7 +148,9 @@ func (s *storedService) port(c *cli.Context, subject string, declared []containe
 		if !c.IsSet(filter.flag) {
 			continue
 		}
-		if ports = slices.DeleteFunc(ports, func(p storedPort) bool { return fmt.Sprint(filter.value(p)) != c.String(filter.flag) }); len(ports) == 0 {
+
+		ports = slices.DeleteFunc(ports, func(p storedPort) bool { return fmt.Sprint(filter.value(p)) != c.String(filter.flag) })
+		if len(ports) == 0 {
 			return "", mismatch(filter.flag)
 		}
 	}

@@ -49,7 +49,9 @@ func TestIsTaken(t *testing.T) {
 	if !isTaken(port) {
 		t.Errorf("port %s is reported as free while the test listens on it", port)
 	}
-	if l.Close(); isTaken(port) {
+
+	l.Close()
+	if isTaken(port) {
 		t.Errorf("port %s is reported as taken after the listener was closed", port)
 	}
 }

@@ -93,7 +93,9 @@ func (o *hostOptions) addTo(ing *spec.Ingress, backend spec.IngressBackend) erro
 	case isNew:
 		issuer = cmp.Or(issuer, "auto")
 	}
-	if delete(ing.Metadata.Annotations, spec.AnnotationTLS); issuer != "" {
+
+	delete(ing.Metadata.Annotations, spec.AnnotationTLS)
+	if issuer != "" {
 		ing.Metadata.Annotations[spec.AnnotationTLS] = issuer
 	}
 	for _, host := range o.hosts {
@@ -116,7 +118,8 @@ func removeTLS(s *spec.IngressSpec, host, keep string) {
 	var entries []spec.IngressTLS
 	for _, entry := range s.TLS {
 		if i := slices.Index(entry.Hosts, host); i >= 0 && (keep == "" || entry.SecretName != keep) {
-			if entry.Hosts = slices.Delete(entry.Hosts, i, i+1); len(entry.Hosts) == 0 {
+			entry.Hosts = slices.Delete(entry.Hosts, i, i+1)
+			if len(entry.Hosts) == 0 {
 				continue
 			}
 		}

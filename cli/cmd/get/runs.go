@@ -50,7 +50,8 @@ func runRuns(s *cmdutil.Session, c *cli.Context) error {
 		return clierr.UnexpectedArg(c, args[len(args)-1])
 	}
 	ref := refs[0]
-	if ref.Kind = resource.LookupKind(ref.GetKind()).Names[0]; ref.GetKind() != "cronjob" {
+	ref.Kind = resource.LookupKind(ref.GetKind()).Names[0]
+	if ref.GetKind() != "cronjob" {
 		return clierr.Usage(`run "skein get pods" to list Pods`, "%s is not a CronJob", resource.FormatRef(ref))
 	}
 	resp, err := cluster.RolloutHistory(c.Context, &skeinv1.RolloutHistoryRequest{Object: ref})

@@ -96,7 +96,8 @@ func runLogs(s *cmdutil.Session, c *cli.Context) error {
 	}
 	for _, arg := range names {
 		ref, serviceContainer := project.ContainerRef(c.Context, cluster, cluster.Namespace, arg)
-		if request.Objects = append(request.Objects, ref); len(names) == 1 && container == "" {
+		request.Objects = append(request.Objects, ref)
+		if len(names) == 1 && container == "" {
 			request.Container = serviceContainer
 		}
 		// A service that runs to completion has a new Job for each run.

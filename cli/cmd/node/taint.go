@@ -97,7 +97,8 @@ func runTaint(s *cmdutil.Session, c *cli.Context) error {
 	}
 	var failures []error
 	for _, ref := range targets.Refs {
-		if ref.Kind = resource.LookupKind(ref.GetKind()).Names[0]; ref.GetKind() != "node" {
+		ref.Kind = resource.LookupKind(ref.GetKind()).Names[0]
+		if ref.GetKind() != "node" {
 			return clierr.Usage("usage: "+clierr.UsageLine(c.Command), "only nodes can be tainted, not %s", resource.FormatRef(ref))
 		}
 		action := "untainted"
@@ -119,7 +120,8 @@ func runTaint(s *cmdutil.Session, c *cli.Context) error {
 			return map[string]any{"spec": map[string]any{"taints": list}}, nil
 		})
 		if err != nil {
-			if failures = append(failures, clierr.ForObject(err, len(targets.Refs) > 1)); client.IsTransient(err) || c.Context.Err() != nil {
+			failures = append(failures, clierr.ForObject(err, len(targets.Refs) > 1))
+			if client.IsTransient(err) || c.Context.Err() != nil {
 				break
 			}
 			continue

@@ -33,7 +33,8 @@ func restartInOrder(s *cmdutil.Session, c *cli.Context, targets *target.Set, bod
 	for _, layer := range layers {
 		part := *targets
 		part.Refs = layer
-		if failures = append(failures, patch.Targets(s, c, &part, body, "restarted")); c.Context.Err() != nil {
+		failures = append(failures, patch.Targets(s, c, &part, body, "restarted"))
+		if c.Context.Err() != nil {
 			break
 		}
 	}

@@ -110,7 +110,8 @@ func deploymentArg(s *cmdutil.Session, c *cli.Context) (*client.Cluster, *skeinv
 	}
 	if len(args) == 1 && !strings.Contains(args[0], "/") {
 		target.EnterProject(s, c, cluster, args[0])
-		if args = target.Workloads(c.Context, cluster, args); !strings.Contains(args[0], "/") {
+		args = target.Workloads(c.Context, cluster, args)
+		if !strings.Contains(args[0], "/") {
 			args = []string{"deploy", args[0]} // the server will report that the Deployment does not exist
 		}
 	}

@@ -12,7 +12,8 @@ func TestWriteLogLines(t *testing.T) {
 	msg := &skeinv1.RouterLogsResponse{Node: "n1", Lines: []byte("a\rb\n\tmain.go:1\n")}
 	for withNode, want := range map[bool]string{true: "n1 | a\\rb\nn1 |     main.go:1\n", false: "a\\rb\n    main.go:1\n"} {
 		var got strings.Builder
-		if writeLogLines(&got, msg, withNode); got.String() != want {
+		writeLogLines(&got, msg, withNode)
+		if got.String() != want {
 			t.Errorf("writeLogLines with withNode = %t wrote %q, want %q", withNode, &got, want)
 		}
 	}

@@ -106,7 +106,9 @@ func runStatus(s *cmdutil.Session, c *cli.Context) error {
 				strconv.FormatUint(r.GetRequests(), 10), strconv.FormatUint(r.GetErrors(), 10),
 			})
 		}
-		if rows = append(rows, row); r.GetMessage() != "" {
+
+		rows = append(rows, row)
+		if r.GetMessage() != "" {
 			messages = append(messages, r.GetNode()+": "+r.GetMessage())
 		}
 	}

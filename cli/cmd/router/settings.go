@@ -151,7 +151,9 @@ func runShare(s *cmdutil.Session, c *cli.Context) error {
 		} else {
 			current = append(current, namespaces...)
 		}
-		if slices.Sort(current); len(current) > 0 {
+
+		slices.Sort(current)
+		if len(current) > 0 {
 			out = append(out, sharedHost{host, slices.Compact(current)})
 		}
 		slices.SortStableFunc(out, func(a, b sharedHost) int { return strings.Compare(a.Host, b.Host) })

@@ -105,7 +105,8 @@ func removedJobError(ref *skeinv1.ObjectRef, err error) error {
 		f.Message, _, _ = strings.Cut(f.Message, suffix)
 	}
 	f.Message += "; the Job was stopped and deleted because of --rm"
-	if f.Hint = ""; f.Code == clierr.ExitNotConverged {
+	f.Hint = ""
+	if f.Code == clierr.ExitNotConverged {
 		f.Hint = "use --timeout to give the Job more time to start, or omit --rm to keep the Job for debugging"
 	}
 	return &f

@@ -35,7 +35,9 @@ func runService(s *cmdutil.Session, c *cli.Context) (bool, error) {
 		if len(words) == 0 || strings.ContainsAny(words[0], "/:") {
 			return false, nil
 		}
-		if proj = project.NameForRun(s, c); proj == "" {
+
+		proj = project.NameForRun(s, c)
+		if proj == "" {
 			return false, nil
 		}
 		from, words = words[0], words[1:]
@@ -125,7 +127,9 @@ func overridesFromFlags(s *cmdutil.Session, c *cli.Context, command []string, se
 		if err != nil {
 			return nil, clierr.Usage("", "--entrypoint: %s", err)
 		}
-		if p.command, p.replaceEntrypoint = append(entrypoint, command...), true; len(p.command) == 0 {
+
+		p.command, p.replaceEntrypoint = append(entrypoint, command...), true
+		if len(p.command) == 0 {
 			return nil, clierr.Usage("", "--entrypoint is empty and no command was given")
 		}
 	}
@@ -168,7 +172,8 @@ func (p *podOverrides) manifest(service map[string]any, namespace string) (docum
 		// container that the other services wait for.
 		sidecar := i >= len(containers) && output.Field(item, "restartPolicy") == "Always" && output.Field(service, "metadata", "labels", compose.PartOf) == namespace
 		if container, _ := item.(map[string]any); container["name"] == owner && (i < len(containers) || sidecar) {
-			if main = container; sidecar {
+			main = container
+			if sidecar {
 				delete(objSpec, "initContainers")
 				delete(main, "restartPolicy")
 			}

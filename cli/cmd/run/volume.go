@@ -219,7 +219,9 @@ func printWithClaims(s *cmdutil.Session, c *cli.Context, volumes []spec.MountedV
 	if err != nil {
 		return err
 	}
-	if documents = append(documents, workload); format == "json" && len(documents) > 1 {
+
+	documents = append(documents, workload)
+	if format == "json" && len(documents) > 1 {
 		list := []byte(`{"apiVersion":"v1","kind":"List","items":[`)
 		return manifest.Print(s, c, append(append(list, bytes.Join(documents, []byte(","))...), "]}"...), format)
 	}

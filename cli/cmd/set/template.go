@@ -98,11 +98,14 @@ func setResources(s *cmdutil.Session, c *cli.Context) error {
 				current = map[string]any{}
 			}
 			for name, amount := range updates {
-				if current[name] = amount; amount == "0" {
+				current[name] = amount
+				if amount == "0" {
 					delete(current, name)
 				}
 			}
-			if resources[list] = current; len(current) == 0 {
+
+			resources[list] = current
+			if len(current) == 0 {
 				delete(resources, list)
 			}
 		}
@@ -164,7 +167,9 @@ func setEnv(s *cmdutil.Session, c *cli.Context) error {
 				list[i] = change.entry
 			}
 		}
-		if container["env"] = list; len(list) == 0 {
+
+		container["env"] = list
+		if len(list) == 0 {
 			delete(container, "env")
 		}
 		return nil

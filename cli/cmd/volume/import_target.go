@@ -95,7 +95,8 @@ func (t *importTarget) describeClaim(c *cli.Context) error {
 	t.about.Size, t.growHint = cmp.Or(c.String("size"), spec.DefaultClaimSize), "choose a larger size with --size"
 	// The access mode is immutable. This one suits Compose files and most manifests.
 	want := map[string]any{"accessModes": []string{"ReadWriteOnce"}, "resources": map[string]any{"requests": map[string]string{"storage": t.about.Size}}}
-	if t.mirrored = c.Bool("mirrored"); t.mirrored {
+	t.mirrored = c.Bool("mirrored")
+	if t.mirrored {
 		want["storageClassName"] = "mirrored"
 	}
 	t.about.Manifest, err = json.Marshal(map[string]any{"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": map[string]string{"name": t.claim}, "spec": want})

@@ -97,7 +97,8 @@ func setMirroredDefault(s *cmdutil.Session, c *cli.Context) error {
 	patched, err := listing.SendPatch(s, c, cluster, &skeinv1.PatchRequest{Object: &skeinv1.ObjectRef{Kind: "storageclass", Name: defaultClass}, MergePatch: document})
 	warnings := patched.GetWarnings()
 	if connect.CodeOf(err) == connect.CodeNotFound {
-		if err = nil; on {
+		err = nil
+		if on {
 			var created *skeinv1.ApplyResponse
 			created, err = cluster.Apply(c.Context, &skeinv1.ApplyRequest{Manifest: document, Filename: "volume mirror", CreateOnly: true})
 			warnings = created.GetWarnings()

@@ -67,7 +67,9 @@ func TestOnlyDoesNotOverwriteAGroup(t *testing.T) {
 	if err := guard.check(next); err != nil {
 		t.Errorf("check rejected the next backup of the claim: %v", err)
 	}
-	if guard.only = true; guard.check(next) == nil {
+
+	guard.only = true
+	if guard.check(next) == nil {
 		t.Error("check allowed --only to replace the backup of a group, want an error")
 	}
 }

@@ -50,7 +50,8 @@ func startLab(t *testing.T, nodes int) *lab {
 
 	for _, row := range strings.Split(strings.TrimSpace(skeind("status")), "\n")[1:] {
 		// The columns are NODE, STATE, PID, ADDRESS and LINK.
-		if fields := strings.Fields(row); len(l.nodes) < nodes {
+		fields := strings.Fields(row)
+		if len(l.nodes) < nodes {
 			l.nodes = append(l.nodes, host{address: fields[3], netns: "/run/netns/skein-" + name + "-" + fields[0]})
 		}
 	}
@@ -72,7 +73,8 @@ func freePort(t *testing.T) string {
 
 func (l *lab) command(ctx context.Context, args []string) *exec.Cmd {
 	timeout := "--timeout=" + stepTimeout.String()
-	switch rest := args[1:]; args[0] {
+	rest := args[1:]
+	switch args[0] {
 	case "up":
 		// Pass --allow, because Docker grants capabilities and host paths without asking. Drop
 		// --wait, because apply always waits.

@@ -157,7 +157,8 @@ func (p *Packer) containsTarget(file, link string) bool {
 func Unpack(r io.Reader, from, to string, warn func(string)) (files int, dangling []string, err error) {
 	dir, first := filepath.Dir(to), filepath.Base(to)
 	if info, err := os.Stat(to); err == nil && info.IsDir() {
-		if dir, first = to, ""; ContentsOnly(from) {
+		dir, first = to, ""
+		if ContentsOnly(from) {
 			first = "."
 		}
 	}

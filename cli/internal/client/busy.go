@@ -20,7 +20,8 @@ func (t busyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		seconds, _ := strconv.Atoi(resp.Header.Get("Retry-After")) // 0 if it is missing
 		delay := time.Duration(seconds) * time.Second
-		if waited += delay; delay <= 0 || waited > maxBusyWait {
+		waited += delay
+		if delay <= 0 || waited > maxBusyWait {
 			return resp, nil
 		}
 		_ = resp.Body.Close() // the response is not used

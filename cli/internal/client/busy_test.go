@@ -18,7 +18,8 @@ type refuser struct {
 
 func (f *refuser) RoundTrip(r *http.Request) (*http.Response, error) {
 	body, _ := io.ReadAll(r.Body)
-	if f.bodies += string(body); len(f.bodies) > f.refusals {
+	f.bodies += string(body)
+	if len(f.bodies) > f.refusals {
 		return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
 	}
 	return &http.Response{StatusCode: f.status, Header: http.Header{"Retry-After": {f.retryAfter}}, Body: http.NoBody}, nil

@@ -168,7 +168,8 @@ func (f *failover) learn(h http.Header) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.learned = true; !slices.Equal(list, f.known.Learned) {
+	f.learned = true
+	if !slices.Equal(list, f.known.Learned) {
 		f.known.Learned = list
 		f.known.save(f.path)
 	}
@@ -333,7 +334,9 @@ func race(ctx context.Context, addresses []string, delay time.Duration, dial fun
 			if r.err == nil {
 				return r.conn, nil
 			}
-			if failed++; r.address == failure.address {
+
+			failed++
+			if r.address == failure.address {
 				failure.err = r.err
 			}
 			timer.Reset(0)

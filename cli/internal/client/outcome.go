@@ -93,7 +93,8 @@ func checkHint(request any) string {
 	case *skeinv1.ApplyRequest:
 		return `to see whether anything is left to change, run the command again with --dry-run`
 	case *skeinv1.DeleteRequest:
-		if command = "skein get all"; len(r.GetObjects()) > 0 {
+		command = "skein get all"
+		if len(r.GetObjects()) > 0 {
 			command = "skein get " + textutil.ShellQuote(strings.ToLower(r.GetObjects()[0].GetKind()))
 		}
 	case *skeinv1.ChangeRolloutRequest:

@@ -57,7 +57,8 @@ func parseTime(text string, now time.Time) (time.Time, bool) {
 		}
 	}
 	at, err := time.Parse(notificationLayout, text)
-	if at = at.AddDate(now.UTC().Year(), 0, 0); at.After(now) {
+	at = at.AddDate(now.UTC().Year(), 0, 0)
+	if at.After(now) {
 		at = at.AddDate(-1, 0, 0)
 	}
 	return at, err == nil

@@ -59,7 +59,9 @@ func TestQualifyHintAddsClusterFlags(t *testing.T) {
 			t.Errorf("%s: qualifying twice gave %s", text, again)
 		}
 	}
-	if s.ClusterArgs = ClusterArgs([]string{"--namespace=shop"}); s.QualifyHint("skein status") != "skein status" {
+
+	s.ClusterArgs = ClusterArgs([]string{"--namespace=shop"})
+	if s.QualifyHint("skein status") != "skein status" {
 		t.Error("a context was added although no flag selected one")
 	}
 }

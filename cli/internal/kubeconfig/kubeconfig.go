@@ -73,7 +73,8 @@ func Open(name string) (*File, error) {
 			first = &File{Path: path}
 		}
 		if current := field(root, "current-context"); !selected && current != nil && current.Value != "" {
-			if selected = true; current.Value != name {
+			selected = true
+			if current.Value != name {
 				selecting = path
 			}
 		}
@@ -152,7 +153,8 @@ func (f *File) update(change func(io.Writer, *yaml.Node) error) (err error) {
 
 func read(path string) (doc *yaml.Node, exists bool, err error) {
 	data, err := os.ReadFile(path)
-	if exists = err == nil; !exists && !errors.Is(err, fs.ErrNotExist) {
+	exists = err == nil
+	if !exists && !errors.Is(err, fs.ErrNotExist) {
 		return nil, false, clierr.Failed("", "read kubeconfig: %s", err)
 	}
 	if doc, err = parse(data); err != nil {

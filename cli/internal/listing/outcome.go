@@ -32,7 +32,8 @@ func SendPatch(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, requ
 // PrintChanged prints the changed objects like "skein get": a single object, or a list of several.
 func PrintChanged(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) error {
 	refs, responses := s.Changed, s.Previews
-	if s.Changed, s.Previews = nil, nil; len(refs) == 0 {
+	s.Changed, s.Previews = nil, nil
+	if len(refs) == 0 {
 		return nil
 	}
 	format, custom, err := output.ParseFormat(c.String("output"))

@@ -250,7 +250,8 @@ func (m *Merger) print(message *skeinv1.LogsResponse, text []byte, more bool) {
 		m.printPrefix(message)
 	}
 	_, _ = m.W.Write(text)
-	if m.open = key; !more {
+	m.open = key
+	if !more {
 		m.endLine()
 	}
 }

@@ -86,7 +86,8 @@ func (f *Filter) next(out []byte, r rune) []byte {
 			f.state = inEscape
 		}
 	case state == inControl && r >= ' ' && r <= '?':
-		if f.state = inControl; len(f.params) <= maxParams {
+		f.state = inControl
+		if len(f.params) <= maxParams {
 			f.params = append(f.params, byte(r))
 		}
 	case state == inControl:

@@ -30,7 +30,9 @@ func TestFilterKeepsOnlyColors(t *testing.T) {
 					t.Fatalf("Write() = %d, %v", n, err)
 				}
 			}
-			if f.Reset(); out.String() != want {
+
+			f.Reset()
+			if out.String() != want {
 				t.Errorf("%q in writes of %d bytes = %q, want %q", text, size, out.String(), want)
 			}
 		}

@@ -27,7 +27,8 @@ var templateFunctions = template.FuncMap{
 			switch key := step.(type) {
 			case string:
 				object, _ := value.(map[string]any)
-				if value = object[key]; value == nil {
+				value = object[key]
+				if value == nil {
 					return false
 				}
 			case int:

@@ -39,7 +39,9 @@ func (p *Progress) UpdatePulls(subject string, pulls []*skeinv1.ImagePull) {
 			lines = append(lines, formatPull(pull))
 		}
 	}
-	if p.pullLines[subject] = lines; len(lines) == 0 {
+
+	p.pullLines[subject] = lines
+	if len(lines) == 0 {
 		delete(p.pullLines, subject)
 	}
 	p.draw()

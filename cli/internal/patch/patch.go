@@ -46,7 +46,8 @@ func Targets(s *cmdutil.Session, c *cli.Context, targets *target.Set, request *s
 		request.Object = ref
 		response, err := listing.SendPatch(s, c, targets.Cluster, request)
 		if err != nil {
-			if failures = append(failures, clierr.ForObject(err, len(targets.Refs) > 1)); client.IsTransient(err) || c.Context.Err() != nil {
+			failures = append(failures, clierr.ForObject(err, len(targets.Refs) > 1))
+			if client.IsTransient(err) || c.Context.Err() != nil {
 				break
 			}
 			continue // try the remaining objects
@@ -106,7 +107,8 @@ func Edit(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, ref *skei
 func PodSpec(object map[string]any) (patch, podPatch map[string]any, spec any) {
 	var path []string
 	for _, path = range [][]string{{"spec", "template", "spec"}, {"spec", "jobTemplate", "spec", "template", "spec"}, {"spec"}} { // a Pod has no template
-		if spec = output.Field(object, path...); spec != nil {
+		spec = output.Field(object, path...)
+		if spec != nil {
 			break
 		}
 	}

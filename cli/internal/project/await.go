@@ -127,7 +127,9 @@ func (l *launch) await(c *cli.Context, d compose.Dependency, applied *skeinv1.Ap
 		case <-ctx.Done():
 			return &clierr.Failure{Message: "stopped waiting for dependency " + d.Service, Code: clierr.ExitNotConverged}
 		}
-		if verdict = check(ctx); verdict != nil && !done {
+
+		verdict = check(ctx)
+		if verdict != nil && !done {
 			cancel()
 			<-converged //nolint:errcheck // the verdict replaces the error of the canceled wait
 		}

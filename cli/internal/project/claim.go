@@ -31,7 +31,8 @@ type Claim struct {
 // to a claim outside the project.
 func FindClaim(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, name string) (*Claim, error) {
 	options := manifest.ComposeOptions(c, Dir(c))
-	if options.Files = options.Find(); len(options.Files) == 0 && options.Dir == "" {
+	options.Files = options.Find()
+	if len(options.Files) == 0 && options.Dir == "" {
 		options.Files = c.StringSlice("filename")
 	}
 	if len(options.Files) == 0 {

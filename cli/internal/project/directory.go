@@ -113,7 +113,9 @@ func (a *volumeArchive) addTree(dir compose.LocalCopy) error {
 		if dirs[name] {
 			return nil
 		}
-		if dirs[name] = true; name != "." {
+
+		dirs[name] = true
+		if name != "." {
 			if err := addDir(path.Dir(name)); err != nil {
 				return err
 			}

@@ -36,7 +36,8 @@ func EditedDirs(ctx context.Context, cluster *client.Cluster, dirs []compose.Loc
 // restart does not require the Compose file.
 func WarnUnappliedEdits(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster, workloads []*skeinv1.ObjectRef) {
 	options := manifest.ComposeOptions(c, Dir(c))
-	if options.Files = options.Find(); len(options.Files) == 0 || !appliedFrom(s, c, cluster.Namespace, options) {
+	options.Files = options.Find()
+	if len(options.Files) == 0 || !appliedFrom(s, c, cluster.Namespace, options) {
 		return
 	}
 	options.Name, options.Stored = cluster.Namespace, storedFunc(s, c)

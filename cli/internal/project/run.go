@@ -51,7 +51,8 @@ func RejectRunFlags(s *cmdutil.Session, c *cli.Context) error {
 // NameForRun returns the project that "run SERVICE" refers to. That is the project given with -p or
 // -n, or else the project of the Compose file. It returns "" if there is none.
 func NameForRun(s *cmdutil.Session, c *cli.Context) string {
-	if s.Project = cmp.Or(s.Project, NameInPortFlag(c)); s.Project == "" && s.NamespaceSet {
+	s.Project = cmp.Or(s.Project, NameInPortFlag(c))
+	if s.Project == "" && s.NamespaceSet {
 		s.Project = c.String("namespace")
 		if cluster, err := s.Connect(c); err != nil || !c.IsSet("filename") && !Exists(c.Context, cluster) {
 			return ""
@@ -79,7 +80,8 @@ func NameInPortFlag(c *cli.Context) string {
 // or service.
 func ServiceInFile(s *cmdutil.Session, c *cli.Context, project, service string) (*manifest.Manifest, error) {
 	options := manifest.ComposeOptions(c, Dir(c))
-	if options.Files = options.Find(); len(options.Files) == 0 {
+	options.Files = options.Find()
+	if len(options.Files) == 0 {
 		options.Files = c.StringSlice("filename")
 	}
 	if len(options.Files) == 0 {

@@ -20,7 +20,8 @@ import (
 func stoppedServices(project *compose.Manifest, existing []workload) map[string]any {
 	desired := map[string]any{}
 	for _, object := range project.Objects {
-		if name, _ := output.Field(object.Fields, "metadata", "name").(string); object.Fields["kind"] == "Deployment" {
+		name, _ := output.Field(object.Fields, "metadata", "name").(string)
+		if object.Fields["kind"] == "Deployment" {
 			desired[name] = output.Field(object.Fields, "spec", "replicas")
 		}
 	}

@@ -265,7 +265,8 @@ func (v *volumeSetup) copyChanges(dir compose.LocalCopy, names []string, before,
 	via, running := v.findAccess(dir, names)
 	if !running && !dir.IsFile {
 		var err error
-		if via, err = v.startAccess(dir); via.pod != nil {
+		via, err = v.startAccess(dir)
+		if via.pod != nil {
 			defer job.Remove(v.c.Context, v.Session, v.cluster, via.pod)
 		}
 		if err != nil {

@@ -139,7 +139,8 @@ func (h *host) nodeName() string {
 	}
 	var labels []string
 	for label := range strings.SplitSeq(strings.ToLower(h.hostname), ".") {
-		if label = strings.Trim(invalidInName.ReplaceAllString(label, "-"), "-"); label != "" {
+		label = strings.Trim(invalidInName.ReplaceAllString(label, "-"), "-")
+		if label != "" {
 			labels = append(labels, label)
 		}
 	}

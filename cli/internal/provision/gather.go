@@ -260,7 +260,9 @@ func clusterNodes(ctx context.Context, hosts []*host) []node {
 		if m == nil || m.Removed {
 			continue
 		}
-		if ca = cmp.Or(ca, string(m.CA)); ca != string(m.CA) || h.agentVersion == "" {
+
+		ca = cmp.Or(ca, string(m.CA))
+		if ca != string(m.CA) || h.agentVersion == "" {
 			continue
 		}
 		// Without a leader, the list may be incomplete.

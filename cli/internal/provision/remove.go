@@ -120,7 +120,9 @@ func (m *removal) findNode(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if m.context = contextOf(config, member.CA); m.context == nil {
+
+	m.context = contextOf(config, member.CA)
+	if m.context == nil {
 		return h.problem(`run "skein cluster up `+h.label+`" to save a context`, "this computer has no context for the host's cluster")
 	}
 	if m.cluster, err = client.Dial(client.Target{ClientContext: m.context}, "skein cluster rm"); err != nil {

@@ -68,7 +68,8 @@ func parseSettings(text string) map[string]string {
 	settings := map[string]string{}
 	for text != "" {
 		entry, key, value := nextSetting(text)
-		if text = text[len(entry):]; settingKey.MatchString(key) {
+		text = text[len(entry):]
+		if settingKey.MatchString(key) {
 			settings[key] = value
 		}
 	}

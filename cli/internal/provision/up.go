@@ -67,7 +67,8 @@ func Up(ctx context.Context, session *cmdutil.Session, destinations []string, op
 		return ctx.Err()
 	}
 	p, problems := newPlan(s)
-	if errs = append(errs, problems...); len(errs) > 0 {
+	errs = append(errs, problems...)
+	if len(errs) > 0 {
 		return checksFailed(errs)
 	}
 	kube, err := kubeconfig.Open(kubeconfigName(p.context))

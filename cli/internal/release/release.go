@@ -103,7 +103,9 @@ func Resolve(ctx context.Context, opt Options) (*Release, error) {
 		if err != nil {
 			return nil, ErrNotFound
 		}
-		if opt.Source = beside(program); opt.Source == "" {
+
+		opt.Source = beside(program)
+		if opt.Source == "" {
 			return nil, ErrNotFound
 		}
 	}
@@ -166,7 +168,9 @@ func (r *Release) load(ctx context.Context, opt Options) error {
 		if names, err = listNames(src, sums); err != nil {
 			return err
 		}
-		if names = selectNames(names, opt.Arches); len(names) == 0 {
+
+		names = selectNames(names, opt.Arches)
+		if len(names) == 0 {
 			return clierr.Usage("expected files such as skein_VERSION_amd64.deb or skein-VERSION-linux-amd64.tar.gz", "%s has no skein package", src)
 		}
 	}

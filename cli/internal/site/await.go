@@ -103,7 +103,8 @@ func (p *prober) await(ctx context.Context, w *wait.Waiter, out io.Writer, req *
 		return report.GetAcme() && !report.GetDnsChallenge() && cause.GetAbout() == "certificate" && dns(resp, report).GetResult() == problem
 	}
 	resp, err := poll(ctx, w, req, func(resp *skeinv1.CheckSitesResponse, report *skeinv1.SiteReport, cause *skeinv1.SiteCheck) time.Duration {
-		if startLookups(resp); awaitsDNS(resp, report, cause) {
+		startLookups(resp)
+		if awaitsDNS(resp, report, cause) {
 			return briefWait
 		}
 		return w.Timeout
@@ -215,7 +216,9 @@ func Announce(ctx context.Context, w *wait.Waiter, objects []*skeinv1.Applied) {
 		if slices.Contains(lines, line) {
 			continue
 		}
-		if lines = append(lines, line); cause.GetResult() != problem {
+
+		lines = append(lines, line)
+		if cause.GetResult() != problem {
 			w.Progress.Update("ingress", w.Session.Qualify(line), "")
 			continue
 		}

@@ -74,7 +74,8 @@ func (p *prober) explain(ctx context.Context, resp *skeinv1.CheckSitesResponse, 
 	overall := worst(slices.Concat(checks...))
 	for i, report := range resp.GetSites() {
 		url, cause := report.GetUrl(), worst(checks[i])
-		if e.states[url] = summarize(url, checks[i]); cause == overall {
+		e.states[url] = summarize(url, checks[i])
+		if cause == overall {
 			e.State, e.Result = e.states[url], resultName(cause)
 		}
 		for _, c := range checks[i] {

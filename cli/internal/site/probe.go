@@ -62,7 +62,8 @@ func (p *prober) complete(ctx context.Context, cluster *skeinv1.CheckSitesRespon
 	switch {
 	case len(open) > 0:
 		addr := open[max(0, slices.IndexFunc(open, func(a netip.Addr) bool { return r.serves(a) || slices.Contains(r.forwarded, a) }))]
-		if request = p.request(ctx, report, u, addr); request.GetResult() != problem && dns.GetResult() == problem {
+		request = p.request(ctx, report, u, addr)
+		if request.GetResult() != problem && dns.GetResult() == problem {
 			dns.Result = warning // the response may be from a CDN in front of the cluster, or from another server
 		}
 	case dns.GetResult() == problem && len(direct) > 0 && len(report.GetCertificateSha256()) > 0:
@@ -94,7 +95,8 @@ func (p *prober) connect(ctx context.Context, r *resolution, port string) (open 
 	for i, addr := range addrs {
 		wg.Go(func() {
 			var conn net.Conn
-			if conn, errs[i] = p.dial(ctx, "tcp", net.JoinHostPort(addr.String(), port)); errs[i] == nil {
+			conn, errs[i] = p.dial(ctx, "tcp", net.JoinHostPort(addr.String(), port))
+			if errs[i] == nil {
 				conn.Close()
 			}
 			if errs[i] == nil || !standard { // a wrong port says nothing about the DNS record

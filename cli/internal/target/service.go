@@ -48,7 +48,8 @@ func NoteProject(s *cmdutil.Session, c *cli.Context, cluster *client.Cluster) {
 		return
 	}
 	scoped := *cluster
-	if scoped.Namespace = name; project.Exists(c.Context, &scoped) {
+	scoped.Namespace = name
+	if project.Exists(c.Context, &scoped) {
 		fmt.Fprintf(s.Stderr, "note: showing namespace %s; for the project in this directory, add -n %s\n", textutil.Sanitize(cluster.Namespace), textutil.Sanitize(name))
 	}
 }

@@ -10,7 +10,8 @@ const LoneCRWarning = "a carriage return (CR) does not end a line, so the text a
 func LineWithLoneCR(text string) int {
 	number := 0
 	for line := range strings.Lines(text) {
-		if number++; strings.Contains(strings.TrimRight(line, "\r\n"), "\r") {
+		number++
+		if strings.Contains(strings.TrimRight(line, "\r\n"), "\r") {
 			return number
 		}
 	}

@@ -127,7 +127,9 @@ func (w *Writer) Add(name string, h *tar.Header, content io.Reader) error {
 			return fmt.Errorf("copy %q: %w", name, err)
 		}
 	}
-	if w.entries[name] = e; h.Typeflag != tar.TypeDir {
+
+	w.entries[name] = e
+	if h.Typeflag != tar.TypeDir {
 		w.files++
 	}
 	return nil

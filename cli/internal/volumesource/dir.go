@@ -36,7 +36,8 @@ func readDir(ctx context.Context, root string, opt *Options, add addFunc) error 
 	}
 	d := &localDir{root: root, before: map[string]stamp{}, linked: map[inode]string{}, meter: meter{report: opt.Progress}}
 	err = d.walk(ctx, func(_, name string, info fs.FileInfo, now stamp) error {
-		if d.before[name] = now; !info.Mode().IsRegular() {
+		d.before[name] = now
+		if !info.Mode().IsRegular() {
 			return nil
 		}
 		d.meter.total += info.Size()

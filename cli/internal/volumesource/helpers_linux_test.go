@@ -37,7 +37,9 @@ func read(t testing.TB, source string, opt Options) (out imported) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if out.err = s.CopyTo(t.Context(), w); out.err == nil {
+
+	out.err = s.CopyTo(t.Context(), w)
+	if out.err == nil {
 		out.err = w.Close()
 	}
 	out.archive = buf.Bytes()

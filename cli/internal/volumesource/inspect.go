@@ -45,7 +45,8 @@ type examples struct {
 }
 
 func (e *examples) add(text string) {
-	if e.count++; e.count == 1 {
+	e.count++
+	if e.count == 1 {
 		e.first = text
 	}
 }

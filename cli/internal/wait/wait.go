@@ -156,7 +156,8 @@ func (w *Waiter) Follow(ctx context.Context, subject string, deadline time.Time,
 		stream, err := open(ctx, max(time.Millisecond, deadline.Sub(w.Session.Now())))
 		if err == nil {
 			var outcome *skeinv1.AwaitResponse
-			if outcome, err = w.show(subject, trackingStream{stream, &accepted}); outcome != nil {
+			outcome, err = w.show(subject, trackingStream{stream, &accepted})
+			if outcome != nil {
 				last, outcome.Hint = outcome.GetSummary(), w.qualify(subject, outcome.GetHint())
 				return verdict(subject, outcome)
 			}

@@ -22,7 +22,9 @@ func TestEachLimitsConcurrency(t *testing.T) {
 			if open.Add(1) > serverLimit {
 				return errors.New("too many streams")
 			}
-			if time.Sleep(10 * time.Millisecond); i < stuck || time.Now().After(deadline) {
+
+			time.Sleep(10 * time.Millisecond)
+			if i < stuck || time.Now().After(deadline) {
 				time.Sleep(time.Until(deadline))
 				return late
 			}

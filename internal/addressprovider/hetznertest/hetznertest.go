@@ -183,11 +183,14 @@ func (a *API) finish(action object, index, server int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	p, ip := &a.project, &a.project.FloatingIPs[index]
-	if ip.locked = false; p.FailActions {
+	ip.locked = false
+	if p.FailActions {
 		action["status"], action["error"] = "error", object{"code": "action_failed", "message": "Action failed"}
 		return
 	}
-	if action["status"], ip.Server = "success", server; p.Moved != nil {
+
+	action["status"], ip.Server = "success", server
+	if p.Moved != nil {
 		p.Moved(ip.IP, p.Servers[server-1])
 	}
 }

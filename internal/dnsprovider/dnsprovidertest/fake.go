@@ -54,7 +54,8 @@ func (f *Fake) Set(name string, t dnsprovider.Type, ttl time.Duration, values ..
 
 func (f *Fake) set(name string, set dnsprovider.RecordSet) {
 	if len(set.Values) == 0 {
-		if delete(f.names[name], set.Type); len(f.names[name]) == 0 {
+		delete(f.names[name], set.Type)
+		if len(f.names[name]) == 0 {
 			delete(f.names, name)
 		}
 		return
@@ -137,7 +138,8 @@ func (f *Fake) Update(ctx context.Context, change dnsprovider.Change) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	set := f.names[change.Name][change.Type]
-	if set.Type = change.Type; len(change.Add) > 0 {
+	set.Type = change.Type
+	if len(change.Add) > 0 {
 		if _, alias := f.names[change.Name][dnsprovider.CNAME]; alias {
 			return fmt.Errorf("%s has a CNAME record", change.Name)
 		}

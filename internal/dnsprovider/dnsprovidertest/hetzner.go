@@ -175,7 +175,9 @@ func (h *Hetzner) listActions(w http.ResponseWriter, r *http.Request) {
 		if !slices.Contains(r.URL.Query()["id"], strconv.Itoa(a.ID)) {
 			continue
 		}
-		if a.polls--; a.polls == 0 && a.apply != nil {
+
+		a.polls--
+		if a.polls == 0 && a.apply != nil {
 			a.Status = "success"
 			a.apply()
 		} else if a.polls == 0 {

@@ -51,7 +51,8 @@ func TestInterruptedUpdateNeverEmptiesSet(t *testing.T) {
 			s.update(t, add(www, dnsprovider.A, "192.0.2.1"))
 			api.FailAfter(n, http.StatusTooManyRequests)
 			err := s.Update(t.Context(), change)
-			if done = err == nil; !done && !errors.As(err, new(*dnsprovider.RateLimitError)) {
+			done = err == nil
+			if !done && !errors.As(err, new(*dnsprovider.RateLimitError)) {
 				t.Fatalf("%s, request %d: %v", typ, n, err)
 			}
 			api.FailAfter(0, 0)

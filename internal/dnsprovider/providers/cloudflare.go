@@ -131,7 +131,8 @@ func (c *cloudflare) list(ctx context.Context, name string) (path string, record
 		}
 		// The filter has already matched the name. It is not compared again, because responses spell
 		// international names in Unicode.
-		if records = append(records, found...); page >= pages {
+		records = append(records, found...)
+		if page >= pages {
 			return path, records, nil
 		}
 	}

@@ -54,7 +54,9 @@ func (h *hetzner) list(ctx context.Context, name string) ([]*hcloud.ZoneRRSet, e
 		case resp.StatusCode != http.StatusOK:
 			return nil, fmt.Errorf("unexpected response with status %d", resp.StatusCode)
 		}
-		if sets = append(sets, found...); resp.Meta.Pagination == nil || resp.Meta.Pagination.NextPage == 0 {
+
+		sets = append(sets, found...)
+		if resp.Meta.Pagination == nil || resp.Meta.Pagination.NextPage == 0 {
 			return sets, nil
 		}
 	}
@@ -107,7 +109,8 @@ func (h *hetzner) update(ctx context.Context, change dnsprovider.Change) error {
 		otherTTL = len(change.Add) > 0 && (set.TTL == nil || *set.TTL != ttl)
 		for _, r := range set.Records {
 			value := newRecord(string(set.Type), 0, r.Value).value
-			if missing = slices.DeleteFunc(missing, func(v string) bool { return v == value }); slices.Contains(change.Remove, value) {
+			missing = slices.DeleteFunc(missing, func(v string) bool { return v == value })
+			if slices.Contains(change.Remove, value) {
 				remove = append(remove, r)
 			}
 		}

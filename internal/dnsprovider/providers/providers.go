@@ -29,7 +29,9 @@ func New(cfg dnsprovider.Config) (dnsprovider.Provider, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if cfg.Token = strings.TrimSpace(cfg.Token); cfg.Dial == nil {
+
+	cfg.Token = strings.TrimSpace(cfg.Token)
+	if cfg.Dial == nil {
 		cfg.Dial = outward.Dial
 	}
 	p := &provider{cfg: cfg}
@@ -103,7 +105,9 @@ func (p *provider) Get(ctx context.Context, name string) ([]dnsprovider.RecordSe
 				set.TTL, set.Values = max(set.TTL, r.ttl), append(set.Values, r.value)
 			}
 		}
-		if set.Values = distinct(set.Values); len(set.Values) > 0 {
+
+		set.Values = distinct(set.Values)
+		if len(set.Values) > 0 {
 			sets = append(sets, set)
 		}
 	}

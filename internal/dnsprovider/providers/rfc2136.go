@@ -73,7 +73,8 @@ func (p *rfc2136) update(ctx context.Context, change dnsprovider.Change) error {
 		}
 		// An update is atomic. New values are removed first, because Knot does not change the TTL of
 		// a record that exists.
-		if msg.Remove([]dns.RR{dns.Copy(rr)}); i < len(change.Add) {
+		msg.Remove([]dns.RR{dns.Copy(rr)})
+		if i < len(change.Add) {
 			msg.Insert([]dns.RR{rr})
 		}
 	}

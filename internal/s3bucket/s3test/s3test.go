@@ -80,7 +80,8 @@ func run(t *testing.T, cmd *exec.Cmd, address string) *Server {
 	}
 	t.Cleanup(func() {
 		_ = cmd.Wait() // the context has killed it
-		if log := output.String(); t.Failed() {
+		log := output.String()
+		if t.Failed() {
 			t.Logf("%s:\n%s", cmd.Path, log[max(0, len(log)-3000):])
 		}
 	})

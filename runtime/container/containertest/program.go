@@ -35,7 +35,8 @@ func Script(spec container.Spec) Process {
 	p := Process{Exec: func(ctx context.Context, e container.ExecSpec) (int, error) { return execScript(ctx, spec, e) }}
 	p.Usage = container.Usage{MemoryBytes: 1, PIDs: 1, Processes: 1}
 	for _, w := range split(spec.Args) {
-		switch text := strings.Join(w[1:], " "); w[0] {
+		text := strings.Join(w[1:], " ")
+		switch w[0] {
 		case "serve":
 			p.Dial = serve(text)
 		case "ignore":
@@ -148,7 +149,8 @@ func execScript(ctx context.Context, spec container.Spec, e container.ExecSpec) 
 		}
 	}
 	for _, w := range split(e.Args) {
-		switch text := strings.Join(w[1:], " "); w[0] {
+		text := strings.Join(w[1:], " ")
+		switch w[0] {
 		case "exit":
 			return strconv.Atoi(text)
 		case "shout":

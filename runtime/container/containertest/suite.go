@@ -145,7 +145,8 @@ func (p *harness) awaitLines(id container.ID, lines int) {
 	p.t.Helper()
 	enough := errors.New("enough")
 	err := p.Driver.Logs(p.ctx, id, container.LogOptions{Tail: -1, Follow: true}, func(container.LogLine) error {
-		if lines--; lines <= 0 {
+		lines--
+		if lines <= 0 {
 			return enough
 		}
 		return nil

@@ -62,7 +62,8 @@ func testFollow(p *harness) {
 	id := p.start("pod", "c", "say", "one", ";", "sleep")
 	var got []string
 	p.must(p.Driver.Logs(p.ctx, id, container.LogOptions{Tail: -1, Follow: true}, func(l container.LogLine) error {
-		if got = append(got, string(l.Text)); len(got) == 2 {
+		got = append(got, string(l.Text))
+		if len(got) == 2 {
 			return p.Driver.Stop(p.ctx, id, time.Minute) // ends the follow
 		}
 		return nil

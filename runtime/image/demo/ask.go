@@ -83,7 +83,9 @@ func generateLoad(ctx context.Context, client *http.Client, rate int, urls []str
 				t.Servers[r.header.Get("Server")]++
 				return
 			}
-			if t.Failed++; t.Failed <= maxFailures {
+
+			t.Failed++
+			if t.Failed <= maxFailures {
 				t.Failures = append(t.Failures, fmt.Sprintf("after %.1f s: %v", sent.Sub(start).Seconds(), err))
 			}
 		})

@@ -147,7 +147,9 @@ func TestWithoutHelpers(t *testing.T) {
 	if _, err := os.Stat(mark); err == nil {
 		t.Error("the helper named in a Secret was run")
 	}
-	if _, _, _ = findOne(t, []Keys{keys}, "b.example", "web"); os.Remove(mark) != nil {
+
+	_, _, _ = findOne(t, []Keys{keys}, "b.example", "web")
+	if os.Remove(mark) != nil {
 		t.Error("control failed: the helper did not run with the full keys")
 	}
 }

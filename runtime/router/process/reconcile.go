@@ -236,7 +236,9 @@ func (s *Supervisor) start(ctx context.Context) (err error) {
 		if err == nil || ctx.Err() != nil {
 			return // the next agent adopts the router, or it exits for lack of listeners
 		}
-		if c.kill(err); errors.Is(err, errExited) {
+
+		c.kill(err)
+		if errors.Is(err, errExited) {
 			err = fmt.Errorf(`%w; see "skein router logs"`, c.failure(ctx))
 		}
 	}()
@@ -308,7 +310,9 @@ func (s *Supervisor) evict() {
 		if _, draining := c.snapshot(); !draining || c.evicted {
 			continue
 		}
-		if kept++; kept > maxDraining {
+
+		kept++
+		if kept > maxDraining {
 			s.log.Warn("closing the connections of the oldest draining router", "pid", c.process.Pid, "limit", maxDraining)
 			c.evicted = true
 			_ = c.process.Signal(unix.SIGTERM) // it may have exited

@@ -38,7 +38,9 @@ func TestRetiredCounters(t *testing.T) {
 	if len(retired.Routes) != 1 || len(retired.Backends) != 0 {
 		t.Errorf("after deleting the backend: got %+v, want one route and no backends", retired)
 	}
-	if prune(&retired, &router.Update{}); len(retired.Routes) != 0 {
+
+	prune(&retired, &router.Update{})
+	if len(retired.Routes) != 0 {
 		t.Errorf("after deleting the host: got %+v, want no routes", retired)
 	}
 }

@@ -256,7 +256,8 @@ type Call struct {
 func (c *Call) finish() {
 	c.client.mu.Lock()
 	defer c.client.mu.Unlock()
-	if c.process.calls--; c.process.calls == 0 && c.client.current == c.process {
+	c.process.calls--
+	if c.process.calls == 0 && c.client.current == c.process {
 		c.process.idleTimer.Reset(idleTimeout)
 	}
 }

@@ -107,7 +107,8 @@ func (c *copier) addDir(out *tar.Writer, h *tar.Header, dir int, name string, de
 	var names []string
 	for {
 		batch, err := f.Readdirnames(4096)
-		if names = append(names, batch...); len(names) > tarcopy.MaxEntries {
+		names = append(names, batch...)
+		if len(names) > tarcopy.MaxEntries {
 			return errTooManyFiles
 		}
 		if errors.Is(err, io.EOF) {

@@ -232,7 +232,8 @@ func TestSlowFollowerGetsRotationNotice(t *testing.T) {
 	_, _ = stdout.WriteString("a line of 0\n")
 	var got []string
 	s.must(s.dir.ReadLog(t.Context(), "lines", shim.ReadOptions{Tail: -1, Follow: true}, func(l shim.Line) error {
-		if got = append(got, string(l.Text)); len(got) == 1 {
+		got = append(got, string(l.Text))
+		if len(got) == 1 {
 			write("lines", stdout)
 		}
 		return nil
@@ -248,7 +249,9 @@ func TestSlowFollowerGetsRotationNotice(t *testing.T) {
 		} else if string(data) == "\n" {
 			data = []byte(cutMark + "\n")
 		}
-		if text.Write(data); text.Len() == len(data) {
+
+		text.Write(data)
+		if text.Len() == len(data) {
 			write("bytes", stdout)
 		}
 		return nil

@@ -25,7 +25,9 @@ func (c *collector) openInput(s *sink, id string) error {
 		}
 		s.input = fd
 	}
-	if s.terminal = exists(s.dir + "/" + shim.Terminal); !s.terminal {
+
+	s.terminal = exists(s.dir + "/" + shim.Terminal)
+	if !s.terminal {
 		return nil
 	}
 	var err error

@@ -44,7 +44,8 @@ func TestBuilderPreservesAllFileTypes(t *testing.T) {
 	_, err = capture.Finish(t.Context(), nil)
 	noError(t, err)
 	res, err := b.Write(w, About{}, capture.Files(0))
-	if noError(t, err); res.Format != blockFormat {
+	noError(t, err)
+	if res.Format != blockFormat {
 		t.Errorf("format %d after a file has changed, want %d", res.Format, blockFormat)
 	}
 	restored := t.TempDir()

@@ -35,7 +35,8 @@ func (b *Builder) Write(w blocks.Writer, about About, files iter.Seq[replication
 		}
 		stored, list := b.files[cmp.Or(f.Link, f.Path)], &plainSums
 		if !stored.plain {
-			if list = &blockSums; f.Link == "" {
+			list = &blockSums
+			if f.Link == "" {
 				stored.sum = digestOf(&f)
 			}
 		}
@@ -100,7 +101,8 @@ func (a *blockArchive) writeMeta(name string, body []byte) error {
 	}
 	start, end := 0, 0
 	for line := range bytes.Lines(body) {
-		if end += len(line); xxh3.Hash(line)%linesPerBlock == 0 {
+		end += len(line)
+		if xxh3.Hash(line)%linesPerBlock == 0 {
 			if err := blocks.Write(a.w, body[start:end]); err != nil {
 				return err
 			}

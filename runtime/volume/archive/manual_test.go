@@ -91,7 +91,8 @@ func TestReleasedArchives(t *testing.T) {
 
 	var compatible bytes.Buffer
 	res, _, err := Write(t.Context(), &compatible, dir, About{ID: "new", Format: CompatibleFormat}, index)
-	if noError(t, err); res.Format != CompatibleFormat || res.Bytes != int64(len("new\nadded\n")) {
+	noError(t, err)
+	if res.Format != CompatibleFormat || res.Bytes != int64(len("new\nadded\n")) {
 		t.Errorf("compatible incremental archive has format %d and %d bytes, want only the two changed files", res.Format, res.Bytes)
 	}
 	wantRestored(t, dir, read("full.tar.zst"), compatible.Bytes(), removeDeleted+" && "+removeEscaped)

@@ -27,7 +27,8 @@ func nameLine(prefix, name string) string {
 // deletedLine returns the line for a name in the deleted list. Backslashes are not escaped, because
 // xargs would not unescape them.
 func deletedLine(name string) string {
-	if name = path.Join(dataDir, name); strings.Contains(name, "\n") {
+	name = path.Join(dataDir, name)
+	if strings.Contains(name, "\n") {
 		return nameLine("", name)
 	}
 	return name + "\n"

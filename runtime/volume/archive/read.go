@@ -230,7 +230,8 @@ func (r *reader) file(h *tar.Header, in *tarReader) error {
 		return damaged("not a directory")
 	}
 	if r.tree != nil {
-		if r.tree.remaining -= entrySize; r.tree.remaining < 0 {
+		r.tree.remaining -= entrySize
+		if r.tree.remaining < 0 {
 			return &localError{ErrNoRoom}
 		}
 	}

@@ -84,7 +84,8 @@ func TestPlanPrefersTheCompatibleFormat(t *testing.T) {
 		writeAt(t, dir+"/a", tt.size, 0, "a")
 		writeAt(t, dir+"/b", tt.size, 0, "b")
 		p, err := newPlan(t.Context(), dir, nil, tt.compatible)
-		if noError(t, err); p.format != tt.want {
+		noError(t, err)
+		if p.format != tt.want {
 			t.Errorf("two files of %d bytes, compatible %v: format %d, want %d", tt.size, tt.compatible, p.format, tt.want)
 		}
 	}
@@ -125,7 +126,8 @@ func TestLargestSparseMapIsReadable(t *testing.T) {
 	h, err := in.Next()
 	noError(t, err)
 	parts, err := parseSparseMap(in.headers, h.Size)
-	if noError(t, err); len(parts) != maxParts+1 || !h.ModTime.Equal(want.ModTime) {
+	noError(t, err)
+	if len(parts) != maxParts+1 || !h.ModTime.Equal(want.ModTime) {
 		t.Errorf("read %d parts and mtime %v, want %d and %v", len(parts), h.ModTime, maxParts+1, want.ModTime)
 	}
 }

@@ -29,7 +29,8 @@ func (r *tarReader) record(b []byte) (int, error) {
 	n, err := r.raw.Read(b)
 	if r.inNext {
 		const keep = maxHeader + blockSize
-		if r.headers = append(r.headers, b[:n]...); len(r.headers) > 2*keep {
+		r.headers = append(r.headers, b[:n]...)
+		if len(r.headers) > 2*keep {
 			r.headers = append(r.headers[:0], r.headers[len(r.headers)-keep:]...)
 		}
 	}

@@ -153,7 +153,8 @@ func (t *tree) write(f *os.File, b []byte, offset int64) error {
 	}
 	for start := skip(0, true); start < len(b); {
 		end := skip(start, false)
-		if t.remaining -= int64(end - start); t.remaining < 0 {
+		t.remaining -= int64(end - start)
+		if t.remaining < 0 {
 			return &localError{ErrNoRoom}
 		}
 		if _, err := f.WriteAt(b[start:end], offset+int64(start)); err != nil {

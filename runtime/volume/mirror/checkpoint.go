@@ -99,7 +99,8 @@ func (p *primary) advance(streams []*stream, keep bitmap) bool {
 	defer p.mu.Unlock()
 	// A mirror that has reconnected meanwhile may have received the previous number.
 	for _, m := range slices.Clone(p.peers) { // send releases the mutex
-		if s := m.stream; m.hasSynced() {
+		s := m.stream
+		if m.hasSynced() {
 			s.send(frame{op: opSettle, a: img.meta.Load().Checkpoint, b: stageSynced, data: newBitmap(s.size).union(img.dirty)})
 		}
 	}

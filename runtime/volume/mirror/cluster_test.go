@@ -83,7 +83,8 @@ func run(t *testing.T, o options, test func(c *cluster)) {
 		for i := range 4 {
 			n := &node{name: fmt.Sprint("n", i+1), disk: mirrortest.NewDisk(4*o.seed + uint64(i)), limiter: mirror.NewLimiter()}
 			n.disk.SetLatency(2 * time.Millisecond)
-			if c.nodes = append(c.nodes, n); i < max(2, o.copies) {
+			c.nodes = append(c.nodes, n)
+			if i < max(2, o.copies) {
 				members = append(members, mirrorstate.Member{Image: n.name + "-0", Node: n.name})
 			}
 		}
@@ -147,7 +148,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // sleep lets time pass, and ends the test if a check has failed.
 func (c *cluster) sleep(d time.Duration) {
-	if time.Sleep(d); c.t.Failed() {
+	time.Sleep(d)
+	if c.t.Failed() {
 		c.t.FailNow()
 	}
 }

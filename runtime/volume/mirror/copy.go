@@ -207,7 +207,8 @@ func (c *Copy) apply(ctx context.Context, img *image, record mirrorstate.Record)
 	}
 	var noSpace error
 	if self != "" && img.size() < record.Size {
-		if noSpace = img.grow(record.Size); noSpace != nil && img.size() == 0 {
+		noSpace = img.grow(record.Size)
+		if noSpace != nil && img.size() == 0 {
 			return noSpace
 		}
 	}

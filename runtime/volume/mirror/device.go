@@ -132,7 +132,8 @@ func (p *primary) write(c change) (flushDue bool, err error) {
 	p.mu.Lock()
 	p.written++
 	p.mu.Unlock()
-	if p.unflushed += int64(len(c.data)); p.unflushed < maxUnflushed {
+	p.unflushed += int64(len(c.data))
+	if p.unflushed < maxUnflushed {
 		return false, nil
 	}
 	p.unflushed = 0
@@ -170,7 +171,8 @@ func (p *primary) syncImage() {
 	p.mu.Unlock()
 	err := p.image.sync()
 	p.mu.Lock()
-	if p.syncing = false; err == nil {
+	p.syncing = false
+	if err == nil {
 		p.synced = written
 	}
 	p.progress.Broadcast()

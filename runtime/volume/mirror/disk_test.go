@@ -101,7 +101,8 @@ func TestTruncatedImageDoesNotReadAsZeros(t *testing.T) {
 func TestDeletedImageFailsSync(t *testing.T) {
 	t.Parallel()
 	forEachDisk(t, func(t *testing.T, d testDisk, f mirror.File) {
-		if d.remove(); f.Sync() == nil {
+		d.remove()
+		if f.Sync() == nil {
 			t.Error("the sync succeeded")
 		}
 	})

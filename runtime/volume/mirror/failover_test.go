@@ -66,7 +66,9 @@ func TestIsolatedPrimaryCompletesNoFlush(t *testing.T) {
 					if !c.podRuns(c.nodes[1]) {
 						c.t.Error("the Pods have not moved")
 					}
-					if c.heal(); <-result == nil {
+
+					c.heal()
+					if <-result == nil {
 						c.t.Error("the isolated primary completed a flush")
 					}
 				})
@@ -84,11 +86,13 @@ func TestPausedPrimaryBecomesMirror(t *testing.T) {
 		c.awaitPod(c.nodes[1])
 		c.sleep(10 * time.Second)
 		c.setLeader(false) // the refusal of the other copy is enough
-		if c.pause(c.nodes[0], false); <-result == nil {
+		c.pause(c.nodes[0], false)
+		if <-result == nil {
 			c.t.Error("the old primary completed a flush")
 		}
 		c.setLeader(true)
-		if c.awaitHealthy(); c.primary() != c.nodes[1] {
+		c.awaitHealthy()
+		if c.primary() != c.nodes[1] {
 			c.t.Error("the old primary took the volume back")
 		}
 	})
@@ -156,7 +160,8 @@ func TestStaleCopyNeverServes(t *testing.T) {
 		c.powerOff(c.nodes[0])
 		c.boot(c.nodes[1])
 		c.promote(c.nodes[1])
-		if c.sleep(time.Minute); c.copyOn(c.nodes[1]).Device() != nil {
+		c.sleep(time.Minute)
+		if c.copyOn(c.nodes[1]).Device() != nil {
 			c.t.Error("the stale copy serves the volume")
 		}
 	})
@@ -169,14 +174,17 @@ func TestStalledNetworkDelaysIO(t *testing.T) {
 		c.setLeader(false)
 		c.isolate(c.nodes[0], true, true)
 		result := c.startFlush(d)
-		if c.sleep(time.Minute); len(result) > 0 || c.podRuns(c.nodes[0]) {
+		c.sleep(time.Minute)
+		if len(result) > 0 || c.podRuns(c.nodes[0]) {
 			c.t.Error("the primary continued without its mirror and without a leader")
 		}
 		c.network.Heal()
 		if err := <-result; err != nil {
 			c.t.Errorf("the flush failed: %v", err)
 		}
-		if c.awaitPod(c.nodes[0]); ended(d) {
+
+		c.awaitPod(c.nodes[0])
+		if ended(d) {
 			c.t.Error("the epoch ended")
 		}
 	})
@@ -241,7 +249,8 @@ func TestVolumeRunsWithoutLeader(t *testing.T) {
 			before, _ := c.flushes()
 			c.network.Reset(c.nodes[1].name)
 			for range 100 {
-				if c.sleep(100 * time.Millisecond); !c.podRuns(c.nodes[0]) {
+				c.sleep(100 * time.Millisecond)
+				if !c.podRuns(c.nodes[0]) {
 					c.t.Fatal("the lease expired")
 				}
 			}
@@ -270,7 +279,8 @@ func TestFlushesWaitForJoinInDoubt(t *testing.T) {
 		c.await(10*time.Second, "the proposal", func() bool { return len(proposed) > 0 })
 		c.crash(n)
 		result := c.startFlush(c.device())
-		if c.await(10*time.Second, "the late commit", func() bool { return c.inSync(n) }); len(result) > 0 {
+		c.await(10*time.Second, "the late commit", func() bool { return c.inSync(n) })
+		if len(result) > 0 {
 			c.t.Error("a flush completed without the mirror")
 		}
 		if err := <-result; err != nil || c.inSync(n) {
@@ -306,7 +316,8 @@ func TestReconnectDuringCheckpointKeepsNumbersClose(t *testing.T) {
 		c.sleep(1200 * time.Millisecond) // the primary has flushed, and is storing the number
 		c.network.Reset(c.nodes[1].name)
 		// A mirror that stayed behind would take the next step for a restored disk.
-		if c.sleep(5 * time.Second); number(c.nodes[0]) != 1 || number(c.nodes[1]) != 1 {
+		c.sleep(5 * time.Second)
+		if number(c.nodes[0]) != 1 || number(c.nodes[1]) != 1 {
 			c.t.Errorf("the checkpoint numbers are %d and %d, want 1", number(c.nodes[0]), number(c.nodes[1]))
 		}
 	})
@@ -320,7 +331,8 @@ func TestRecoveredClusterKeepsEpoch(t *testing.T) {
 			r.Revision = 1
 			return r.Confirm(1)
 		})
-		if c.sleep(10 * time.Second); ended(d) || !c.healthy() {
+		c.sleep(10 * time.Second)
+		if ended(d) || !c.healthy() {
 			c.t.Errorf("the epoch ended, or the record %+v is degraded", c.record())
 		}
 	})

@@ -36,10 +36,13 @@ func (c *cluster) reaches(n *node) bool {
 func (c *cluster) commit(change func(mirrorstate.Record) mirrorstate.Record) (r mirrorstate.Record) {
 	changed := false
 	c.locked(func() {
-		if r = c.leader.record; !c.leader.absent {
+		r = c.leader.record
+		if !c.leader.absent {
 			r = change(r)
 		}
-		if changed = r.After(c.leader.record); changed {
+
+		changed = r.After(c.leader.record)
+		if changed {
 			c.tracef("record %+v", r)
 			c.leader.record = r
 			c.checkCopies(c.model.all())
@@ -108,7 +111,8 @@ func (c *cluster) lead() {
 		statuses, reached := map[string]mirrorstate.Status{}, map[string]bool{}
 		for _, n := range c.nodes {
 			c.locked(func() { reached[n.name] = c.reaches(n) })
-			if statuses[n.name] = c.status(n); r.After(statuses[n.name].Record) && tick%2 == 0 {
+			statuses[n.name] = c.status(n)
+			if r.After(statuses[n.name].Record) && tick%2 == 0 {
 				c.deliver(n, r)
 			}
 		}

@@ -155,7 +155,9 @@ func (c *cluster) attach(ctx context.Context, n *node, p *process, d *mirror.Dev
 		if d.Flush() != nil {
 			return
 		}
-		if d.SetFormatted(); !sleep(ctx, 20*time.Millisecond) {
+
+		d.SetFormatted()
+		if !sleep(ctx, 20*time.Millisecond) {
 			return
 		}
 	}
@@ -213,7 +215,8 @@ func (w writer) run(ctx context.Context, id int) {
 			return
 		}
 		w.whilePaused(ctx, w.pod.node)
-		if w.locked(func() { pace = w.pace }); pace == 0 {
+		w.locked(func() { pace = w.pace })
+		if pace == 0 {
 			continue
 		}
 		regions := int(w.device.Size() / (4 * mib))

@@ -173,7 +173,9 @@ func (s *stream) compare(region int) (differed int64, err error) {
 		if err := s.repair(off, n); err != nil {
 			return 0, err
 		}
-		if inFlight += n; inFlight >= window {
+
+		inFlight += n
+		if inFlight >= window {
 			m.change(func() { s.enqueue(frame{op: opPing}) })
 			if _, err := s.reply(); err != nil {
 				return 0, err

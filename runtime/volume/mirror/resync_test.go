@@ -112,7 +112,8 @@ func TestSourceLosesPowerDuringResync(t *testing.T) {
 		c.powerOff(target)
 		c.boot(target)
 		c.promote(target)
-		if c.sleep(time.Minute); !c.status(target).Partial || c.primary() != source {
+		c.sleep(time.Minute)
+		if !c.status(target).Partial || c.primary() != source {
 			c.t.Errorf("the target has the status %+v, and the record is %+v", c.status(target), c.record())
 		}
 	})
@@ -224,7 +225,8 @@ func TestImageDeletedOnIdleMirror(t *testing.T) {
 			c.populate(1, 1, sectorSize)
 			c.awaitClean()
 			c.sleep(time.Second)
-			if n.disk.Remove(mirror.ImageFile); promoted {
+			n.disk.Remove(mirror.ImageFile)
+			if promoted {
 				c.promote(n)
 			}
 			c.await(time.Minute, "a new image", func() bool { return len(n.disk.Durable(mirror.ImageFile)) > 0 })
@@ -261,7 +263,8 @@ func TestGrowthAndDiscard(t *testing.T) {
 			c.t.Error("the device accepted a write beyond its end")
 		}
 		c.grow(70 * mib)
-		if c.awaitHealthy(); ended(d) || d.Size() != 70*mib {
+		c.awaitHealthy()
+		if ended(d) || d.Size() != 70*mib {
 			c.t.Fatalf("the device has ended or has %d bytes", d.Size())
 		}
 		c.put(d, 1, 64*mib, 2*mib)
@@ -334,7 +337,8 @@ func TestResyncsTakeTurns(t *testing.T) {
 					mu.Lock()
 					defer mu.Unlock()
 					before := records[volume]
-					if records[volume], _ = before.Accept(node, p); len(records[volume].InSync()) < len(before.InSync()) {
+					records[volume], _ = before.Accept(node, p)
+					if len(records[volume].InSync()) < len(before.InSync()) {
 						t.Errorf("volume %s lost its mirror", volume)
 					}
 					return records[volume], nil
@@ -363,7 +367,8 @@ func TestResyncsTakeTurns(t *testing.T) {
 			}
 		})
 		for range 600 {
-			if time.Sleep(50 * time.Millisecond); network.Backlog("n1", "n2") > 500*time.Millisecond {
+			time.Sleep(50 * time.Millisecond)
+			if network.Backlog("n1", "n2") > 500*time.Millisecond {
 				t.Fatalf("a heartbeat would wait for %v", network.Backlog("n1", "n2"))
 			}
 		}

@@ -128,7 +128,8 @@ type receiver struct {
 func (r *receiver) handle(f frame) (reply frame, err error) {
 	switch f.op {
 	case opWrite, opZero:
-		if r.unreported += len(f.data); r.unreported >= progressInterval {
+		r.unreported += len(f.data)
+		if r.unreported >= progressInterval {
 			r.unreported, reply.op = 0, opProgress
 		}
 		return reply, r.write(f)

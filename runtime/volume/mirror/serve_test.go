@@ -93,7 +93,8 @@ func TestMirrorAcceptsOnlyRecordedPrimary(t *testing.T) {
 			"a negative size":       func(h *mirror.Hello) { h.Size = -1 },
 		} {
 			h := validHello
-			if change(&h); !refused("n1", h) {
+			change(&h)
+			if !refused("n1", h) {
 				t.Errorf("a Hello with %s is accepted", name)
 			}
 		}

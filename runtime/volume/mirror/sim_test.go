@@ -117,7 +117,8 @@ func (c *cluster) injectFault() {
 	}
 	pick := c.intN(total)
 	for _, f := range faults {
-		if pick -= f.weight; pick < 0 {
+		pick -= f.weight
+		if pick < 0 {
 			c.tracef("fault: %s (%s, %s)", f.name, n.name, other.name)
 			f.inject()
 			return

@@ -49,7 +49,8 @@ func (m *peer) newStream(ctx context.Context, cancel context.CancelCauseFunc, co
 func (s *stream) close(cause error) {
 	s.cancel(cause)
 	if m := s.peer; m.stream == s {
-		if now := m.copy.cfg.Now(); errors.Is(cause, errStalled) {
+		now := m.copy.cfg.Now()
+		if errors.Is(cause, errStalled) {
 			m.behindSince = now - stallTimeout // flushes have waited long enough
 		} else if m.flushed > 0 {
 			m.behindSince = now
@@ -74,7 +75,8 @@ func (s *stream) enqueue(f frame) {
 		return
 	}
 	if f.op == opFlush || f.op == opSum || f.op == opPing {
-		if s.pending++; s.pending == 1 {
+		s.pending++
+		if s.pending == 1 {
 			s.heard = s.peer.copy.cfg.Now()
 		}
 	}
@@ -112,7 +114,9 @@ func (s *stream) transmit() error {
 		for len(s.queue) == 0 && s.ctx.Err() == nil {
 			s.queued.Wait()
 		}
-		if batch, s.queue = s.queue, batch[:0]; len(batch) >= maxQueued {
+
+		batch, s.queue = s.queue, batch[:0]
+		if len(batch) >= maxQueued {
 			m.progress.Broadcast()
 		}
 		m.mu.Unlock()

@@ -123,7 +123,9 @@ func (x *index) droppedWarning() string {
 			if e.dropped&attrBit(i) == 0 || a.Name == xattr.FSGroup { // also recorded in Replica.Group
 				continue
 			}
-			if count++; count == 1 {
+
+			count++
+			if count == 1 {
 				first = fmt.Sprintf("its file system cannot store extended attribute %q of %s", a.Name, disk.QuotePath(e.path))
 			}
 		}

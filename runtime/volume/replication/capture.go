@@ -112,7 +112,8 @@ func (c *Capture) Files(member int) iter.Seq[File] {
 				continue // it was deleted during a last pass that had no freeze
 			}
 			f := first.file()
-			if f.Path, f.Link = e.path, e.link; !yield(f) {
+			f.Path, f.Link = e.path, e.link
+			if !yield(f) {
 				return
 			}
 		}

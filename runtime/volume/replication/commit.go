@@ -50,7 +50,8 @@ func (s *Store) join(ref commitRef) (g *groupCommit, leave func(), err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if g = s.commits[ref.Token]; g == nil {
+	g = s.commits[ref.Token]
+	if g == nil {
 		g = &groupCommit{store: s, token: ref.Token, decided: make(chan struct{}), missing: ref.Size}
 		s.commits[ref.Token] = g
 	}
@@ -84,7 +85,8 @@ func (g *groupCommit) decide(err error) {
 // the group is committed.
 func (g *groupCommit) prepared(ctx context.Context) error {
 	g.mu.Lock()
-	if g.missing--; g.missing == 0 && !g.done {
+	g.missing--
+	if g.missing == 0 && !g.done {
 		g.store.step("commit the group")
 		// If the write fails, the record may still exist. That is safe, because no member removes
 		// its prepared file without checking for the record.

@@ -40,7 +40,8 @@ func (s *scan) file(fd int, name string, e *entry) error {
 	s.reading = e
 	r := &fileReader{scan: s, fd: fileFD, entry: e}
 	if s.dst != nil {
-		if r.remote = s.remote.get(e.path); !r.remote.regular() || blockSize(r.remote.size) != blockSize(e.size) {
+		r.remote = s.remote.get(e.path)
+		if !r.remote.regular() || blockSize(r.remote.size) != blockSize(e.size) {
 			r.remote = nil
 		}
 		if r.remote == nil || r.remote.size != e.size {

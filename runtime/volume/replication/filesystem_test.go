@@ -131,7 +131,8 @@ func TestLongPathsAndDistantTimesAreReplicated(t *testing.T) {
 	}
 	for name, sec := range times {
 		info, err := to.Stat(name)
-		if noErrors(t, err); info.ModTime().Unix() != sec {
+		noErrors(t, err)
+		if info.ModTime().Unix() != sec {
 			t.Errorf("%s has mtime %v, want the source's mtime", name, info.ModTime())
 		}
 	}

@@ -150,7 +150,8 @@ func (x *index) digest() digest {
 		h := sha256.New()
 		buf := make([]byte, 0, 64<<10)
 		for _, e := range x.entries {
-			if buf = e.appendTo(buf, true); len(buf) > 32<<10 {
+			buf = e.appendTo(buf, true)
+			if len(buf) > 32<<10 {
 				h.Write(buf)
 				buf = buf[:0]
 			}

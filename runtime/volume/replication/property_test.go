@@ -87,7 +87,8 @@ func (g *randomVolume) replicateAndCrash(b *Store, nth int) (crashed bool) {
 	sendEnd, recvEnd := pipe()
 	received := make(chan error, 1)
 	b.step = func(string) {
-		if nth--; nth < 0 {
+		nth--
+		if nth < 0 {
 			panic(errCrash)
 		}
 	}

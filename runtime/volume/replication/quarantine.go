@@ -180,7 +180,9 @@ func lastWrite(dir string, now time.Time) (last time.Time) {
 		if err != nil {
 			return err
 		}
-		if remaining--; remaining < 0 {
+
+		remaining--
+		if remaining < 0 {
 			return errTooManyFiles
 		}
 		info, err := e.Info()

@@ -92,7 +92,8 @@ func (s *Store) receive(ctx context.Context, in inbox, out io.Writer, t Target) 
 		defer r.preload.Wait()
 	}
 	next, err := r.run(ctx, in)
-	if cleanupErr := r.cleanup(err); err != nil {
+	cleanupErr := r.cleanup(err)
+	if err != nil {
 		return r.last, errors.Join(s.explain(err), cleanupErr)
 	}
 	return next, nil
@@ -158,7 +159,8 @@ func sendWelcome(out io.Writer, same bool, base *index) error {
 	var buf []byte
 	if base != nil {
 		for _, e := range base.entries {
-			if buf = e.appendTo(buf, true); len(buf) >= frameSize {
+			buf = e.appendTo(buf, true)
+			if len(buf) >= frameSize {
 				if _, err := out.Write(frameCompressed(frameIndex, buf)); err != nil {
 					return err
 				}

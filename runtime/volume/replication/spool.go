@@ -19,7 +19,8 @@ type spool struct {
 const spoolInMemory = 64 << 20
 
 func (h *spool) put(b []byte) error {
-	if h.size += len(b); h.size <= h.limit {
+	h.size += len(b)
+	if h.size <= h.limit {
 		h.memory = append(h.memory, b)
 		return nil
 	}

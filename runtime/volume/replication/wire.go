@@ -103,7 +103,8 @@ func listen(conn io.Reader, done <-chan struct{}) inbox {
 		defer close(frames)
 		for in := bufio.NewReaderSize(conn, 64<<10); ; {
 			var f received
-			if f.kind, f.body, f.err = readFrame(in); f.err != nil {
+			f.kind, f.body, f.err = readFrame(in)
+			if f.err != nil {
 				f.err = fmt.Errorf("the other node closed the connection: %w", f.err)
 			}
 			select {

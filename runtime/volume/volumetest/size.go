@@ -78,7 +78,8 @@ func (*Volumes) ClearReplicaLimits() error { return nil }
 func (v *Volumes) Disk() (size, free int64, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if size = v.disk.Bytes; size == 0 {
+	size = v.disk.Bytes
+	if size == 0 {
 		size = 100 << 30
 	}
 	free = size - v.disk.Others

@@ -64,7 +64,8 @@ func mountedToken(w *apitest.World) (token string) {
 	pod.Spec.NodeName = "n1"
 	w.Put(pod)
 	err = w.Server.SourcesOf(w.T.Context(), "n1", func(msg *skeinv1.SourcesResponse) error {
-		if token = string(msg.GetPut().GetData()[corev1.ServiceAccountTokenKey]); token != "" || msg.GetSynced() {
+		token = string(msg.GetPut().GetData()[corev1.ServiceAccountTokenKey])
+		if token != "" || msg.GetSynced() {
 			return io.EOF
 		}
 		return nil

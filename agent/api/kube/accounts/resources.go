@@ -67,7 +67,9 @@ func (t *Tokens) issue(req resource.Request, request *authenticationv1.TokenRequ
 			field.Invalid(field.NewPath("spec", "expirationSeconds"), seconds, "must be between 10 minutes and 2^32 seconds"),
 		})
 	}
-	if spec.ExpirationSeconds = &seconds; len(spec.Audiences) == 0 {
+
+	spec.ExpirationSeconds = &seconds
+	if len(spec.Audiences) == 0 {
 		spec.Audiences = []string{identity.AccountIssuerURL}
 	}
 	account := identity.Account{Namespace: req.Namespace, Account: identity.AccountRef{Name: req.Name, UID: uid}}

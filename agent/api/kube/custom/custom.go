@@ -70,7 +70,8 @@ func (s *Supplier) describe(d *crd.Definition) (out []*resource.Resource) {
 	subresources := map[string]*apiextensionsv1.CustomResourceSubresources{}
 	for i := range d.Versions {
 		v := &d.Versions[i]
-		if subresources[d.APIVersion(v.Name)] = v.Subresources; v.Subresources == nil {
+		subresources[d.APIVersion(v.Name)] = v.Subresources
+		if v.Subresources == nil {
 			subresources[d.APIVersion(v.Name)] = &apiextensionsv1.CustomResourceSubresources{}
 		}
 		if !v.Served {
@@ -126,7 +127,8 @@ func (s *Supplier) stored(d *crd.Definition, v *crd.Version) *resource.Stored {
 // The store keeps them when the object is written.
 func hideState(obj *unstructured.Unstructured) {
 	annotations := obj.GetAnnotations()
-	if maps.DeleteFunc(annotations, func(key, _ string) bool { return object.IsStateAnnotation(key) }); len(annotations) == 0 {
+	maps.DeleteFunc(annotations, func(key, _ string) bool { return object.IsStateAnnotation(key) })
+	if len(annotations) == 0 {
 		annotations = nil
 	}
 	obj.SetAnnotations(annotations)

@@ -64,7 +64,8 @@ func TestRecordControllers(t *testing.T) {
 		var responses []response
 		for i, st := range steps {
 			r := c.await(st, recordQuiet, func(response) bool { c.runPods(); return true })
-			if responses = append(responses, r); r.message != "" {
+			responses = append(responses, r)
+			if r.message != "" {
 				t.Logf("step %d: %s: %s", i+1, r.Request, r.message)
 			}
 		}
@@ -88,7 +89,8 @@ func TestReplayControllers(t *testing.T) {
 			got := c.await(st, replayQuiet, func(r response) bool {
 				return cmp.Equal(recorded[i], r, cmp.FilterPath(isMessage, cmp.Ignore()))
 			})
-			if compare(t, i+1, st.step, recorded[i], got); t.Failed() {
+			compare(t, i+1, st.step, recorded[i], got)
+			if t.Failed() {
 				return
 			}
 		}

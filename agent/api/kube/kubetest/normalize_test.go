@@ -105,7 +105,9 @@ func comparableError(status map[string]any) any {
 			conflicts = append(conflicts, valueAt(cause, "field"))
 		}
 	}
-	if slices.Sort(conflicts); conflicts != nil {
+
+	slices.Sort(conflicts)
+	if conflicts != nil {
 		out["conflicts"] = strings.Join(conflicts, " ")
 	}
 	switch status["reason"] {
@@ -153,7 +155,8 @@ func valueAt(v any, path string) string {
 func below(paths []string, key string) (rest []string, ends bool) {
 	for _, path := range paths {
 		if first, more, ok := strings.Cut(path, "."); first == key || first == "*" {
-			if ends = ends || !ok; ok {
+			ends = ends || !ok
+			if ok {
 				rest = append(rest, more)
 			}
 		}
@@ -176,7 +179,8 @@ func keepPaths(v any, paths []string) any {
 	case map[string]any:
 		out := map[string]any{}
 		for key, child := range v {
-			if child = keep(key, child); child != nil {
+			child = keep(key, child)
+			if child != nil {
 				out[key] = child
 			}
 		}
@@ -184,7 +188,8 @@ func keepPaths(v any, paths []string) any {
 	case []any:
 		out := []any{}
 		for i, child := range v {
-			if child = keep(strconv.Itoa(i), child); child != nil {
+			child = keep(strconv.Itoa(i), child)
+			if child != nil {
 				out = append(out, child)
 			}
 		}

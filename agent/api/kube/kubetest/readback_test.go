@@ -278,7 +278,8 @@ func TestReadBack(t *testing.T) {
 			c, written := newClient(t, &k), coverage{}
 			for _, obj := range g.objects(t, &k, 4, nil) {
 				added, ok := c.readBack(obj)
-				if objects++; ok {
+				objects++
+				if ok {
 					written.add(k.Name, obj.written)
 				}
 				for _, path := range added.paths() {

@@ -70,7 +70,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func negotiate(accept, path string) string {
 	for clause := range strings.SplitSeq(accept, ",") {
 		name, _, _ := strings.Cut(clause, ";")
-		switch name = strings.TrimSpace(name); {
+		name = strings.TrimSpace(name)
+		switch {
 		case name == "" || name == "*/*" || name == "application/*" || name == typeJSON:
 			return typeJSON
 		case path == "/openapi/v2" && strings.HasPrefix(name, typeProtobufPrefix):

@@ -128,7 +128,9 @@ func (b *builder) add(r *resource.Resource, path, action string, gvk schema.Grou
 	for _, p := range query {
 		parameters = append(parameters, b.parameter(p, "query"))
 	}
-	switch required := method != "delete"; {
+
+	required := method != "delete"
+	switch {
 	case body == nil:
 	case b.dialect == v2:
 		op["consumes"] = bodyTypes

@@ -25,7 +25,8 @@ func TestForwardedConnectionsAreLimited(t *testing.T) {
 	opened := 0
 	// Each connection opens another while it is open itself.
 	forward = forwarder(func(port int32, stream io.ReadWriteCloser) error {
-		if opened++; opened > 10 {
+		opened++
+		if opened > 10 {
 			return nil
 		}
 		return forward(port, stream)

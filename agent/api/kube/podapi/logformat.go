@@ -85,7 +85,8 @@ func (f *logFormat) appendText(text []byte, msg *skeinv1.LogsResponse) []byte {
 		text = append(at.UTC().AppendFormat(text, timestampLayout), ' ')
 	}
 	text = append(text, msg.GetLine()...)
-	if f.midLine = msg.GetPartial(); !f.midLine {
+	f.midLine = msg.GetPartial()
+	if !f.midLine {
 		text = append(text, '\n')
 	}
 	n := int64(len(text) - start)

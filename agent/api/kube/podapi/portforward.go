@@ -65,7 +65,9 @@ func parsePorts(lists []string) ([]int32, error) {
 		if err != nil || port == 0 {
 			return nil, badRequest("the query parameter ports must list ports from 1 to 65535, not %q", text)
 		}
-		if ports = append(ports, int32(port)); len(ports) > maxPorts {
+
+		ports = append(ports, int32(port))
+		if len(ports) > maxPorts {
 			return nil, badRequest("a WebSocket can forward at most %d ports", maxPorts)
 		}
 	}

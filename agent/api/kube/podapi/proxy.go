@@ -116,7 +116,9 @@ func (s *server) proxy(w http.ResponseWriter, r *http.Request, req resource.Requ
 		ErrorLog:      slog.NewLogLogger(s.Log.Handler(), slog.LevelDebug),
 		FlushInterval: -1,
 	}
-	if proxy.ServeHTTP(w, r); failure != nil {
+
+	proxy.ServeHTTP(w, r)
+	if failure != nil {
 		return apierrors.NewServiceUnavailable("error trying to reach service: " + failure.Error())
 	}
 	return nil

@@ -145,7 +145,8 @@ func TestPortForward(t *testing.T) {
 			}
 			source := must(open(corev1.StreamTypeError))
 			// The server resets the data stream of a closed port, possibly before open returns.
-			if data, err := open(corev1.StreamTypeData); port == 80 {
+			data, err := open(corev1.StreamTypeData)
+			if port == 80 {
 				source = must(data, err)
 				must(io.WriteString(source, "ping"))
 				_ = source.Close()

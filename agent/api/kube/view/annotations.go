@@ -86,7 +86,8 @@ func restoreOwnMetadata(requested, old object.Object) {
 		return
 	}
 	annotations := ownAnnotations(old)
-	if delete(annotations, object.AnnotationSubmitted); len(annotations) > 0 { // each write records it anew
+	delete(annotations, object.AnnotationSubmitted)
+	if len(annotations) > 0 { // each write records it anew
 		maps.Copy(annotations, requested.GetAnnotations())
 		requested.SetAnnotations(annotations)
 	}

@@ -12,7 +12,8 @@ func presentQuota(q *corev1.ResourceQuota) {
 	_, both := q.Spec.Hard[stored]
 	for _, list := range []corev1.ResourceList{q.Status.Hard, q.Status.Used} {
 		if n, ok := list[stored]; ok {
-			if list[given] = n; !both {
+			list[given] = n
+			if !both {
 				delete(list, stored)
 			}
 		}

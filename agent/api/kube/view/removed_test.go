@@ -99,7 +99,9 @@ func TestRemovedVersionsAreListedWhileHelmUsesThem(t *testing.T) {
 	if diff := cmp.Diff([]string{"extensions/v1beta1, Kind=Ingress"}, listed()); diff != "" {
 		t.Errorf("listed versions (-want +got):\n%s", diff)
 	}
-	if rows = rows[1:]; listed() != nil || decrypted != 2 {
+
+	rows = rows[1:]
+	if listed() != nil || decrypted != 2 {
 		t.Errorf("without the release, listed versions = %v and decrypted Secrets = %d; want none and 2", listed(), decrypted)
 	}
 }

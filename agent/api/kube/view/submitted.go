@@ -122,7 +122,8 @@ func revertDefaults(obj object.Object, patch, prefix string) object.Object {
 		return obj
 	}
 	again := clone(reverted)
-	if object.Default(again); !equal(again, obj) {
+	object.Default(again)
+	if !equal(again, obj) {
 		return obj
 	}
 	return reverted

@@ -57,7 +57,8 @@ func parse(t testingT, manifest string) (*resource.Resource, object.Object) {
 	r := find(t, meta.APIVersion, meta.Kind)
 	obj := r.New().(object.Object)
 	check(t, yaml.UnmarshalStrict([]byte(manifest), obj))
-	if obj.SetUID("uid"); r.Namespaced {
+	obj.SetUID("uid")
+	if r.Namespaced {
 		obj.SetNamespace("default")
 	}
 	return r, obj

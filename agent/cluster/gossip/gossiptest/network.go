@@ -323,7 +323,8 @@ func (h *Host) socket(port uint16, peer netip.AddrPort) (*packetConn, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	for port == 0 {
-		if h.next++; h.next >= 60000 {
+		h.next++
+		if h.next >= 60000 {
 			h.next = 32768
 		}
 		if h.packets[h.next] == nil {

@@ -237,7 +237,8 @@ func (s *session) authorize(ctx context.Context, account acme.Account, url strin
 		}
 	}
 	authz.Challenges = nil // otherwise the responses would be decoded into these stale values
-	if authz, err = s.client.PollAuthorization(ctx, account, authz); authz.Status == acme.StatusInvalid {
+	authz, err = s.client.PollAuthorization(ctx, account, authz)
+	if authz.Status == acme.StatusInvalid {
 		s.failedChallenge = challenge.Type
 	}
 	return err

@@ -86,7 +86,8 @@ func (c *comparison) workload(w *skeinv1.WorkloadFailover) (diffs []string) {
 			continue
 		}
 		// A Pod that was not running may not start on any node.
-		if most++; time.Duration(p.GetDelaySeconds())*time.Second <= c.maxDelay && old.Status.Phase == corev1.PodRunning {
+		most++
+		if time.Duration(p.GetDelaySeconds())*time.Second <= c.maxDelay && old.Status.Phase == corev1.PodRunning {
 			least++
 		}
 		nodes = append(append(nodes, p.GetTo()), p.GetAlternatives()...)
@@ -97,7 +98,9 @@ func (c *comparison) workload(w *skeinv1.WorkloadFailover) (diffs []string) {
 		if !families[family(p)] || c.known[p.UID] || p.DeletionTimestamp != nil || p.Status.Phase == corev1.PodPending {
 			continue
 		}
-		if started++; !slices.Contains(nodes, p.Spec.NodeName) {
+
+		started++
+		if !slices.Contains(nodes, p.Spec.NodeName) {
 			differs("pod %s started on %s", p.Name, p.Spec.NodeName)
 		}
 	}

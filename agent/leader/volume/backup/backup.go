@@ -148,7 +148,9 @@ func (s *Scheduler) dispatch() (started []*job) {
 		if c == nil {
 			continue
 		}
-		if j = s.dueJob(c); j != nil {
+
+		j = s.dueJob(c)
+		if j != nil {
 			j.started = time.Now()
 			s.running, started = append(s.running, j), append(started, j)
 		}
@@ -163,7 +165,9 @@ func (s *Scheduler) hasRoom(node string) bool {
 		if j.node != node {
 			continue
 		}
-		if count++; count == maxJobsPerNode || time.Since(j.started) < slowAfter {
+
+		count++
+		if count == maxJobsPerNode || time.Since(j.started) < slowAfter {
 			return false
 		}
 	}

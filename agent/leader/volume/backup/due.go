@@ -70,11 +70,13 @@ func (s *Scheduler) dueJob(c *claim) *job {
 
 // addGroup extends the backup of a claim to its group. It returns nil if a member is busy.
 func (s *Scheduler) addGroup(j *job, c *claim, now time.Time) *job {
-	if j.err = c.invalid; j.err != nil {
+	j.err = c.invalid
+	if j.err != nil {
 		return j
 	}
 	group, err := object.BackupGroupOf(s.Store, c.BackupMember)
-	if j.err = err; err != nil {
+	j.err = err
+	if err != nil {
 		return j
 	}
 	j.group = group
@@ -104,7 +106,8 @@ func (s *Scheduler) updateStatus(ctx context.Context, c *claim) error {
 	change := func(_ int, status *backup.Status) []backup.Event {
 		status.Follow(c.plan)
 		wasOverdue := !status.Overdue.IsZero()
-		if status.Overdue = s.overdue(c, status, now); wasOverdue || status.Overdue.IsZero() {
+		status.Overdue = s.overdue(c, status, now)
+		if wasOverdue || status.Overdue.IsZero() {
 			return nil
 		}
 		return []backup.Event{backup.Warning("BackupOverdue", "the backup that was due at "+status.Overdue.Format(time.RFC3339)+" has not finished")}
@@ -133,7 +136,8 @@ func (s *Scheduler) overdue(c *claim, status *backup.Status, now time.Time) time
 	case !status.Overdue.IsZero():
 		due = status.Overdue
 	default:
-		if due = s.firstDue[c.Volume.Name]; due.IsZero() {
+		due = s.firstDue[c.Volume.Name]
+		if due.IsZero() {
 			due = now.UTC().Truncate(time.Second)
 			s.firstDue[c.Volume.Name] = due
 		}

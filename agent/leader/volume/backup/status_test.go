@@ -56,7 +56,9 @@ func (f *fixture) RunBackup(ctx context.Context, _ string, req *skeinv1.StoreVol
 	for _, other := range req.GetOthers() {
 		out.Others, claims = append(out.Others, &skeinv1.StoreVolumeResponse{Backup: stored}), append(claims, other.GetSource().GetClaim())
 	}
-	if slices.Sort(claims); req.GetFull() {
+
+	slices.Sort(claims)
+	if req.GetFull() {
 		stored.Base, f.damage, claims = "", "", append(claims, "full")
 	}
 	f.requests = append(f.requests, strings.ReplaceAll(strings.Join(claims, "+"), "default/", ""))

@@ -203,7 +203,8 @@ func (s *syncPass) provision(p *Lifecycle, claims []*corev1.PersistentVolumeClai
 	}
 	keys := make([]string, len(claims))
 	for i, c := range claims {
-		if keys[i] = c.Namespace + "/" + c.Name; core.IsEphemeralClaim(c) {
+		keys[i] = c.Namespace + "/" + c.Name
+		if core.IsEphemeralClaim(c) {
 			keys[i] += scheduling.OwnClaim
 		}
 	}

@@ -27,7 +27,8 @@ func putDisk(w *leadertest.World, name, size, class, node string) {
 	v.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	v.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(size)}
 	v.Spec.HostPath = &corev1.HostPathVolumeSource{Path: "/mnt/" + name}
-	if v.Spec.StorageClassName = class; node != "" {
+	v.Spec.StorageClassName = class
+	if node != "" {
 		v.Spec.NodeAffinity = storage.OnNode(node)
 	}
 	object.Default(v)

@@ -38,7 +38,8 @@ func TestDeletedClaimRetention(t *testing.T) {
 			t.Errorf("node assignment lists %q, want the deleted volume", node())
 		}
 		time.Sleep(storage.KeepDeleted + time.Hour) // its Pod keeps running
-		if v = leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(volume))); v.DeletionTimestamp != nil {
+		v = leadertest.Decode[corev1.PersistentVolume](w, leadertest.Found(w.Store.Get(volume)))
+		if v.DeletionTimestamp != nil {
 			t.Error("data expired while a Pod uses it")
 		}
 		w.PutClaim("data", corev1.ReadWriteOnce) // applied again

@@ -41,7 +41,8 @@ func (b *retentionClock) advance(v *corev1.PersistentVolume, elapsed time.Durati
 	}
 	b.unsaved[v.Name] += elapsed
 	kept := storage.KeptFor(v) + b.unsaved[v.Name]
-	if expired = kept >= storage.KeepDeleted; expired {
+	expired = kept >= storage.KeepDeleted
+	if expired {
 		delete(b.unsaved, v.Name)
 		return true, false
 	}

@@ -103,7 +103,8 @@ func (c *Controller) reconcile(ctx context.Context, key state.Key) error {
 	defer admission.End()
 	retry := false
 	for i := range pod.Spec.Volumes {
-		if v := &pod.Spec.Volumes[i]; pod.DeletionTimestamp == nil && !core.PodFinished(pod) {
+		v := &pod.Spec.Volumes[i]
+		if pod.DeletionTimestamp == nil && !core.PodFinished(pod) {
 			create := c.createReplicaClaim
 			if v.Ephemeral != nil {
 				create = c.createEphemeralClaim

@@ -28,7 +28,9 @@ func TestEachReplicaKeepsItsOwnClaim(t *testing.T) {
 					got = append(got, p.Spec.Volumes[0].PersistentVolumeClaim.ClaimName)
 				}
 			}
-			if slices.Sort(got); !slices.Equal(got, want) {
+
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
 				t.Errorf("%s: the running Pods use the claims %v, want %v", when, got, want)
 			}
 		}

@@ -214,7 +214,9 @@ func (c *Controller) begin() (*pass, error) {
 		if v == nil {
 			continue
 		}
-		if p.volumes = append(p.volumes, v); v.own.Mirrored {
+
+		p.volumes = append(p.volumes, v)
+		if v.own.Mirrored {
 			p.readMirror(v)
 		}
 		for _, replica := range v.Copies {
@@ -275,7 +277,8 @@ func (p *pass) write() error {
 }
 
 func (p *pass) put(v *volume) error {
-	if v.state.Replicas, v.state.Move = v.Copies, v.Move; v.own.Mirrored {
+	v.state.Replicas, v.state.Move = v.Copies, v.Move
+	if v.own.Mirrored {
 		v.state.Replicas = nil
 	}
 	storage.SetOwnership(v.PersistentVolume, v.own)

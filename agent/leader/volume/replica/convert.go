@@ -29,7 +29,8 @@ func (c *Controller) Convert(ctx context.Context, claim state.Key, to storage.Co
 	}
 	return c.change(ctx, claim, func(p *pass, v *volume, g *group) error {
 		if v.own.Mirrored == (to == storage.ToMirrored) {
-			if v.state.AwaitsMirror = false; v.Move.Converts() {
+			v.state.AwaitsMirror = false
+			if v.Move.Converts() {
 				p.cancelConversion(v, "a user requested the opposite")
 			}
 			return nil

@@ -61,7 +61,8 @@ func (m *mirrorNodes) convert(to storage.Conversion) {
 func (m *mirrorNodes) progress(p storage.ConversionProgress) {
 	m.T.Helper()
 	owner := m.VolumeNode("data")
-	if p.Since = m.AssignmentOf(owner).Mirrors[m.VolumeOf("data").Name].Conversion.Since; p.Since.IsZero() {
+	p.Since = m.AssignmentOf(owner).Mirrors[m.VolumeOf("data").Name].Conversion.Since
+	if p.Since.IsZero() {
 		m.T.Fatalf("node %s has no conversion; events: %v", owner, m.Events("data"))
 	}
 	m.copyOn(owner, "data").Conversion = p
@@ -107,7 +108,8 @@ func TestConversionSwitchesOnlyWhenDone(t *testing.T) {
 		m.convert(to)
 		m.progress(storage.ConversionProgress{Percent: 40})
 		newLeader()
-		if m.wantKind(opposite(to)); m.OnlyPod().UID != pod || m.VolumeStateOf("data").Move.Percent != 40 {
+		m.wantKind(opposite(to))
+		if m.OnlyPod().UID != pod || m.VolumeStateOf("data").Move.Percent != 40 {
 			m.T.Fatalf("during the first pass, the move is %+v; want 40%% and the same Pod", m.VolumeStateOf("data").Move)
 		}
 
@@ -158,7 +160,8 @@ func TestConversionIsCanceledAtEachStep(t *testing.T) {
 					first, target := m.VolumeStateOf("data"), m.ownership().Generation
 					interrupt(m, to)
 					m.run(time.Minute)
-					if m.wantKind(opposite(to)); m.VolumeStateOf("data").Move != nil {
+					m.wantKind(opposite(to))
+					if m.VolumeStateOf("data").Move != nil {
 						m.T.Fatalf("the conversion continues: %+v", m.VolumeStateOf("data").Move)
 					}
 
@@ -186,7 +189,8 @@ func TestConversionRespectsBudgetAndExcludesMoves(t *testing.T) {
 		m.PutBudget("db", 1)
 		m.convert(to)
 		m.progress(copyReady)
-		if m.wantKind(opposite(to)); m.VolumeStateOf("data").Move.Problem == "" {
+		m.wantKind(opposite(to))
+		if m.VolumeStateOf("data").Move.Problem == "" {
 			m.T.Error("the conversion does not report the budget")
 		}
 		if _, err := m.Leader().MoveVolume(m.Ctx, leadertest.ClaimKey("data"), ""); err == nil || !strings.Contains(err.Error(), "is being converted") {

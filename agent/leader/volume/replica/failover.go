@@ -248,7 +248,8 @@ func (c *Controller) Failover(ctx context.Context, claim state.Key, consent Cons
 		plan := p.plan(g)
 		if plan.to == "" {
 			var possible bool
-			if summary, possible, err = p.forceMirrored(g, v, consent); possible {
+			summary, possible, err = p.forceMirrored(g, v, consent)
+			if possible {
 				return err
 			}
 			hint := p.recoveryHint(g, v)

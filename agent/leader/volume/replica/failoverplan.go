@@ -70,7 +70,8 @@ func (p *pass) plan(g *group) plan {
 		}
 		next := plan{to: name, mixed: g.mixed(name)}
 		if why := p.fitsWithReplica(g, name); why != "" {
-			if next.onward = p.onward(g); next.onward == "" {
+			next.onward = p.onward(g)
+			if next.onward == "" {
 				problem = "node " + name + " has the replica but cannot run the Pods that use the volume: " + why
 				continue
 			}
@@ -116,7 +117,8 @@ const mixedProblem = "the replicas of claims that are used together are from dif
 // recordFailoverProblem records why a volume that has a replica could not fail over. The messages
 // contain no numbers, so that the record changes only when the cause does.
 func (p *pass) recordFailoverProblem(v *volume) error {
-	if v.state.FailoverProblem = ""; !v.used || !v.replicated() {
+	v.state.FailoverProblem = ""
+	if !v.used || !v.replicated() {
 		return nil
 	}
 	g := p.moveGroup(v).filter(func(other *volume) bool { return other.used })
@@ -144,7 +146,9 @@ func (p *pass) placementProblem(v *volume) string {
 		if n := p.nodes[name]; n == nil || !n.ready || n.unschedulable || name == v.owner() && !v.state.Missing() {
 			continue
 		}
-		if best, rated = max(best, p.suitability(v.group, name)), true; best == suitable {
+
+		best, rated = max(best, p.suitability(v.group, name)), true
+		if best == suitable {
 			return ""
 		}
 	}

@@ -93,7 +93,8 @@ func (p *pass) fate(v *volume) Fate {
 		g = p.failingOver(p.moveGroup(v), v, (*volume).replicated)
 	}
 	plan := p.plan(g)
-	switch f.Problem = plan.problem; {
+	f.Problem = plan.problem
+	switch {
 	case p.needsForce(plan):
 		f.Problem = mixedProblem
 	case automatic && plan.to != "":
@@ -110,7 +111,8 @@ func (p *pass) fate(v *volume) Fate {
 // owner, on which group, and how long after the loss.
 func (p *pass) automaticFailover(v *volume) (g *group, after time.Duration, automatic bool) {
 	if v.own.Mirrored {
-		if g = p.mirroredGroup(v); len(g.directories()) == 0 {
+		g = p.mirroredGroup(v)
+		if len(g.directories()) == 0 {
 			return g, 0, p.confirmed(v)
 		}
 	}

@@ -60,7 +60,8 @@ func (p *pass) formGroups() {
 		}
 	}
 	for _, v := range p.volumes {
-		if v.state.Group = nil; len(v.group.volumes) > 1 {
+		v.state.Group = nil
+		if len(v.group.volumes) > 1 {
 			for _, member := range v.group.volumes {
 				v.state.Group = append(v.state.Group, member.Name)
 			}

@@ -213,7 +213,8 @@ func (p *pass) confirmMirror(v *volume) error {
 		}
 	}
 	v.state.Mirror.Set(r.Confirm(max(r.Generation, p.generation())), p.now)
-	if v.own.New = v.own.New && !r.Formatted; r.PrimaryNode() != v.owner() {
+	v.own.New = v.own.New && !r.Formatted
+	if r.PrimaryNode() != v.owner() {
 		from := v.owner()
 		p.dropPods(v.group, v.group.localPods())
 		p.setOwner(v, r.PrimaryNode())

@@ -81,7 +81,9 @@ func (m *mirrorNodes) act(node string) {
 		if entry.Record.After(c.Record) {
 			c.Record = entry.Record
 		}
-		if c.Epoch, c.Released = 0, (time.Time{}); c.Record.Primary == c.Image && !c.Failed && (!c.Blank || !c.Record.Formatted) {
+
+		c.Epoch, c.Released = 0, (time.Time{})
+		if c.Record.Primary == c.Image && !c.Failed && (!c.Blank || !c.Record.Formatted) {
 			m.lead(node, c)
 			if !slices.ContainsFunc(m.Pods(), func(p *corev1.Pod) bool { return p.Spec.NodeName == node && core.UsesVolume(p, id) }) {
 				c.Released = entry.Release
@@ -162,7 +164,9 @@ func (m *mirrorNodes) want(claim, primary string, inSync ...string) {
 			got = append(got, member.Node)
 		}
 	}
-	if slices.Sort(got); r.PrimaryNode() != primary || m.VolumeNode(claim) != primary || !slices.Equal(got, slices.Sorted(slices.Values(inSync))) {
+
+	slices.Sort(got)
+	if r.PrimaryNode() != primary || m.VolumeNode(claim) != primary || !slices.Equal(got, slices.Sorted(slices.Values(inSync))) {
 		m.T.Fatalf("%s has the owner %s, the primary %s and mirrors in sync on %v; want %s and %v; events: %v",
 			claim, m.VolumeNode(claim), r.PrimaryNode(), got, primary, inSync, m.Events(claim))
 	}
@@ -416,7 +420,8 @@ func TestMirroredVolumeMovesWithOneRestart(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.run(20 * time.Second)
-		if m.want("data", primary, mirror); m.OnlyPod().UID != pod || m.OnlyPod().DeletionTimestamp != nil {
+		m.want("data", primary, mirror)
+		if m.OnlyPod().UID != pod || m.OnlyPod().DeletionTimestamp != nil {
 			t.Fatal("the Pod was stopped before the target was in sync")
 		}
 
@@ -467,7 +472,8 @@ func TestRecoveryDoesNotPromoteForgottenStaleMirror(t *testing.T) {
 				m.StopLeader()
 				m.PowerOff(primary)
 				m.Restore(mirror)
-				if m.Put(old); forgetVolume {
+				m.Put(old)
+				if forgetVolume {
 					m.Delete(state.Key{Kind: object.KindPersistentVolume, Name: volume})
 					m.Delete(state.Key{Kind: object.KindVolumeState, Name: volume})
 				}

@@ -41,7 +41,8 @@ func TestPlainDrainLeavesPodWithoutCompleteMirrors(t *testing.T) {
 	for name, directory := range map[string]bool{"stale mirror": false, "directory": true} {
 		t.Run(name, func(t *testing.T) {
 			withMirrors(t, 3, func(m *mirrorNodes) {
-				if m.putMirroredClaim("data", nil); directory {
+				m.putMirroredClaim("data", nil)
+				if directory {
 					m.PutClaim("wal", corev1.ReadWriteOnce)
 				} else {
 					m.putMirroredClaim("wal", nil)
@@ -52,7 +53,8 @@ func TestPlainDrainLeavesPodWithoutCompleteMirrors(t *testing.T) {
 				pod := m.OnlyPod().UID
 				m.Drain(primary, time.Minute, false)
 				m.run(30 * time.Second)
-				if m.wantPodOn(primary); m.OnlyPod().UID != pod || m.VolumeStateOf("data").Move != nil {
+				m.wantPodOn(primary)
+				if m.OnlyPod().UID != pod || m.VolumeStateOf("data").Move != nil {
 					t.Errorf("the drain started the move %+v", m.VolumeStateOf("data").Move)
 				}
 			})
@@ -75,7 +77,8 @@ func TestRemovedNodeIsReplacedAtOnce(t *testing.T) {
 				m.Delete(state.Key{Kind: object.KindNode, Name: removed})
 				m.run(30 * time.Second)
 				m.want("data", kept, spare)
-				if m.wantPodOn(kept); len(m.record("data").Members) != 2 {
+				m.wantPodOn(kept)
+				if len(m.record("data").Members) != 2 {
 					t.Errorf("members = %v, want two", m.record("data").Members)
 				}
 			})
@@ -92,10 +95,14 @@ func TestOnlyMirrorsOfUnknownVolumesAreRemoved(t *testing.T) {
 			orphan.Volume = "pvc-unknown"
 			m.copies[node] = map[string]*storage.MirrorCopy{orphan.Volume: &orphan, m.VolumeOf("data").Name: m.copyOn(node, "data")}
 		}
-		if m.run(23 * time.Hour); len(m.copies[mirror]) != 2 {
+
+		m.run(23 * time.Hour)
+		if len(m.copies[mirror]) != 2 {
 			t.Fatal("the mirror was removed within a day")
 		}
-		if m.run(2 * time.Hour); len(m.copies[mirror]) != 1 || len(m.copies[primary]) != 2 {
+
+		m.run(2 * time.Hour)
+		if len(m.copies[mirror]) != 1 || len(m.copies[primary]) != 2 {
 			t.Errorf("the mirror's node has %d copies and the primary's has %d, want 1 and 2", len(m.copies[mirror]), len(m.copies[primary]))
 		}
 	})

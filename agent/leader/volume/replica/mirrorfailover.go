@@ -43,7 +43,8 @@ func (p *pass) failoverMirrored(v *volume) error {
 	}
 	cause := p.primaryProblem(v)
 	if report, ok := p.mirrorReport(v, v.state.Mirror.Member(v.state.Mirror.Primary)); ok && !report.Failed && unusable(report) != v.state.Missing() {
-		if v.state.MissingSince = (time.Time{}); unusable(report) {
+		v.state.MissingSince = (time.Time{})
+		if unusable(report) {
 			v.state.MissingSince = p.now.UTC().Truncate(time.Second)
 		}
 	}

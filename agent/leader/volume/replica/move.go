@@ -322,7 +322,8 @@ func (c *Controller) Move(ctx context.Context, claim state.Key, to string) (stri
 			return refuse(failoverCommand(v), "node %s has the data of %s but is not ready", v.owner(), v.claimName())
 		case to == "":
 			var refused string
-			if to, refused = p.target(g); to == "" {
+			to, refused = p.target(g)
+			if to == "" {
 				return refuse("", "no other node can take both %s and its Pods: %s", v.claimName(), refused)
 			}
 		case p.nodes[to] == nil:

@@ -218,7 +218,9 @@ func TestMoveSurvivesFailures(t *testing.T) {
 						if !slices.ContainsFunc(txn.GetOps(), func(op *logv1.Op) bool { return op.GetKey().GetKind() == object.KindPersistentVolume }) {
 							return
 						}
-						if steps++; steps == at+1 {
+
+						steps++
+						if steps == at+1 {
 							close(reached)
 						}
 					})

@@ -111,7 +111,8 @@ func (p *pass) assign() error {
 			continue
 		}
 		ops, err := object.UpdateVolumeAssignment(p.Store, p.Format(), name, func(a *storage.VolumeAssignment) {
-			if a.Mirrors = mirrors[name]; len(p.volumes) > 0 || a.Volumes != nil {
+			a.Mirrors = mirrors[name]
+			if len(p.volumes) > 0 || a.Volumes != nil {
 				a.Volumes = map[string]storage.NodeVolume{}
 				maps.Copy(a.Volumes, assigned[name])
 			}

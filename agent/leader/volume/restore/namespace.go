@@ -162,7 +162,8 @@ func (ns *namespace) addStatefulSet(set *appsv1.StatefulSet, pods map[string]boo
 }
 
 func (ns *namespace) addUser(u *user) {
-	if u.claims = podspec.Claims(u.spec); len(u.claims) > 0 {
+	u.claims = podspec.Claims(u.spec)
+	if len(u.claims) > 0 {
 		ns.users = append(ns.users, u)
 	}
 }

@@ -83,7 +83,8 @@ func (p *Placer) Place(ctx context.Context, req Request) (Placement, error) {
 	p.Cache.Lock()
 	c := newChooser(p.Cache, ns, &req)
 	c.simulate(func() {
-		if out.Node = cmp.Or(req.Node, c.choose()); out.Node != "" {
+		out.Node = cmp.Or(req.Node, c.choose())
+		if out.Node != "" {
 			out.Warnings = c.warnings(out.Node)
 		}
 	})

@@ -77,7 +77,9 @@ func TestNextEviction(t *testing.T) {
 	if got := first(10); got != "" {
 		t.Errorf("evicted %s while another deletion is in progress", got)
 	}
-	if released = released[4:]; first(1) != "" {
+
+	released = released[4:]
+	if first(1) != "" {
 		t.Error("evicted 8Ki from a full 100Gi disk")
 	}
 }

@@ -81,7 +81,9 @@ func (w strategy) Plan(nodes []*nodeState, now time.Time) step {
 	if len(d.create)+len(d.remove) > 0 {
 		return d
 	}
-	if w.makeRoom(&d, nodes, now); len(d.remove) == 0 && !w.onDelete {
+
+	w.makeRoom(&d, nodes, now)
+	if len(d.remove) == 0 && !w.onDelete {
 		w.replaceOutdated(&d, nodes, now)
 	}
 	return d

@@ -126,7 +126,9 @@ func (u *update) failingPod() (found *cache.Pod, timedOut bool) {
 			}
 			continue
 		}
-		if bad++; found == nil {
+
+		bad++
+		if found == nil {
 			found, timedOut = p, slow && !crashing
 		}
 	}

@@ -276,7 +276,8 @@ func (u *update) createPods() error {
 		p := newPod(u.set, rev, c.node, u.Random(), u.UID(), u.now)
 		u.Cache.SetLimits(p)
 		u.ApplyAccount(p, u.set)
-		if p = u.out.Admission.Pod(p, u.set); p == nil {
+		p = u.out.Admission.Pod(p, u.set)
+		if p == nil {
 			continue
 		}
 		u.step.create = append(u.step.create, c)
@@ -285,7 +286,8 @@ func (u *update) createPods() error {
 		if len(request.Shape.Claims) == 0 { // otherwise the scheduler binds the Pod together with its claims
 			choice := placement.Choose(u.Cache.View, []placement.Pod{request})[0]
 			controller.SetScheduled(p, choice, u.now)
-			if request.Node = choice.Node; request.Node != "" {
+			request.Node = choice.Node
+			if request.Node != "" {
 				u.out.Scheduled = append(u.out.Scheduled, request)
 				u.out.AddEvent(controller.AboutObject(p), corev1.EventTypeNormal, "Scheduled", "assigned to %s by its DaemonSet", request.Node)
 			} else {

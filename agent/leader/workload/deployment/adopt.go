@@ -135,7 +135,8 @@ func (e *rollout) shrinkAdopted(keep int) error {
 			}
 		}
 		if set.replicas == 0 && len(pods) == 0 {
-			if keep--; keep < 0 {
+			keep--
+			if keep < 0 {
 				e.out.Ops = append(e.out.Ops, object.RemoveAt(e.Store, set.key, set.version, e.now))
 			}
 		}

@@ -68,13 +68,16 @@ func (c *configIndex) setReferences(d state.Key, keys []state.Key) {
 	}
 	for _, key := range c.reads[d] {
 		if set := c.readers[key]; set != nil {
-			if delete(set, d); len(set) == 0 {
+			delete(set, d)
+			if len(set) == 0 {
 				delete(c.readers, key)
 				delete(c.known, key)
 			}
 		}
 	}
-	if delete(c.reads, d); len(keys) > 0 {
+
+	delete(c.reads, d)
+	if len(keys) > 0 {
 		c.reads[d] = keys
 	}
 	for _, key := range keys {
@@ -172,7 +175,9 @@ func (e *rollout) copyConfig(rev *object.Revision) error {
 			e.out.Ops = append(e.out.Ops, object.Check(key, 0))
 			continue
 		}
-		if size += len(row.Body); size > limit {
+
+		size += len(row.Body)
+		if size > limit {
 			size -= len(row.Body)
 			c.Copy = c.Name
 			e.out.AddEvent(e.out.About, corev1.EventTypeWarning, "ConfigNotKept", "%s %s is too large to copy into revision %d; its Pods use the live object",

@@ -103,7 +103,8 @@ func (d *Controller) next(ctx context.Context, key state.Key) (requeueAfter time
 	d.Cache.Lock()
 	defer d.Cache.Unlock()
 	if uid := d.uids[key]; uid != "" {
-		if e.reached.written = d.stages[uid].written; index > 0 {
+		e.reached.written = d.stages[uid].written
+		if index > 0 {
 			e.reached.written = time.Now()
 		}
 		d.stages[uid] = e.reached

@@ -21,7 +21,9 @@ func TestIgnoredFieldsReplaceNoPod(t *testing.T) {
 				if err != nil {
 					w.T.Fatal(err)
 				}
-				if uids = append(uids, row.UID); pod.Spec.Priority != nil {
+
+				uids = append(uids, row.UID)
+				if pod.Spec.Priority != nil {
 					w.T.Errorf("%s has the template's priority", pod.Name)
 				}
 			}
@@ -43,7 +45,8 @@ func TestIgnoredFieldsReplaceNoPod(t *testing.T) {
 			w.T.Errorf("template (-Deployment +Revision):\n%s", diff)
 		}
 		w.EditDeployment("web", func(d *appsv1.Deployment) { d.Spec.Replicas = new(int32(3)) })
-		if w.Settle(); len(pods()) != 3 {
+		w.Settle()
+		if len(pods()) != 3 {
 			w.T.Errorf("got %d Pods, want 3", len(pods()))
 		}
 	})

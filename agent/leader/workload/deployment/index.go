@@ -88,7 +88,8 @@ func (d *Controller) removeRevision(uid string) {
 	delete(d.revisions, uid)
 	delete(d.uids, r.key)
 	if siblings := d.byParent[r.deployment]; siblings != nil {
-		if delete(siblings, r.uid); len(siblings) == 0 {
+		delete(siblings, r.uid)
+		if len(siblings) == 0 {
 			delete(d.byParent, r.deployment)
 		}
 	}

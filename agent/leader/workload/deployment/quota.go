@@ -90,7 +90,8 @@ func (e *rollout) holdsQuota() (found *cache.Pod) {
 	}
 	view, request := e.Cache.View, newPods[i].Placed()
 	alongside := request
-	if alongside.Replacement = true; view.Refuse(alongside) != nil {
+	alongside.Replacement = true
+	if view.Refuse(alongside) != nil {
 		return nil // other Pods would take the quota while the new Pod waits for node capacity
 	}
 	running := slices.DeleteFunc(slices.Clone(e.pods.old), func(p *cache.Pod) bool { return p.Node == "" || p.Evicted != "" || !p.Active() })
@@ -147,7 +148,8 @@ func (e *rollout) choose(requests []scheduling.Pod) (choices []scheduling.Choice
 
 // takeQuota schedules new Pods that are waiting for the quota that old Pods free in this step.
 func (e *rollout) takeQuota() error {
-	if e.freed = e.freesQuota(); len(e.freed) == 0 {
+	e.freed = e.freesQuota()
+	if len(e.freed) == 0 {
 		return nil
 	}
 	var waiting []*cache.Pod

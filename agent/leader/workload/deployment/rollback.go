@@ -112,7 +112,9 @@ func (e *rollout) chooseBase() {
 		}
 		e.strategy.canary = n
 	}
-	if e.base = e.lastHealthy(); e.base == nil {
+
+	e.base = e.lastHealthy()
+	if e.base == nil {
 		e.strategy.canary = 0
 	}
 }

@@ -179,7 +179,9 @@ func (e *rollout) write() error {
 	if err := e.imageGate().Withdraw(e.allPods()); err != nil {
 		return err
 	}
-	if room := e.trimHistory(); !e.batched {
+
+	room := e.trimHistory()
+	if !e.batched {
 		if err := e.shrinkAdopted(room); err != nil {
 			return err
 		}

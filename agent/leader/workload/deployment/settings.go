@@ -65,7 +65,9 @@ func withSkeinSettings(recorded *apps.RevisionDeployment, d *appsv1.Deployment) 
 	if maps.Equal(annotations, out.Annotations) {
 		return recorded
 	}
-	if out.Annotations = annotations; len(annotations) == 0 {
+
+	out.Annotations = annotations
+	if len(annotations) == 0 {
 		out.Annotations = nil
 	}
 	return &out

@@ -33,7 +33,8 @@ func (e *rollout) status() time.Duration {
 	e.markHealthy(&s)
 	cur, before := e.stage(&s)
 	e.reached = cur.reached(before)
-	if idle, _ := e.sinceProgress(); !progressed {
+	idle, _ := e.sinceProgress()
+	if !progressed {
 		e.reached.at = e.reached.at.Add(-idle)
 	}
 	e.reached.awaitsPromotion = ConditionOf(s.Conditions, appsv1.DeploymentProgressing).Reason == object.ReasonCanary

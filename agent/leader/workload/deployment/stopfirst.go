@@ -14,7 +14,8 @@ import (
 
 // stopFirst makes each new Pod wait until its predecessor has exited, if dir is not empty.
 func (w *strategy) stopFirst(dir string) {
-	if w.hostPath = dir; dir != "" {
+	w.hostPath = dir
+	if dir != "" {
 		w.surge, w.unavailable = 0, max(1, w.unavailable)
 	}
 }

@@ -174,7 +174,8 @@ func (w strategy) planRolling(d *step, current, old podCounts, proven string) {
 	// Old Pods that are not ready serve no requests, so they can be removed. The exception is the
 	// starting Pods that the proven revision needs.
 	spare := unavailable + max(0, min(old.available, min(current.available, w.replicas)+old.available-trial.minAvailable))
-	if d.removeAll(workload.Surplus(rest, spare), w.removalReason()); spare == 0 {
+	d.removeAll(workload.Surplus(rest, spare), w.removalReason())
+	if spare == 0 {
 		w.unblockNewPod(d, current, old.active, current.available+old.available)
 	}
 }

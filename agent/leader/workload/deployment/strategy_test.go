@@ -436,7 +436,8 @@ func onOwnNodes(c podSets, nodes int, shape *scheduling.Shape) podSets {
 	}
 	for _, p := range c.current {
 		next := *p
-		if next.Shape = shape; !p.Ready && !p.Deleting {
+		next.Shape = shape
+		if !p.Ready && !p.Deleting {
 			next.Node = ""
 			for i := range nodes {
 				if name := fmt.Sprint(i); !taken[name] {

@@ -148,14 +148,17 @@ func (p *plan) countFailure(w *worker, e *outcome) {
 		return // the Pod was being evicted anyway, so its replacement needs no backoff
 	}
 	add := func(f batch.Failures) batch.Failures {
-		if f.Last = now; w.ignored {
+		f.Last = now
+		if w.ignored {
 			f.Ignored++
 		} else {
 			f.N++
 		}
 		return f
 	}
-	if r.Run = add(r.Run); !w.ignored {
+
+	r.Run = add(r.Run)
+	if !w.ignored {
 		p.job.Status.Failed++
 	}
 	if action == batchv1.PodFailurePolicyActionFailJob {

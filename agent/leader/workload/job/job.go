@@ -90,7 +90,8 @@ func (c *Controller) observe(_ state.Key, row *state.Row) (resized bool, err err
 		c.jobs[row.UID] = k
 	}
 	desired := desiredPods(j)
-	if k.images = nil; desired > 0 {
+	k.images = nil
+	if desired > 0 {
 		k.images = imagesOf(j)
 	}
 	resized, k.desired = k.desired != desired, desired
@@ -136,12 +137,15 @@ func (c *Controller) podChanged(old, cur *cache.Pod) {
 			pods = cache.Pods{}
 			c.live[p.Owner] = pods
 		}
-		if pods[p.Key] = cur; cur.Deleting && old != nil && old.Finished() && !old.Deleting {
+
+		pods[p.Key] = cur
+		if cur.Deleting && old != nil && old.Finished() && !old.Deleting {
 			c.finishedFirst[p.Key] = true
 		}
 	case pods != nil:
 		delete(c.finishedFirst, p.Key)
-		if delete(pods, p.Key); len(pods) == 0 {
+		delete(pods, p.Key)
+		if len(pods) == 0 {
 			delete(c.live, p.Owner)
 		}
 	}

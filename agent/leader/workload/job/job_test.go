@@ -217,7 +217,8 @@ func TestSuspendedJobHasNoPods(t *testing.T) {
 		j.Spec.Suspend = new(true)
 		w.Put(j)
 		w.Advance(10 * time.Second)
-		if j = w.Job("later"); len(w.Pods()) > 0 || batch.JobState(j) != "Suspended" || j.Status.Failed > 0 {
+		j = w.Job("later")
+		if len(w.Pods()) > 0 || batch.JobState(j) != "Suspended" || j.Status.Failed > 0 {
 			t.Errorf("got %d Pods, state %s, %d failed; want 0, Suspended, 0", len(w.Pods()), batch.JobState(j), j.Status.Failed)
 		}
 		j.Spec.Suspend = new(false)
@@ -325,7 +326,8 @@ func TestSuspendedJobIgnoresNodeLoss(t *testing.T) {
 		w.Settle()
 		w.PowerOff(w.OnlyPod().Spec.NodeName)
 		w.Advance(45 * time.Second)
-		if j = w.Job("migrate"); len(w.Pods()) > 0 || batch.JobState(j) != "Suspended" || j.Status.Failed > 0 {
+		j = w.Job("migrate")
+		if len(w.Pods()) > 0 || batch.JobState(j) != "Suspended" || j.Status.Failed > 0 {
 			t.Errorf("got %d Pods, state %s, %d failed; want 0, Suspended, 0", len(w.Pods()), batch.JobState(j), j.Status.Failed)
 		}
 	})
@@ -348,7 +350,8 @@ func TestPreemptedPodIsCountedOnceWithoutRecord(t *testing.T) {
 		}
 		delete(j.Annotations, batch.AnnotationRecord)
 		w.Put(j)
-		if w.Advance(time.Minute); w.Job("migrate").Status.Failed != 1 {
+		w.Advance(time.Minute)
+		if w.Job("migrate").Status.Failed != 1 {
 			t.Errorf("%d Pods failed, want 1", w.Job("migrate").Status.Failed)
 		}
 	})

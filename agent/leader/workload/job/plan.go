@@ -68,7 +68,8 @@ type removal struct {
 type event struct{ kind, reason, text string }
 
 func (p *plan) requeueIn(delay time.Duration) {
-	if delay = max(delay, time.Millisecond); p.requeueAfter == 0 || delay < p.requeueAfter {
+	delay = max(delay, time.Millisecond)
+	if p.requeueAfter == 0 || delay < p.requeueAfter {
 		p.requeueAfter = delay
 	}
 }
@@ -214,7 +215,8 @@ func (p *plan) writeStatus() {
 		}
 	}
 	for _, r := range p.stop {
-		if active--; r.Node != "" {
+		active--
+		if r.Node != "" {
 			terminating++
 		}
 		if r.Ready && (r.Probed || time.Since(r.Since) >= core.SettleTime) {
@@ -226,7 +228,8 @@ func (p *plan) writeStatus() {
 }
 
 func (p *plan) writeIndexes() {
-	if s := &p.job.Status; batch.IsIndexed(&p.job.Spec) {
+	s := &p.job.Status
+	if batch.IsIndexed(&p.job.Spec) {
 		s.CompletedIndexes = p.done.String()
 		s.FailedIndexes = nil
 		if p.job.Spec.BackoffLimitPerIndex != nil {

@@ -86,7 +86,8 @@ func (s *fixture) exit(code int32, names ...string) *plan {
 		pod, w := *s.pods[i].Pod, *s.pods[i]
 		obj := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default"}}
 		obj.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: "main", State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: code, Reason: "Error"}}}}
-		if obj.Status.Phase = corev1.PodSucceeded; code != 0 {
+		obj.Status.Phase = corev1.PodSucceeded
+		if code != 0 {
 			obj.Status.Phase = corev1.PodFailed
 		}
 		pod.Phase, pod.Ready = obj.Status.Phase, false
@@ -181,7 +182,8 @@ func TestBackoffDoublesUntilSuccess(t *testing.T) {
 			t.Errorf("delays = %s, want them to double from 10s up to 10m", text)
 		}
 		s.exit(0, s.pods[0].Key.Name)
-		if s.exit(1, s.pods[0].Key.Name); s.last.requeueAfter != 10*time.Second {
+		s.exit(1, s.pods[0].Key.Name)
+		if s.last.requeueAfter != 10*time.Second {
 			t.Errorf("delay after a success = %s, want 10s", s.last.requeueAfter)
 		}
 	})
@@ -359,7 +361,8 @@ func TestOutcomeOf(t *testing.T) {
 	} {
 		got := "neither"
 		if e := outcomeOf(tt.pod, tt.finishedFirst); e != nil {
-			if got = "succeeded"; e.failed {
+			got = "succeeded"
+			if e.failed {
 				got = "failed"
 			}
 		}

@@ -216,7 +216,8 @@ func (u *update) createPods() error {
 		p := newPod(u.job, index, u.record.Indexes[index].N, u.Random(), u.UID(), u.now)
 		u.Cache.SetLimits(p)
 		u.ApplyAccount(p, u.job)
-		if p = u.out.Admission.Pod(p, u.job); p == nil {
+		p = u.out.Admission.Pod(p, u.job)
+		if p == nil {
 			continue
 		}
 		u.create, pods = append(u.create, index), append(pods, p)
@@ -251,7 +252,9 @@ func (u *update) markCounted() error {
 		if err != nil {
 			return err
 		}
-		if pod.Labels = maps.Clone(pod.Labels); pod.Labels == nil {
+
+		pod.Labels = maps.Clone(pod.Labels)
+		if pod.Labels == nil {
 			pod.Labels = map[string]string{}
 		}
 		label := labelCounted

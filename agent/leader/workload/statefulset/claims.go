@@ -68,7 +68,9 @@ func (u *update) syncClaims(ordinal int) (allExist bool, err error) {
 			claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: want}
 			claim.Generation++
 		}
-		if setPodOwner(claim, nil); !grows && !hasPodOwner {
+
+		setPodOwner(claim, nil)
+		if !grows && !hasPodOwner {
 			continue
 		}
 		allowed, err := u.putClaim(claim, row.Version)

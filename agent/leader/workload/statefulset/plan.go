@@ -71,7 +71,9 @@ func (w strategy) Plan(pods map[int]*cache.Pod, now time.Time) step {
 	if len(d.create)+len(d.remove) > 0 {
 		return d
 	}
-	if w.evict(&d, pods, now); len(d.remove) == 0 {
+
+	w.evict(&d, pods, now)
+	if len(d.remove) == 0 {
 		w.replaceOutdated(&d, pods, now)
 	}
 	return d

@@ -112,7 +112,8 @@ func TestPodsKeepTheirClaims(t *testing.T) {
 		w.WantStatefulPods("db", "db-0 v1 ready, db-1 v1 ready, db-2 v1 ready")
 		dataNode := map[string]string{}
 		for _, p := range w.Pods() {
-			if dataNode[p.Name] = w.VolumeNode("data-" + p.Name); dataNode[p.Name] != p.Spec.NodeName {
+			dataNode[p.Name] = w.VolumeNode("data-" + p.Name)
+			if dataNode[p.Name] != p.Spec.NodeName {
 				t.Errorf("pod %s runs on %s, but its data is on %s", p.Name, p.Spec.NodeName, dataNode[p.Name])
 			}
 		}

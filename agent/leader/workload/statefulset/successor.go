@@ -45,7 +45,8 @@ func (u *update) refuseSuccessor(p *cache.Pod, next *corev1.Pod) (why *schedulin
 	u.UpdateLoads()
 	view := u.Cache.View
 	view.Without([]string{p.Placed().Key}, func() {
-		if why = view.Refuse(request); why == nil {
+		why = view.Refuse(request)
+		if why == nil {
 			return
 		}
 		rank, known := view.Priority(request.Shape)
@@ -53,7 +54,8 @@ func (u *update) refuseSuccessor(p *cache.Pod, next *corev1.Pod) (why *schedulin
 			return
 		}
 		outlook := scheduling.Outlook{Priority: rank.Value}
-		if view.ExplainNoPreemption(request, &outlook); outlook.Without == nil {
+		view.ExplainNoPreemption(request, &outlook)
+		if outlook.Without == nil {
 			why = nil
 		}
 	})

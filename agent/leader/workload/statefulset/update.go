@@ -216,7 +216,8 @@ func (u *update) createPods() error {
 		p := newPod(u.set, rev.obj, c.ordinal, u.UID(), u.now)
 		u.Cache.SetLimits(p)
 		u.ApplyAccount(p, u.set)
-		if p = u.out.Admission.Pod(p, u.set); p == nil {
+		p = u.out.Admission.Pod(p, u.set)
+		if p == nil {
 			continue
 		}
 		if err := u.reportStaleData(c.ordinal); err != nil {

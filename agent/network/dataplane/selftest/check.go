@@ -38,7 +38,8 @@ func (c *check) finish() {
 	case c.answered:
 		*c = check{passedOnce: true}
 	default:
-		if c.failures++; c.failures == 1 {
+		c.failures++
+		if c.failures == 1 {
 			c.since = c.sentAt
 		}
 		c.sentAt, c.failedFor = time.Time{}, time.Since(c.since)

@@ -86,7 +86,9 @@ func (t *Tester) probeProblems(failed func(*check) bool) []Problem {
 		out = append(out, blocked(core.ReasonServiceUnreachable, host.AllowForwarding(t.cfg.Ranges.Pods()),
 			"Pods cannot reach Services", "packets to Service addresses", "no firewall was found; check for NAT rules of another program that match "+t.cfg.Ranges.Services().String()))
 	}
-	if resolver := t.topology.Local.Resolver; failed(&t.dns) {
+
+	resolver := t.topology.Local.Resolver
+	if failed(&t.dns) {
 		out = append(out, blocked(core.ReasonDNSBlocked, host.AllowDNS(t.cfg.Ranges.Pods(), resolver),
 			"Pods cannot resolve names", "their DNS queries to "+resolver.String(), "the agent's DNS server does not answer; check its log for another program on port 53"))
 	}

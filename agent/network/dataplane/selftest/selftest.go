@@ -158,7 +158,9 @@ func (t *Tester) checkNow(ctx context.Context) []Problem {
 			return nil
 		case <-time.After(wait):
 		}
-		if t.evaluate(); !slices.ContainsFunc(t.allChecks(), (*check).failing) {
+
+		t.evaluate()
+		if !slices.ContainsFunc(t.allChecks(), (*check).failing) {
 			break
 		}
 	}

@@ -90,7 +90,8 @@ func (c *clusterState) put(row *state.Row) (bool, error) {
 	switch key := row.Key; {
 	case key.Kind == object.KindSite:
 		added := !c.sites[key] && !ingress.IsScoped(key.Name)
-		if c.sites[key] = true; added {
+		c.sites[key] = true
+		if added {
 			c.shared++
 		}
 		return added && c.shared == 1, nil
@@ -130,7 +131,8 @@ func (c *clusterState) claim(port uint16) (routernet.Conflict, bool) {
 	var holding, waiting []routernet.Conflict
 	for _, key := range slices.SortedFunc(maps.Keys(c.services), state.Key.Compare) {
 		s := c.services[key]
-		if list := routernet.ServiceConflicts(s, len(c.pools) > 0); networking.AwaitsPorts(s) {
+		list := routernet.ServiceConflicts(s, len(c.pools) > 0)
+		if networking.AwaitsPorts(s) {
 			waiting = append(waiting, list...)
 		} else {
 			holding = append(holding, list...)

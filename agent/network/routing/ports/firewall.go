@@ -65,7 +65,9 @@ func (p *Planner) watchFirewall(ctx context.Context, results chan<- blockage) {
 			case <-ctx.Done():
 			}
 		}
-		if previous, wait = text, firewallInterval; text != "" {
+
+		previous, wait = text, firewallInterval
+		if text != "" {
 			wait = firewallRecheck
 		}
 	}

@@ -170,7 +170,8 @@ func (p *Planner) serve(ctx context.Context) error {
 			plan.Firewall = firewall.text
 		}
 		p.publish(plan)
-		if poll = time.After(pollInterval); len(plan.Conflicts) > 0 {
+		poll = time.After(pollInterval)
+		if len(plan.Conflicts) > 0 {
 			poll = time.After(conflictPollInterval)
 		}
 	}

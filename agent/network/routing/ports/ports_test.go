@@ -160,7 +160,8 @@ func TestIdleWithoutSites(t *testing.T) {
 		n.delete(site())
 		polls := n.polls
 		time.Sleep(time.Hour)
-		if synctest.Wait(); n.planner.Plan() != nil || n.polls != polls {
+		synctest.Wait()
+		if n.planner.Plan() != nil || n.polls != polls {
 			n.Errorf("got plan %v and %d more polls, want none", n.planner.Plan(), n.polls-polls)
 		}
 	})

@@ -427,11 +427,13 @@ func TestRejectAvoidsMirror(t *testing.T) {
 	origin := &registry{}
 	s := NewSource(nil, origin, nil)
 	s.setLastSource("sha256:x", "n2")
-	if s.Reject(Blob{Digest: "sha256:x"}); origin.avoided > 0 || !s.hasFailed("sha256:x", "n2") {
+	s.Reject(Blob{Digest: "sha256:x"})
+	if origin.avoided > 0 || !s.hasFailed("sha256:x", "n2") {
 		t.Error("the registry was blamed for a node's corrupt data")
 	}
 	s.setLastSource("sha256:x", "")
-	if s.Reject(Blob{Digest: "sha256:x"}); origin.avoided != 1 {
+	s.Reject(Blob{Digest: "sha256:x"})
+	if origin.avoided != 1 {
 		t.Errorf("Avoid called %d times, want 1", origin.avoided)
 	}
 }

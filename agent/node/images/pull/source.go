@@ -296,7 +296,8 @@ type originReader struct {
 
 func (g *originReader) Read(p []byte) (int, error) {
 	n, err := g.ReadCloser.Read(p)
-	if g.remaining -= int64(n); errors.Is(err, io.EOF) || g.remaining <= 0 && err == nil {
+	g.remaining -= int64(n)
+	if errors.Is(err, io.EOF) || g.remaining <= 0 && err == nil {
 		g.complete = true
 	}
 	return n, err

@@ -58,7 +58,8 @@ func Convert(ctx context.Context, call Caller, how *apiextensionsv1.CustomResour
 			return failure
 		}
 		var done int
-		if done, failure.Err = convertBatch(ctx, call, how.Webhook, apiVersion, pending); failure.Err != nil {
+		done, failure.Err = convertBatch(ctx, call, how.Webhook, apiVersion, pending)
+		if failure.Err != nil {
 			return failure
 		}
 		pending = pending[done:]

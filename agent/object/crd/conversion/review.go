@@ -38,7 +38,8 @@ func convertBatch(ctx context.Context, call Caller, hook *apiextensionsv1.Webhoo
 			return 0, err
 		}
 		request.Request.Objects = append(request.Request.Objects, runtime.RawExtension{Raw: raw})
-		if size += len(raw); size > batchBytes {
+		size += len(raw)
+		if size > batchBytes {
 			break
 		}
 	}

@@ -261,7 +261,8 @@ func (g *generator) define(d *declaration) string {
 	g.defs[name] = def
 	annotate(def, d.doc)
 	for key, value := range customEncodings[name] {
-		if def[key] = value; value == nil {
+		def[key] = value
+		if value == nil {
 			delete(def, key)
 		}
 	}

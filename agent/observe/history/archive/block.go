@@ -81,7 +81,9 @@ func (b Block) first() (int64, error) {
 		if !ok {
 			return 0, ErrInvalid
 		}
-		if data, at = rest, l.Time; first == 0 {
+
+		data, at = rest, l.Time
+		if first == 0 {
 			first = at
 		}
 	}

@@ -78,7 +78,8 @@ func (a *Archive) removeLocked(s *stream, i int) error {
 		return err
 	}
 	a.charged -= a.charge(s.segments[i].size)
-	if s.segments = slices.Delete(s.segments, i, i+1); len(s.segments) == 0 {
+	s.segments = slices.Delete(s.segments, i, i+1)
+	if len(s.segments) == 0 {
 		delete(a.streams, s.id)
 	}
 	return nil

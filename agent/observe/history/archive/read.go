@@ -90,7 +90,9 @@ func (a *Archive) cursors(q Query) ([]*cursor, error) {
 			if seg.written+clockSlack < q.Since || i+1 < len(s.segments) && s.segments[i+1].first <= q.Since {
 				continue
 			}
-			if c.paths = append(c.paths, a.path(s.id, seg.first)); len(c.paths) == 1 {
+
+			c.paths = append(c.paths, a.path(s.id, seg.first))
+			if len(c.paths) == 1 {
 				c.record.Time = seg.first
 			}
 		}
@@ -121,13 +123,16 @@ func (c *cursor) advance(since int64) error {
 			if err != nil {
 				return err
 			}
-			if c.lines = nil; len(b) > blockHeader && b.last() >= since {
+
+			c.lines = nil
+			if len(b) > blockHeader && b.last() >= since {
 				c.lines, c.at = b[blockHeader:], b.previous()
 			}
 			continue
 		}
 		previous := c.at
-		if c.lines, c.at = rest, l.Time; l.Time < since || l.Time <= c.seen {
+		c.lines, c.at = rest, l.Time
+		if l.Time < since || l.Time <= c.seen {
 			continue
 		}
 		if previous < since || previous <= c.seen {

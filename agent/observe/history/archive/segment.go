@@ -58,7 +58,8 @@ func (r *frameReader) fill(n int) error {
 	defer f.Close()
 	buf := make([]byte, max(n+frameHeader, r.ahead))
 	got, err := f.ReadAt(buf, r.off)
-	if r.buf = buf[:got]; got >= n {
+	r.buf = buf[:got]
+	if got >= n {
 		return nil
 	}
 	return err

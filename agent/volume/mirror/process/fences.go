@@ -70,7 +70,8 @@ func (f *fences) write(pod string) error {
 func (f *fences) renew(volume string, epoch uint64, until time.Duration) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.volumes[volume] = (volumeLease{epoch, until}); until == 0 {
+	f.volumes[volume] = (volumeLease{epoch, until})
+	if until == 0 {
 		delete(f.volumes, volume)
 	}
 	var errs []error

@@ -110,7 +110,9 @@ func TestRemovedLeaseIsNotRenewed(t *testing.T) {
 	if err := p.shim.RemoveLease("pod"); err != nil {
 		t.Fatal(err)
 	}
-	if p.grant("a", 1, later); p.shim.HasMirrorLease("pod") || len(p.pods) > 0 {
+
+	p.grant("a", 1, later)
+	if p.shim.HasMirrorLease("pod") || len(p.pods) > 0 {
 		t.Error("the lease of a removed Pod is still renewed")
 	}
 }

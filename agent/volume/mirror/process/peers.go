@@ -127,7 +127,8 @@ func (s *server) servePeer(ctx context.Context, raw net.Conn, received []byte, a
 	conn, err := desired.Identity.Accept(ctx, raw, received, func(name string, key crypto.PublicKey, proto string) error {
 		return s.await(func() bool { return s.desired.Peers[name].Key != "" }).verify(name, key, proto)
 	})
-	if authenticated(); err != nil {
+	authenticated()
+	if err != nil {
 		return err
 	}
 	hello, err := mirror.ReadHello(conn)
@@ -135,7 +136,8 @@ func (s *server) servePeer(ctx context.Context, raw net.Conn, received []byte, a
 		return err
 	}
 	var c *running
-	if s.await(func() bool { c = s.copies[hello.Volume]; return c != nil }); c == nil {
+	s.await(func() bool { c = s.copies[hello.Volume]; return c != nil })
+	if c == nil {
 		return mirror.Refuse(conn, "the node has no copy of the volume")
 	}
 	return c.Serve(conn, conn.Peer(), hello)

@@ -213,7 +213,9 @@ func (s *server) operate(op DeviceOp) error {
 	if d == nil || d.Epoch() != op.Epoch {
 		return errNotServing
 	}
-	switch c := s.copies[op.Volume]; op.Op {
+
+	c := s.copies[op.Volume]
+	switch op.Op {
 	case OpExport:
 		if c.exported != op.Epoch {
 			if err := blockdev.Export(DevicePath(s.dir, op.Volume, op.Epoch), d, s.log); err != nil {

@@ -53,7 +53,9 @@ func Attach(path string) (Loop, error) {
 		if err = unix.IoctlLoopConfigure(int(loop.Fd()), &config); err == nil {
 			return Loop{loop}, nil
 		}
-		if loop.Close(); !errors.Is(err, unix.EBUSY) {
+
+		loop.Close()
+		if !errors.Is(err, unix.EBUSY) {
 			return Loop{}, fmt.Errorf("configure %s: %w", loop.Name(), err)
 		}
 	}

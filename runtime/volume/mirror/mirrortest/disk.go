@@ -63,7 +63,8 @@ func (n *inode) write(p []byte, off, length int64) {
 		count := min(SectorSize-skip, end-off)
 		old, next := n.sector(index), sector(nil)
 		if p != nil || old != nil && count < SectorSize {
-			if next = new([SectorSize]byte); old != nil {
+			next = new([SectorSize]byte)
+			if old != nil {
 				*next = *old
 			}
 			clear(next[skip : skip+count])

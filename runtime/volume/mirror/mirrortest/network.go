@@ -207,7 +207,8 @@ func (c *conn) Read(p []byte) (int, error) {
 		default:
 			first := &c.incoming[0]
 			n := copy(p, first.data)
-			if first.data = first.data[n:]; len(first.data) == 0 {
+			first.data = first.data[n:]
+			if len(first.data) == 0 {
 				c.incoming = c.incoming[1:]
 			}
 			if c.unread >= socketBuffer {

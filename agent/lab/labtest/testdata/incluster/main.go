@@ -127,7 +127,8 @@ func lead(leases dynamic.ResourceInterface, name string) {
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), renewDeadline)
 		for renew(ctx, false) != nil && renew(ctx, true) != nil {
-			if time.Sleep(retryPeriod); ctx.Err() != nil {
+			time.Sleep(retryPeriod)
+			if ctx.Err() != nil {
 				log.Fatal("lost the Lease")
 			}
 		}
